@@ -92,8 +92,8 @@ type Pace struct {
 	Until Time `json:"until,omitzero"`
 }
 
-// Health is the answer of a node that is live, or ready.
-type Health struct {
+// Probe is the answer of a node that is live, or ready.
+type Probe struct {
 	// Status is "ok" or "ready".
 	Status  string `json:"status"`
 	Node    string `json:"node"`
@@ -107,8 +107,8 @@ func (c *Client) Node(ctx context.Context, address string) (*Node, error) {
 
 // Ready asks the node at an address whether it is ready for clients. One that is
 // not answers a [*Problem] of status 503.
-func (c *Client) Ready(ctx context.Context, address string) (*Health, error) {
-	return askNode[Health](ctx, c, address, &call{op: "ready", method: http.MethodGet, path: "/readyz"})
+func (c *Client) Ready(ctx context.Context, address string) (*Probe, error) {
+	return askNode[Probe](ctx, c, address, &call{op: "ready", method: http.MethodGet, path: "/readyz"})
 }
 
 // Reach has the node at an address try its ways to the others, which takes it up to

@@ -37,7 +37,7 @@ func TestQuestionsToANode(t *testing.T) {
 			Started: at(12, 125), Now: at(13, 0), Settings: []Setting{{"zone", "z", "file"}}}},
 		{"GET /v1/node/peers?", func() (any, error) { return c.Reach(ctx, address) },
 			&Reach{Node: "n2", Peers: []PeerReach{{Name: "n1", ID: "01", Alive: true, UDP: Way{Error: "no answer"}, RPC: Way{OK: true, RoundTripMS: 0.42}}}}},
-		{"GET /readyz?", func() (any, error) { return c.Ready(ctx, address) }, &Health{"ready", "n2", "v1"}},
+		{"GET /readyz?", func() (any, error) { return c.Ready(ctx, address) }, &Probe{"ready", "n2", "v1"}},
 		{"GET /v1/node/pace?", func() (any, error) { return c.Pace(ctx, address) }, held},
 		{"PUT /v1/node/pace?", func() (any, error) { return c.SetPace(ctx, address, 0, time.Hour) }, held},
 		{"DELETE /v1/node/pace?", func() (any, error) { return c.ResetPace(ctx, address) }, held},

@@ -291,7 +291,7 @@ func (s *Server) health(w http.ResponseWriter, status string, err error, k *kind
 		return &problem{kind: k, detail: plainTextWithin(err, maxReasonBytes)}
 	}
 	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, client.Health{Status: status, Node: s.opts.Name, Version: s.opts.Version})
+	writeJSON(w, http.StatusOK, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
 	return nil
 }
 

@@ -57,7 +57,8 @@ var rules = map[string]rule{
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
 	"cmd/starling":      {may: []string{"cmd/internal/*", "config", "config/words", "client"}},
 
-	"cmd/internal/monitoring": {},
+	"cmd/internal/diagnosis":  {pure: true, may: []string{"client", "config/words", "gossip/state", "ring"}},
+	"cmd/internal/monitoring": {may: []string{"client", "cmd/internal/diagnosis"}},
 }
 
 // owners are the packages that may import a library, the longest matching

@@ -1,0 +1,97 @@
+package diagnosis
+
+import (
+	"time"
+
+	"starling/client"
+)
+
+// Kind is a kind of finding. Those with an Alert have a runbook, too.
+type Kind struct {
+	Name string
+	// Severity is what its findings begin with.
+	Severity client.Severity
+	// Alert is the summary of its alert, in which SUBJECT stands for the finding's subject.
+	Alert string
+	// For is how long a finding lasts before its alert fires. [client.Planned] work that
+	// lasts this long is overdue, and becomes a warning.
+	For time.Duration
+}
+
+// Runbook is the page about the kind, a path in the source tree; empty if it has none.
+func (k *Kind) Runbook() string {
+	if k.Alert == "" {
+		return ""
+	}
+	return "docs/runbooks/" + k.Name + ".md"
+}
+
+// Kinds are all kinds. Among findings of one severity this is the order: causes come
+// before their symptoms.
+var Kinds = []*Kind{
+	partitionsWithoutQuorum, writesRefused, hintsRefused, requestErrors,
+	dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
+	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
+	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
+	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
+	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, purgeBlocked,
+	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
+}
+
+// What clients feel.
+var (
+	partitionsWithoutQuorum = &Kind{"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute}
+	writesRefused           = &Kind{"WritesRefused", client.Critical, "Too many disks are full: writes fail", time.Minute}
+	hintsRefused            = &Kind{"HintsRefused", client.Critical, "SUBJECT has no space left for hints", 2 * time.Minute}
+	requestErrors           = &Kind{"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute}
+	requestsRefused         = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and refuses requests", 5 * time.Minute}
+	requestsSlow            = &Kind{"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute}
+	siblingsMany            = &Kind{"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute}
+)
+
+// Nodes, and how they reach each other.
+var (
+	dataDirectoryOutdated = &Kind{"DataDirectoryOutdated", client.Warning, "SUBJECT was started on an older copy of its data directory", time.Minute}
+	dataDirectoryLost     = &Kind{"DataDirectoryLost", client.Warning, "A node without the data of SUBJECT has its address", time.Minute}
+	nodeDown              = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
+	nodeStopped           = &Kind{"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute}
+	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
+	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but has not joined its cluster", 5 * time.Minute}
+	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT answers slowly", 2 * time.Minute}
+	processStandstill     = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
+	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}
+	handlerPanic          = &Kind{"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0}
+	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "The link between SUBJECT is broken", time.Minute}
+	gossipBlocked         = &Kind{"GossipBlocked", client.Warning, "Gossip does not reach SUBJECT, although requests do", 5 * time.Minute}
+	clockSkew             = &Kind{"ClockSkew", client.Warning, "The clock of SUBJECT is off by more than two seconds", 5 * time.Minute}
+	ringDisagreement      = &Kind{"RingDisagreement", client.Warning, "The nodes do not agree on who owns what", 2 * time.Minute}
+)
+
+// Disks.
+var (
+	diskFull           = &Kind{"DiskFull", client.Warning, "The disk of SUBJECT is full", time.Minute}
+	diskSpaceLow       = &Kind{"DiskSpaceLow", client.Warning, "The disk of SUBJECT is nearly full", 10 * time.Minute}
+	diskSlow           = &Kind{"DiskSlow", client.Warning, "The disk of SUBJECT is slow", 5 * time.Minute}
+	writeStalls        = &Kind{"WriteStalls", client.Warning, "The store of SUBJECT stalls writes", 5 * time.Minute}
+	corruptionDetected = &Kind{"CorruptionDetected", client.Warning, "SUBJECT found damaged data on its disk", 0}
+)
+
+// Work in the background.
+var (
+	hintSpaceLow      = &Kind{"HintSpaceLow", client.Warning, "More than 70 % of the hint space of SUBJECT is used", 5 * time.Minute}
+	hintsNotDelivered = &Kind{"HintsNotDelivered", client.Warning, "The hints that SUBJECT keeps are not being delivered", 5 * time.Minute}
+	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT waits for partitions and receives nothing", 5 * time.Minute}
+	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been proven equal for more than an hour", 10 * time.Minute}
+	purgeBlocked      = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
+	dataMoving        = &Kind{Name: "DataMoving", Severity: client.Planned}
+)
+
+// Advice.
+var (
+	fewCopies          = &Kind{Name: "FewCopies", Severity: client.Note}
+	unsafeSettings     = &Kind{Name: "UnsafeSettings", Severity: client.Note}
+	versionsDiffer     = &Kind{Name: "VersionsDiffer", Severity: client.Note}
+	settingsDiffer     = &Kind{Name: "SettingsDiffer", Severity: client.Note}
+	connectionsLimited = &Kind{Name: "ConnectionsLimited", Severity: client.Note}
+	transfersPaced     = &Kind{Name: "TransfersPaced", Severity: client.Note}
+)
