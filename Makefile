@@ -60,11 +60,12 @@ sim: ## search SEEDS (100) simulated clusters from SEED (1) on for lost and retu
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
-MEASUREMENTS := bench bench-faults bench-grow bench-import bench-list bench-converge soak
+MEASUREMENTS := bench bench-faults bench-grow bench-import bench-list bench-converge soak quiet-day
 .PHONY: $(MEASUREMENTS)
 bench: ## measure against a bare net/http echo server on this machine
 bench-faults: ## make each fault of one node of five, at a third of what they can do; print what clients saw
 soak: ## an hour of mixed load while nodes come and go, then delete everything; print what it took
+quiet-day: ## two hours of ordinary load, restarts, joins and leaves under Prometheus: no alert may fire
 bench-grow: ## join, leave, replace and remove nodes under load; check every read and every acknowledged write
 bench-import: ## import 200,000 lines, and put them one a request, in turns; print the ratio
 bench-list: ## page through 100,000 keys of which nine in ten were deleted; print what a page costs

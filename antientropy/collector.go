@@ -167,7 +167,7 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 	res := core.Result()
 	r.metrics.count(len(keys), res)
 	if res.Purged+res.Pruned > 0 {
-		r.opts.Logger.Info("antientropy: purged", "deleted", res.Purged, "pruned", res.Pruned)
+		r.opts.Logger.Debug("antientropy: purged", "deleted", res.Purged, "pruned", res.Pruned)
 	}
 	if res.Stopped {
 		r.stopped(res.Blockers)
@@ -264,7 +264,7 @@ func (r *Collector) publish(maps ...map[ring.NodeID]string) {
 		return
 	}
 	for _, b := range list {
-		r.opts.Logger.Info("antientropy: a purge has to wait", "peer", r.opts.PeerName(b.Node), "reason", b.Reason)
+		r.opts.Logger.Debug("antientropy: a purge has to wait", "peer", r.opts.PeerName(b.Node), "reason", b.Reason)
 	}
 }
 

@@ -230,7 +230,9 @@ func (x *Exchanger) pairs() []Pair {
 	return x.ledger.report(x.now())
 }
 
-func (x *Exchanger) oldest() (time.Duration, int) {
+// Oldest returns the longest time since a pair was proven equal, and counts the pairs that
+// are not known to be equal now.
+func (x *Exchanger) Oldest() (age time.Duration, open int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.ledger.oldest(x.now())

@@ -33,12 +33,12 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 	}
 	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_oldest_proof_seconds",
 		Help: "Longest time, over all pairs of owners, since the two were last proven equal."}, func() float64 {
-		age, _ := x.oldest()
+		age, _ := x.Oldest()
 		return age.Seconds()
 	})
 	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_open_pairs",
 		Help: "Pairs of this node and another owner of a partition that are not known to be equal."}, func() float64 {
-		_, n := x.oldest()
+		_, n := x.Oldest()
 		return float64(n)
 	})
 	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_pairs",

@@ -104,6 +104,7 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 			e.outcome = outcomeOf(answers[i].Verdict)
 		}
 		if e.outcome == outcomeUnfinished {
+			e.differed = true
 			unequal = append(unequal, e)
 			continue
 		}

@@ -39,6 +39,8 @@ const (
 	retryPause = 200 * time.Millisecond
 	// maxPause bounds it for peers that fail.
 	maxPause = 10 * time.Second
+	// excusedRefusals is how many refusals in a row a new epoch may explain.
+	excusedRefusals = 2
 )
 
 // pauseAfter doubles retryPause with each try, up to a bound.
@@ -118,6 +120,8 @@ type ending struct {
 	generation uint64
 	began      time.Duration
 	outcome    outcome
+	// differed: the roots were compared, and were not equal.
+	differed bool
 }
 
 // ended notes how an exchange went that this node began.
@@ -135,11 +139,15 @@ func (l *ledger) ended(now time.Duration, e ending) {
 	if p.wanted && !again {
 		l.repaired(peer, p, e.outcome)
 	}
-	p.holds = equal && e.generation == peer.generation
+	// A purge holds partitions and changes their stamps, and so puts comparisons off. That
+	// says nothing against the last proof, unless refusals go on.
+	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRefused && p.tries < excusedRefusals)
+	proven := equal && e.generation == peer.generation
+	p.holds = proven || p.holds && postponed
 	switch {
 	case again: // it is compared at once: now the two should be equal
 		p.tries, p.due = 1, now
-	case p.holds:
+	case proven:
 		p.known, p.proven, p.tries = true, e.began, 0
 		p.due = nextTurn(now, p.partition, l.interval)
 	case e.outcome == outcomeUnfinished, equal:

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"net/http"
+	"slices"
+	"strings"
 )
 
 // Health is one node's judgement of the whole cluster, made from the reports of all
@@ -18,6 +20,11 @@ type Health struct {
 	Findings []Finding `json:"findings"`
 	// Nodes are the members that are not removed, by name.
 	Nodes []NodeHealth `json:"nodes"`
+}
+
+// Up reports whether a member of this name is up.
+func (h *Health) Up(name string) bool {
+	return slices.ContainsFunc(h.Nodes, func(n NodeHealth) bool { return n.Name == name && n.Up })
 }
 
 // Severity says how urgent a [Finding] is.
@@ -54,6 +61,17 @@ type Finding struct {
 	Steps []Step `json:"steps"`
 	// Runbook is a path in the source tree; empty where the steps say it all.
 	Runbook string `json:"runbook,omitempty"`
+}
+
+// Fault reports whether the finding is a warning or critical.
+func (f Finding) Fault() bool { return f.Severity == Critical || f.Severity == Warning }
+
+// About reports whether a node is the finding's subject, or one end of it.
+func (f Finding) About(node string) bool { return slices.Contains(strings.Split(f.Subject, ","), node) }
+
+// Same reports whether o is the same finding at another time, and as severe.
+func (f Finding) Same(o Finding) bool {
+	return f.Name == o.Name && f.Subject == o.Subject && f.Severity == o.Severity
 }
 
 // Step is one piece of advice, with the shell command that carries it out, if there is one.

@@ -107,6 +107,8 @@ type Safety struct {
 	Node    string         `json:"node"`
 	Safe    bool           `json:"safe"`
 	Reasons []SafetyReason `json:"reasons"`
+	// Findings are those of [Health] that the answer is based on.
+	Findings []Finding `json:"findings"`
 }
 
 // SafetyReason is why a node should not be stopped.

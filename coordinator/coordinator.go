@@ -119,7 +119,7 @@ func New(o Options) (*Coordinator, error) {
 		return nil, err
 	}
 	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pulse: newPulse(), tries: newTries(o.Replica.Self())}
-	c.metrics, err = newMetrics(o.Metrics, o.PeerName)
+	c.metrics, err = newMetrics(o.Metrics, peerCollector{c})
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: metrics: %w", err)
 	}

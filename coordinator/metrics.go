@@ -3,12 +3,12 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/gossip/rpc"
-	"starling/ring"
 	"starling/store"
 	"starling/store/replica"
 )
@@ -65,44 +65,34 @@ func resultOf(err error) int {
 }
 
 type metrics struct {
-	requests  *prometheus.CounterVec
-	durations *prometheus.HistogramVec
-	failures  *prometheus.CounterVec
-
-	breakers *prometheus.GaugeVec
-	openings *prometheus.CounterVec
+	failures *prometheus.CounterVec
 
 	placedAnew, hedges, hedgesDenied           prometheus.Counter
 	hintsPlaced, hintsLost, stoodIn, extended  prometheus.Counter
 	standstills, listRows                      prometheus.Counter
 	repairsDone, repairsFailed, repairsDropped prometheus.Counter
-
-	peerName func(ring.NodeID) string
 }
 
 // peerMetrics are the resolved handles of one peer: the request path does no
 // label look-up.
 type peerMetrics struct {
+	name string
+	// series are those of this peer alone, so that they go when it does.
+	series []prometheus.Collector
+
 	results  [numOps][numResults]prometheus.Counter
 	duration [numOps]prometheus.Observer
 	breaker  prometheus.Gauge
 	opened   prometheus.Counter
 }
 
-func newMetrics(reg prometheus.Registerer, peerName func(ring.NodeID) string) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics, error) {
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	repairs := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_read_repairs_total",
 		Help: "Stale owners that gets found, by the result of their repair."}, []string{"result"})
 	m := &metrics{
-		peerName: peerName,
-		requests: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_replica_requests_total",
-			Help: "Requests sent to other replicas, by peer, operation and result."}, []string{"peer", "op", "result"}),
-		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "starling_replica_request_duration_seconds",
-			Help:                        "Time from sending a replica request to its answer, by peer and operation.",
-			Buckets:                     prometheus.ExponentialBuckets(0.0001, 2, 16),
-			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour}, []string{"peer", "op"}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_quorum_failures_total",
 			Help: "Requests that did not reach their quorum, by operation and reason."}, []string{"op", "reason"}),
 		placedAnew: counter("starling_requests_placed_anew_total",
@@ -123,19 +113,20 @@ func newMetrics(reg prometheus.Registerer, peerName func(ring.NodeID) string) (*
 			"Times the process froze for half a second or more; puts that arrived meanwhile were late or refused."),
 		listRows: counter("starling_list_rows_read_total",
 			"Rows that this node read for listings of its own clients and of other nodes, including deleted and expired ones."),
-		breakers: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_peer_breaker",
-			Help: "Breaker of a peer: 0 closed, 1 half open, 2 open."}, []string{"peer"}),
-		openings: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_peer_breaker_opened_total",
-			Help: "Times the breaker of a peer opened."}, []string{"peer"}),
 		repairsDone:    repairs.WithLabelValues("done"),
 		repairsFailed:  repairs.WithLabelValues("failed"),
 		repairsDropped: repairs.WithLabelValues("dropped"),
 	}
+	for _, op := range []string{"get", "put", "list"} {
+		for _, reason := range slices.Concat(resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"}) {
+			m.failures.WithLabelValues(op, reason) // a counter that first appears above 0 has no rate
+		}
+	}
 	if reg == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.requests, m.durations, m.failures, m.placedAnew, m.hedges, m.hedgesDenied,
-		m.hintsPlaced, m.hintsLost, m.stoodIn, m.extended, m.standstills, m.listRows, m.breakers, m.openings, repairs} {
+	for _, c := range []prometheus.Collector{peers, m.failures, m.placedAnew, m.hedges, m.hedgesDenied,
+		m.hintsPlaced, m.hintsLost, m.stoodIn, m.extended, m.standstills, m.listRows, repairs} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
@@ -143,17 +134,51 @@ func newMetrics(reg prometheus.Registerer, peerName func(ring.NodeID) string) (*
 	return m, nil
 }
 
-// peer resolves the handles of one peer.
-func (m *metrics) peer(id ring.NodeID) *peerMetrics {
-	name := m.peerName(id)
-	p := &peerMetrics{breaker: m.breakers.WithLabelValues(name), opened: m.openings.WithLabelValues(name)}
+func newPeerMetrics(name string) *peerMetrics {
+	requests := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_replica_requests_total",
+		Help: "Requests sent to other replicas, by peer, operation and result."}, []string{"peer", "op", "result"})
+	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "starling_replica_request_duration_seconds",
+		Help:                        "Time from sending a replica request to its answer, by peer and operation.",
+		Buckets:                     prometheus.ExponentialBuckets(0.0001, 2, 16),
+		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour}, []string{"peer", "op"})
+	breakers := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_peer_breaker",
+		Help: "Breaker of a peer: 0 closed, 1 half open, 2 open."}, []string{"peer"})
+	openings := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_peer_breaker_opened_total",
+		Help: "Times the breaker of a peer opened."}, []string{"peer"})
+	p := &peerMetrics{
+		name: name, series: []prometheus.Collector{requests, durations, breakers, openings},
+		breaker: breakers.WithLabelValues(name), opened: openings.WithLabelValues(name),
+	}
 	for op := range numOps {
-		p.duration[op] = m.durations.WithLabelValues(name, opNames[op])
+		p.duration[op] = durations.WithLabelValues(name, opNames[op])
 		for r := range numResults {
-			p.results[op][r] = m.requests.WithLabelValues(name, opNames[op], resultNames[r])
+			p.results[op][r] = requests.WithLabelValues(name, opNames[op], resultNames[r])
 		}
 	}
 	return p
+}
+
+// peerCollector has the series of the peers that are members now.
+type peerCollector struct{ c *Coordinator }
+
+// Describe implements prometheus.Collector.
+func (peerCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, s := range newPeerMetrics("").series {
+		s.Describe(ch)
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (pc peerCollector) Collect(ch chan<- prometheus.Metric) {
+	seen := map[string]bool{} // two nodes that join at once may have one name for a moment
+	for _, id := range pc.c.Others() {
+		if p := pc.c.peer(id); !seen[p.name] {
+			seen[p.name] = true
+			for _, s := range p.series {
+				s.Collect(ch)
+			}
+		}
+	}
 }
 
 // failure counts a request that failed and hands its error on.

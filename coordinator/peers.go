@@ -31,15 +31,35 @@ type peer struct {
 	fullUntil time.Time
 }
 
-// peer finds a member's record. The records are as many as the members that
-// this process ever met.
+// peer finds a member's record.
 func (c *Coordinator) peer(id ring.NodeID) *peer {
 	if p, ok := c.peers.Load(id); ok {
 		return p.(*peer)
 	}
-	p := &peer{peerMetrics: c.metrics.peer(id), health: health.New(health.Config{})}
+	p := &peer{peerMetrics: newPeerMetrics(c.opts.PeerName(id)), health: health.New(health.Config{})}
 	actual, _ := c.peers.LoadOrStore(id, p)
 	return actual.(*peer)
+}
+
+// Others lists the members but for this node, in the order of the ring's member list.
+func (c *Coordinator) Others() (ids []ring.NodeID) {
+	if v := c.replica.View(); v != nil {
+		for _, m := range v.Ring().Members() {
+			if m.ID != c.self {
+				ids = append(ids, m.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// forgetPeers drops the records of all but these members, and of those that were renamed.
+func (c *Coordinator) forgetPeers(members []ring.NodeID) {
+	for key, p := range c.peers.Range {
+		if id := key.(ring.NodeID); !slices.Contains(members, id) || p.(*peer).name != c.opts.PeerName(id) {
+			c.peers.Delete(id)
+		}
+	}
 }
 
 // outcomeOf says what an error of a call tells about the peer.
@@ -196,14 +216,10 @@ func (c *Coordinator) preferred(nodes []ring.NodeID, class health.Class) (order 
 
 // pingDue pings the members that breakers, or the failure detector, keep
 // requests from, so that they are used again without a request at stake.
-func (c *Coordinator) pingDue(ctx context.Context) {
-	v := c.replica.View()
-	if v == nil {
-		return
-	}
-	for _, m := range v.Ring().Members() {
-		if m.ID != c.self && c.isPingDue(m.ID) && c.tasks.start(1) {
-			go c.ping(ctx, m.ID)
+func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID) {
+	for _, id := range members {
+		if c.isPingDue(id) && c.tasks.start(1) {
+			go c.ping(ctx, id)
 		}
 	}
 }
@@ -251,23 +267,15 @@ func (c *Coordinator) hintsFull(id ring.NodeID) {
 
 // Peers is how the other members look from here, in the order of the ring's
 // member list.
-func (c *Coordinator) Peers() []PeerStatus {
-	v := c.replica.View()
-	if v == nil {
-		return nil
-	}
-	var peers []PeerStatus
-	for _, m := range v.Ring().Members() {
-		if m.ID == c.self {
-			continue
-		}
-		alive := c.opts.Membership.Alive(m.ID)
-		p, now := c.peer(m.ID), time.Now()
+func (c *Coordinator) Peers() (peers []PeerStatus) {
+	for _, id := range c.Others() {
+		alive := c.opts.Membership.Alive(id)
+		p, now := c.peer(id), time.Now()
 		p.mu.Lock()
 		s := p.health.Snapshot(now)
 		usable := p.health.Usable(now, alive)
 		p.mu.Unlock()
-		peers = append(peers, PeerStatus{Node: m.ID, Usable: usable, Breaker: s.Breaker, InFlight: s.InFlight,
+		peers = append(peers, PeerStatus{Node: id, Usable: usable, Breaker: s.Breaker, InFlight: s.InFlight,
 			ReadP95: s.ReadP95, WriteP95: s.WriteP95})
 	}
 	return peers

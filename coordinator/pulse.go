@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/gossip/rpc"
+	"starling/ring"
 )
 
 // A process that stood still (stopped, or starved of its processor) finds puts
@@ -22,7 +23,10 @@ import (
 // What another node forwarded is refused: its sender, if it still waits, is told
 // that nothing happened, and has other owners to ask.
 const (
-	pulseEvery = 50 * time.Millisecond
+	// pulseEvery is the time between two beats, which are most of what an idle node does.
+	pulseEvery = 100 * time.Millisecond
+	// freeze is how long a break must be for an operator to hear of it, if there are many.
+	freeze = 3 * pulseEvery
 	// standstill is how long a break must be to count. Peers give a node up
 	// after a second of silence, which may have begun before the break did.
 	standstill = 500 * time.Millisecond
@@ -38,6 +42,9 @@ type pulse struct {
 	beats  atomic.Int64 // when the last beat was, as nanoseconds since origin; 0: none yet
 	broke  atomic.Int64 // when the last break that has ended began
 	woke   atomic.Int64 // when it ended; 0: there was none
+
+	freezes atomic.Uint64
+	frozen  atomic.Int64 // their sum, in nanoseconds
 }
 
 func newPulse() pulse { return pulse{origin: time.Now().Add(-time.Nanosecond)} }
@@ -47,6 +54,10 @@ func newPulse() pulse { return pulse{origin: time.Now().Add(-time.Nanosecond)} }
 func (p *pulse) beat(now time.Time) time.Duration {
 	at, last := int64(now.Sub(p.origin)), p.beats.Load()
 	gap := time.Duration(at - last)
+	if last != 0 && gap >= freeze {
+		p.freezes.Add(1)
+		p.frozen.Add(int64(gap - pulseEvery/2))
+	}
 	if last == 0 || gap < standstill {
 		gap = 0
 	} else {
@@ -55,6 +66,12 @@ func (p *pulse) beat(now time.Time) time.Duration {
 	}
 	p.beats.Store(at)
 	return gap
+}
+
+// Frozen says how often this process has stood still for a quarter of a second or more, and
+// for about how long in all.
+func (c *Coordinator) Frozen() (times uint64, total time.Duration) {
+	return c.pulse.freezes.Load(), time.Duration(c.pulse.frozen.Load())
 }
 
 // stop ends the watch: no beat is expected any more.
@@ -79,12 +96,18 @@ func (c *Coordinator) pulseLoop(ctx context.Context) {
 	defer c.pulse.stop()
 	tick := time.NewTicker(pulseEvery)
 	defer tick.Stop()
+	var view *ring.View
+	var others []ring.NodeID
 	for {
 		if gap := c.pulse.beat(time.Now()); gap > 0 {
 			c.metrics.standstills.Inc()
 			c.opts.Logger.Warn("coordinator: the process stood still; puts that were waiting for it may be out of date", "duration", gap)
 		}
-		c.pingDue(ctx)
+		if v := c.replica.View(); v != view {
+			view, others = v, c.Others()
+			c.forgetPeers(others)
+		}
+		c.pingDue(ctx, others)
 		select {
 		case <-ctx.Done():
 			return

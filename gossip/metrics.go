@@ -26,7 +26,7 @@ var (
 		"Members in the cluster map, by state and by whether this node believes them alive.",
 		[]string{"state", "alive"}, nil)
 	mapHashDesc = prometheus.NewDesc("starling_cluster_map_hash",
-		"The upper 53 bits of the cluster map's hash, a number that nodes with the same map share.", nil, nil)
+		"A hash of who owns what by this node's cluster map, the same at nodes that agree. Purges and restarts do not change it.", nil, nil)
 	healthDesc = prometheus.NewDesc("starling_gossip_health_score",
 		"How far this node lags behind in failure detection: 0 when on time, higher when slow, for example for lack of CPU.", nil, nil)
 )
@@ -89,7 +89,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		c.Collect(ch)
 	}
 	// A float64 holds 53 bits exactly.
-	ch <- prometheus.MustNewConstMetric(mapHashDesc, prometheus.GaugeValue, float64(m.g.MapHash()>>11))
+	ch <- prometheus.MustNewConstMetric(mapHashDesc, prometheus.GaugeValue, float64(m.g.Map().LayoutHash()>>11))
 	if ml := m.g.list.Load(); ml != nil {
 		ch <- prometheus.MustNewConstMetric(healthDesc, prometheus.GaugeValue, float64(ml.GetHealthScore()))
 	}

@@ -24,18 +24,16 @@ func (g *Gossip) Reach(ctx context.Context, id ring.NodeID) (time.Duration, erro
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	name := nodeName(p.ID, p.Boot)
-	for _, n := range ml.Members() {
-		if n.Name != name {
-			continue
-		}
-		start := time.Now() // what Ping tells counts from after the packet was sent
-		if _, err := ml.Ping(name, packetAddr(n.Address())); err != nil {
-			return 0, fmt.Errorf("gossip: %s: %w", n.Address(), err)
-		}
-		return time.Since(start), nil
+	// The address is the map's: memberlist lists its nodes by pointers to what it goes on changing.
+	r, ok := g.Map().Member(id)
+	if !ok {
+		return 0, fmt.Errorf("%w: %v", ErrUnknownMember, id)
 	}
-	return 0, fmt.Errorf("%w: %v is not alive", ErrUnknownMember, id)
+	start := time.Now() // what Ping tells counts from after the packet was sent
+	if _, err := ml.Ping(nodeName(p.ID, p.Boot), packetAddr(r.Gossip)); err != nil {
+		return 0, fmt.Errorf("gossip: %s: %w", r.Gossip, err)
+	}
+	return time.Since(start), nil
 }
 
 // packetAddr is a host:port as an address of packets.

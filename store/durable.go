@@ -87,7 +87,7 @@ func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
 		defer s.pacer.end()
 		begun := time.Now()
 		s.must(b.SyncWait())
-		s.syncWaits.Observe(time.Since(begun).Seconds())
+		s.synced(time.Since(begun))
 		s.horizon.raise(seq)
 		return b.Close() // it only gives back memory
 	}

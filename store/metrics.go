@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,8 @@ type counts struct {
 	actors, retries, corruptions, backgroundErrors, slowDisk atomic.Uint64
 	hintsStored, hintsRefused, hintsDeleted                  atomic.Uint64
 	purged, pruned, expired, healed                          atomic.Uint64
+	syncs, slowSyncs                                         atomic.Uint64
+	usedBytes                                                atomic.Int64 // as last measured
 
 	mu         sync.Mutex
 	stalls     uint64
@@ -55,6 +58,50 @@ func (c *counts) stallTotals() (n uint64, total time.Duration) {
 		total += time.Since(c.stallSince)
 	}
 	return c.stalls, total
+}
+
+// slowSync is how long a write may wait for the disk before that counts as slow.
+const slowSync = 100 * time.Millisecond
+
+// synced counts a write that has waited for the disk.
+func (s *Store) synced(took time.Duration) {
+	s.syncWaits.Observe(took.Seconds())
+	s.counts.syncs.Add(1)
+	if took > slowSync {
+		s.counts.slowSyncs.Add(1)
+	}
+}
+
+// Stats says how a store is. What it counts, it has counted since it was opened.
+type Stats struct {
+	// UsedBytes is its size, up to ten seconds ago. FreeBytes and TotalBytes are those of
+	// its disk, -1 if unknown. While it is Full it refuses new values.
+	UsedBytes, FreeBytes, TotalBytes int64
+	Full                             bool
+	// Syncs counts the writes that waited for the disk, SlowSyncs those that waited over
+	// 100 ms, and Hangs the disk operations that took seconds.
+	Syncs, SlowSyncs, Hangs uint64
+	// Stalled is how long the engine held up writes.
+	Stalled time.Duration
+	// Corruptions counts the damaged blocks that were met, Damaged the partitions that
+	// have yet to be healed.
+	Corruptions uint64
+	Damaged     int
+	// Hints and HintBytes are those that it keeps now.
+	Hints, HintBytes           int64
+	HintsDeleted, HintsRefused uint64
+}
+
+// Stats does not ask the engine, so it answers even while the disk hangs.
+func (s *Store) Stats() Stats {
+	c, hints := &s.counts, s.hints.total()
+	_, stalled := c.stallTotals()
+	return Stats{
+		UsedBytes: c.usedBytes.Load(), FreeBytes: s.space.avail.Load(), TotalBytes: s.space.total.Load(), Full: s.space.full.Load(),
+		Syncs: c.syncs.Load(), SlowSyncs: c.slowSyncs.Load(), Hangs: c.slowDisk.Load(), Stalled: stalled,
+		Corruptions: c.corruptions.Load(), Damaged: len(slices.Concat(s.Damaged()...)),
+		Hints: hints.hints, HintBytes: hints.bytes, HintsDeleted: c.hintsDeleted.Load(), HintsRefused: c.hintsRefused.Load(),
+	}
 }
 
 // sample is what a scrape sees.

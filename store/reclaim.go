@@ -93,6 +93,7 @@ func (s *Store) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimEvery)
 	defer tick.Stop()
 	for {
+		s.counts.usedBytes.Store(int64(s.db.Metrics().DiskSpaceUsage()))
 		quiet := true // there is nothing more urgent on a full disk
 		select {
 		case <-ctx.Done():

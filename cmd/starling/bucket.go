@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/config/words"
 )
 
 // newBucketCommand is about what buckets differ in.
@@ -239,7 +240,7 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	for _, b := range list {
 		p, is := b.Properties, map[bool]string{true: "yes", false: "no"}
 		t.add(plain, b.Name, is[b.Declared], is[b.Incarnation > 0], p.Conflicts, consistencyText(p), ttlText(p.TTL),
-			orDefault(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), orDefault(p.MaxValueBytes, bytesText))
+			orDefault(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), orDefault(p.MaxValueBytes, words.Bytes))
 	}
 	return a.printTable(t)
 }

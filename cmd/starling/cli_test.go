@@ -77,22 +77,32 @@ func TestStatusOfARemovedMember(t *testing.T) {
 	}
 }
 
-// A member that is alive and does not answer this node is not well.
+// A cluster is not settled while the asked node sends a member no requests.
 func TestStatusOfAnOpenBreaker(t *testing.T) {
 	f := newFakeNode(t)
-	f.cluster(func(m []map[string]any) { m[1]["breaker"] = "open" })
-	if got := newCLI(t, f.URL).run("status"); got.code != 4 || !strings.Contains(got.out, "n1 sends no requests to n2") {
-		t.Errorf("exit code %d: %s", got.code, got.out)
+	for breaker, want := range map[string]string{"open": `"settled": false`, "half_open": `"settled": true`} {
+		f.cluster(func(m []map[string]any) { m[1]["breaker"] = breaker })
+		if got := newCLI(t, f.URL).run("status", "-o", "json"); !strings.Contains(got.out, want) {
+			t.Errorf("%s: %+v", breaker, got)
+		}
 	}
-	f.cluster(func(m []map[string]any) { m[1]["breaker"] = "half_open" })
-	if got := newCLI(t, f.URL).run("status"); got.code != 0 {
-		t.Errorf("exit code %d: %s", got.code, got.out)
+}
+
+func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
+	f := newFakeNode(t)
+	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["alive"] = stateRemoved, false })
+	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || strings.Contains(got.out, "n3") {
+		t.Errorf("%+v", got)
+	}
+	if got := newCLI(t, f.URL).run("status", "--removed"); got.code != exitDone || !strings.Contains(got.out, "n3    removed") {
+		t.Errorf("%+v", got)
 	}
 }
 
 func TestStatusBeforeJoining(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
+	f.docs["/v1/health"] = client.Health{Findings: []client.Finding{{Severity: client.Planned, Summary: "n1 has not joined a cluster."}}}
 	if got := newCLI(t, f.URL).run("status"); got.code != 4 || !strings.Contains(got.out, "not joined") {
 		t.Errorf("exit code %d: %s", got.code, got.out)
 	}

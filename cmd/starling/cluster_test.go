@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/config/words"
 )
 
 // planDoc is a plan in which n3 leaves and n4 joins.
@@ -258,13 +259,13 @@ func TestPlanTexts(t *testing.T) {
 		"0 nodes or 2 zones":                              failuresText(client.Failures{Zones: 2}),
 		"3 partitions (4, 2, 9)":                          partitionsText([]int{4, 2, 9}),
 		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)": partitionsText(make([]int, 11)),
-		"0 B":         bytesText(0),
-		"1023 B":      bytesText(1023),
-		"1.0 KiB":     bytesText(1 << 10),
-		"999.9 KiB":   bytesText(1023897),
-		"1.0 MiB":     bytesText(1<<20 - 1),
-		"1.5 GiB":     bytesText(3 << 29),
-		"8.0 EiB":     bytesText(1<<63 - 1),
+		"0 B":         words.Bytes(0),
+		"1023 B":      words.Bytes(1023),
+		"1.0 KiB":     words.Bytes(1 << 10),
+		"999.9 KiB":   words.Bytes(1023897),
+		"1.0 MiB":     words.Bytes(1<<20 - 1),
+		"1.5 GiB":     words.Bytes(3 << 29),
+		"8.0 EiB":     words.Bytes(1<<63 - 1),
 		"1 s":         durationText(0.2),
 		"119 s":       durationText(118.5),
 		"10 min 10 s": durationText(610),

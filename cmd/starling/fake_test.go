@@ -171,6 +171,7 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 	}
 	ring[1]["zone"], ring[2]["alive"] = "rack-2", false
 	change(members)
+	f.docs["/v1/health"] = healthOf(members)
 	f.docs["/v1/cluster"] = map[string]any{
 		"cluster_id": strings.Repeat("ab", 16), "map_hash": "00000000deadbeef", "partitions": 8, "replicas": 2, "node": "n1", "members": members,
 	}

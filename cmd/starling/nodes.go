@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"strings"
 	"sync"
 
 	"starling/client"
@@ -40,27 +38,4 @@ func remaining(members []client.Member) (list []client.Member) {
 		}
 	}
 	return list
-}
-
-// samples are metrics by name; of those with labels, the sum.
-type samples map[string]float64
-
-// parseSamples reads the text of /metrics.
-func parseSamples(text []byte) samples {
-	s := samples{}
-	for line := range strings.Lines(string(text)) {
-		name, value, ok := strings.Cut(strings.TrimSpace(line), " ")
-		if !ok || name == "#" {
-			continue
-		}
-		name, _, _ = strings.Cut(name, "{")
-		if i := strings.LastIndexByte(value, ' '); i >= 0 { // label values may have spaces
-			value = value[i+1:]
-		}
-		var v float64
-		if err := json.Unmarshal([]byte(value), &v); err == nil {
-			s[name] += v
-		}
-	}
-	return s
 }

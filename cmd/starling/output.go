@@ -97,6 +97,27 @@ func (a *app) printLine(s style, format string, args ...any) error {
 	return err
 }
 
+// lines are text for standard output.
+type lines []styledLine
+
+type styledLine struct {
+	style style
+	text  string
+}
+
+func (l *lines) add(s style, format string, args ...any) {
+	*l = append(*l, styledLine{s, fmt.Sprintf(format, args...)})
+}
+
+func (a *app) printLines(l lines) error {
+	for _, line := range l {
+		if err := a.printLine(line.style, "%s", line.text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // note tells people something beside the result.
 func (a *app) note(format string, args ...any) {
 	_, _ = fmt.Fprintln(a.err, printable(fmt.Sprintf(format, args...))) // a lost note is no failure

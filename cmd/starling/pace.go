@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/config"
+	"starling/config/words"
 )
 
 // What may be asked for in the place of a rate.
@@ -24,7 +25,7 @@ func paceText(p *client.Pace) string {
 	if p.Held {
 		return "held"
 	}
-	return bytesText(p.BytesPerSecond) + "/s"
+	return words.Bytes(p.BytesPerSecond) + "/s"
 }
 
 // paceCall asks one member for its pace, or for another.
@@ -221,24 +222,7 @@ func (a *app) printPaces(answers []memberAnswer[client.Pace]) error {
 		case r.doc.BytesPerSecond != r.doc.Setting:
 			line = amber
 		}
-		t.add(line, r.member.Name, paceText(r.doc), bytesText(r.doc.Setting)+"/s", dash(formatTime(r.doc.Until.Time)))
+		t.add(line, r.member.Name, paceText(r.doc), words.Bytes(r.doc.Setting)+"/s", dash(formatTime(r.doc.Until.Time)))
 	}
 	return a.printTable(t)
-}
-
-// checkPace tells of the nodes whose pace somebody has changed.
-func checkPace(seen []patient) (found []finding) {
-	for _, p := range seen {
-		if p.pace == nil || p.pace.BytesPerSecond == p.pace.Setting {
-			continue
-		}
-		how := "go at " + paceText(p.pace)
-		if p.pace.Held {
-			how = "are held"
-		}
-		found = append(found, finding{Level: levelNote, Node: p.Name,
-			Detail: fmt.Sprintf("transfers %s until %s, the setting is %s/s", how, dash(formatTime(p.pace.Until.Time)), bytesText(p.pace.Setting)),
-			Advice: "It ends by itself. To end it now: starling cluster pace default"})
-	}
-	return found
 }

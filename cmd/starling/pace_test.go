@@ -186,25 +186,3 @@ func TestRates(t *testing.T) {
 		}
 	}
 }
-
-// A doctor hears of the pace where the node says it, and only then.
-func TestDoctorPace(t *testing.T) {
-	nodes := fakeNodes(t)
-	nodes[1].docs[pacePath] = client.Pace{Held: true, Setting: 1 << 20, Until: client.Time{Time: time.Date(2026, 3, 1, 21, 0, 0, 0, time.UTC)}}
-	nodes[2].docs[pacePath] = client.Pace{BytesPerSecond: 1 << 20, Setting: 1 << 20}
-	got := newCLI(t, nodes[0].URL).run("doctor", "-o", "json")
-	var doc doctorDoc
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitDone {
-		t.Fatalf("%+v, %v", got, err)
-	}
-	var found []finding
-	for _, f := range doc.Findings {
-		if f.Check == "pace" {
-			found = append(found, f)
-		}
-	}
-	if len(found) != 2 || found[0].Level != levelOK || found[1].Level != levelNote || found[1].Node != "n2" ||
-		found[1].Detail != "transfers are held until 2026-03-01T21:00:00Z, the setting is 1.0 MiB/s" || !strings.Contains(found[1].Advice, "starling cluster pace default") {
-		t.Errorf("%+v", found)
-	}
-}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 
 	"starling/client"
 	"starling/config/words"
@@ -40,7 +41,7 @@ func (a *app) printPlan(p *client.Plan) error {
 			state += ",down"
 		}
 		t.add(line, n.Node, state, strconv.Itoa(n.PartitionsBefore), strconv.Itoa(n.PartitionsAfter),
-			strconv.Itoa(n.In), strconv.Itoa(n.Out), bytesText(n.BytesIn), bytesText(n.BytesSent))
+			strconv.Itoa(n.In), strconv.Itoa(n.Out), words.Bytes(n.BytesIn), words.Bytes(n.BytesSent))
 	}
 	if err := a.printTable(t); err != nil {
 		return err
@@ -73,7 +74,7 @@ func movesText(p *client.Plan) string {
 		return "nothing is to be copied"
 	}
 	text := fmt.Sprintf("%s to make, of %s, %s together", words.Count(p.Replicas, "copy"),
-		words.Count(p.Partitions, "partition"), bytesText(p.Bytes))
+		words.Count(p.Partitions, "partition"), words.Bytes(p.Bytes))
 	if p.Seconds > 0 {
 		text += ", in about " + durationText(p.Seconds)
 	}
@@ -116,30 +117,8 @@ func partitionsText(partitions []int) string {
 	return text + ")"
 }
 
-// bytesText is a size as people read it.
-func bytesText(n int64) string {
-	const units = "KMGTPE"
-	if n < 1<<10 {
-		return fmt.Sprintf("%d B", n)
-	}
-	value, unit := float64(n)/(1<<10), 0
-	for value >= 999.95 && unit < len(units)-1 {
-		value /= 1 << 10
-		unit++
-	}
-	return fmt.Sprintf("%.1f %ciB", value, units[unit])
-}
-
 // durationText is a time as people read it, to the second or, from an hour on,
 // to the minute.
 func durationText(seconds float64) string {
-	n := max(1, int64(math.Ceil(seconds)))
-	switch {
-	case n < 120:
-		return fmt.Sprintf("%d s", n)
-	case n < 3600:
-		return fmt.Sprintf("%d min %02d s", n/60, n%60)
-	default:
-		return fmt.Sprintf("%d h %02d min", n/3600, n%3600/60)
-	}
+	return words.Duration(time.Duration(min(max(1, math.Ceil(seconds)), math.MaxInt32)) * time.Second)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,10 +16,11 @@ func newSafeToStopCommand(a *app) *cobra.Command {
 		Short: "Say whether a node may be stopped without harm",
 		Long: `Say whether a node can be stopped for a while, for example for an upgrade, and
 every partition still has a quorum of owners. Without NODE it is about the node
-that --endpoint names.
+that --endpoint names. The findings of starling status are shown, and count: no
+quorum may depend on a node that is full, slow, freezing or cut off.
 
 If it is not safe the exit code is 4 and the reasons are listed, by KIND:
-  quorum     partitions would have too few owners that answer
+  quorum     partitions would have too few owners to rely on
   hints      the node keeps writes that are nowhere else
   transfer   the node is sending or receiving data
   unknown    a node could not be asked
@@ -53,6 +55,15 @@ func (a *app) safeToStop(ctx context.Context, args []string) error {
 func (a *app) printSafety(s *client.Safety) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
+	}
+	var text lines
+	for _, f := range s.Findings {
+		if f.Severity != client.Note {
+			text.finding(f, time.Now())
+		}
+	}
+	if err := a.printLines(text); err != nil {
+		return err
 	}
 	if len(s.Reasons) > 0 {
 		t := newTable("KIND", "PARTITIONS", "DETAIL")

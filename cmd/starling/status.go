@@ -24,16 +24,21 @@ const (
 
 // statusDoc is the JSON of status.
 type statusDoc struct {
-	ClusterID  string   `json:"cluster_id"`
-	MapHash    string   `json:"map_hash"`
-	Partitions int      `json:"partitions"`
-	Replicas   int      `json:"replicas"`
-	SeenBy     string   `json:"seen_by"`
-	Healthy    bool     `json:"healthy"`
-	Problems   []string `json:"problems"`
+	ClusterID  string           `json:"cluster_id"`
+	MapHash    string           `json:"map_hash"`
+	Partitions int              `json:"partitions"`
+	Replicas   int              `json:"replicas"`
+	SeenBy     string           `json:"seen_by"`
+	Healthy    bool             `json:"healthy"`
+	At         client.Time      `json:"at"`
+	Findings   []client.Finding `json:"findings"`
+	// Settled: the asked node sends requests to every member, and no data moves.
+	Settled bool `json:"settled"`
 	// Convergence is without its pairs; nil where the node could not say.
 	Convergence *client.Convergence `json:"convergence,omitempty"`
 	Members     []statusMember      `json:"members"`
+
+	cluster *client.Cluster
 }
 
 // statusMember is a member with what is not known of it: that is zero.
@@ -74,26 +79,30 @@ func newStatusMember(m *client.Member) statusMember {
 }
 
 func newStatusCommand(a *app) *cobra.Command {
-	var watch bool
+	var watch, removed bool
 	o := watchOptions{pause: watchPause}
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the members of the cluster and whether it is healthy",
-		Long: `Show one line for each member: its state; whether the node that was asked believes
-it alive, and sends it requests (BREAKER closed), tries it again (half_open) or
-sends it none (open); how many partitions it owns, and its share of all replicas
-(OWNED%); partitions that are still being copied to it (PENDING); and the hints
-that it holds for others (? if unknown). The last line says whether the replicas
-are proven equal; starling convergence has the details.
+		Long: `Show one line for each member: its state; whether any member reaches it (ALIVE);
+whether the node that was asked sends it requests (BREAKER closed), tries it again
+(half_open) or sends it none (open); how many partitions it owns, and its share of
+all replicas (OWNED%); partitions that are still being copied to it (PENDING); and
+the hints that it holds for others (? if unknown).
 
-The exit code is 4 if a member is not alive, its breaker is open, or a partition
-is pending.
+Below are the findings, worst first: what is wrong, since when, what it means for
+clients, and what to do. They are the same as in starling doctor, the console and
+the alerts. The last line says whether the replicas are proven equal; starling
+convergence has the details.
 
-With --watch the table is refreshed, with a progress bar for each member that
-receives or hands over data, until Ctrl-C, until --timeout if given, or with
---until-settled until nothing moves. The exit code is then 0, or 1 if data still
-moved at the end of --until-settled. Without a terminal every refresh prints a
-block, or a JSON document.`,
+The exit code is 4 if there is a finding that is not a note: a fault, or a restart,
+join or leave that is not over.
+
+With --watch the table is refreshed, with what has changed and a progress bar for
+each member that receives or hands over data, until Ctrl-C, until --timeout if
+given, or with --until-settled until nothing moves. The exit code is then 0, or 1
+if data still moved at the end of --until-settled. Without a terminal a block is
+printed whenever something has changed; a JSON document at every refresh.`,
 		Example: `  starling status
   starling status --watch
   starling status --watch --until-settled --timeout 1h
@@ -102,6 +111,7 @@ block, or a JSON document.`,
 		Args: exactly(),
 	}
 	f := cmd.Flags()
+	f.BoolVar(&removed, "removed", false, "also list the members that were removed")
 	f.BoolVar(&watch, "watch", false, "refresh the status until interrupted")
 	f.DurationVar(&o.pause, "interval", o.pause, "time between refreshes, with --watch")
 	f.BoolVar(&o.untilSettled, "until-settled", false, "end when no member joins, leaves or receives data, with --watch")
@@ -109,23 +119,29 @@ block, or a JSON document.`,
 		switch {
 		case watch && o.pause < leastWatchPause:
 			return usagef("--interval %v: %v or more is allowed", o.pause, leastWatchPause)
+		case watch && removed:
+			return usagef("--removed is not for --watch, which says when a member is removed")
 		case watch:
 			return a.watchStatus(cmd.Context(), o)
 		case f.Changed("interval") || o.untilSettled:
 			return usagef("--interval and --until-settled are for --watch")
 		}
-		return a.showStatus(cmd.Context())
+		return a.showStatus(cmd.Context(), removed)
 	}
 	return cmd
 }
 
-func (a *app) showStatus(ctx context.Context) error {
-	doc, err := ask(ctx, a, (*client.Client).Cluster)
+func (a *app) showStatus(ctx context.Context, removed bool) error {
+	s, err := ask(ctx, a, askStatus)
 	if err != nil {
 		return err
 	}
-	s := statusOf(doc)
-	convergence, unknown := a.convergence(ctx, doc)
+	for _, m := range byName(s.cluster.Members) {
+		if removed && m.State == stateRemoved {
+			s.Members = append(s.Members, newStatusMember(&m))
+		}
+	}
+	convergence, unknown := a.convergence(ctx, s.cluster)
 	s.Convergence = convergence
 	if err := errors.Join(a.printStatus(&s), a.printLeaving(&s), a.printConverged(convergence, unknown)); err != nil {
 		return err
@@ -179,20 +195,26 @@ func (a *app) printConverged(doc *client.Convergence, unknown error) error {
 	}
 }
 
-// statusOf judges what a node said.
-func statusOf(doc *client.Cluster) statusDoc {
+// askStatus asks a node for its judgement and its members.
+func askStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
+	health, err := c.Health(ctx)
+	if err != nil {
+		return statusDoc{}, err
+	}
+	doc, err := c.Cluster(ctx)
+	if err != nil {
+		return statusDoc{}, err
+	}
+	return statusOf(doc, health), nil
+}
+
+func statusOf(doc *client.Cluster, health *client.Health) statusDoc {
+	members := remaining(doc.Members)
 	s := statusDoc{
-		ClusterID: doc.ID, MapHash: doc.MapHash, Partitions: doc.Partitions, Replicas: doc.Replicas,
-		SeenBy: doc.Node, Problems: []string{}, Members: make([]statusMember, len(doc.Members)),
+		ClusterID: doc.ID, MapHash: doc.MapHash, Partitions: doc.Partitions, Replicas: doc.Replicas, SeenBy: doc.Node,
+		Healthy: health.Healthy, At: health.At, Findings: health.Findings, Settled: settled(doc),
+		Members: make([]statusMember, len(members)), cluster: doc,
 	}
-	if doc.ID == "" {
-		why := "the node has not joined a cluster"
-		if doc.WaitsFor != "" {
-			why += ": " + doc.WaitsFor
-		}
-		s.Problems = append(s.Problems, why)
-	}
-	members := byName(doc.Members)
 	total, sum := 0, 0
 	for _, m := range members {
 		total += m.Settled
@@ -204,20 +226,9 @@ func statusOf(doc *client.Cluster) statusDoc {
 			sum += m.Settled
 			s.Members[i].OwnedPercent = float64(tenths(sum, total)-before) / 10
 		}
-		if m.State == stateRemoved {
-			continue
-		}
-		switch {
-		case !m.Alive:
-			s.Problems = append(s.Problems, m.Name+" is not alive")
-		case breakerOf(m.Peer) == breakerOpen:
-			s.Problems = append(s.Problems, fmt.Sprintf("%s sends no requests to %s, which does not answer them", doc.Node, m.Name))
-		}
-		if m.Pending > 0 {
-			s.Problems = append(s.Problems, fmt.Sprintf("%s has %d pending partitions", m.Name, m.Pending))
-		}
+		s.Members[i].Alive = health.Up(m.Name)
+		s.Settled = s.Settled && m.Alive && health.Up(m.Name) && breakerOf(m.Peer) != breakerOpen
 	}
-	s.Healthy = len(s.Problems) == 0
 	return s
 }
 
@@ -244,14 +255,7 @@ func (a *app) printStatus(s *statusDoc) error {
 	}
 	t := newTable("NAME", "STATE", "ALIVE", "BREAKER", "OWNED", "OWNED%", "PENDING", "HINTS", "ZONE", "HTTP")
 	for _, m := range s.Members {
-		line := plain
-		switch {
-		case m.State == stateRemoved:
-		case !m.Alive || breakerOf(m.Peer) == breakerOpen:
-			line = red
-		case m.Pending > 0 || m.State != stateActive || m.Draining:
-			line = amber
-		}
+		line := styleOf(s.Findings, m.Name)
 		state, hints := m.State, "?"
 		if m.Draining {
 			state += ",draining"
@@ -265,15 +269,16 @@ func (a *app) printStatus(s *statusDoc) error {
 	if err := a.printTable(t); err != nil {
 		return err
 	}
+	var text lines
 	if s.Healthy {
-		return a.printLine(green, "healthy: %s, %s each", words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
+		text.add(green, "healthy: %s, %s each", words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
 	}
-	for _, p := range s.Problems {
-		if err := a.printLine(red, "unhealthy: %s", p); err != nil {
-			return err
+	for _, f := range s.Findings {
+		if text.finding(f, s.At.Time); f.Fault() {
+			text.advice(f)
 		}
 	}
-	return nil
+	return a.printLines(text)
 }
 
 func yesNo(b bool) string {

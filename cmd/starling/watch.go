@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,8 @@ const (
 	leastWatchPause = 100 * time.Millisecond
 	// rateSamples is over how many looks a rate is taken.
 	rateSamples = 10
+	// shownChanges is how many of the latest changes stay on a terminal.
+	shownChanges = 10
 )
 
 // watchOptions are the flags of status --watch.
@@ -41,7 +44,7 @@ func (a *app) watchStatus(ctx context.Context, o watchOptions) error {
 	defer c.Close()
 	w := newWatch()
 	for first := true; ; first = false {
-		doc, err := c.Cluster(ctx)
+		s, err := askStatus(c, ctx)
 		switch {
 		case ctx.Err() != nil:
 			return endOfWatch(ctx, o)
@@ -50,10 +53,10 @@ func (a *app) watchStatus(ctx context.Context, o watchOptions) error {
 		case err != nil:
 			a.note("%s", message(err))
 		default:
-			if err := a.printWatched(w, doc, time.Now()); err != nil {
+			if err := a.printWatched(w, &s, time.Now()); err != nil {
 				return err
 			}
-			if o.untilSettled && settled(doc) {
+			if o.untilSettled && settled(s.cluster) {
 				return nil
 			}
 		}
@@ -91,38 +94,64 @@ func settled(doc *client.Cluster) bool {
 
 // printWatched shows one look at the cluster: on a terminal in the place of
 // the one before.
-func (a *app) printWatched(w *watch, doc *client.Cluster, now time.Time) error {
-	s := statusOf(doc)
-	lines := w.see(doc.Members, now)
+func (a *app) printWatched(w *watch, s *statusDoc, now time.Time) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
 	}
-	head := formatTime(now.Truncate(time.Second)) + ", as " + dash(doc.Node) + " sees it"
-	if isTerminal(a.out) && a.env("TERM") != "dumb" {
-		if _, err := fmt.Fprint(a.out, "\x1b[H\x1b[2J"); err != nil {
-			return err
-		}
-	} else if w.looks > 1 {
+	stamp := formatTime(now.Truncate(time.Second))
+	progress, changes := w.see(s.cluster.Members, now), w.changes(s, stamp)
+	head := stamp + ", as " + dash(s.SeenBy) + " sees it"
+	switch {
+	case isTerminal(a.out) && a.env("TERM") != "dumb":
+		head, changes = "\x1b[H\x1b[2J"+printable(head), w.log
+	case w.looks == 1:
+	case len(progress)+len(changes) == 0:
+		return nil
+	default:
 		head = "\n" + head
 	}
 	if _, err := fmt.Fprintln(a.out, head); err != nil {
 		return err
 	}
-	if err := a.printStatus(&s); err != nil {
+	if err := a.printStatus(s); err != nil {
 		return err
 	}
-	for _, line := range lines {
-		if err := a.printLine(amber, "%s", line); err != nil {
-			return err
-		}
+	var text lines
+	for _, line := range progress {
+		text.add(amber, "%s", line)
 	}
-	return nil
+	return a.printLines(append(text, changes...))
 }
 
-// watch follows the members that are filled or leave.
+// watch follows the findings, and the members that are filled or leave.
 type watch struct {
 	looks   int
 	motions map[string]*motion // by ID, of those alone that move
+	last    *statusDoc
+	log     lines // the latest changes
+}
+
+// changes says what is different from the last status.
+func (w *watch) changes(s *statusDoc, stamp string) (text lines) {
+	last := cmp.Or(w.last, s)
+	for _, f := range last.Findings {
+		if !slices.ContainsFunc(s.Findings, f.Same) {
+			text.add(green, "%s ended: %s", stamp, f.Summary)
+		}
+	}
+	for _, f := range s.Findings {
+		if !slices.ContainsFunc(last.Findings, f.Same) {
+			text.add(severityStyles[f.Severity], "%s began: %s", stamp, f.Summary)
+		}
+	}
+	for _, m := range byName(s.cluster.Members) {
+		if !slices.ContainsFunc(last.cluster.Members, func(was client.Member) bool { return was.ID == m.ID && was.State == m.State }) {
+			text.add(plain, "%s %s is now %s", stamp, m.Name, m.State)
+		}
+	}
+	w.last, w.log = s, append(w.log, text...)
+	w.log = w.log[max(0, len(w.log)-shownChanges):]
+	return text
 }
 
 // motion is what was seen of one member.
@@ -173,9 +202,9 @@ func (o *motion) line(m client.Member, now time.Time) string {
 	if t := m.Transfer; t != nil && t.BytesTotal > 0 {
 		o.sample(now, t.BytesDone)
 		share = part(t.BytesDone, t.BytesTotal)
-		text = bytesText(t.BytesDone) + " of " + bytesText(t.BytesTotal) + ", " + text
+		text = words.Bytes(t.BytesDone) + " of " + words.Bytes(t.BytesTotal) + ", " + text
 		if rate := o.rate(); rate > 0 {
-			text += ", " + bytesText(int64(rate)) + "/s"
+			text += ", " + words.Bytes(int64(rate)) + "/s"
 			if left := t.BytesTotal - t.BytesDone; left > 0 {
 				text += ", about " + durationText(float64(left)/rate) + " left"
 			}

@@ -107,6 +107,12 @@ func TestSettled(t *testing.T) {
 func watched(t *testing.T, pending ...int) *fakeNode {
 	f := newFakeNode(t)
 	asked := 0
+	f.docs["/v1/health"] = func(*http.Request) any {
+		if pending[min(asked, len(pending)-1)] == 0 {
+			return client.Health{Healthy: true}
+		}
+		return client.Health{Findings: []client.Finding{{Name: "DataMoving", Severity: client.Planned, Summary: "Data moves."}}}
+	}
 	f.docs["/v1/cluster"] = func(*http.Request) any {
 		at := min(asked, len(pending)-1)
 		asked++
@@ -146,7 +152,7 @@ func TestStatusWatch(t *testing.T) {
 
 func TestStatusWatchEnds(t *testing.T) {
 	got := newCLI(t, watched(t, 0).URL).run("status", "--watch", "--interval", "100ms", "--timeout", "350ms")
-	if got.code != exitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") < 2 {
+	if got.code != exitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") != 1 {
 		t.Errorf("a watch of what does not move: %+v", got)
 	}
 	if got := newCLI(t, watched(t, 4).URL).run("status", "--watch", "--until-settled", "--timeout", "30ms"); got.code != exitFailed || !strings.Contains(got.err, "data still moves") {
@@ -160,5 +166,30 @@ func TestStatusOfOneThatLeaves(t *testing.T) {
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["leaving"] = "leaving", "3 hints for n2\x1b[2J" })
 	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || !strings.Contains(got.out, "n3 leaves: waits for 3 hints for n2\uFFFD[2J\n") {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestWatchSaysWhatChanged(t *testing.T) {
+	look := func(state string, alive bool) *statusDoc {
+		health := healthOf([]map[string]any{{"name": "n3", "http": "", "state": state, "alive": alive}})
+		return new(statusOf(&client.Cluster{Members: []client.Member{{Name: "n3", ID: "03", State: state}}}, health))
+	}
+	w := newWatch()
+	for _, step := range []struct {
+		status *statusDoc
+		want   string
+	}{
+		{look(stateActive, true), ""},
+		{look(stateActive, false), "T began: n3 is down.;"},
+		{look(stateActive, false), ""},
+		{look(stateRemoved, false), "T ended: n3 is down.;T n3 is now removed;"},
+	} {
+		got := ""
+		for _, line := range w.changes(step.status, "T") {
+			got += strings.TrimSuffix(line.text, "\x1b[2J") + ";"
+		}
+		if got != step.want {
+			t.Errorf("%q, want %q", got, step.want)
+		}
 	}
 }

@@ -1,9 +1,11 @@
-// Package words puts numbers into sentences. It is pure.
+// Package words puts numbers and lists into sentences. It is pure.
 package words
 
 import (
 	"fmt"
 	"strings"
+	"time"
+	"unicode"
 )
 
 type integer interface {
@@ -28,4 +30,65 @@ func Form[N integer](n N, one, many string) string {
 		return one
 	}
 	return many
+}
+
+// listed is how many items a [List] names before it counts the rest.
+const listed = 8
+
+// List is "n1", "n1 and n2" or "n1, n2 and n3". A long one ends in "and 12 more".
+func List[T any](items []T) string {
+	texts := make([]string, 0, listed+1)
+	for i, item := range items {
+		if i == listed && len(items) > listed+1 {
+			texts = append(texts, fmt.Sprintf("%d more", len(items)-listed))
+			break
+		}
+		texts = append(texts, fmt.Sprint(item))
+	}
+	if len(texts) < 2 {
+		return strings.Join(texts, "")
+	}
+	last := len(texts) - 1
+	return strings.Join(texts[:last], ", ") + " and " + texts[last]
+}
+
+// Bytes is "512 B" or "1.5 GiB".
+func Bytes(n int64) string {
+	const units = "KMGTPE"
+	if n < 1<<10 {
+		return fmt.Sprintf("%d B", n)
+	}
+	value, unit := float64(n)/(1<<10), 0
+	for value >= 999.95 && unit < len(units)-1 {
+		value /= 1 << 10
+		unit++
+	}
+	return fmt.Sprintf("%.1f %ciB", value, units[unit])
+}
+
+// Duration is "300 ms", "90 s", "5 min 00 s", "1 h 30 min" or "12 days".
+func Duration(d time.Duration) string {
+	switch n := int64(d.Round(time.Second).Seconds()); {
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", d.Milliseconds())
+	case n < 120:
+		return fmt.Sprintf("%d s", n)
+	case n < 3600:
+		return fmt.Sprintf("%d min %02d s", n/60, n%60)
+	case n < 5*86400:
+		return fmt.Sprintf("%d h %02d min", n/3600, n%3600/60)
+	default:
+		return fmt.Sprintf("%d days", n/86400)
+	}
+}
+
+// Shell quotes a text unless a shell takes it for one word as it is.
+func Shell(text string) string {
+	special := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._:/-", r)
+	}
+	if text != "" && !strings.ContainsFunc(text, special) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

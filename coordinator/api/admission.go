@@ -33,7 +33,7 @@ func (s *Server) enter(q *keyRequest) *problem {
 		return refusal(&kindOverloaded, q.op, fmt.Sprintf("The limit of %d connections is reached, and none of them is idle.", s.opts.MaxConnections))
 	}
 	if q.admitted = s.admission.enter(); !q.admitted {
-		s.metrics.refused[refusedRequests].Inc()
+		s.metrics.refuse(refusedRequests)
 		return refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d requests at once is reached.", s.opts.MaxInflight))
 	}
 	return nil

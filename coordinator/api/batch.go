@@ -249,7 +249,7 @@ func fail(a *client.ResultDocument, p *problem) {
 func (b *batch) answerGet(a *client.ResultDocument, o *batchOp, res *coordinator.GetResult) {
 	view := b.s.view(&b.q.inBucket, res.Object)
 	live := view.Live
-	b.s.metrics.siblings.Observe(float64(len(live)))
+	b.s.metrics.found(len(live))
 	seen := res.Object.Vector
 	a.Context = b.seal(o, seen)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)

@@ -110,6 +110,7 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+	changed := false
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
 		was := g.Find(name)
 		switch {
@@ -118,12 +119,16 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 		case was.Declared && was.Properties == properties:
 			return was, nil
 		}
+		changed = true
 		return g.Declare(name, properties, s.opts.Self), nil
 	})
 	if p != nil {
 		return p
 	}
-	s.opts.Logger.Info("api: bucket declared", "bucket", name, "from", r.RemoteAddr)
+	if changed { // applications may declare their buckets at every start
+		s.opts.Logger.Info("api: bucket declared", "bucket", name, "from", r.RemoteAddr)
+		s.acted(r, "declared the bucket %s", name)
+	}
 	doc := bucketDocument(known)
 	doc.Pending = pending
 	w.Header()["Cache-Control"] = noStore
@@ -146,6 +151,7 @@ func (s *Server) dropBucket(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	s.opts.Logger.Info("api: bucket dropped", "bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
+	s.acted(r, "dropped the bucket %s", name)
 	w.Header()["Cache-Control"] = noStore
 	if len(pending) == 0 {
 		w.WriteHeader(http.StatusNoContent)

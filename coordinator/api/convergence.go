@@ -301,6 +301,7 @@ func (s *Server) startRepair(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
+	s.acted(r, "started a repair")
 	wanted := wantedMembers(m)
 	if local {
 		wanted = []ring.NodeID{s.opts.Self}

@@ -28,7 +28,7 @@ func (s *Server) diagnose() (done func(), p *problem) {
 	case s.diagnoses <- struct{}{}:
 		return func() { <-s.diagnoses }, nil
 	default:
-		s.metrics.refused[refusedRequests].Inc()
+		s.metrics.refuse(refusedRequests)
 		return nil, refusal(&kindOverloaded, opAdmin, fmt.Sprintf("This node's limit of %d questions to the other members at once is reached.", maxDiagnoses))
 	}
 }

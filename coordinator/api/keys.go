@@ -131,7 +131,7 @@ func refusal(k *kind, o op, detail string) *problem {
 
 // crowded is the refusal of bytes that are not free.
 func (s *Server) crowded(q *keyRequest) *problem {
-	s.metrics.refused[refusedBytes].Inc()
+	s.metrics.refuse(refusedBytes)
 	return refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d bytes for the values of requests being served is reached.", s.opts.MaxInflightBytes))
 }
 

@@ -119,7 +119,7 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 		if q.r.Context().Err() != nil {
 			return coordinator.ListPage{}, nil, s.problemOf(ctx.Err(), false, q.cluster) // the caller has gone
 		}
-		s.metrics.refused[refusedRequests].Inc()
+		s.metrics.refuse(refusedRequests)
 		return coordinator.ListPage{}, nil, refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d listings at once is reached.", maxListings))
 	}
 	held := int64(listBytes)

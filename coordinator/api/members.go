@@ -19,6 +19,7 @@ import (
 // the change itself. Clients wait longer than for both.
 const (
 	planTimeout   = reportTimeout
+	safetyTimeout = 10 * time.Second
 	changeTimeout = 2 * time.Second
 )
 
@@ -50,12 +51,29 @@ func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 			return p
 		}
 		s.opts.Logger.Info("api: change of the members", "kind", kind, "node", req.Node, "by", req.By, "force", req.Force, "from", r.RemoteAddr)
+		s.acted(r, "%s", req.describe(m))
 		m = s.opts.Cluster.Map()
 		mem, _ := m.Member(req.Node) // a record never goes
 		w.Header()["Cache-Control"] = noStore
 		writeJSON(w, http.StatusAccepted, client.Change{Node: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Plan: *plan})
 		return nil
 	}
+}
+
+// describe says what somebody did who made the change.
+func (req ChangeRequest) describe(m state.Map) (text string) {
+	switch name := nodeName(m, req.Node); req.Kind {
+	case ChangeLeave:
+		text = "told " + name + " to leave"
+	case ChangeRemove:
+		text = "removed " + name
+	case ChangeReplace:
+		text = "replaced " + name + " with " + nodeName(m, req.By)
+	}
+	if req.Force {
+		text += " by force"
+	}
+	return text
 }
 
 // topologyOffered is the answer where this node cannot say or change anything
@@ -411,14 +429,14 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	defer done()
-	ctx, cancel := context.WithTimeout(r.Context(), planTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), safetyTimeout)
 	defer cancel()
-	safety, err := s.opts.Topology.SafeToStop(ctx, id)
+	safety, findings, err := s.opts.Topology.SafeToStop(ctx, id)
 	m = s.opts.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
-	doc := client.Safety{Node: nodeName(m, id), Safe: safety.Safe, Reasons: []client.SafetyReason{}}
+	doc := client.Safety{Node: nodeName(m, id), Safe: safety.Safe, Reasons: []client.SafetyReason{}, Findings: append([]client.Finding{}, findings...)}
 	for _, r := range safety.Reasons {
 		doc.Reasons = append(doc.Reasons, client.SafetyReason{Kind: r.Kind, Partitions: r.Partitions, Detail: named(m, r.Detail)})
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/client"
 	"starling/gossip/rpc"
 	"starling/gossip/state"
 	"starling/gossip/topology"
@@ -39,10 +40,12 @@ func (f *fakeTopology) Plan(ctx context.Context, c topology.Change) (topology.Pl
 	return f.plan, f.err
 }
 
-func (f *fakeTopology) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, error) {
-	wantDeadline(f.t, ctx)
+func (f *fakeTopology) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error) {
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > safetyTimeout {
+		f.t.Errorf("deadline %v", deadline)
+	}
 	f.asked = append(f.asked, id)
-	return f.safety, f.err
+	return f.safety, nil, f.err
 }
 
 func (f *fakeTopology) Change(ctx context.Context, req ChangeRequest) error {
@@ -448,7 +451,7 @@ func TestSafeToStop(t *testing.T) {
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "does not offer")
 	f, top := serveTopology(t)
 	top.safety = topology.Safety{Safe: true}
-	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(`{"node":"n1","safe":true,"reasons":[]}`)
+	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(`{"node":"n1","safe":true,"reasons":[],"findings":[]}`)
 	f.do("HEAD", "/v1/cluster/safe-to-stop?node=n2", "").want(200)
 	top.safety = topology.Safety{Reasons: []topology.Reason{
 		{Kind: topology.KindQuorum, Partitions: 4, Detail: "4 partitions would have 1 owner: " + nodeID(4).String() + " is down."},
@@ -457,7 +460,7 @@ func TestSafeToStop(t *testing.T) {
 	}}
 	f.do("GET", "/v1/cluster/safe-to-stop?node="+nodeID(3).String(), "").want(200).wantBody(`{"node":"n3","safe":false,"reasons":[` +
 		`{"kind":"quorum","partitions":4,"detail":"4 partitions would have 1 owner: n4 is down."},{"kind":"hints","partitions":0,"detail":"3 hints."},` +
-		`{"kind":"transfer","partitions":2,"detail":"t"},{"kind":"unknown","partitions":0,"detail":"u"},{"kind":"down","partitions":0,"detail":"d"}]}`)
+		`{"kind":"transfer","partitions":2,"detail":"t"},{"kind":"unknown","partitions":0,"detail":"u"},{"kind":"down","partitions":0,"detail":"d"}],"findings":[]}`)
 	if want := []ring.NodeID{nodeID(1), nodeID(2), nodeID(3)}; !reflect.DeepEqual(top.asked, want) {
 		t.Errorf("asked of %v", top.asked)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator"
+	"starling/coordinator/traffic"
 )
 
 // op is what a request asks for, the "op" label of the metrics.
@@ -77,6 +78,8 @@ type metrics struct {
 	siblings   prometheus.Histogram
 	// batched counts the operations of batches; see countBatched.
 	batched *prometheus.CounterVec
+	// traffic is what the node reports to the others.
+	traffic [len(traffic.Counts{})]atomic.Uint64
 }
 
 // histogram is what the handles of a histogram are.
@@ -119,6 +122,15 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	for o := range ops {
 		m.durations[o] = durations.WithLabelValues(o.String()).(histogram)
 	}
+	for o := range opAdmin {
+		m.expectFailures(o, int(coordinator.LevelQuorum))
+		m.requests.WithLabelValues(o.String(), labelName(labelNone), strconv.Itoa(http.StatusServiceUnavailable))
+	}
+	for _, o := range batchOpNames {
+		for _, code := range failureCodes {
+			m.batched.WithLabelValues(o.String(), code)
+		}
+	}
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_http_refused_total", Help: "Key requests and connections refused because a limit was reached.",
 	}, []string{"bound"})
@@ -154,6 +166,48 @@ func bound(name, help string, limit int64) prometheus.Collector {
 	return g
 }
 
+var failureCodes = []string{"500", "503", "504", "507"}
+
+// expectFailures exposes at 0 the counters of the failures of a kind of request. A counter
+// that first appears at its final value has no rate, which would hide a short outage.
+func (m *metrics) expectFailures(o op, label int) {
+	for _, code := range failureCodes {
+		m.requests.WithLabelValues(o.String(), labelName(label), code)
+	}
+}
+
+// count adds a request to the traffic.
+func (m *metrics) count(o op, status int, took time.Duration) {
+	switch {
+	case o == opAdmin:
+		return
+	case o.write():
+		m.traffic[traffic.Writes].Add(1)
+	default:
+		m.traffic[traffic.Reads].Add(1)
+	}
+	if status >= http.StatusInternalServerError {
+		m.traffic[traffic.Failed].Add(1)
+	}
+	if o != opBatch && o != opList {
+		m.traffic[traffic.Bucket(took)].Add(1)
+	}
+}
+
+// refuse counts a request or a connection that is beyond a bound.
+func (m *metrics) refuse(bound int) {
+	m.refused[bound].Inc()
+	m.traffic[traffic.Refused].Add(1)
+}
+
+// found counts a read by its live siblings.
+func (m *metrics) found(siblings int) {
+	m.siblings.Observe(float64(siblings))
+	if siblings > traffic.ManySiblings {
+		m.traffic[traffic.Crowded].Add(1)
+	}
+}
+
 // observe counts one request that was answered with status. h has the headers of the
 // request: its trace, if it bears one, becomes the exemplar of its duration.
 func (m *metrics) observe(o op, label, status int, took time.Duration, h http.Header) {
@@ -165,9 +219,11 @@ func (m *metrics) observe(o op, label, status int, took time.Duration, h http.He
 	if c == nil {
 		counter := m.requests.WithLabelValues(o.String(), labelName(label), strconv.Itoa(status))
 		c = &counter
+		m.expectFailures(o, label)
 		handle.Store(c)
 	}
 	(*c).Inc()
+	m.count(o, status, took)
 	if id := traceID(h); id != "" {
 		m.durations[o].ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": id})
 		return

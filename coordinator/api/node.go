@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"starling/client"
+	"starling/config/words"
 	"starling/gossip/state"
 	"starling/ring"
 )
@@ -139,6 +140,7 @@ func (s *Server) putPace(w http.ResponseWriter, r *http.Request) *problem {
 	until := s.opts.Now().Add(time.Duration(seconds) * time.Second)
 	s.opts.Pace.Change(rate, until)
 	s.opts.Logger.Info("api: pace of transfers changed", "bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
+	s.acted(r, "limited the transfers of %s to %s/s for %s", s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
 	return s.writePace(w)
 }
 
@@ -152,6 +154,7 @@ func (s *Server) deletePace(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	s.opts.Pace.Reset()
 	s.opts.Logger.Info("api: pace of transfers is back to the setting", "from", r.RemoteAddr)
+	s.acted(r, "reset the pace of the transfers of %s", s.opts.Name)
 	return s.writePace(w)
 }
 
@@ -267,8 +270,8 @@ func getDocument(w http.ResponseWriter, _ *http.Request) *problem {
 	return nil
 }
 
-// getHealth says whether the process makes progress.
-func (s *Server) getHealth(w http.ResponseWriter, _ *http.Request) *problem {
+// getLive says whether the process makes progress.
+func (s *Server) getLive(w http.ResponseWriter, _ *http.Request) *problem {
 	return s.health(w, "ok", s.opts.Live(), &kindNotLive)
 }
 

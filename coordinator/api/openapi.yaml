@@ -927,6 +927,77 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
+  /v1/health:
+    get:
+      operationId: getHealth
+      tags: [operations]
+      summary: What is wrong with the cluster, since when, and what to do.
+      description: |
+        The node asks every member for its report, and judges. That takes
+        milliseconds, and some seconds when a member has just fallen silent.
+        The status is 200 whatever the judgement is: load balancers use /readyz.
+      responses:
+        '200': {$ref: '#/components/responses/Health'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headHealth
+      tags: [operations]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Health'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/history:
+    get:
+      operationId: getHistory
+      tags: [operations]
+      summary: The client traffic of the last hour, of the cluster and of each node.
+      description: |
+        Every node keeps it in memory for all members, and one that starts takes
+        it over from another.
+      responses:
+        '200': {$ref: '#/components/responses/History'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headHistory
+      tags: [operations]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/History'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/events:
+    get:
+      operationId: getEvents
+      tags: [operations]
+      summary: What has happened lately, newest first.
+      description: |
+        Every node keeps the latest 125 events of each kind in memory, and one that
+        starts takes them over from another. It is no audit log: a node that is cut
+        off misses events, and all are lost when all nodes are down at once.
+      responses:
+        '200': {$ref: '#/components/responses/Events'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headEvents
+      tags: [operations]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Events'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/hints:
     get:
       operationId: getHints
@@ -1061,20 +1132,20 @@ paths:
 
   /healthz:
     get:
-      operationId: getHealth
+      operationId: getLive
       tags: [operations]
       summary: Whether the process makes progress.
       responses:
-        '200': {$ref: '#/components/responses/Health'}
+        '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
-      operationId: headHealth
+      operationId: headLive
       tags: [operations]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Health'}
+        '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -1088,7 +1159,7 @@ paths:
         It does not depend on a quorum. A node that drains is not ready and
         serves all the same; its answers bear `Connection: close`.
       responses:
-        '200': {$ref: '#/components/responses/Health'}
+        '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -1097,7 +1168,7 @@ paths:
       tags: [operations]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Health'}
+        '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -1651,6 +1722,7 @@ components:
           example:
             node: n3
             safe: false
+            findings: []
             reasons:
               - {kind: quorum, partitions: 12, detail: '12 partitions would have fewer than 2 of their 3 owners: n4 is down.'}
     Changed:
@@ -1844,13 +1916,37 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Repair'}
     Health:
-      description: All is well.
+      description: What is wrong with the cluster, since when, and what to do.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Health'}
+    History:
+      description: The client traffic of the last hour, of the cluster and of each node.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/History'}
+    Events:
+      description: What has happened lately, newest first.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Events'}
+    Probe:
+      description: All is well.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Probe'}
           example: {status: ok, node: n1, version: 0.1.0}
     Metrics:
       description: All metrics of the node, as text or, if `Accept` asks for it, OpenMetrics or protobuf.
@@ -2513,11 +2609,15 @@ components:
         plan: {$ref: '#/components/schemas/Plan'}
     Safety:
       type: object
-      required: [node, safe, reasons]
+      required: [node, safe, reasons, findings]
       additionalProperties: false
       properties:
         node: {type: string}
         safe: {type: boolean}
+        findings:
+          type: array
+          description: Those of /v1/health. No quorum may depend on a member that is full, slow, freezing or cut off.
+          items: {$ref: '#/components/schemas/Finding'}
         reasons:
           type: array
           description: 'Why not; where it is safe, at most a note that the member is down.'
@@ -2785,6 +2885,117 @@ components:
               unreachable: {type: array, items: {type: string}, description: Members whose pairs could not be compared.}
         unreachable: {type: array, items: {type: string}, description: Members that did not answer.}
     Health:
+      type: object
+      required: [node, at, healthy, findings, nodes]
+      additionalProperties: false
+      properties:
+        node: {type: string, description: The node that judged. All times are by its clock.}
+        at: {type: string, format: date-time}
+        healthy: {type: boolean, description: There is no finding but notes.}
+        findings:
+          type: array
+          description: Worst first.
+          items: {$ref: '#/components/schemas/Finding'}
+        nodes:
+          type: array
+          description: The members that are not removed, by name.
+          items:
+            type: object
+            required: [name, http, up]
+            additionalProperties: false
+            properties:
+              name: {type: string}
+              http: {type: string, description: 'The host:port of its API and its console.'}
+              up: {type: boolean, description: Some member reaches it.}
+              vitals:
+                type: object
+                description: Missing if no report of the member came.
+                required: [version, uptime_seconds, clock_offset_seconds, disk_used_bytes, disk_free_bytes, disk_total_bytes, disk_floor_bytes]
+                additionalProperties: false
+                properties:
+                  version: {type: string}
+                  uptime_seconds: {type: number, minimum: 0}
+                  clock_offset_seconds: {type: number, description: How far its clock is ahead of the median of all members.}
+                  disk_used_bytes: {type: integer, minimum: 0, description: The size of its store.}
+                  disk_free_bytes: {type: integer, minimum: -1, description: Of the file system; -1 if unknown.}
+                  disk_total_bytes: {type: integer, minimum: -1, description: Of the file system; -1 if unknown.}
+                  disk_floor_bytes: {type: integer, minimum: 0, description: With less free space it refuses new values.}
+    Finding:
+      type: object
+      description: Name and subject identify a finding while it lasts. Its texts are for people, and not to be parsed.
+      required: [name, severity, subject, since, summary, impact, steps]
+      additionalProperties: false
+      properties:
+        name: {type: string, description: 'Its kind, such as DiskFull, and the name of its alert.'}
+        severity:
+          type: string
+          description: |
+            `critical`: clients feel it now.
+            `warning`: a fault that the cluster works around, or that is about to happen.
+            `planned`: a restart, a join or a leave is not over yet.
+            `note`: advice.
+          enum: [critical, warning, planned, note]
+        subject: {type: string, description: A node; two names and a comma for a link; empty for the cluster.}
+        since: {type: string, format: date-time, description: When any member first noticed it.}
+        summary: {type: string, minLength: 1, description: What is wrong.}
+        impact: {type: string, minLength: 1, description: What that means for clients.}
+        steps:
+          type: array
+          description: What to do, in order.
+          items:
+            type: object
+            required: [text]
+            additionalProperties: false
+            properties:
+              text: {type: string}
+              command: {type: string, description: For a shell.}
+        runbook: {type: string, description: A path in the source tree.}
+    History:
+      type: object
+      required: [start, step_seconds, cluster, nodes]
+      additionalProperties: false
+      properties:
+        start: {type: string, format: date-time, description: When the first step began.}
+        step_seconds: {type: number}
+        cluster: {$ref: '#/components/schemas/Traffic'}
+        nodes:
+          type: object
+          description: The requests that clients sent to each member, by name.
+          additionalProperties: {$ref: '#/components/schemas/Traffic'}
+    Traffic:
+      type: object
+      description: |
+        Reads, writes and errors (statuses of 500 or more) are requests per second.
+        The percentiles are of single-key requests, in milliseconds.
+      required: [reads, writes, errors, p50_ms, p99_ms]
+      additionalProperties: false
+      properties:
+        reads: {$ref: '#/components/schemas/Series'}
+        writes: {$ref: '#/components/schemas/Series'}
+        errors: {$ref: '#/components/schemas/Series'}
+        p50_ms: {$ref: '#/components/schemas/Series'}
+        p99_ms: {$ref: '#/components/schemas/Series'}
+    Series:
+      type: array
+      description: A value for each step, oldest first; null where none is known.
+      items: {type: [number, 'null']}
+    Events:
+      type: object
+      required: [events]
+      additionalProperties: false
+      properties:
+        events:
+          type: array
+          maxItems: 500
+          items:
+            type: object
+            required: [at, kind, text]
+            additionalProperties: false
+            properties:
+              at: {type: string, format: date-time}
+              kind: {type: string, enum: [member, fault, repair, operator]}
+              text: {type: string, description: For a person. Not to be parsed.}
+    Probe:
       type: object
       required: [status, node, version]
       additionalProperties: false

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/antientropy"
+	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/hint"
 	"starling/gossip/state"
@@ -83,8 +84,8 @@ type Topology interface {
 	// Plan says what a change would move; the zero Change is what is still to
 	// be moved. It is [topology.ErrChange] for one that cannot be made.
 	Plan(ctx context.Context, c topology.Change) (topology.Plan, error)
-	// SafeToStop says whether a member may be stopped for a while.
-	SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, error)
+	// SafeToStop says whether a member may be stopped for a while, and by which findings.
+	SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error)
 }
 
 // ChangeKind is what a [ChangeRequest] does.
@@ -136,8 +137,8 @@ func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondi
 type Options struct {
 	KV      KV
 	Cluster Cluster
-	// Batches, Lists, Buckets, Diagnostics, Hints, Convergence, Topology, Host and
-	// Pace may be nil: then what depends on them is answered 503, and /v1/cluster
+	// Batches, Lists, Buckets, Diagnostics, Hints, Convergence, Topology, Host,
+	// Observer and Pace may be nil: then what depends on them is answered 503, and /v1/cluster
 	// shows no member's status.
 	Batches     Batches
 	Lists       Lists
@@ -147,6 +148,7 @@ type Options struct {
 	Convergence Convergence
 	Topology    Topology
 	Host        Host
+	Observer    Observer
 	Pace        Pace
 	// Profiles serves profiles of this process under /debug/pprof/.
 	Profiles bool

@@ -37,7 +37,7 @@ func (s *Server) read(q *keyRequest) *problem {
 func (s *Server) answerRead(q *keyRequest, res *coordinator.GetResult) *problem {
 	view := s.view(&q.inBucket, res.Object)
 	live := view.Live
-	s.metrics.siblings.Observe(float64(len(live)))
+	s.metrics.found(len(live))
 	if !s.holdAnswer(q, answerBytes(live)+2*answerBytes(q.previous(view.Previous))) {
 		return s.crowded(q)
 	}

@@ -187,7 +187,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			_ = idle.Close() // it returns when the descriptor is free
 		}
 		if c.overLimit {
-			s.metrics.refused[refusedConnections].Inc()
+			s.metrics.refuse(refusedConnections)
 		}
 		if ok {
 			return c, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"starling/coordinator/api/console"
+	"starling/coordinator/traffic"
 )
 
 // Server is the HTTP API of one node. Make it with [New]; it is safe for
@@ -75,7 +76,10 @@ func (s *Server) routes() {
 		"/v1/node/peers":         s.getReach,
 		paceRoute:                s.getPace,
 		"/v1/repair":             s.getRepair,
-		"/healthz":               s.getHealth,
+		"/v1/health":             s.getHealth,
+		"/v1/history":            remembered(s.opts.Observer, Observer.History),
+		"/v1/events":             remembered(s.opts.Observer, Observer.Events),
+		"/healthz":               s.getLive,
 		"/readyz":                s.getReady,
 		"/metrics":               s.getMetrics(),
 		"/openapi.yaml":          getDocument,
@@ -182,6 +186,7 @@ func (s *Server) panicked(w *recorder, r *http.Request, v any) {
 
 func (s *Server) reportPanic(r *http.Request, v any) {
 	s.metrics.panics.Inc()
+	s.metrics.traffic[traffic.Panics].Add(1)
 	s.opts.Logger.Error("api: panic while serving", "method", r.Method, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }
 

@@ -322,12 +322,12 @@ func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 func (p *pass) learn(r result) {
 	p.flying--
 	now := time.Now()
-	m := p.d.metrics.of(p.t.id)
+	m := &p.t.results
 	switch {
 	case r.err == nil && r.dropErr != nil:
 		// Delivered and still here: it will be delivered once more, so the
 		// store had better have some time.
-		m[failed].Inc()
+		m[failed].Add(1)
 		p.fail(fmt.Errorf("hint: dropping a hint that was delivered: %w", r.dropErr))
 	case r.err == nil:
 		p.done++
@@ -335,19 +335,19 @@ func (p *pass) learn(r result) {
 		p.t.succeeded(r.dropped)
 		switch {
 		case !r.dropped:
-			m[changed].Inc()
+			m[changed].Add(1)
 		case r.moved:
-			m[moved].Inc()
+			m[moved].Add(1)
 		default:
-			m[delivered].Inc()
+			m[delivered].Add(1)
 		}
 	case errors.Is(r.err, rpc.ErrOverloaded):
-		m[busy].Inc()
+		m[busy].Add(1)
 		if !p.t.window.refused(now, r.took) {
 			p.fail(r.err)
 		}
 	default:
-		m[failed].Inc()
+		m[failed].Add(1)
 		p.fail(r.err)
 	}
 }

@@ -1,11 +1,10 @@
 package hint
 
 import (
-	"sync"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/ring"
+	"starling/store/object"
 )
 
 // The results of deliveries.
@@ -23,19 +22,12 @@ var resultNames = [numResults]string{"delivered", "changed", "busy", "failed", "
 // metrics are the drainer's own counters, and a collector of what the store
 // knows.
 type metrics struct {
-	deliveries *prometheus.CounterVec
-	bytes      prometheus.Counter
-	damaged    prometheus.Counter
-
-	peerName func(ring.NodeID) string
-	peers    sync.Map // ring.NodeID → *[numResults]prometheus.Counter: bounded by the members
+	bytes   prometheus.Counter
+	damaged prometheus.Counter
 }
 
 func newMetrics(d *Drainer) (*metrics, error) {
 	m := &metrics{
-		peerName: d.opts.PeerName,
-		deliveries: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_hint_deliveries_total",
-			Help: "Deliveries of hints, by peer and result."}, []string{"peer", "result"}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_hint_delivered_bytes_total",
 			Help: "Bytes of delivered hints."}),
 		damaged: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_hints_damaged_total",
@@ -46,7 +38,7 @@ func newMetrics(d *Drainer) (*metrics, error) {
 	}
 	rate := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_hint_rate_bytes_per_second",
 		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy."}, d.rate)
-	for _, c := range []prometheus.Collector{m.deliveries, m.bytes, m.damaged, rate, pending{d}} {
+	for _, c := range []prometheus.Collector{m.bytes, m.damaged, rate, pending{d}} {
 		if err := d.opts.Metrics.Register(c); err != nil {
 			return nil, err
 		}
@@ -54,41 +46,55 @@ func newMetrics(d *Drainer) (*metrics, error) {
 	return m, nil
 }
 
-// of gives the counters of a peer by result.
-func (m *metrics) of(id ring.NodeID) *[numResults]prometheus.Counter {
-	if c, ok := m.peers.Load(id); ok {
-		return c.(*[numResults]prometheus.Counter)
-	}
-	var c [numResults]prometheus.Counter
-	for r := range c {
-		c[r] = m.deliveries.WithLabelValues(m.peerName(id), resultNames[r])
-	}
-	actual, _ := m.peers.LoadOrStore(id, &c)
-	return actual.(*[numResults]prometheus.Counter)
-}
-
 var (
+	deliveries   = prometheus.NewDesc("starling_hint_deliveries_total", "Deliveries of hints, by peer and result.", []string{"peer", "result"}, nil)
 	pendingHints = prometheus.NewDesc("starling_hints_pending", "Hints kept, by the peer that they are for.", []string{"peer"}, nil)
 	pendingBytes = prometheus.NewDesc("starling_hints_pending_bytes", "Bytes of the hints kept, by the peer that they are for.", []string{"peer"}, nil)
 )
 
-// pending collects, at a scrape, what the store says there is to deliver.
+// pending collects the series of every member, from the start so that they have a rate,
+// and those of a removed one for as long as hints are kept for it.
 type pending struct{ d *Drainer }
 
 // Describe implements prometheus.Collector.
-func (p pending) Describe(ch chan<- *prometheus.Desc) { ch <- pendingHints; ch <- pendingBytes }
+func (p pending) Describe(ch chan<- *prometheus.Desc) {
+	ch <- deliveries
+	ch <- pendingHints
+	ch <- pendingBytes
+}
 
 // Collect implements prometheus.Collector.
 func (p pending) Collect(ch chan<- prometheus.Metric) {
 	// By name: a removed member may have had the name of one that is there.
-	type sum struct{ hints, bytes int64 }
+	type sum struct {
+		hints, bytes int64
+		results      [numResults]uint64
+	}
+	kept := make(map[ring.NodeID]object.HintTotals)
+	if p.d.opts.Members != nil {
+		for _, id := range p.d.opts.Members() {
+			kept[id] = object.HintTotals{}
+		}
+	}
+	for _, t := range p.d.opts.Store.HintTotals() {
+		kept[t.Target] = t
+	}
 	sums := make(map[string]sum)
-	for _, t := range p.d.Targets() {
-		name := p.d.opts.PeerName(t.Node)
+	for id, t := range kept {
+		name := p.d.opts.PeerName(id)
 		s := sums[name]
-		sums[name] = sum{s.hints + t.Hints, s.bytes + t.Bytes}
+		s.hints, s.bytes = s.hints+t.Hints, s.bytes+t.Bytes
+		p.d.mu.Lock()
+		for r := 0; r < numResults && p.d.targets[id] != nil; r++ {
+			s.results[r] += p.d.targets[id].results[r].Load()
+		}
+		p.d.mu.Unlock()
+		sums[name] = s
 	}
 	for name, s := range sums {
+		for r, n := range s.results {
+			ch <- prometheus.MustNewConstMetric(deliveries, prometheus.CounterValue, float64(n), name, resultNames[r])
+		}
 		ch <- prometheus.MustNewConstMetric(pendingHints, prometheus.GaugeValue, float64(s.hints), name)
 		ch <- prometheus.MustNewConstMetric(pendingBytes, prometheus.GaugeValue, float64(s.bytes), name)
 	}

@@ -52,6 +52,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
+	// Members lists the other members, which have metrics even while no hint is kept for
+	// them. It may be nil.
+	Members func() []ring.NodeID
 	// PeerName labels a target in metrics and logs; default its ID.
 	PeerName func(ring.NodeID) string
 }

@@ -2,6 +2,7 @@ package hint
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"starling/ring"
@@ -20,6 +21,8 @@ const maxDamaged = 256
 
 // target is what is known of one node that has hints here.
 type target struct {
+	results [numResults]atomic.Uint64 // of deliveries
+
 	id ring.NodeID
 
 	// window and damaged belong to the pass, of which there is one at a time.

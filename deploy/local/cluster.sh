@@ -316,15 +316,15 @@ await_member() { # I
   done
 }
 
-# await_settled waits until every node of the list calls the cluster healthy:
-# all members alive and no partition pending.
+# await_settled waits until every node of the list calls the cluster settled: it sends
+# requests to all members, and no data moves. A finding such as a full disk is no matter here.
 await_settled() { # I...
   local end=$((SECONDS + ready_seconds)) i answer
   for i in "$@"; do
-    until answer=$("$binary" status --endpoint "$(endpoint "$i")" 2>&1); do
+    until answer=$("$binary" status -o json --endpoint "$(endpoint "$i")" 2>&1); [[ $answer == *'"settled": true'* ]]; do
       if ! runs "$i" && has_left "$i"; then break; fi
       if [ $SECONDS -ge $end ]; then
-        say "$answer" >&2
+        "$binary" status --endpoint "$(endpoint "$i")" >&2 || true
         explain_failure "the cluster, as n$i sees it, has not settled after $ready_seconds seconds" "$i"
       fi
       sleep 0.2
@@ -516,7 +516,7 @@ await_left() { # I
 # of node I, and none that is not removed.
 has_left() { # I
   # shellcheck disable=SC2046
-  { "$binary" status -o json $(endpoint_flags) 2>/dev/null || true; } |
+  { "$binary" status --removed -o json $(endpoint_flags) 2>/dev/null || true; } |
     awk -v address="\"127.0.0.1:$((base + 10 * $1))\"" '
       $1 == "\"state\":" { state = $2 }
       $1 == "\"http\":" && index($2, address) == 1 { if (state ~ /removed/) left = 1; else there = 1 }

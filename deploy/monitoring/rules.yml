@@ -12,9 +12,11 @@ groups:
       - record: cluster:starling_http_request_duration_seconds:p50_5m
         expr: |-
           histogram_quantile(0.5, sum by (cluster, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))
+          or histogram_quantile(0.5, sum by (cluster, op) (rate(starling_http_request_duration_seconds{op!="admin"}[5m])))
       - record: cluster:starling_http_request_duration_seconds:p99_5m
         expr: |-
           histogram_quantile(0.99, sum by (cluster, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))
+          or histogram_quantile(0.99, sum by (cluster, op) (rate(starling_http_request_duration_seconds{op!="admin"}[5m])))
       - record: instance:starling_http_requests:rate5m
         expr: |-
           sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
@@ -27,6 +29,7 @@ groups:
       - record: instance:starling_http_request_duration_seconds:p99_5m
         expr: |-
           histogram_quantile(0.99, sum by (cluster, instance, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))
+          or histogram_quantile(0.99, sum by (cluster, instance, op) (rate(starling_http_request_duration_seconds{op!="admin"}[5m])))
       - record: cluster:starling_quorum_failures:rate5m
         expr: |-
           sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))
@@ -37,6 +40,7 @@ groups:
       - record: cluster:starling_replica_request_duration_seconds:p99_5m
         expr: |-
           histogram_quantile(0.99, sum by (cluster, peer, op, le) (rate(starling_replica_request_duration_seconds_bucket[5m])))
+          or histogram_quantile(0.99, sum by (cluster, peer, op) (rate(starling_replica_request_duration_seconds[5m])))
       - record: cluster:starling_ring_partitions:max
         expr: |-
           max by (cluster, owners) (starling_ring_partitions)
@@ -56,6 +60,7 @@ groups:
       - record: instance:starling_store_sync_wait_seconds:p99_5m
         expr: |-
           histogram_quantile(0.99, sum by (cluster, instance, le) (rate(starling_store_sync_wait_seconds_bucket[5m])))
+          or histogram_quantile(0.99, sum by (cluster, instance) (rate(starling_store_sync_wait_seconds[5m])))
       - record: instance:starling_store_block_cache_hits:ratio_rate5m
         expr: |-
           sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m]))
@@ -69,69 +74,6 @@ groups:
   - name: starling-alerts
     interval: 15s
     rules:
-      - alert: RequestErrors
-        expr: |-
-          cluster:starling_http_errors:ratio_rate5m > 0.01
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          summary: "More than 1 % of the requests to {{ $labels.cluster }} fail"
-          runbook_url: docs/runbooks/RequestErrors.md
-      - alert: RequestsSlow
-        expr: |-
-          cluster:starling_http_request_duration_seconds:p99_5m{op=~"get|head|put|delete|add"} > 0.5
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "One in a hundred requests ({{ $labels.op }}) to {{ $labels.cluster }} takes more than half a second"
-          runbook_url: docs/runbooks/RequestsSlow.md
-      - alert: RequestsRefused
-        expr: |-
-          sum by (cluster, instance, bound) (rate(starling_http_refused_total[5m])) > 1
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} refuses requests: its {{ $labels.bound }} limit is reached"
-          runbook_url: docs/runbooks/RequestsRefused.md
-      - alert: QuorumFailures
-        expr: |-
-          sum by (cluster, reason) (cluster:starling_quorum_failures:rate5m) > 0.1
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Requests to {{ $labels.cluster }} do not reach their quorum: {{ $labels.reason }}"
-          runbook_url: docs/runbooks/QuorumFailures.md
-      - alert: PartitionsWithoutQuorum
-        expr: |-
-          max by (cluster) (starling_ring_partitions{owners="no_quorum"}) > 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "Partitions of {{ $labels.cluster }} have no majority of their owners"
-          runbook_url: docs/runbooks/PartitionsWithoutQuorum.md
-      - alert: SiblingsMany
-        expr: |-
-          histogram_quantile(0.99, sum by (cluster, le) (rate(starling_http_siblings_per_read_bucket[15m]))) > 20
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Reads of {{ $labels.cluster }} find more than 20 siblings"
-          runbook_url: docs/runbooks/SiblingsMany.md
-      - alert: NodeDown
-        expr: |-
-          up{job="starling"} == 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.cluster }} does not answer"
-          runbook_url: docs/runbooks/NodeDown.md
       - alert: NothingScraped
         expr: |-
           absent(up{job="starling"})
@@ -141,196 +83,311 @@ groups:
         annotations:
           summary: "Prometheus has no Starling node to scrape"
           runbook_url: docs/runbooks/NothingScraped.md
-      - alert: NodeNotReady
+      - alert: ClusterUnreachable
         expr: |-
-          starling_node_ready == 0
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} is running but not ready"
-          runbook_url: docs/runbooks/NodeNotReady.md
-      - alert: NodeRestarting
-        expr: |-
-          changes(process_start_time_seconds{job="starling"}[30m]) > 2
-        for: 0s
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} restarted several times within half an hour"
-          runbook_url: docs/runbooks/NodeRestarting.md
-      - alert: MemberUnreachable
-        expr: |-
-          sum by (cluster, instance) (starling_members{alive="false",state!="removed"}) > 0 unless on (cluster) (count by (cluster) (up{job="starling"} == 0))
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} considers a member dead, although all nodes answer Prometheus"
-          runbook_url: docs/runbooks/MemberUnreachable.md
-      - alert: PeerBreakerOpen
-        expr: |-
-          starling_peer_breaker == 2 unless on (cluster) (count by (cluster) (up{job="starling"} == 0))
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} sends no requests to {{ $labels.peer }}, although all nodes answer Prometheus"
-          runbook_url: docs/runbooks/PeerBreakerOpen.md
-      - alert: RingDisagreement
-        expr: |-
-          count by (cluster) (count_values by (cluster) ("hash", starling_cluster_map_hash)) > 1
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The nodes of {{ $labels.cluster }} use different cluster maps"
-          runbook_url: docs/runbooks/RingDisagreement.md
-      - alert: ClockSkew
-        expr: |-
-          abs(starling_clock_seconds - timestamp(starling_clock_seconds)) > 2
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The clock of {{ $labels.instance }} is off by more than two seconds"
-          runbook_url: docs/runbooks/ClockSkew.md
-      - alert: HintsNotDelivered
-        expr: |-
-          sum by (cluster, peer) (min_over_time(starling_hints_pending[30m])) > 0 unless on (cluster) (count by (cluster) (up{job="starling"} == 0))
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Hints for {{ $labels.peer }} have waited for more than half an hour, although all nodes answer"
-          runbook_url: docs/runbooks/HintsNotDelivered.md
-      - alert: HintSpaceLow
-        expr: |-
-          starling_store_hint_bytes / (starling_store_hints_limit_bytes > 0) > 0.7
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "More than 70 % of the hint space of {{ $labels.instance }} is used"
-          runbook_url: docs/runbooks/HintSpaceLow.md
-      - alert: HintsRefused
-        expr: |-
-          rate(starling_store_hints_refused_total[5m]) > 0
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }} has no space left for hints: writes fail"
-          runbook_url: docs/runbooks/HintsRefused.md
-      - alert: ConvergenceStale
-        expr: |-
-          cluster:starling_antientropy_oldest_proof_seconds:max > 3600
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Two replicas of {{ $labels.cluster }} have not been proven equal for more than an hour"
-          runbook_url: docs/runbooks/ConvergenceStale.md
-      - alert: AntientropyFailing
-        expr: |-
-          instance:starling_antientropy_failures:ratio_rate5m > 0.5 unless on (cluster) (count by (cluster) (up{job="starling"} == 0))
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "More than half of the comparisons that {{ $labels.instance }} starts fail, although all nodes answer"
-          runbook_url: docs/runbooks/AntientropyFailing.md
-      - alert: PurgeBlocked
-        expr: |-
-          max by (cluster) (starling_purge_blockers) > 0
-        for: 120m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Deleted keys of {{ $labels.cluster }} have not been purged for two hours"
-          runbook_url: docs/runbooks/PurgeBlocked.md
-      - alert: TransferStalled
-        expr: |-
-          sum by (cluster, instance) (starling_pending_partitions) > 0
-          and sum by (cluster, instance) (increase(starling_transfer_received_total{unit="bytes"}[15m])) == 0
-          unless sum by (cluster, instance) (starling_transfer_pace_bytes_per_second) == 0
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} waits for partitions and receives nothing"
-          runbook_url: docs/runbooks/TransferStalled.md
-      - alert: DiskFull
-        expr: |-
-          starling_store_disk_full == 1
+          max by (cluster) (up{job="starling"}) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: it refuses new values"
-          runbook_url: docs/runbooks/DiskFull.md
-      - alert: DiskSpaceLow
+          summary: "No node of {{ $labels.cluster }} answers Prometheus"
+          runbook_url: docs/runbooks/ClusterUnreachable.md
+      - alert: NodeNotScraped
         expr: |-
-          instance:starling_store_disk_free:ratio < 0.15
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} has less than 15 % of its disk left"
-          runbook_url: docs/runbooks/DiskSpaceLow.md
-      - alert: DiskSlow
-        expr: |-
-          instance:starling_store_sync_wait_seconds:p99_5m > 0.1
-          or sum by (cluster, instance) (increase(starling_store_slow_disk_total[10m])) > 0
+          up{job="starling"} == 0
+          and on (cluster) up{job="starling"} == 1
+          unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessStandstill"}
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is slow"
-          runbook_url: docs/runbooks/DiskSlow.md
-      - alert: WriteStalls
+          summary: "Prometheus cannot scrape {{ $labels.instance }}, although the cluster misses no node"
+          runbook_url: docs/runbooks/NodeNotScraped.md
+      - alert: NodeIsolated
         expr: |-
-          rate(starling_store_write_stall_seconds_total[5m]) > 0.05
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The store of {{ $labels.instance }} stalls writes"
-          runbook_url: docs/runbooks/WriteStalls.md
-      - alert: CorruptionDetected
-        expr: |-
-          sum by (cluster, instance) (increase(starling_store_corruption_events_total[1h])) > 0
-          or sum by (cluster, instance) (increase(starling_hints_damaged_total[1h])) > 0
-        for: 0s
+          max by (cluster, subject) (starling_finding{finding="NodeIsolated"})
+        for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} found damaged data on its disk"
+          summary: "{{ $labels.subject }} reaches no other member"
+          runbook_url: docs/runbooks/NodeIsolated.md
+      - alert: PartitionsWithoutQuorum
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="PartitionsWithoutQuorum"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions have no majority of their owners"
+          runbook_url: docs/runbooks/PartitionsWithoutQuorum.md
+      - alert: WritesRefused
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="WritesRefused"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Full disks leave partitions without a majority that can write"
+          runbook_url: docs/runbooks/WritesRefused.md
+      - alert: HintsRefused
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="HintsRefused"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.subject }} has no space left for hints"
+          runbook_url: docs/runbooks/HintsRefused.md
+      - alert: RequestErrors
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="RequestErrors"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "More than 1 % of the requests fail"
+          runbook_url: docs/runbooks/RequestErrors.md
+      - alert: DataDirectoryOutdated
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="DataDirectoryOutdated"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} was started on an older copy of its data directory"
+          runbook_url: docs/runbooks/DataDirectoryOutdated.md
+      - alert: DataDirectoryLost
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="DataDirectoryLost"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node without the data of {{ $labels.subject }} has its address"
+          runbook_url: docs/runbooks/DataDirectoryLost.md
+      - alert: NodeDown
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="NodeDown"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} is down"
+          runbook_url: docs/runbooks/NodeDown.md
+      - alert: NodeStopped
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="NodeStopped"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} was stopped and has not come back"
+          runbook_url: docs/runbooks/NodeStopped.md
+      - alert: NodeRestarting
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="NodeRestarting"})
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} keeps crashing"
+          runbook_url: docs/runbooks/NodeRestarting.md
+      - alert: NodeNotReady
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="NodeNotReady"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} is running but has not joined its cluster"
+          runbook_url: docs/runbooks/NodeNotReady.md
+      - alert: DiskFull
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="DiskFull"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.subject }} is full"
+          runbook_url: docs/runbooks/DiskFull.md
+      - alert: CorruptionDetected
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="CorruptionDetected"})
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} found damaged data on its disk"
           runbook_url: docs/runbooks/CorruptionDetected.md
-      - alert: ProcessStandstill
-        expr: |-
-          increase(starling_standstills_total[15m]) > 2
-        for: 0s
-        labels:
-          severity: warning
-        annotations:
-          summary: "The process of {{ $labels.instance }} keeps freezing"
-          runbook_url: docs/runbooks/ProcessStandstill.md
-      - alert: HandlerPanic
-        expr: |-
-          increase(starling_http_panics_total[15m]) > 0
-        for: 0s
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} had an internal error while serving a request"
-          runbook_url: docs/runbooks/HandlerPanic.md
       - alert: FileDescriptorsLow
         expr: |-
-          (process_open_fds{job="starling"} - starling_http_connections{job="starling"}) / (process_max_fds{job="starling"} - starling_http_connections_limit{job="starling"}) > 0.8
+          max by (cluster, subject) (starling_finding{finding="FileDescriptorsLow"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} is running out of file descriptors"
+          runbook_url: docs/runbooks/FileDescriptorsLow.md
+      - alert: ProcessStandstill
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="ProcessStandstill"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The process of {{ $labels.subject }} keeps freezing"
+          runbook_url: docs/runbooks/ProcessStandstill.md
+      - alert: DiskSlow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="DiskSlow"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.subject }} is slow"
+          runbook_url: docs/runbooks/DiskSlow.md
+      - alert: WriteStalls
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="WriteStalls"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The store of {{ $labels.subject }} stalls writes"
+          runbook_url: docs/runbooks/WriteStalls.md
+      - alert: NodeSlow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="NodeSlow"})
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} answers slowly"
+          runbook_url: docs/runbooks/NodeSlow.md
+      - alert: PeerUnreachable
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="PeerUnreachable"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests between nodes that are up do not get through: {{ $labels.subject }}"
+          runbook_url: docs/runbooks/PeerUnreachable.md
+      - alert: GossipBlocked
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="GossipBlocked"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Gossip between nodes does not get through: {{ $labels.subject }}"
+          runbook_url: docs/runbooks/GossipBlocked.md
+      - alert: ClockSkew
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="ClockSkew"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.subject }} is off by more than two seconds"
+          runbook_url: docs/runbooks/ClockSkew.md
+      - alert: DiskSpaceLow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="DiskSpaceLow"})
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses more than 80 % of the file descriptors that its clients leave"
-          runbook_url: docs/runbooks/FileDescriptorsLow.md
+          summary: "The disk of {{ $labels.subject }} is nearly full"
+          runbook_url: docs/runbooks/DiskSpaceLow.md
+      - alert: HintSpaceLow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="HintSpaceLow"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 70 % of the hint space of {{ $labels.subject }} is used"
+          runbook_url: docs/runbooks/HintSpaceLow.md
+      - alert: RequestsRefused
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="RequestsRefused"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} is overloaded and refuses requests"
+          runbook_url: docs/runbooks/RequestsRefused.md
+      - alert: RequestsSlow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="RequestsSlow"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 1 % of the requests take over half a second"
+          runbook_url: docs/runbooks/RequestsSlow.md
+      - alert: SiblingsMany
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="SiblingsMany"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 1 % of the reads find over 20 siblings"
+          runbook_url: docs/runbooks/SiblingsMany.md
+      - alert: HandlerPanic
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="HandlerPanic"})
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} had an internal error while serving a request"
+          runbook_url: docs/runbooks/HandlerPanic.md
+      - alert: RingDisagreement
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="RingDisagreement"})
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nodes do not agree on who owns what"
+          runbook_url: docs/runbooks/RingDisagreement.md
+      - alert: TransferStalled
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="TransferStalled"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} waits for partitions and receives nothing"
+          runbook_url: docs/runbooks/TransferStalled.md
+      - alert: HintsNotDelivered
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="HintsNotDelivered"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The hints that {{ $labels.subject }} keeps are not being delivered"
+          runbook_url: docs/runbooks/HintsNotDelivered.md
+      - alert: ConvergenceStale
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="ConvergenceStale"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Two replicas have not been proven equal for more than an hour"
+          runbook_url: docs/runbooks/ConvergenceStale.md
+      - alert: PurgeBlocked
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="PurgeBlocked"})
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Deleted keys have not been purged for two hours"
+          runbook_url: docs/runbooks/PurgeBlocked.md

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"unicode/utf8"
 
@@ -25,6 +26,8 @@ var (
 	ErrInvalid = errors.New("rpc: invalid request")
 	// ErrMethod: the peer does not know the method; it may be older.
 	ErrMethod = errors.New("rpc: unknown method")
+	// ErrWrongNode: another node has the peer's address. It is an ErrUnreachable.
+	ErrWrongNode = fmt.Errorf("%w", ErrUnreachable)
 	// ErrWrongCluster: the peer belongs to another cluster. The error names both.
 	ErrWrongCluster = wire.ErrWrongCluster
 )

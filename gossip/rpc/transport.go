@@ -233,7 +233,7 @@ func (t *Transport) connect(ctx context.Context, to target, e *Endpoint) (*wire.
 	}
 	if there := ring.NodeID(conn.Peer().Node); to.node != (ring.NodeID{}) && there != to.node {
 		return nil, fmt.Errorf("%w: %s is the address of node %s now, not of %s",
-			ErrUnreachable, to.addr, there, to.node)
+			ErrWrongNode, to.addr, there, to.node)
 	}
 	return conn, nil
 }

@@ -221,6 +221,16 @@ func (m Map) Holder(name string, id ring.NodeID) (Member, bool) {
 // Hash is the XXH64 of the map's encoding.
 func (m Map) Hash() uint64 { return xxhash.Sum64(m.Append(nil)) }
 
+// LayoutHash is a hash of what decides who owns which partition. Unlike [Map.Hash] it does not
+// change with purges, restarts or buckets, so on an ordinary day all members have the same.
+func (m Map) LayoutHash() uint64 {
+	layout := Map{Settings: m.Settings, Members: make([]Member, len(m.Members))}
+	for i, r := range m.Members {
+		layout.Members[i] = Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, State: r.State, Settled: r.Settled, Successor: r.Successor}
+	}
+	return layout.Hash()
+}
+
 // normal drops what a removed member has no use for.
 func (r Member) normal() Member {
 	if r.State == Removed {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"starling/config/words"
 	"starling/gossip/state"
@@ -253,9 +252,6 @@ func (p *planner) collect() {
 	}
 }
 
-// listed bounds the names, and the numbers, that one sentence has.
-const listed = 8
-
 // label is what people call the member.
 func label(r state.Member) string {
 	if r.Name == "" {
@@ -281,28 +277,11 @@ func none(n int, noun string) string {
 	return words.Count(n, noun)
 }
 
-// list is "a", "a and b" or "a, b and c"; what is too long ends with "and 17 more".
-func list[T any](items []T) string {
-	texts := make([]string, 0, listed+1)
-	for i, item := range items {
-		if i == listed && len(items) > listed+1 {
-			texts = append(texts, fmt.Sprintf("%d more", len(items)-listed))
-			break
-		}
-		texts = append(texts, fmt.Sprint(item))
-	}
-	if len(texts) < 2 {
-		return strings.Join(texts, "")
-	}
-	last := len(texts) - 1
-	return strings.Join(texts[:last], ", ") + " and " + texts[last]
-}
-
 // are is the list of names and the verb that goes with it: "n4 is", "n4 and n5 are".
-func are(names []string) string { return list(names) + words.Form(len(names), " is", " are") }
+func are(names []string) string { return words.List(names) + words.Form(len(names), " is", " are") }
 
 // have is are for the other verb.
-func have(names []string) string { return list(names) + words.Form(len(names), " has", " have") }
+func have(names []string) string { return words.List(names) + words.Form(len(names), " has", " have") }
 
 // warnings are the sentences of the plan, what is worst first.
 func (p *planner) warnings() []string {
@@ -311,10 +290,10 @@ func (p *planner) warnings() []string {
 
 // warnCopies is about data that may be lost.
 func (p *planner) warnCopies() (w []string) {
-	who := list(labels(gone(p.before, p.after), func(state.Member) bool { return true }))
+	who := words.List(labels(gone(p.before, p.after), func(state.Member) bool { return true }))
 	if n := len(p.plan.Lost); n > 0 {
 		w = append(w, fmt.Sprintf("The last complete %s of %s %s with %s: the data is lost but for what hints and partial copies have (partitions %s).",
-			words.Form(n, "copy", "copies"), words.Count(n, "partition"), words.Form(n, "goes", "go"), who, list(p.plan.Lost)))
+			words.Form(n, "copy", "copies"), words.Count(n, "partition"), words.Form(n, "goes", "go"), who, words.List(p.plan.Lost)))
 	}
 	if n := len(p.plan.AtRisk); n > 0 {
 		need := words.Count(majority(p.config().Replicas), "complete copy")
@@ -326,7 +305,7 @@ func (p *planner) warnCopies() (w []string) {
 			return slices.ContainsFunc(p.plan.Unreachable, r.Settled.Get)
 		})
 		w = append(w, fmt.Sprintf("%s %s complete copies only on members that are down (%s) and cannot be read until one of them is back.",
-			words.Count(n, "partition"), words.Form(n, "has", "have"), list(down)))
+			words.Count(n, "partition"), words.Form(n, "has", "have"), words.List(down)))
 	}
 	if n := len(empty(p.viewBefore)); n > 0 {
 		w = append(w, fmt.Sprintf("%s %s no complete copy on any member now, before this change.",
@@ -443,7 +422,7 @@ func (p *planner) warnNumbers() (w []string) {
 	unknown := labels(p.newcomers(), func(r state.Member) bool { return r.ID == NewID(r.Name) && !successors[r.ID] })
 	if n := len(unknown); n > 0 {
 		w = append(w, fmt.Sprintf("The numbers are an estimate: which partitions %s %s depends on %s that %s will mint.",
-			list(unknown), words.Form(n, "gets", "get"), words.Form(n, "the ID", "the IDs"), words.Form(n, "its store", "their stores")))
+			words.List(unknown), words.Form(n, "gets", "get"), words.Form(n, "the ID", "the IDs"), words.Form(n, "its store", "their stores")))
 	}
 	if p.owed > 0 {
 		w = append(w, fmt.Sprintf("%s that earlier changes still owe %s counted in.", words.Count(p.owed, "copy"), words.Form(p.owed, "is", "are")))

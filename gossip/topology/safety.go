@@ -46,6 +46,10 @@ type stop struct {
 
 func (s *stop) name() string { return label(s.r) }
 
+func (s *stop) dependable(id ring.NodeID) bool {
+	return s.f.alive(id) && !slices.Contains(s.f.Impaired, id)
+}
+
 // each calls do for every partition that the member is in, as owner, pending or outgoing.
 func (s *stop) each(do func(pl ring.Placement)) {
 	for p := range s.v.Ring().Config().Partitions {
@@ -81,19 +85,18 @@ func (s *stop) quorum() []Reason {
 	missing := map[ring.NodeID]bool{}
 	s.each(func(pl ring.Placement) {
 		total++
-		left := spare(pl, s.f.alive)
-		if left > 0 {
+		if spare(pl, s.dependable) > 0 {
 			return
 		}
 		hit++
-		if left < 0 {
+		if spare(pl, s.f.alive) < 0 {
 			already++
 		}
 		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return id != s.r.ID && s.f.alive(id) }) {
 			silent++
 		}
 		eachWriter(pl, func(id ring.NodeID) {
-			if !s.f.alive(id) {
+			if !s.dependable(id) {
 				missing[id] = true
 			}
 		})
@@ -107,6 +110,8 @@ func (s *stop) quorum() []Reason {
 func (s *stop) quorumDetail(total, hit, already, silent int, missing map[ring.NodeID]bool) string {
 	detail := fmt.Sprintf("%d of the %s that need %s could not be read and written at quorum without it", hit, words.Count(total, "partition"), s.name())
 	switch copies := s.copies(); {
+	case slices.ContainsFunc(s.f.Impaired, func(id ring.NodeID) bool { return missing[id] }):
+		detail += fmt.Sprintf(", since %s cannot be relied on", words.List(s.labels(missing)))
 	case len(missing) > 0:
 		detail += fmt.Sprintf(", since %s down", are(s.labels(missing)))
 	case copies == 1:
@@ -186,7 +191,7 @@ func (s *stop) transfers() (reasons []Reason) {
 
 // takers lists who fills, and says of those that are down what to do.
 func (s *stop) takers(takers map[ring.NodeID]bool) string {
-	text := list(s.labels(takers))
+	text := words.List(s.labels(takers))
 	for id := range takers {
 		if s.f.alive(id) {
 			delete(takers, id)

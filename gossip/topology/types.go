@@ -48,6 +48,8 @@ type Facts struct {
 	Bytes func(partition int) int64
 	// Alive is the failure detector's opinion. Nil: all members are alive. Members that a change would add are.
 	Alive func(ring.NodeID) bool
+	// Impaired members are alive, but [SafeToStop] lets no quorum depend on them.
+	Impaired []ring.NodeID
 	// BytesPerSecond is the pace of one member's transfers, BusyBytesPerSecond that of a member which serves clients;
 	// 0: unknown.
 	BytesPerSecond, BusyBytesPerSecond int64

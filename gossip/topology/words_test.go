@@ -1,15 +1,19 @@
 package topology
 
-import "testing"
+import (
+	"testing"
+
+	"starling/config/words"
+)
 
 func TestWords(t *testing.T) {
 	numbers := []int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 	for _, tc := range []struct{ got, want string }{
-		{list(numbers[:0]), ""},
-		{list(numbers[:1]), "1"},
-		{list(numbers[:2]), "1 and 2"},
-		{list(numbers[:9]), "1, 2, 3, 4, 5, 6, 7, 8 and 9"},
-		{list(numbers), "1, 2, 3, 4, 5, 6, 7, 8 and 2 more"},
+		{words.List(numbers[:0]), ""},
+		{words.List(numbers[:1]), "1"},
+		{words.List(numbers[:2]), "1 and 2"},
+		{words.List(numbers[:9]), "1, 2, 3, 4, 5, 6, 7, 8 and 9"},
+		{words.List(numbers), "1, 2, 3, 4, 5, 6, 7, 8 and 2 more"},
 		{are([]string{"n1"}), "n1 is"},
 		{are([]string{"n1", "n2"}), "n1 and n2 are"},
 		{have([]string{"n1", "n2"}), "n1 and n2 have"},

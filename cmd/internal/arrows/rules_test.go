@@ -26,6 +26,7 @@ var rules = map[string]rule{
 	"coordinator/quorum":   {pure: true, may: []string{"store/object", "store/version"}},
 	"coordinator/health":   {pure: true},
 	"coordinator/pace":     {pure: true},
+	"coordinator/traffic":  {pure: true},
 	"store/merkle":         {pure: true},
 	"antientropy/purge":    {pure: true, may: []string{"ring", "store/object", "store/version"}},
 
@@ -37,7 +38,7 @@ var rules = map[string]rule{
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
 
 	"coordinator/api/console": {},
 
@@ -53,11 +54,12 @@ var rules = map[string]rule{
 	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/load"}},
 	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load"}},
 
-	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/words"}},
+	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
 	"cmd/starling":      {may: []string{"cmd/internal/*", "config", "config/words", "client"}},
 
-	"cmd/internal/diagnosis":  {pure: true, may: []string{"client", "config/words", "gossip/state", "ring"}},
+	"cmd/internal/diagnosis":  {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
+	"cmd/internal/observer":   {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},
 	"cmd/internal/monitoring": {may: []string{"client", "cmd/internal/diagnosis"}},
 }
 

@@ -37,6 +37,7 @@ var scenarios = []scenario{
 	{"import", "starling import beside one put a request", importing},
 	{"list", "pages of keys where most keys were deleted", list},
 	{"soak", "a long mixed load while nodes come and go, and what it takes of the machine", soak},
+	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
 }
 
 func main() {

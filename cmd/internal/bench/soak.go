@@ -62,17 +62,10 @@ func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
 // run measures the empty cluster, then under load, then after everything was deleted, until it
 // is as it was or there is no time left.
 func (s *soaker) run(ctx context.Context) error {
-	// A full cache is no growth, and must not hide any.
-	err := s.up(ctx, 5, "STARLING_TOMBSTONES_MIN_AGE=1m", "STARLING_CACHE_BYTES=8MiB")
-	if err != nil {
-		return err
-	}
-	s.client, err = client.New(client.Options{Endpoints: s.Endpoints, Resolve: union, Timeout: patience, Attempts: attempts})
-	if err != nil {
+	if err := s.begin(ctx); err != nil {
 		return err
 	}
 	defer s.client.Close()
-	s.began = time.Now()
 	s.tell("each is the mean of the nodes that answered")
 	lab.Say("measuring the empty cluster")
 	if err := lab.Await(ctx, settleTime); err != nil {
@@ -103,6 +96,24 @@ func (s *soaker) run(ctx context.Context) error {
 	}
 }
 
+// begin starts the cluster and its client.
+func (s *soaker) begin(ctx context.Context, settings ...string) error {
+	// A full cache is no growth, and must not hide any.
+	err := s.up(ctx, 5, append(settings, "STARLING_TOMBSTONES_MIN_AGE=1m", "STARLING_CACHE_BYTES=8MiB")...)
+	if err != nil {
+		return err
+	}
+	s.began = time.Now()
+	s.client, err = client.New(client.Options{Endpoints: s.Endpoints, Resolve: union, Timeout: patience, Attempts: attempts})
+	return err
+}
+
+func (s *soaker) tellCounts() {
+	for _, name := range slices.Sorted(maps.Keys(s.counts)) {
+		s.tell("%s: %d", name, s.counts[name])
+	}
+}
+
 // count adds to a line of the report.
 func (s *soaker) count(what string, n int) {
 	s.mu.Lock()
@@ -125,11 +136,28 @@ func (s *soaker) isWrong(format string, args ...any) {
 func (s *soaker) underLoad(ctx context.Context) error {
 	loaded, stop := context.WithTimeout(ctx, s.lasts)
 	defer stop()
+	var running sync.WaitGroup
+	err := s.startApplications(ctx, loaded, &running)
+	if err != nil {
+		return err
+	}
+	running.Go(func() { s.bucketsComeAndGo(ctx, loaded) })
+	running.Go(func() { err = s.happenings(ctx, loaded) })
+	for lab.Await(loaded, sampleEvery) == nil {
+		if err := s.sample(ctx, "load"); err != nil {
+			s.isWrong("%v", err)
+		}
+	}
+	running.Wait()
+	return errors.Join(err, context.Cause(ctx))
+}
+
+// startApplications starts workers, which begin operations until loaded ends.
+func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.WaitGroup) error {
 	apps, err := s.applications(ctx)
 	if err != nil {
 		return err
 	}
-	var running sync.WaitGroup
 	workers := max(len(apps), s.rate/workerEach)
 	pause := time.Second * time.Duration(workers) / time.Duration(s.rate)
 	for i := range workers {
@@ -145,15 +173,7 @@ func (s *soaker) underLoad(ctx context.Context) error {
 			}
 		})
 	}
-	running.Go(func() { s.bucketsComeAndGo(ctx, loaded) })
-	running.Go(func() { err = s.happenings(ctx, loaded) })
-	for lab.Await(loaded, sampleEvery) == nil {
-		if err := s.sample(ctx, "load"); err != nil {
-			s.isWrong("%v", err)
-		}
-	}
-	running.Wait()
-	return errors.Join(err, context.Cause(ctx))
+	return nil
 }
 
 // happenings are what happens to nodes, one after the other. Each has ended when the
@@ -400,8 +420,6 @@ func (s *soaker) judge() {
 		}
 		row(append(cells, fmt.Sprintf("%.1f", x.log/1024)))
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.counts)) {
-		s.tell("%s: %d", name, s.counts[name])
-	}
+	s.tellCounts()
 	s.missed = slices.Concat(s.missed, s.grown(), s.notBack())
 }

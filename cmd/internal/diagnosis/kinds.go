@@ -29,7 +29,7 @@ func (k *Kind) Runbook() string {
 // Kinds are all kinds. Among findings of one severity this is the order: causes come
 // before their symptoms.
 var Kinds = []*Kind{
-	partitionsWithoutQuorum, writesRefused, hintsRefused, requestErrors,
+	nodeIsolated, partitionsWithoutQuorum, writesRefused, hintsRefused, requestErrors,
 	dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
@@ -40,8 +40,9 @@ var Kinds = []*Kind{
 
 // What clients feel.
 var (
+	nodeIsolated            = &Kind{"NodeIsolated", client.Critical, "SUBJECT reaches no other member", time.Minute}
 	partitionsWithoutQuorum = &Kind{"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute}
-	writesRefused           = &Kind{"WritesRefused", client.Critical, "Too many disks are full: writes fail", time.Minute}
+	writesRefused           = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
 	hintsRefused            = &Kind{"HintsRefused", client.Critical, "SUBJECT has no space left for hints", 2 * time.Minute}
 	requestErrors           = &Kind{"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute}
 	requestsRefused         = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and refuses requests", 5 * time.Minute}
@@ -61,8 +62,8 @@ var (
 	processStandstill     = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
 	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}
 	handlerPanic          = &Kind{"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0}
-	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "The link between SUBJECT is broken", time.Minute}
-	gossipBlocked         = &Kind{"GossipBlocked", client.Warning, "Gossip does not reach SUBJECT, although requests do", 5 * time.Minute}
+	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "Requests between nodes that are up do not get through: SUBJECT", time.Minute}
+	gossipBlocked         = &Kind{"GossipBlocked", client.Warning, "Gossip between nodes does not get through: SUBJECT", 5 * time.Minute}
 	clockSkew             = &Kind{"ClockSkew", client.Warning, "The clock of SUBJECT is off by more than two seconds", 5 * time.Minute}
 	ringDisagreement      = &Kind{"RingDisagreement", client.Warning, "The nodes do not agree on who owns what", 2 * time.Minute}
 )

@@ -86,7 +86,7 @@ var outside = []Metric{
 // noted are the series that Prometheus makes by itself.
 var noted = []Metric{
 	{Name: "up", Type: "gauge"},
-	{Name: "ALERTS", Type: "gauge", Labels: []string{"alertname", "alertstate", "severity", "peer"}},
+	{Name: "ALERTS", Type: "gauge", Labels: []string{"alertname", "alertstate", "severity", "subject"}},
 }
 
 // Runtime names the metrics of the process that queries use, which a node must

@@ -55,6 +55,14 @@ for. Names of keys and buckets are never labels. Histograms have classic buckets
 for them; ` + "`starling_store_wal_fsync_seconds`" + ` has classic ones alone. The duration of a request that bears a W3C
 ` + "`traceparent`" + ` header has the trace as its exemplar, where OpenMetrics is spoken.
 
+With ` + "`scrape_native_histograms: true`" + ` (Prometheus 3; in Prometheus 2 the feature flag ` + "`native-histograms`" + `) Prometheus stores
+each histogram as one native series and drops its classic ones: queries of the series that end in _bucket, _sum and _count
+then give nothing, and no error. The shipped rules and panels work either way. For queries of your own, ask for both kinds as they do, or set
+` + "`always_scrape_classic_histograms: true`" + `.
+
+Counters of failures are exposed at 0 before they first move, so that a short outage has a rate. The series of a peer go
+when it is removed.
+
 The names, labels and help texts are part of the interface. [deploy/monitoring](../deploy/monitoring/README.md) has rules, alerts and
 dashboards that use them; the last column says which.
 

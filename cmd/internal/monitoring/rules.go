@@ -17,8 +17,8 @@ type Record struct {
 	Rare string
 }
 
-// Records are the recording rules, named level:metric:operation. Panels and
-// alerts use them where a query would be long, or be asked by both.
+// Records are the recording rules, named level:metric:operation. Panels use
+// them, and so can alerts of your own.
 func Records() []Record {
 	return []Record{
 		{Name: "cluster:starling_http_errors:ratio_rate5m",
@@ -27,9 +27,9 @@ func Records() []Record {
   or 0 * sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))
 ) / sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))`},
 		{Name: "cluster:starling_http_request_duration_seconds:p50_5m",
-			Expr: `histogram_quantile(0.5, sum by (cluster, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))`},
+			Expr: quantile(0.5, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`)},
 		{Name: "cluster:starling_http_request_duration_seconds:p99_5m",
-			Expr: `histogram_quantile(0.99, sum by (cluster, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))`},
+			Expr: quantile(0.99, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`)},
 		{Name: "instance:starling_http_requests:rate5m",
 			Expr: `sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`},
 		{Name: "instance:starling_http_errors:ratio_rate5m",
@@ -38,15 +38,14 @@ func Records() []Record {
   or 0 * sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
 ) / sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`},
 		{Name: "instance:starling_http_request_duration_seconds:p99_5m",
-			Expr: `histogram_quantile(0.99, sum by (cluster, instance, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))`},
+			Expr: quantile(0.99, "cluster, instance, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`)},
 		{Name: "cluster:starling_quorum_failures:rate5m",
-			Expr: `sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))`,
-			Rare: "no request failed"},
+			Expr: `sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))`},
 		{Name: "instance:starling_replica_errors:ratio_rate5m",
 			Expr: `sum by (cluster, instance, peer) (rate(starling_replica_requests_total{result!~"ok|canceled|stale_ring"}[5m]))
 / sum by (cluster, instance, peer) (rate(starling_replica_requests_total[5m]))`},
 		{Name: "cluster:starling_replica_request_duration_seconds:p99_5m",
-			Expr: `histogram_quantile(0.99, sum by (cluster, peer, op, le) (rate(starling_replica_request_duration_seconds_bucket[5m])))`},
+			Expr: quantile(0.99, "cluster, peer, op", "starling_replica_request_duration_seconds", `[5m]`)},
 		{Name: "cluster:starling_ring_partitions:max", Expr: `max by (cluster, owners) (starling_ring_partitions)`},
 		{Name: "cluster:starling_hints:sum", Expr: `sum by (cluster) (starling_store_hints)`},
 		{Name: "cluster:starling_antientropy_oldest_proof_seconds:max",
@@ -57,7 +56,7 @@ func Records() []Record {
 			Expr: `sum by (cluster, instance) (rate(starling_antientropy_exchanges_total{result="failed"}[5m]))
 / sum by (cluster, instance) (rate(starling_antientropy_exchanges_total[5m]))`},
 		{Name: "instance:starling_store_sync_wait_seconds:p99_5m",
-			Expr: `histogram_quantile(0.99, sum by (cluster, instance, le) (rate(starling_store_sync_wait_seconds_bucket[5m])))`},
+			Expr: quantile(0.99, "cluster, instance", "starling_store_sync_wait_seconds", `[5m]`)},
 		{Name: "instance:starling_store_block_cache_hits:ratio_rate5m",
 			Expr: `sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m]))
 / (sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m])) + sum by (cluster, instance) (rate(starling_store_block_cache_misses_total[5m])))`,
@@ -67,6 +66,14 @@ func Records() []Record {
 		{Name: "instance:starling_process_cpu:rate5m",
 			Expr: `sum by (cluster, instance) (rate(process_cpu_seconds_total{job="starling"}[5m]))`},
 	}
+}
+
+// quantile queries a histogram however it was scraped. A Prometheus that takes native
+// histograms drops their classic series, and a query of those then gives nothing, without any
+// error. selector has the matchers and the range.
+func quantile(q float64, by, histogram, selector string) string {
+	return fmt.Sprintf("histogram_quantile(%[1]v, sum by (%[2]s, le) (rate(%[3]s_bucket%[4]s)))\nor histogram_quantile(%[1]v, sum by (%[2]s) (rate(%[3]s%[4]s)))",
+		q, by, histogram, selector)
 }
 
 // Timing is how often Prometheus looks, and how long an alert waits before it

@@ -34,6 +34,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		code, _ := n.request("PUT", "/v1/buckets/b/keys/k?consistency=any", "v")
 		return code == 204 && len(n.store.HintTotals()) > 0
 	})
+	n.request("GET", "/v1/health", "") // for a finding
 	gathered := gatherTypes(t, n)
 	got := make([]monitoring.Metric, 0, len(gathered))
 	for _, m := range describe(t, n.registry) {

@@ -13,7 +13,7 @@ const (
 	// expireEvery is how often a node looks for values that have expired.
 	expireEvery = 10 * time.Second
 	// expireMargin is how long they have to have expired by the slowest clock. Clocks
-	// that are further apart are what doctor calls a problem.
+	// that are further apart are a finding.
 	expireMargin = 2 * time.Second
 )
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"starling/antientropy"
+	"starling/client"
+	"starling/cmd/internal/diagnosis"
 	"starling/config/words"
 	"starling/coordinator/api"
 	"starling/gossip"
@@ -110,24 +112,41 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 		return topology.Plan{}, err
 	}
 	bytes := t.sizes(ctx)
-	facts := t.facts(nil)
-	facts.BusyBytesPerSecond = t.n.busyRate()
-	facts.Bytes = func(partition int) int64 { return bytes[partition] }
-	return topology.PlanOf(before, after, facts)
+	return topology.PlanOf(before, after, topology.Facts{
+		Alive: cluster(t).Alive, Bytes: func(partition int) int64 { return bytes[partition] },
+		BytesPerSecond: t.n.cfg.TransferBytesPerSecond, BusyBytesPerSecond: t.n.busyRate(),
+	})
 }
 
 // SafeToStop implements [api.Topology].
-func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, error) {
-	statuses := t.n.coord.Statuses(ctx)
-	hints := func(id ring.NodeID) (int64, bool) {
-		s, ok := statuses[id]
-		return s.Hints, ok
+func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error) {
+	health, err := t.n.observer.Health(ctx)
+	if err != nil {
+		return topology.Safety{}, nil, err
 	}
-	return topology.SafeToStop(cluster(t).Map(), id, t.facts(hints)), nil
-}
-
-func (t membership) facts(hints func(ring.NodeID) (int64, bool)) topology.Facts {
-	return topology.Facts{Alive: cluster(t).Alive, BytesPerSecond: t.n.cfg.TransferBytesPerSecond, Hints: hints}
+	m, statuses := cluster(t).Map(), t.n.coord.Statuses(ctx)
+	stopped, _ := m.Member(id)
+	facts := topology.Facts{
+		Alive: func(id ring.NodeID) bool {
+			r, _ := m.Member(id)
+			return health.Up(r.Name)
+		},
+		Hints: func(id ring.NodeID) (int64, bool) {
+			s, ok := statuses[id]
+			return s.Hints, ok
+		},
+	}
+	for _, r := range m.Members {
+		// One that has only just come back gets no requests yet, and one that drains is about to go.
+		s, asked := statuses[r.ID]
+		if r.ID != id && health.Up(r.Name) && (!asked || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
+			facts.Impaired = append(facts.Impaired, r.ID)
+		}
+	}
+	if !health.Up(stopped.Name) && slices.ContainsFunc(health.Findings, diagnosis.Blind) {
+		return topology.Safety{Reasons: []topology.Reason{{Kind: topology.KindUnknown, Detail: health.Node + " cannot tell: ask another member."}}}, health.Findings, nil
+	}
+	return topology.SafeToStop(m, id, facts), health.Findings, nil
 }
 
 // busyRate is about what a node that serves clients gives of its partitions in a

@@ -30,6 +30,7 @@ func TestMethods(t *testing.T) {
 		{Number: 17, Name: "purge", Class: bulk}, {Number: 18, Name: "repair"}, {Number: 19, Name: "sizes"}, {Number: 20, Name: "read_batch"},
 		{Number: 21, Name: "replicate_batch"}, {Number: 22, Name: "forward_batch"}, {Number: 23, Name: "list", Class: bulk},
 		{Number: 24, Name: "claim"}, {Number: 25, Name: "operations", Class: bulk}, {Number: 26, Name: "buckets", Class: bulk},
+		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 	}
 	got := rpc.Endpoints()
 	if len(got) != len(want) {

@@ -1,0 +1,254 @@
+package diagnosis
+
+// This file has the checks of single nodes, and of the links between them.
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"starling/client"
+	"starling/config/words"
+	"starling/coordinator/traffic"
+	"starling/gossip/state"
+)
+
+const (
+	// maxSkew is how far a clock may be from the median.
+	maxSkew = 2 * time.Second
+	// lingering is how long something that is over at once, such as a panic, is shown as a
+	// warning: long enough for any Prometheus to scrape it.
+	lingering = 2 * time.Minute
+)
+
+// absence says why a node is not up, as far as anybody knows.
+func (j *judge) absence(n *node) {
+	var f *finding
+	switch n.link {
+	case Starting:
+		f = j.find(nodeNotReady, n.Name, "%s is running, but has not joined the cluster yet.", n.Name).
+			do("If that takes more than seconds, ask it what it waits for:", "curl "+words.Shell("http://"+n.HTTP+"/readyz"))
+	case Stopped:
+		f = j.find(nodeStopped, n.Name, "%s was stopped.", n.Name).
+			do("Start it again before you stop another node. Then watch it catch up:", "starling status --watch")
+	case Outdated:
+		f = j.find(dataDirectoryOutdated, n.Name, "%s refuses to start: its data directory is an older copy.", n.Name).
+			do("If you still have its current directory, start it with that.", "").
+			do("Otherwise start it empty, with its usual addresses; the other owners fill it:", j.replaceCommand(n))
+	case Usurped:
+		f = j.find(dataDirectoryLost, n.Name, "%s is gone: a node without its data answers at %s.", n.Name, n.RPC).
+			do("If its disk is only not mounted, stop that node, mount the disk and start it again.", "")
+		if heirs := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.up() }); len(heirs) > 0 {
+			f.do("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.Shell(n.Name), words.Shell(heirs[0])))
+		} else {
+			f.do("If the disk is lost, restart that node as its replacement:", j.replaceCommand(n))
+		}
+	case Refused:
+		f = j.find(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
+			do("Look in its log for why it ended, and start it again. Then watch it catch up:", "starling status --watch")
+	default:
+		f = j.find(nodeDown, n.Name, "%s is down: no member gets an answer from it.", n.Name).
+			do("Check its machine and its network, and restart the process if it hangs. Then watch it catch up:", "starling status --watch")
+	}
+	switch {
+	case f.kind != nodeDown:
+	case n.State == state.Joining:
+		f.do("If it will not come back, remove it:", "starling cluster remove "+words.Shell(n.Name))
+	default:
+		f.do("Only if its disk is lost for good, start a new node in its place:", j.replaceCommand(n))
+	}
+	f.means(j.reassure("Reads and writes at quorum go on through the other nodes."), "Clients of "+n.Name+" must use another node.", j.hints())
+}
+
+// hints says how many writes wait for their owners, if any do.
+func (j *judge) hints() string {
+	var count int64
+	for _, n := range j.reporters {
+		count += n.report.Hints
+	}
+	if count == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The cluster keeps %s as %s, to be delivered later.", words.Count(count, "write"), words.Form(count, "a hint", "hints"))
+}
+
+// standstill finds a process that keeps freezing. While it is frozen it is silent, and what it
+// last said stands.
+func (j *judge) standstill(n *node) bool {
+	r := n.report
+	if r == nil && n.link <= Silent {
+		r = n.lastWords
+	}
+	if r == nil || r.Recent.Frozen < window/5 {
+		return false
+	}
+	// One pause that is over is no fault.
+	if r.Recent.Freezes < 2 && n.report != nil {
+		return false
+	}
+	j.find(processStandstill, n.Name, "%s keeps freezing: its process stood still for %s of the last %s.", n.Name, words.Duration(r.Recent.Frozen), words.Duration(r.Span)).
+		means("Requests that are sent to it, or wait for it, are slow or time out.").
+		do("Look on its machine for a CPU limit, swapping, or something that suspends the process.", "").
+		do("A stopped node does less harm than a freezing one. See whether you can stop it:", "starling safe-to-stop "+words.Shell(n.Name))
+	return true
+}
+
+// asSeenByOthers finds what a node that is up cannot know of itself.
+func (j *judge) asSeenByOthers(n *node) {
+	var delays []time.Duration
+	witnesses, crashes := 0, 0
+	for _, w := range j.reporters {
+		l := w.report.link(n.ID)
+		if w == n || l.State != Reached {
+			continue
+		}
+		witnesses, crashes = witnesses+1, max(crashes, l.Crashes)
+		if l.Delay > 0 {
+			delays = append(delays, l.Delay)
+		}
+	}
+	// To a node with a slow network everybody looks slow, so it takes a majority.
+	if len(delays) > witnesses/2 {
+		j.find(nodeSlow, n.Name, "%s is slow: it takes %s to answer other nodes.", n.Name, words.Duration(slices.Min(delays))).after(2*time.Second).
+			means(j.reassure("Most requests at quorum do not wait for it."), "Those with consistency=all do.").
+			do("Check the CPU load and the network of its machine.", "").
+			do("Before you restart it:", "starling safe-to-stop "+words.Shell(n.Name))
+	}
+	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < lingering {
+		j.find(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.", n.Name, crashes).
+			means("Each time, the requests that it is serving fail.").
+			do("Look in its log, and in the kernel's for the out-of-memory killer.", "")
+	}
+}
+
+func (j *judge) disk(n *node, r *Report) {
+	const makeRoom = "Free space on its disk, enlarge the disk, or delete keys."
+	// Compactions and transfers need room in proportion to what is stored.
+	room, needed := r.DiskFree-r.DiskFloor, max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
+	switch {
+	case r.DiskFull:
+		j.find(diskFull, n.Name, "The disk of %s is full: %s are free, and it must leave %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
+			means("It stores no new values.", j.reassure("Writes at quorum go on through the other nodes."), j.hints()).
+			do(makeRoom+" It then resumes by itself. The limit is the setting free_floor_bytes.", "")
+		return
+	case r.DiskFree >= 0 && room < needed:
+		j.find(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(room, 0))).
+			means("After that it stores no new values.").
+			do(makeRoom+" Or add a node, which takes over a share.", "")
+	}
+	if r.HintBytes > r.HintLimitBytes/10*7 && !j.has(n, hintsRefused) {
+		j.find(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
+			means("When no node has any left, writes that need a fallback fail.").
+			do("Bring back or replace the nodes that the hints are for:", "starling hints ls")
+	}
+	const waiting = "Writes that it coordinates, or that need its copy, are slow."
+	const checkDisk = "See whether the device is failing, throttled, or busy with something else:"
+	switch c := &r.Recent; {
+	case c.Frozen >= time.Second: // to a process that stood still, everything seems to have taken long
+	case c.DiskHangs > 0:
+		j.find(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).means(waiting).do(checkDisk, "iostat -x 1")
+	case c.SlowSyncs >= 5 && c.SlowSyncs > c.Syncs/10:
+		j.find(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.", n.Name, percent(c.SlowSyncs, c.Syncs)).after(outlasting).
+			means(waiting).do(checkDisk, "iostat -x 1")
+	case c.Stalled > window/20:
+		j.find(writeStalls, n.Name, "The store of %s holds up writes %s of the time: compactions do not keep up.", n.Name, percent(c.Stalled, r.Span)).after(outlasting).
+			means(waiting).do("Write less, give it a faster disk, or add nodes.", "")
+	}
+}
+
+// healing reports whether the partitions that a node lacks were lost to damage.
+func (n *node) healing() bool {
+	return n.pending > 0 && n.report != nil && n.report.Total.Corruptions > 0 && n.report.DamageAge < time.Hour
+}
+
+func (j *judge) damage(n *node, r *Report) {
+	var f *finding
+	switch {
+	case r.Damaged > 0:
+		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
+			means("It cannot read some keys. It heals by itself if another owner is up; otherwise reads of these keys fail.")
+	case n.healing():
+		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and is copying %s from the other owners.", n.Name, words.Count(n.pending, "partition")).
+			means(j.reassure("Reads and writes go on."), "Until it is done these keys have one copy fewer.")
+	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
+		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and has repaired it from the other owners.", n.Name).
+			means("Clients notice nothing now, but a disk that has damaged data once may do so again.")
+		if r.DamageAge >= lingering {
+			f.Severity = client.Note
+		}
+	default:
+		return
+	}
+	f.do("Check its disk with smartctl and in the kernel's log. If it is failing, add a node, and then retire this one:", "starling cluster leave "+words.Shell(n.Name))
+}
+
+func (j *judge) process(n *node, r *Report) {
+	// Clients have a limit of their own. The store and the other nodes need the rest.
+	if used, rest := r.Descriptors-r.Connections, r.DescriptorLimit-r.ConnectionLimit; r.Descriptors > 0 && (used > rest/5*4 || r.Descriptors >= r.DescriptorLimit) {
+		how := "is running"
+		if r.Descriptors >= r.DescriptorLimit {
+			how = "has run"
+		}
+		j.find(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, how, r.Descriptors, r.DescriptorLimit).
+			means("Without any it accepts no new connections, and its store may stop.").
+			do("Raise the limit (ulimit -n, LimitNOFILE) to 65536, and restart it when that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
+	}
+	if r.ClockOffset.Abs() > maxSkew {
+		side := "ahead of"
+		if r.ClockOffset < 0 {
+			side = "behind"
+		}
+		j.find(clockSkew, n.Name, "The clock of %s is %s %s the others.", n.Name, words.Duration(r.ClockOffset.Abs()), side).
+			means("Values expire early or late, and in lww buckets the wrong one of two concurrent writes may win.").
+			do("Have NTP or chrony keep the clock of its machine. To see whether one does, run there:", "timedatectl")
+	}
+	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < lingering {
+		j.find(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
+			means("That request was answered 500. The node goes on serving.").
+			do("This is a bug. Report it with the stack trace from its log, and with the archive that this makes:", "starling diag")
+	}
+}
+
+// links finds trouble between nodes that are both up.
+func (j *judge) links() {
+	j.eachBroken(func(l Link) bool { return l.State != Reached }, func(subject, ends string) {
+		// The hold is for a node that has just come back, and that others have yet to dial.
+		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(4*time.Second).
+			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Strict ones that need both ends fail.").
+			do("Check routes and firewalls between them, in both directions, for the addresses that they advertise for RPC.", "")
+	})
+	j.eachBroken(func(l Link) bool { return l.NoGossip }, func(subject, ends string) {
+		j.find(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", ends).after(outlasting).
+			means("Failures are noticed late, and live nodes may be taken for dead.").
+			do("Open the gossip port for UDP and TCP, in both directions.", "")
+	})
+}
+
+// eachBroken calls found for the broken links. The two directions of a link count as one,
+// and so do all links of a node that has several.
+func (j *judge) eachBroken(broken func(Link) bool, found func(subject, ends string)) {
+	sound := func(n *node) bool { return n != nil && n.up() && !j.has(n, processStandstill, fileDescriptorsLow) }
+	cut := map[*node][]*node{}
+	for _, a := range j.reporters {
+		for _, l := range a.report.Links {
+			if b := j.byID[l.Peer]; broken(l) && sound(a) && sound(b) && !slices.Contains(cut[a], b) {
+				cut[a], cut[b] = append(cut[a], b), append(cut[b], a)
+			}
+		}
+	}
+	for len(cut) > 0 {
+		worst := slices.MaxFunc(j.nodes, func(a, b *node) int { return len(cut[a]) - len(cut[b]) })
+		switch others := names(j.nodes, func(n *node) bool { return slices.Contains(cut[worst], n) }); len(others) {
+		case 0:
+			return
+		case 1:
+			found(worst.Name+","+others[0], worst.Name+" and "+others[0])
+		default:
+			found(worst.Name, worst.Name+" and each of "+words.List(others))
+		}
+		for _, n := range cut[worst] {
+			cut[n] = slices.DeleteFunc(cut[n], func(o *node) bool { return o == worst })
+		}
+		delete(cut, worst)
+	}
+}

@@ -1,0 +1,146 @@
+package diagnosis
+
+import (
+	"time"
+
+	"starling/coordinator/traffic"
+	"starling/ring"
+)
+
+// Sample is what a node reads off its components at one moment.
+type Sample struct {
+	// Boot counts its starts. Crashed reports that the run before this one ended uncleanly.
+	Boot    uint64
+	Crashed bool
+	Uptime  time.Duration
+	Version string
+	// Settings are those that should be the same at all nodes, one NAME=VALUE on each line.
+	Settings string
+	// Layout is the hash of who owns what, by its cluster map.
+	Layout uint64
+
+	// Sizes are in bytes. DiskFree and DiskTotal are -1 if unknown.
+	DiskUsed, DiskFree, DiskTotal, DiskFloor int64
+	DiskFull                                 bool
+	// Damaged counts the partitions that lost rows and are not healed yet.
+	Damaged int
+
+	// Descriptors and Connections count its open files, and the client connections among them.
+	Descriptors, DescriptorLimit int
+	Connections, ConnectionLimit int
+
+	// Hints are the writes that it keeps for others.
+	Hints, HintBytes, HintLimitBytes int64
+	// OldestProof is how long the comparison of one of its copies with another is overdue.
+	OldestProof  time.Duration
+	PurgeBlocked bool
+	// Pace limits its transfers, in bytes per second. If an operator has set it, PacedFor
+	// is how much longer that lasts.
+	Pace     int64
+	PacedFor time.Duration
+	// Repair numbers the last repair that was asked for and has ended; it shipped RepairedKeys.
+	Repair, RepairedKeys uint64
+
+	// Total is what it has counted since it started.
+	Total Counters
+}
+
+// Counters count what happens at a node.
+type Counters struct {
+	Traffic traffic.Counts
+	// Syncs counts the writes that waited for the disk, SlowSyncs those that waited over
+	// 100 ms, and DiskHangs the disk operations that took seconds.
+	Syncs, SlowSyncs, DiskHangs uint64
+	// Stalled is how long the store held up writes.
+	Stalled     time.Duration
+	Corruptions uint64
+	// Freezes counts the times that the process stood still, and Frozen is their sum.
+	Freezes uint64
+	Frozen  time.Duration
+
+	HintsDelivered, HintsRefused uint64
+	// Transferred changes whenever a transfer to the node makes progress.
+	Transferred uint64
+}
+
+func (c *Counters) since(o *Counters) Counters {
+	return Counters{
+		Traffic: c.Traffic.Since(&o.Traffic),
+		Syncs:   c.Syncs - o.Syncs, SlowSyncs: c.SlowSyncs - o.SlowSyncs, DiskHangs: c.DiskHangs - o.DiskHangs,
+		Stalled: c.Stalled - o.Stalled, Corruptions: c.Corruptions - o.Corruptions,
+		Freezes: c.Freezes - o.Freezes, Frozen: c.Frozen - o.Frozen,
+		HintsDelivered: c.HintsDelivered - o.HintsDelivered, HintsRefused: c.HintsRefused - o.HintsRefused,
+		Transferred: c.Transferred - o.Transferred,
+	}
+}
+
+// Report is what a node tells the others.
+type Report struct {
+	ID ring.NodeID
+	Sample
+	// Recent is what it has counted during the last Span, some twenty seconds.
+	Recent Counters
+	Span   time.Duration
+	// DamageAge, PanicAge and LayoutAge say how long ago Total.Corruptions, the count of
+	// panics, and Layout last changed.
+	DamageAge, PanicAge, LayoutAge time.Duration
+	// ClockOffset is how far its clock is ahead of the median of the members that it reaches.
+	ClockOffset time.Duration
+	// Links are those of its links that something is wrong with.
+	Links []Link
+	// Onsets say since when it has had each of its findings.
+	Onsets []Onset
+	// Actions are the latest changes that operators made through it, oldest first.
+	Actions []Action
+}
+
+// link returns what the report says of a peer.
+func (r *Report) link(id ring.NodeID) Link {
+	for _, l := range r.Links {
+		if l.Peer == id {
+			return l
+		}
+	}
+	return Link{Peer: id}
+}
+
+// Link is how a peer looks from a node.
+type Link struct {
+	Peer  ring.NodeID
+	State LinkState
+	// Delay is the median of the last three round trips if that is slow, and otherwise 0.
+	Delay time.Duration
+	// NoGossip reports that the peer answers requests, but not the failure detector.
+	NoGossip bool
+	// Crashes counts the peer's recent crashes if they are many, and is otherwise 0.
+	Crashes int
+}
+
+// LinkState says whether a peer answers, and if not, what is known of the reason. A higher
+// state tells more. Nodes exchange these numbers.
+type LinkState uint8
+
+// The states of a link.
+const (
+	Reached  LinkState = iota
+	Silent             // nothing comes back
+	Refused            // nothing listens at its address
+	Starting           // it answers that it is not ready
+	Stopped            // it announced that it was stopping
+	Usurped            // another node answers at its address
+	Outdated           // it announced that its data directory is an older copy
+)
+
+// Onset says how long a finding has lasted.
+type Onset struct {
+	Name, Subject string
+	Age           time.Duration
+}
+
+// Action is a change that an operator made.
+type Action struct {
+	// Number counts the actions of one start of a node, from 1.
+	Number uint64
+	Age    time.Duration
+	Text   string
+}

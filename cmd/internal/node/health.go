@@ -1,0 +1,89 @@
+package node
+
+import (
+	"context"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/cmd/internal/diagnosis"
+	"starling/cmd/internal/observer"
+	"starling/ring"
+)
+
+// ownSettings are those that differ from node to node, or that matter only when a cluster is
+// created. All others should be the same everywhere.
+var ownSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "advertise_http", "advertise_rpc", "advertise_gossip",
+	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "log_level", "log_format"}
+
+// assembleObserver makes the component that judges the cluster's health.
+func (n *Node) assembleObserver() error {
+	identity := n.store.Identity()
+	fixed := diagnosis.Sample{Boot: identity.Boot, Crashed: !identity.Clean && !identity.Created, Version: n.version, HintLimitBytes: n.cfg.HintsMaxBytes}
+	if commit := revision(); len(commit) >= 7 && !strings.Contains(n.version, commit[:7]) {
+		fixed.Version += " " + commit[:7]
+	}
+	for _, s := range n.cfg.Settings() {
+		if !slices.Contains(ownSettings, s.Name) {
+			fixed.Settings += s.Name + "=" + s.Value + "\n"
+		}
+	}
+	n.observer = observer.New(observer.Options{
+		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
+		Cluster: n.observed, Sample: func() diagnosis.Sample { return n.sample(fixed) },
+		Gossips: func(ctx context.Context, id ring.NodeID) bool {
+			_, err := n.gossip.Load().Reach(ctx, id)
+			return err == nil
+		},
+		Now: clock(n.cfg.TestClockOffset), Logger: n.log,
+	})
+	return n.registry.Register(n.observer)
+}
+
+// observed is the cluster as this node has it.
+func (n *Node) observed() diagnosis.Cluster {
+	if why := n.apart(); why != nil {
+		return diagnosis.Cluster{Waits: why.Error()}
+	}
+	m, view := n.gossip.Load().Map(), n.copies.View()
+	if view == nil {
+		return diagnosis.Cluster{Waits: "it is loading its cluster map"}
+	}
+	return diagnosis.Cluster{Map: m, View: view}
+}
+
+// sample adds to what never changes the state of every component, without waiting for any.
+func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
+	s.Uptime, s.Layout = time.Since(n.started), cluster{n}.Map().LayoutHash()
+
+	st := n.store.Stats()
+	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full
+	s.Damaged, s.Hints, s.HintBytes = st.Damaged, st.Hints, st.HintBytes
+	s.Total = diagnosis.Counters{
+		Syncs: st.Syncs, SlowSyncs: st.SlowSyncs, DiskHangs: st.Hangs, Stalled: st.Stalled, Corruptions: st.Corruptions,
+		HintsDelivered: st.HintsDeleted, HintsRefused: st.HintsRefused,
+	}
+
+	s.Total.Traffic = n.api.Traffic()
+	s.Total.Freezes, s.Total.Frozen = n.coord.Frozen()
+	s.Connections, s.ConnectionLimit = n.api.Connections()
+	s.DescriptorLimit = int(min(descriptorLimit(), math.MaxInt32))
+	s.Descriptors = openDescriptors(s.DescriptorLimit)
+
+	progress := n.bootstrapper.Progress()
+	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.Settled)
+	var until time.Time
+	if s.Pace, until = n.pace.Now(); !until.IsZero() {
+		s.PacedFor = time.Until(until)
+	}
+	if n.cfg.AntientropyEnabled {
+		oldest, _ := n.exchanger.Oldest()
+		s.OldestProof = max(0, oldest-n.cfg.AntientropyInterval)
+	}
+	s.PurgeBlocked = len(n.collector.Blockers()) > 0
+	if repair := n.exchanger.RepairStatus(); !repair.Running {
+		s.Repair, s.RepairedKeys = repair.ID, repair.KeysShipped
+	}
+	return s
+}
