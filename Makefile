@@ -12,7 +12,7 @@ SCRIPTS     := deploy/local/*.sh findings/*.sh .ci/run
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' Makefile
 
 # The go command notes version and commit in the binary, but gives up where git
 # is there and cannot read the repository.
@@ -57,6 +57,14 @@ fuzz: ## every fuzz target in turn, each for FUZZTIME (30s)
 .PHONY: sim
 sim: ## search SEEDS (100) simulated clusters from SEED (1) on for lost and returned writes
 	$(GO) test ./cmd/internal/sim -run '^TestSearch$$' -count 1 -timeout 0 -v -seed $(SEED) -seeds $(SEEDS) $(TESTFLAGS)
+
+.PHONY: quiet-week
+quiet-week: ## a week of ordinary load and maintenance in virtual time: no node may find a fault
+	$(GO) test ./cmd/internal/sim -run '^TestAnOrdinaryTimeIsSilent$$' -count 1 -timeout 0 -v -ordinary 168h
+
+.PHONY: test-prometheus3
+test-prometheus3: ## the rules and panels in the engine of Prometheus 3, with both kinds of histograms
+	cd cmd/internal/monitoring/prometheus3 && $(GO) test ./...
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.

@@ -199,7 +199,8 @@ func inWorld(t *testing.T, f func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, store: newMemory(), cluster: newCluster(), log: &strings.Builder{}, wrote: make(map[name]object.Object)}
 		w.opts = Options{PeerName: func(id ring.NodeID) string { return fmt.Sprintf("node-%d", id[0]) },
-			Logger: slog.New(slog.NewTextHandler(w.log, nil))}
+			Members: func() []ring.NodeID { return []ring.NodeID{nodeID(1), nodeID(2), nodeID(3)} },
+			Logger:  slog.New(slog.NewTextHandler(w.log, nil))}
 		f(w)
 		if w.stop != nil {
 			w.stop()

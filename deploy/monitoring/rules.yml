@@ -53,10 +53,6 @@ groups:
       - record: cluster:starling_antientropy_open_pairs:ratio
         expr: |-
           sum by (cluster) (starling_antientropy_open_pairs) / sum by (cluster) (starling_antientropy_pairs)
-      - record: instance:starling_antientropy_failures:ratio_rate5m
-        expr: |-
-          sum by (cluster, instance) (rate(starling_antientropy_exchanges_total{result="failed"}[5m]))
-          / sum by (cluster, instance) (rate(starling_antientropy_exchanges_total[5m]))
       - record: instance:starling_store_sync_wait_seconds:p99_5m
         expr: |-
           histogram_quantile(0.99, sum by (cluster, instance, le) (rate(starling_store_sync_wait_seconds_bucket[5m])))

@@ -58,9 +58,10 @@ var rules = map[string]rule{
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
 	"cmd/starling":      {may: []string{"cmd/internal/*", "config", "config/words", "client"}},
 
-	"cmd/internal/diagnosis":  {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
-	"cmd/internal/observer":   {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},
-	"cmd/internal/monitoring": {may: []string{"client", "cmd/internal/diagnosis"}},
+	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
+	"cmd/internal/observer":               {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},
+	"cmd/internal/monitoring/prometheus3": {}, // a module of its own
+	"cmd/internal/monitoring":             {may: []string{"client", "cmd/internal/diagnosis"}},
 }
 
 // owners are the packages that may import a library, the longest matching

@@ -85,6 +85,10 @@ func (b *bench) strike(ctx context.Context, chosen []lab.Fault, o lab.FaultOptio
 		}
 		b.tell("%s: %d keys with acknowledged puts, %d copies at their owners, %d with siblings, %d not as they must be, %.1f s after the load",
 			f.Name, r.Check.Keys, r.Check.Copies, r.Check.Siblings, len(r.Check.Findings), r.Settled.Seconds())
+		b.tell("%s: all other nodes found %s after %.1f s", f.Name, f.Finding, r.Named.Seconds())
+		if r.Named > 15*time.Second {
+			b.miss("%s: named after %v, wanted 15 s", f.Name, r.Named)
+		}
 		b.missed = append(b.missed, r.Missed...)
 		if len(r.Missed) > 0 {
 			b.tellFailures(r.Failures)

@@ -127,8 +127,8 @@ const (
 	Refused            // nothing listens at its address
 	Starting           // it answers that it is not ready
 	Stopped            // it announced that it was stopping
-	Usurped            // another node answers at its address
 	Outdated           // it announced that its data directory is an older copy
+	Usurped            // another node answers at its address
 )
 
 // Onset says how long a finding has lasted.

@@ -204,7 +204,7 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 		t.Errorf("only %d keys had a race that tells anything", raced)
 	}
 	// The doctor sees it, and why.
-	for _, says := range []string{"its clock is 1h0m", "behind that of most nodes", "test_clock_offset is -1h "} {
+	for _, says := range []string{"is 1 h 00 min behind the others", "test_clock_offset is -1h "} {
 		if out := c.starling(4, 1, "doctor"); !strings.Contains(out, says) {
 			t.Errorf("starling doctor does not say %q:\n%s", says, out)
 		}

@@ -15,14 +15,16 @@ import (
 const window = "10s"
 
 // A cluster under load, a node that is killed and comes back: the panels show
-// it, the alert about it fires and clears, and every query has had data.
+// it, the alert about it fires and clears, and every query has had data, whichever
+// kind of histogram is scraped.
 func TestWhatPrometheusSeesOfAFault(t *testing.T) {
 	t.Parallel()
 	needsPrometheus(t)
 	const victim = 3
-	c := up(t, 5, "STARLING_ANTIENTROPY_INTERVAL=2s")
+	c := up(t, 4, "STARLING_ANTIENTROPY_INTERVAL=2s")
 	begun := time.Now()
-	p := c.watch(monitoring.Timing{Scrape: 500 * time.Millisecond, Evaluate: 500 * time.Millisecond, For: 2 * time.Second}, c.n)
+	timing := monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}
+	p, native := c.watch(timing, c.n), c.watch(timing, 1, "--enable-feature=native-histograms")
 	c.keepBusy(victim)
 	hints, moving := p.panel("Overview", "Hints kept"), p.panel("Overview", "Nodes that do not answer")
 	eventually(t, "all nodes to be scraped", func() bool {
@@ -49,6 +51,10 @@ func TestWhatPrometheusSeesOfAFault(t *testing.T) {
 		return there && n == 0
 	})
 	p.wantData(begun)
+	if _, classic := native.sum("starling_http_request_duration_seconds_bucket"); classic {
+		t.Error("the second Prometheus has classic histograms, so it shows nothing about native ones")
+	}
+	native.wantData(begun)
 }
 
 // wantData asks every panel's queries and every recording rule for the time of
@@ -90,7 +96,7 @@ func (c *cluster) keepBusy(but int) {
 			continue
 		}
 		clients.Go(func() {
-			pause := time.NewTicker(10 * time.Millisecond)
+			pause := time.NewTicker(40 * time.Millisecond)
 			defer pause.Stop()
 			for n := 0; ; n++ {
 				select {

@@ -34,8 +34,9 @@ func needsPrometheus(t *testing.T) string {
 }
 
 // watch starts Prometheus with the rules of the repository, faster than they
-// are there, on the first n nodes. It ends with the test.
-func (c *cluster) watch(timing monitoring.Timing, n int) *prometheus {
+// are there, on the first n nodes. It ends with the test. There may be one with a flag
+// beside one without.
+func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prometheus {
 	c.t.Helper()
 	path, dir := needsPrometheus(c.t), c.t.TempDir()
 	nodes := make(map[string]string)
@@ -49,13 +50,14 @@ func (c *cluster) watch(timing monitoring.Timing, n int) *prometheus {
 			c.t.Fatal(err)
 		}
 	}
-	address := fmt.Sprintf("127.0.0.1:%d", c.base+97) // within the range that this test has found free
+	address := fmt.Sprintf("127.0.0.1:%d", c.base+97+len(flags)) // within the range that this test has found free
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	defer log.Close() // the process has its own
 	cmd := exec.Command(path, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address)
+	cmd.Args = append(cmd.Args, flags...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		c.t.Fatal(err)
@@ -143,7 +145,7 @@ func (p *prometheus) sum(query string) (sum float64, there bool) {
 }
 
 // fires reports whether an alert about a node fires.
-func (p *prometheus) fires(alert, instance string) bool {
+func (p *prometheus) fires(alert, subject string) bool {
 	p.t.Helper()
 	var data struct {
 		Alerts []struct {
@@ -153,7 +155,7 @@ func (p *prometheus) fires(alert, instance string) bool {
 	}
 	p.ask("/api/v1/alerts", nil, &data)
 	for _, a := range data.Alerts {
-		if a.State == "firing" && a.Labels["alertname"] == alert && a.Labels["instance"] == instance {
+		if a.State == "firing" && a.Labels["alertname"] == alert && a.Labels["subject"] == subject {
 			return true
 		}
 	}

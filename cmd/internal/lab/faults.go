@@ -21,7 +21,9 @@ type Fault struct {
 	Name string
 	// About says how it is made.
 	About string
-	steps func(victim) steps
+	// Finding is what the other nodes call it.
+	Finding string
+	steps   func(victim) steps
 }
 
 // steps make a fault and mend it. All but strike and mend may be nil. Those two run
@@ -31,16 +33,16 @@ type steps struct{ prepare, strike, mend, tidy func(context.Context) error }
 
 // Faults are all of them, in the order in which they are made.
 var Faults = []Fault{
-	{"dead", "killed, and started again", byVerbs("kill", "start")},
-	{"stopped", "told to stop, and started again", byVerbs("stop", "start")},
-	{"hanging", "its process stands still, with all connections open", byVerbs("pause", "resume")},
-	{"slow", "answers other nodes 300 ms late", byRestart("STARLING_TEST_REPLICA_DELAY=300ms")},
-	{"clock", "its clock is an hour ahead", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
-	{"full", "its disk has less free space than it must leave", full},
-	{"descriptors", "its process may open no further file or connection", descriptors},
-	{"cut", "it and one other node do not hear each other", cutOff},
-	{"restored", "started on an earlier copy of its data directory", restored},
-	{"damaged", "bytes of its tables are overwritten", damaged},
+	{"dead", "killed, and started again", "NodeDown", byVerbs("kill", "start")},
+	{"stopped", "told to stop, and started again", "NodeStopped", byVerbs("stop", "start")},
+	{"hanging", "its process stands still, with all connections open", "NodeDown", byVerbs("pause", "resume")},
+	{"slow", "answers other nodes 300 ms late", "NodeSlow", byRestart("STARLING_TEST_REPLICA_DELAY=300ms")},
+	{"clock", "its clock is an hour ahead", "ClockSkew", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
+	{"full", "its disk has less free space than it must leave", "DiskFull", full},
+	{"descriptors", "its process may open no further file or connection", "FileDescriptorsLow", descriptors},
+	{"cut", "it and one other node do not hear each other", "PeerUnreachable", cutOff},
+	{"restored", "started on an earlier copy of its data directory", "DataDirectoryOutdated", restored},
+	{"damaged", "bytes of its tables are overwritten", "CorruptionDetected", damaged},
 }
 
 // victim is the node of a cluster that is struck.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/client"
 	"starling/cmd/internal/load"
 )
 
@@ -41,6 +42,8 @@ type FaultResult struct {
 	// the end of the load on.
 	Check   load.Check
 	Settled time.Duration
+	// Named is how long it took, once the fault acted, until all other nodes had its finding.
+	Named time.Duration
 	// Standstills of other nodes make it more than one fault.
 	Standstills int
 	// Failures are the first requests that failed.
@@ -102,6 +105,11 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 		return r, err
 	}
 	var windows []Window
+	var named time.Duration
+	s.strike = inTurn(s.strike, func(ctx context.Context) error {
+		defer func(acts time.Time) { named = time.Since(acts) }(time.Now())
+		return awaitFinding(ctx, others, f.Finding, fmt.Sprint("n", o.Node))
+	})
 	err = clients.While(ctx, func() error {
 		windows, err = strike(ctx, clients, s, o)
 		return err
@@ -113,7 +121,7 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 	if err != nil {
 		return r, err
 	}
-	r = FaultResult{Fault: f, Failures: clients.Failures(), Standstills: after - before}
+	r = FaultResult{Fault: f, Named: named, Failures: clients.Failures(), Standstills: after - before}
 	trace := clients.Trace()
 	for _, w := range windows {
 		w.Summary = trace.Summarize(w.Window)
@@ -174,6 +182,24 @@ func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions)
 		{Window: load.Window{Name: "then", From: struck.Add(o.Onset), Till: mended}},
 		{Window: load.Window{Name: "mended", From: mended, Till: time.Now()}},
 	}, nil
+}
+
+// awaitFinding waits until each of the nodes at these endpoints has a finding about a node.
+func awaitFinding(ctx context.Context, endpoints []string, name, node string) error {
+	ctx, cancel := context.WithTimeout(ctx, settlesWithin)
+	defer cancel()
+	return Until(ctx, 500*time.Millisecond, func(ctx context.Context) error {
+		for _, endpoint := range endpoints {
+			var h client.Health
+			if err := GetJSON(ctx, endpoint+"/v1/health", &h); err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name && f.About(node) }) {
+				return fmt.Errorf("%s does not find %s about %s, but %v", h.Node, name, node, h.Findings)
+			}
+		}
+		return nil
+	})
 }
 
 // standstills counts how often the processes of these nodes stood still.

@@ -33,7 +33,7 @@ func runbookIndex() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", rendered)
 	b.WriteString("A critical alert means that clients notice, or that data may be lost: it should page somebody. A warning can wait for\nworking hours. " +
-		"When several fire at once, start at the top.\n\n| alert | severity | what it says |\n|---|---|---|\n")
+		"When several fire at once, start with the first finding of `starling doctor`.\n\n| alert | severity | what it says |\n|---|---|---|\n")
 	for _, a := range Alerts() {
 		fmt.Fprintf(&b, "| [%s](%s.md) | %s | %s |\n", a.Name, a.Name, a.Severity, withoutLabels(a.Summary))
 	}

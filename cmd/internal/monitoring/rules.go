@@ -52,9 +52,6 @@ func Records() []Record {
 			Expr: `max by (cluster) (starling_antientropy_oldest_proof_seconds)`},
 		{Name: "cluster:starling_antientropy_open_pairs:ratio",
 			Expr: `sum by (cluster) (starling_antientropy_open_pairs) / sum by (cluster) (starling_antientropy_pairs)`},
-		{Name: "instance:starling_antientropy_failures:ratio_rate5m",
-			Expr: `sum by (cluster, instance) (rate(starling_antientropy_exchanges_total{result="failed"}[5m]))
-/ sum by (cluster, instance) (rate(starling_antientropy_exchanges_total[5m]))`},
 		{Name: "instance:starling_store_sync_wait_seconds:p99_5m",
 			Expr: quantile(0.99, "cluster, instance", "starling_store_sync_wait_seconds", `[5m]`)},
 		{Name: "instance:starling_store_block_cache_hits:ratio_rate5m",

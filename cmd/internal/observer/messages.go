@@ -34,9 +34,9 @@ type answer struct {
 
 // farewell announces the end of a node.
 type farewell struct {
-	From ring.NodeID
-	Boot uint64
-	Why  diagnosis.LinkState
+	Why diagnosis.LinkState
+	// Last has what happened there since it was last asked.
+	Last diagnosis.Report
 }
 
 // Bounds of the messages.
@@ -68,9 +68,8 @@ func codeAnswer(c *rpc.Codec, a *answer) {
 }
 
 func codeFarewell(c *rpc.Codec, f *farewell) {
-	c.ID(1, &f.From)
-	rpc.Number(c, 2, &f.Boot, anyNumber)
-	rpc.Number(c, 3, &f.Why, math.MaxUint8)
+	rpc.Number(c, 1, &f.Why, math.MaxUint8)
+	rpc.One(c, 2, &f.Last, codeReport)
 }
 
 func codeReport(c *rpc.Codec, r *diagnosis.Report) {

@@ -332,8 +332,9 @@ func (o *Observer) Acted(text string) {
 func (o *Observer) Farewell(ctx context.Context, m state.Map, why diagnosis.LinkState) {
 	ctx, cancel := context.WithTimeout(ctx, briefTimeout)
 	defer cancel()
+	f := farewell{Why: why, Last: o.report()}
 	each(o.peers(m), func(_ int, m state.Member) {
-		_, _ = farewellMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, farewell{From: o.opts.Self, Boot: o.opts.Boot, Why: why})
+		_, _ = farewellMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, f)
 	})
 }
 
@@ -359,7 +360,13 @@ func (o *Observer) handleHealth(ctx context.Context, q question) (a answer, _ er
 }
 
 func (o *Observer) handleFarewell(_ context.Context, f farewell) (struct{}, error) {
-	o.track(func(t *diagnosis.Tracker, _ time.Time) { t.Farewell(f.From, f.Boot, f.Why) })
+	m, member := o.opts.Cluster().Map.Member(f.Last.ID)
+	o.track(func(t *diagnosis.Tracker, now time.Time) {
+		if member && f.Why == diagnosis.Stopped { // an older copy does not speak for the member
+			t.Heard(now, m.Name, &f.Last)
+		}
+		t.Farewell(f.Last.ID, f.Last.Boot, f.Why)
+	})
 	return struct{}{}, nil
 }
 
