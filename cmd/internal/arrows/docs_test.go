@@ -16,11 +16,11 @@ var (
 	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading  = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	fence    = regexp.MustCompile("(?s)```.*?```")
-	makeCall = regexp.MustCompile(`\bmake ([a-z]+)\b`)
+	makeCall = regexp.MustCompile(`\bmake ([a-z][a-z0-9-]*)\b`)
 	codeSpan = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
 	metric   = regexp.MustCompile("`(starling_[a-z_]+)`")
 	function = regexp.MustCompile("\\[`(?:(\\w+)\\.)?(\\w+)`\\]\\(([^)\\s]+\\.go)\\)")
-	target   = regexp.MustCompile(`(?m)^([a-z]+):`)
+	target   = regexp.MustCompile(`(?m)^([a-z0-9-]+):`)
 )
 
 // pages are the documents at the top and in docs, paths below the root.
