@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -255,6 +256,50 @@ func TestUnknownFormat(t *testing.T) {
 	}
 	_, err = Open(small(fs))
 	wantError(t, err, ErrFormat)
+}
+
+// A store that cannot open for damage says whether data is lost, and deletes none.
+func TestDamagedEngineFiles(t *testing.T) {
+	intact := vfs.NewCrashableMem()
+	s := mustOpen(t, small(intact))
+	mustPut(t, s, testRef(1, "k"), nil, "v")
+	mustClose(t, s)
+	names := filesWith(t, intact, "")
+	newest := func(part string) (path string) {
+		for _, name := range names {
+			if strings.Contains(name, part) {
+				path = name
+			}
+		}
+		return path
+	}
+	remove := func(fs vfs.FS, path string) {
+		if err := fs.Remove(path); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, part := range []string{"/MANIFEST-", "marker.manifest", "marker.format-version", ".sst"} {
+		fs := copyFS(intact)
+		remove(fs, newest(part))
+		tables := filesWith(t, fs, ".sst")
+		if _, err := Open(small(fs)); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("without %s: %v, want ErrCorrupt", part, err)
+		}
+		if left := filesWith(t, fs, ".sst"); !slices.Equal(left, tables) {
+			t.Errorf("without %s: of the tables %v, %v are left", part, tables, left)
+		}
+	}
+
+	fs, options := copyFS(intact), newest("OPTIONS-")
+	damage(t, fs, options, 0)
+	_, err := Open(small(fs))
+	wantError(t, err, ErrFormat)
+	if errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), options) || !strings.Contains(err.Error(), "delete the file") {
+		t.Errorf("damaged options: %v", err)
+	}
+	remove(fs, options)
+	wantValues(t, mustGet(t, openFor(t, small(fs)), testRef(1, "k")), "v")
 }
 
 // quiet is an engine's logger for databases that are no store yet.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"io"
 	"io/fs"
 	"log/slog"
 	"math"
@@ -187,11 +188,38 @@ func (s *Store) openEngine() error {
 	if err != nil {
 		return s.explain(err)
 	}
+	if old.OptionsFilename != "" {
+		if !old.Exists {
+			// Pebble would begin a new database here, and delete the tables of the old one.
+			return fmt.Errorf("%w: %s has a database, but no marker.manifest file", ErrCorrupt, s.opts.Dir)
+		}
+		if err := s.checkOptionsFile(old.OptionsFilename); err != nil {
+			return err
+		}
+	}
 	if err := s.openOnce(); err != nil {
 		return err
 	}
 	if old.Exists && old.FormatMajorVersion < engineFormat {
 		return s.reopenEngine()
+	}
+	return nil
+}
+
+// checkOptionsFile makes the check that Pebble makes of its OPTIONS file, whose
+// errors do not name the file. Damage to it is no [ErrCorrupt]: nothing is lost.
+func (s *Store) checkOptionsFile(path string) error {
+	f, err := s.opts.FS.Open(path)
+	if err != nil {
+		return wrap("reading the engine's options", err)
+	}
+	text, err := io.ReadAll(f)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return wrap("reading the engine's options", err)
+	}
+	o := pebble.Options{FS: s.opts.FS, Comparer: pebble.DefaultComparer, Merger: leafMerger}
+	if err := o.CheckCompatibility(s.opts.Dir, string(text)); err != nil {
+		return fmt.Errorf("%w: %s is damaged or belongs to another program (%w). It holds no data: if this is the right directory, delete the file and start again", ErrFormat, path, err)
 	}
 	return nil
 }
@@ -225,10 +253,14 @@ func (s *Store) openOnce() error {
 // explain names the error of an engine that does not open.
 func (s *Store) explain(err error) error {
 	if m := err.Error(); strings.Contains(m, "unknown format major version") || strings.Contains(m, "no longer supported") {
-		return fmt.Errorf("%w: %s: %w", ErrFormat, s.opts.Dir, err)
+		return fmt.Errorf("%w: %s: %w; start it with the release that wrote it", ErrFormat, s.opts.Dir, err)
 	}
 	if isDiskFull(err) {
 		return fmt.Errorf("%w: opening %s: %w", ErrDiskFull, s.opts.Dir, err)
+	}
+	// Pebble does not count a missing file, or a missing or garbled marker, as corruption.
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || strings.Contains(err.Error(), "invalid marker filename") {
+		return fmt.Errorf("%w: opening %s: %w", ErrCorrupt, s.opts.Dir, err)
 	}
 	return wrap("opening "+s.opts.Dir, err)
 }
