@@ -239,13 +239,16 @@ type Problem struct {
 	Value, Source string
 	// Want says what is allowed; empty for an unknown name.
 	Want string
-	// Nearest is the known name that is most like an unknown one.
+	// Nearest is the known name that an unknown one resembles; empty if there is none.
 	Nearest string
 }
 
 func (p Problem) String() string {
 	if p.Nearest != "" {
 		return fmt.Sprintf("%s (%s): no such setting; the nearest is %s", p.Setting, p.Source, p.Nearest)
+	}
+	if p.Want == "" {
+		return fmt.Sprintf(`%s (%s): no such setting; "starling serve --help" lists them`, p.Setting, p.Source)
 	}
 	return fmt.Sprintf("%s = %q (%s): want %s", p.Setting, p.Value, p.Source, p.Want)
 }

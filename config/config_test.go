@@ -136,14 +136,16 @@ func TestFlagForms(t *testing.T) {
 }
 
 func TestUnknownNamesTheNearest(t *testing.T) {
-	path := file(t, "s.yaml", "data_dri: /x\nhints:\n  max_bytes: 1\nZone: a\nempty: {}\n")
+	path := file(t, "s.yaml", "data_dri: /x\nhints:\n  max_bytes: 1\nZone: a\nempty: {}\nauth: x\ncache: 1\n")
 	got := problems(t, flags(t, "--config", path), "STARLING_REPLICSA=3", "STARLING_ENDPOINT=x", "STARLING_HOME=y", "STARLING_PORT_BASE=1")
 	want := map[string]string{
 		"STARLING_REPLICSA": "STARLING_REPLICAS",
 		"data_dri":          "data_dir",
 		"hints.max_bytes":   "hints_max_bytes",
 		"Zone":              "zone",
-		"empty":             "http",
+		"cache":             "cache_bytes",
+		"empty":             "",
+		"auth":              "",
 	}
 	if len(got) != len(want) {
 		t.Errorf("got %d problems, want %d: %v", len(got), len(want), got)
@@ -152,7 +154,7 @@ func TestUnknownNamesTheNearest(t *testing.T) {
 		if want[p.Setting] != p.Nearest {
 			t.Errorf("%s: nearest is %q, want %q", p.Setting, p.Nearest, want[p.Setting])
 		}
-		if !strings.Contains(p.String(), p.Nearest) || !strings.Contains(p.String(), p.Source) {
+		if !strings.Contains(p.String(), p.Nearest) || !strings.Contains(p.String(), p.Source+"): no such setting") {
 			t.Errorf("%q does not name the nearest name and the source", p)
 		}
 	}

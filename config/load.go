@@ -195,11 +195,23 @@ func fromFile(path, namedBy string) (layer, Problems) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if slices.Contains(names, key) {
 			out[key] = given{values[key], source}
-		} else {
-			problems = append(problems, Problem{Setting: key, Source: source, Nearest: nearest.Name(key, names)})
+			continue
 		}
+		problems = append(problems, Problem{Setting: key, Source: source, Nearest: meant(key, names)})
 	}
 	return out, problems
+}
+
+// meant is the name that an unknown key misspells or abbreviates, or empty.
+func meant(key string, names []string) string {
+	key = strings.ToLower(key)
+	if name := nearest.Name(key, names); nearest.IsMisspelling(key, name) {
+		return name
+	}
+	if i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, key+"_") }); i >= 0 {
+		return names[i]
+	}
+	return ""
 }
 
 // decodeFile reads a YAML or TOML file. Only viper's decoders are used: its
