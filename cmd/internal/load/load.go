@@ -139,18 +139,20 @@ type Progress struct {
 
 const progressInterval = 200 * time.Millisecond
 
-// fillAttempts is how often Fill tries one record.
+// fillAttempts is how often Fill tries one record at least.
 const fillAttempts = 10
 
 // Fill makes sure that every record exists with a value of the wanted size,
 // and learns the contexts. It reads each record and writes it where that is
-// needed, so it may be repeated. progress may be nil.
+// needed, so it may be repeated. A record that is refused with 503 or 504 is tried
+// at each endpoint in turn for Options.Timeout. progress may be nil.
 func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next, done atomic.Int64
 	start := time.Now()
 	l.each(ctx, func(i int, c *conn) {
+		defer func(at int) { c.at = at }(c.at) // a Run begins with its connections spread evenly
 		rng := rand.New(rand.NewPCG(l.opts.Seed, ^uint64(i)))
 		for {
 			record := int(next.Add(1)) - 1
@@ -172,31 +174,39 @@ func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	return context.Cause(ctx)
 }
 
-func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) (err error) {
-	var r reply
-	for attempt := range fillAttempts {
-		c.failures = max(c.failures, attempt) // an error that was answered asks for a pause, too
-		pause(ctx, c.failures)
-		if r, err = c.doGet(record); err != nil {
-			continue
+func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) error {
+	var retryUntil time.Time // set by the first refusal that may pass
+	for attempt := 1; ; attempt++ {
+		r, err := l.fillOnce(c, record, rng)
+		if err == nil {
+			if good(r.status) {
+				l.learn(record, r)
+				return nil
+			}
+			err = fmt.Errorf("status %d %s", r.status, http.StatusText(r.status))
+			c.fail()
 		}
-		l.learn(record, r)
-		if r.status == http.StatusOK && r.bytes == int64(l.opts.ValueBytes) {
-			return nil
+		if retryUntil.IsZero() && (r.status == http.StatusServiceUnavailable || r.status == http.StatusGatewayTimeout) {
+			retryUntil = time.Now().Add(l.opts.Timeout)
 		}
-		if !good(r.status) && r.status != http.StatusNotFound {
-			continue
+		if ctx.Err() != nil || attempt >= fillAttempts && time.Now().After(retryUntil) {
+			return fmt.Errorf("load: filling %s: record %d, tried %d times: %w", l.opts.Target.Name, record, attempt, err)
 		}
-		r, err = c.doPut(record, l.value(rng), l.context(record))
-		if err == nil && good(r.status) {
-			l.learn(record, r)
-			return nil
-		}
+		pause(ctx, attempt)
 	}
-	if err == nil {
-		err = fmt.Errorf("status %d %s", r.status, http.StatusText(r.status))
+}
+
+// fillOnce reads a record, and writes it unless it is as wanted. It returns the last reply.
+func (l *Load) fillOnce(c *conn, record int, rng *rand.Rand) (reply, error) {
+	r, err := c.doGet(record)
+	if err != nil || !good(r.status) && r.status != http.StatusNotFound {
+		return r, err
 	}
-	return fmt.Errorf("load: filling %s: record %d: %w", l.opts.Target.Name, record, err)
+	if r.status == http.StatusOK && r.bytes == int64(l.opts.ValueBytes) {
+		return r, nil
+	}
+	l.learn(record, r)
+	return c.doPut(record, l.value(rng), l.context(record))
 }
 
 // each runs f once for every connection and waits for all; tick is called now

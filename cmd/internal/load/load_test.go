@@ -50,17 +50,17 @@ func TestFill(t *testing.T) {
 
 func TestFillGivesUp(t *testing.T) {
 	refuse := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(refuse))}}, Connections: 2, Records: 5})
+	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(refuse))}}, Connections: 2, Records: 5, Timeout: time.Second})
 	if err := l.Fill(context.Background(), nil); err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestFillBearsWithAFewRefusals(t *testing.T) {
+func TestFillOutlastsRefusals(t *testing.T) {
 	s := newRecorder()
 	var refusals atomic.Int64
 	s.before = func(w http.ResponseWriter, r *http.Request) bool {
-		if r.Method == http.MethodPut && refusals.Add(1) <= 5 {
+		if r.Method == http.MethodPut && refusals.Add(1) <= fillAttempts+1 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return true
 		}
@@ -69,6 +69,18 @@ func TestFillBearsWithAFewRefusals(t *testing.T) {
 	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, s)}}, Connections: 1, Records: 3})
 	if err := l.Fill(context.Background(), nil); err != nil || len(s.values) != 3 {
 		t.Errorf("%d values, %v", len(s.values), err)
+	}
+}
+
+func TestFillAvoidsANodeThatRefuses(t *testing.T) {
+	s := newRecorder()
+	refuse := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
+	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(refuse)), serve(t, s)}}, Connections: 1, Records: 3})
+	if err := l.Fill(t.Context(), nil); err != nil || len(s.values) != 3 {
+		t.Errorf("%d values, %v", len(s.values), err)
+	}
+	if l.conns[0].at != 0 {
+		t.Error("the connection did not return to its own endpoint")
 	}
 }
 
