@@ -293,6 +293,18 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
+func TestAPortInUse(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	got := newCLI(t).run("serve", "--data-dir", t.TempDir(), "--rpc", "127.0.0.1:0", "--http", l.Addr().String())
+	if got.code != exitFailed || !strings.Contains(got.err, "set --http to a free address") {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestExitCodeOfATimeout(t *testing.T) {
 	if got := exitCode(fmt.Errorf("x: %w", context.DeadlineExceeded)); got != exitUnreachable {
 		t.Errorf("a deadline: %d", got)

@@ -61,6 +61,8 @@ func exitCode(err error) int {
 			return exitPrecondition
 		}
 		return exitFailed
+	case errors.As(err, &network) && network.Op == "listen":
+		return exitFailed // an address of this process, not of a node that it calls
 	case errors.Is(err, client.ErrUnreachable), errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
 		return exitUnreachable
 	default:
