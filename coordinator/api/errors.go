@@ -89,7 +89,7 @@ var errorTable = []errorRow{
 	{replica.ErrGone, &kindGone, "The bucket is being dropped, and this node has not heard of its new incarnation yet. Nothing happened; try again.", false, false},
 	{bucket.ErrInvalid, &kindInvalid, "This change of the bucket is not possible.", true, false},
 	{replica.ErrStaleRing, &kindStaleRing, "The members are changing, and the nodes do not agree yet on where the key belongs. Nothing happened; try again.", false, false},
-	{rpc.ErrNotReady, &kindNotReady, "The node has not joined the cluster yet, is stopping, or its process was frozen just now. Nothing happened; try another node, or this one later.", false, false},
+	{rpc.ErrNotReady, &kindNotReady, "A node cannot take the request now. Nothing happened; try another node, or this one later.", true, false},
 	{hint.ErrNotRunning, &kindNotReady, "The node has not joined the cluster yet, or is stopping. Nothing happened; try again later.", false, false},
 	{antientropy.ErrNotRunning, &kindNotReady, "The node has not joined the cluster yet, is stopping, or has anti-entropy switched off. Nothing happened; try another node.", false, false},
 	{store.ErrClosed, &kindNotReady, "The node is stopping. Try another node.", false, false},

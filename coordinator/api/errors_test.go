@@ -75,6 +75,7 @@ func TestErrors(t *testing.T) {
 		{"disk full, perhaps after the write", fmt.Errorf("%w: %w", rpc.ErrUnknown, store.ErrDiskFull), 0, 507, "disk-full", none, true, true, []string{"may have been applied"}},
 		{"stale ring", replica.ErrStaleRing, 503, 503, "ring-changing", false, false, true, nil},
 		{"not ready", rpc.ErrNotReady, 503, 503, "not-ready", false, false, true, []string{"another node"}},
+		{"not ready, with a reason", fmt.Errorf("%w: it stood still", rpc.ErrNotReady), 503, 503, "not-ready", false, false, true, []string{"it stood still"}},
 		{"store closed", store.ErrClosed, 503, 503, "not-ready", false, false, true, nil},
 		{"overloaded", rpc.ErrOverloaded, 503, 503, "overloaded", false, false, true, nil},
 		{"unreachable", rpc.ErrUnreachable, 503, 503, "unreachable", false, false, true, nil},
