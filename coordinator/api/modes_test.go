@@ -118,8 +118,8 @@ func TestRefusedAdds(t *testing.T) {
 	} {
 		f.do("POST", addPath+"?"+query, delta(1)).wantProblem(400, "bad-parameter", words)
 	}
-	for _, b := range []string{"plain", "max", "never-declared"} {
-		f.do("POST", "/v1/buckets/"+b+"/keys/k/add", delta(1)).wantProblem(422, "value-does-not-fit", "conflicts=counter", "Nothing was added")
+	for b, advice := range map[string]string{"plain": "drop this one", "max": "drop this one", "never-declared": "starling bucket create never-declared --conflicts counter"} {
+		f.do("POST", "/v1/buckets/"+b+"/keys/k/add", delta(1)).wantProblem(422, "value-does-not-fit", "conflicts=counter", "Nothing was added", advice)
 	}
 	if f.kv.calls() != calls {
 		t.Error("one of them reached the KV")
@@ -246,7 +246,7 @@ func TestMergedValues(t *testing.T) {
 	} {
 		f := serveMode(t, tt.mode)
 		f.do("PUT", testKey+"?conflicts="+tt.mode.String(), tt.a, "Content-Type: application/json").want(204).wantHeader("Etag", "")
-		f.do("PUT", testKey, tt.b, "Content-Type: application/json", "Prefer: return=representation").want(200).wantHeader("Etag", "")
+		f.do("PUT", testKey, tt.b, "Content-Type: application/x-www-form-urlencoded", "Prefer: return=representation").want(200).wantHeader("Etag", "")
 		a := f.do("GET", testKey+"?conflicts="+tt.mode.String(), "").want(200).wantBody(tt.both).wantHeader("Content-Type", "application/json")
 		f.do("GET", testKey, "", "If-None-Match: "+a.header.Get("Etag")).want(304)
 		f.do("GET", testKey+"?previous=true", "").wantProblem(400, "bad-parameter", "conflicts=lww", tt.mode.String())

@@ -283,10 +283,15 @@ func (s *Server) admitAdd(q *keyRequest) *problem {
 
 // uncounted refuses increments in a bucket without counters.
 func (b *inBucket) uncounted() *problem {
-	if m := b.record.Properties.Mode; m != bucket.Counter {
-		return &problem{kind: &kindUnfit, detail: fmt.Sprintf("Increments are for buckets with conflicts=counter; this one has %s. Nothing was added.", m)}
+	m := b.record.Properties.Mode
+	if m == bucket.Counter {
+		return nil
 	}
-	return nil
+	advice := fmt.Sprintf(`is not declared. Declare it with "starling bucket create %[1]s --conflicts counter", or PUT {"conflicts":"counter"} to /v1/buckets/%[1]s`, b.record.Name)
+	if b.record.Declared {
+		advice = fmt.Sprintf("has %s. Use another bucket, or drop this one with all its keys and declare it again", m)
+	}
+	return &problem{kind: &kindUnfit, detail: "Increments are for buckets with conflicts=counter; this one " + advice + ". Nothing was added."}
 }
 
 // add carries an increment out.

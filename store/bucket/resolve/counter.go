@@ -14,9 +14,6 @@ import (
 // MaxRecent is how many operations a counter remembers by their IDs.
 const MaxRecent = 8192
 
-// countType is the content type of a counter, which reads as a JSON number.
-const countType = "application/json"
-
 // readCount is [Read] in mode counter: the count in decimal digits, exact even
 // beyond 64 bits.
 func readCount(o object.Object, nowMS int64) View {
@@ -67,7 +64,7 @@ func (r *Run) Add(o object.Object, dot version.Dot, op object.OpID, delta int64,
 	for i := range others {
 		kept = append(kept, others[i].Dot)
 	}
-	s := object.Sibling{Dot: dot, Op: op, ModifiedMS: nowMS, ContentType: countType, Value: t.append(make([]byte, 0, t.size()))}
+	s := object.Sibling{Dot: dot, Op: op, ModifiedMS: nowMS, ContentType: jsonType, Value: t.append(make([]byte, 0, t.size()))}
 	return superseding(o, nil, kept), s, nil
 }
 

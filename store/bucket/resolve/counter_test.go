@@ -48,7 +48,7 @@ func TestCounterTellsRetriesApart(t *testing.T) {
 	mustAdd(t, a, object.OpID{}, 1, 5)
 	mustAdd(t, a, object.OpID{}, 1, 6) // without an ID each counts
 	wantCount(t, a.object, 5)
-	if s := a.object.Siblings; len(s) != 1 || s[0].ModifiedMS != 6 || s[0].ContentType != countType {
+	if s := a.object.Siblings; len(s) != 1 || s[0].ModifiedMS != 6 || s[0].ContentType != jsonType {
 		t.Errorf("siblings %+v", s)
 	}
 	wantView(t, Read(bucket.Counter, a.object, 7), "5", "")

@@ -14,6 +14,10 @@ import (
 	"starling/store/version"
 )
 
+// jsonType is the content type of counters and merged values, whatever their parts
+// were put with.
+const jsonType = "application/json"
+
 // folded says of each mode that merges JSON values which kind it merges, and how.
 // Every join is idempotent, commutative and associative.
 var folded = map[bucket.Mode]struct {
@@ -109,7 +113,7 @@ func readFold(m bucket.Mode, o object.Object, nowMS int64) View {
 		}
 		value, shown = folded[m].join(value, p.parsed), newer(shown, p.Sibling)
 	}
-	shown.Value = value.append(nil)
+	shown.Value, shown.ContentType = value.append(nil), jsonType
 	return View{Live: append([]object.Sibling{shown}, unfit...)}
 }
 

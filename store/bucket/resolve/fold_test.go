@@ -178,7 +178,7 @@ func TestShownSibling(t *testing.T) {
 	write(t, bucket.Max, a, nil, object.Sibling{Value: []byte("9"), ModifiedMS: 5, ExpiresMS: 100, ContentType: "old"}, 5)
 	write(t, bucket.Max, b, nil, object.Sibling{Value: []byte("3"), ModifiedMS: 6, ExpiresMS: 50, ContentType: "new"}, 6)
 	s := Read(bucket.Max, object.Merge(a.object, b.object), 7).Live[0]
-	if s.Dot.Actor != 2 || s.ModifiedMS != 6 || s.ExpiresMS != 100 || s.ContentType != "new" || string(s.Value) != "9" {
+	if s.Dot.Actor != 2 || s.ModifiedMS != 6 || s.ExpiresMS != 100 || s.ContentType != jsonType || string(s.Value) != "9" {
 		t.Errorf("shown is %+v", s)
 	}
 }
