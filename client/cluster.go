@@ -105,8 +105,7 @@ type Explanation struct {
 type ExplainedReplica struct {
 	Node string `json:"node"`
 	// Role is "owner", "pending", "outgoing" or "fallback".
-	Role  string `json:"role"`
-	Alive bool   `json:"alive"`
+	Role string `json:"role"`
 	// Hash is equal for equal copies, and empty where nothing is held.
 	Hash string `json:"hash"`
 	// Hinted: Hash, Vector and Siblings are not of a copy of the node's own

@@ -61,10 +61,10 @@ func TestClusterDocument(t *testing.T) {
 
 func TestExplain(t *testing.T) {
 	d := &documents{answers: map[string]string{"GET /v1/explain/b/a%2F%2E%2E": `{"bucket":"b","key":"a/..","partition":9,"agree":true,"verdict":"well","replicas":[
-		{"node":"n1","role":"owner","alive":true,"hash":"22","hinted":false,"vector":{"feed":2},"siblings":[
+		{"node":"n1","role":"owner","hash":"22","hinted":false,"vector":{"feed":2},"siblings":[
 		 {"dot":"feed:2","bytes":12,"modified":"2026-03-01T12:00:00.125Z","expires":"2026-03-01T13:00:00Z","deleted":true}],
 		 "hints":1,"held_for":[{"node":"n4","hash":"11"}],"leaf":{"number":7,"keys":3,"sum":"ab"},"error":""},
-		{"node":"n4","role":"fallback","alive":false,"hash":"","hinted":true,"vector":{},"siblings":[],"hints":0,"held_for":[],"error":"peer unreachable"}]}`}}
+		{"node":"n4","role":"fallback","hash":"","hinted":true,"vector":{},"siblings":[],"hints":0,"held_for":[],"error":"peer unreachable"}]}`}}
 	c, _ := documentsClient(t, d)
 	got, err := c.Explain(context.Background(), "b", "a/..")
 	if err != nil {
@@ -72,7 +72,7 @@ func TestExplain(t *testing.T) {
 	}
 	at := time.Date(2026, 3, 1, 12, 0, 0, 125e6, time.UTC)
 	want := &Explanation{KeyName: KeyName{Bucket: "b", Key: "a/.."}, Partition: 9, Agree: true, Verdict: "well", Replicas: []ExplainedReplica{
-		{Node: "n1", Role: "owner", Alive: true, Hash: "22", Vector: map[string]uint64{"feed": 2},
+		{Node: "n1", Role: "owner", Hash: "22", Vector: map[string]uint64{"feed": 2},
 			Siblings: []ExplainedSibling{{Dot: "feed:2", Bytes: 12, Modified: Time{at}, Expires: Time{time.Date(2026, 3, 1, 13, 0, 0, 0, time.UTC)}, Deleted: true}},
 			Hints:    1, HeldFor: []HeldFor{{"n4", "11"}}, Leaf: &Leaf{Number: 7, Keys: 3, Sum: "ab"}},
 		{Node: "n4", Role: "fallback", Hinted: true, Vector: map[string]uint64{}, Siblings: []ExplainedSibling{}, HeldFor: []HeldFor{}, Error: "peer unreachable"},

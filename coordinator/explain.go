@@ -33,7 +33,6 @@ func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanat
 	forEach(len(e.Replicas), func(i int) {
 		r := &e.Replicas[i]
 		r.Reply, r.Err = c.inspect(ctx, r.Node, ref)
-		r.Alive = r.Err == nil || c.usable(r.Node)
 	})
 	e.Agree = agree(e.Replicas)
 	return e, nil

@@ -20,12 +20,12 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, r := range e.Replicas {
-				roles += fmt.Sprint(r.Role, " ", r.Alive, " ", r.Err == nil, " ", len(r.Reply.Copy.Siblings), " ", len(r.Reply.Hints), "; ")
+				roles += fmt.Sprint(r.Role, " ", r.Err == nil, " ", len(r.Reply.Copy.Siblings), " ", len(r.Reply.Hints), "; ")
 			}
 			return roles, e
 		}
 		roles, e := explain()
-		want := "owner true true 1 0; owner true true 1 0; owner true true 1 0; fallback true true 0 0; fallback true true 0 0; "
+		want := "owner true 1 0; owner true 1 0; owner true 1 0; fallback true 0 0; fallback true 0 0; "
 		if roles != want || !e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
@@ -39,7 +39,7 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		synctest.Wait()
 		c.untilGivenUp(others[0], owners[1])
 		roles, e = explain()
-		want = "owner true true 2 0; owner false false 0 0; owner true true 2 0; fallback true true 0 1; fallback true true 0 0; "
+		want = "owner true 2 0; owner false 0 0; owner true 2 0; fallback true 0 1; fallback true 0 0; "
 		if roles != want || e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}

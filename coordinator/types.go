@@ -284,8 +284,6 @@ type Explanation struct {
 type ExplainedReplica struct {
 	Node ring.NodeID
 	Role Role
-	// Alive: it answered, or requests go to it.
-	Alive bool
 	// Reply is meant where Err is nil.
 	Reply InspectReply
 	Err   error

@@ -17,8 +17,12 @@ func newExplainCommand(a *app) *cobra.Command {
 		Short: "Show what every node holds for a key, and whether they agree",
 		Long: `Ask every owner of a key, and every possible fallback, what it holds, and explain
 the result. Equal copies have the same HASH; a hash in brackets is that of a hint,
-which the node keeps for the nodes listed in HINTS. The key need not exist, and no
-value is shown. -o json prints the answer of GET /v1/explain.`,
+which the node keeps for the nodes listed in HINTS. STORED counts the values and
+deletes in a copy, before the bucket's mode resolves them for a read. ERROR says why
+the node you asked got no copy from another; "starling status" says who is down.
+
+The key need not exist, and no value is shown. -o json prints the answer of
+GET /v1/explain.`,
 		Example: `  starling explain carts alice
   starling explain carts alice -o json | jq '.replicas[] | {node, vector, siblings}'`,
 		Args: exactly("BUCKET", "KEY"),
@@ -38,16 +42,13 @@ value is shown. -o json prints the answer of GET /v1/explain.`,
 }
 
 func (a *app) printExplanation(doc *client.Explanation) error {
-	t := newTable("NODE", "ROLE", "ALIVE", "HASH", "SIBLINGS", "HINTS", "ERROR")
+	t := newTable("NODE", "ROLE", "HASH", "STORED", "HINTS", "ERROR")
 	for _, r := range doc.Replicas {
-		line := plain
-		switch {
-		case !r.Alive:
-			line = red
-		case r.Error != "":
-			line = amber
+		if r.Error != "" {
+			t.add(red, r.Node, r.Role, "?", "?", "?", r.Error)
+			continue
 		}
-		t.add(line, r.Node, r.Role, yesNo(r.Alive), hashCell(r), siblingsCell(r.Siblings), hintsCell(r), dash(r.Error))
+		t.add(plain, r.Node, r.Role, hashCell(r), storedCell(r.Siblings), hintsCell(r), "-")
 	}
 	if err := a.printTable(t); err != nil {
 		return err
@@ -66,8 +67,8 @@ func hashCell(r client.ExplainedReplica) string {
 	return dash(r.Hash)
 }
 
-// siblingsCell counts values and deletes.
-func siblingsCell(siblings []client.ExplainedSibling) string {
+// storedCell counts values and deletes.
+func storedCell(siblings []client.ExplainedSibling) string {
 	deleted := 0
 	for _, s := range siblings {
 		if s.Deleted {

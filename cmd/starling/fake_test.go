@@ -190,17 +190,17 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 		return doc
 	}
 	f.docs["/v1/explain/carts/a%2Fb"] = map[string]any{
-		"bucket": "carts", "key": "a/b", "node": "n1", "partition": 3, "agree": false, "verdict": "1 of 2 owners holds the same version; n2 is down; n3 holds a hint for n2",
+		"bucket": "carts", "key": "a/b", "node": "n1", "partition": 3, "agree": false, "verdict": "1 of 2 owners holds the same version; n2 did not answer; n3 holds a hint for n2",
 		"replicas": []map[string]any{
-			{"node": "n1", "role": "owner", "alive": true, "hash": "00000000000000aa", "vector": map[string]any{"feed": 2}, "hints": 0,
+			{"node": "n1", "role": "owner", "hash": "00000000000000aa", "vector": map[string]any{"feed": 2}, "hints": 0,
 				"siblings": []map[string]any{{"dot": "feed:1", "bytes": 0, "deleted": true}, {"dot": "feed:2", "bytes": 12}}, "held_for": []any{}, "error": ""},
-			{"node": "n2", "role": "owner", "alive": false, "hash": "", "vector": map[string]any{}, "siblings": []any{}, "hints": 0, "held_for": []any{}, "error": "peer unreachable\x1b[2J"},
-			{"node": "n3", "role": "fallback", "alive": true, "hash": "00000000000000aa", "hinted": true, "vector": map[string]any{"feed": 2}, "hints": 2,
+			{"node": "n2", "role": "owner", "hash": "", "vector": map[string]any{}, "siblings": []any{}, "hints": 0, "held_for": []any{}, "error": "peer unreachable\x1b[2J"},
+			{"node": "n3", "role": "fallback", "hash": "00000000000000aa", "hinted": true, "vector": map[string]any{"feed": 2}, "hints": 2,
 				"siblings": []map[string]any{{"dot": "feed:2", "bytes": 12}}, "held_for": []map[string]any{{"node": "n2", "hash": "00000000000000aa"}, {"node": "n9", "hash": "00000000000000bb"}}, "error": ""},
 		},
 	}
 	f.docs["/v1/explain/carts/nothing"] = map[string]any{
 		"partition": 1, "agree": true, "verdict": "2 of 2 owners hold no version",
-		"replicas": []map[string]any{{"node": "n1", "role": "owner", "alive": true, "hash": ""}},
+		"replicas": []map[string]any{{"node": "n1", "role": "owner", "hash": ""}},
 	}
 }

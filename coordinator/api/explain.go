@@ -1,9 +1,12 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +15,8 @@ import (
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/store"
+	"starling/store/bucket"
 )
 
 const (
@@ -67,14 +72,15 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	defer done()
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.DefaultTimeout)
 	defer cancel()
-	e, err := s.opts.Diagnostics.Explain(ctx, s.opts.Cluster.Map().Buckets.Find(bucket).Stored(), key)
+	record := s.opts.Cluster.Map().Buckets.Find(bucket)
+	e, err := s.opts.Diagnostics.Explain(ctx, record.Stored(), key)
 	m := s.opts.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
 	doc := client.Explanation{
 		KeyName: keyName(bucket, key), Node: s.opts.Name, Partition: e.Partition, Agree: e.Agree,
-		Verdict: verdict(&e, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
+		Verdict: verdict(&e, record.Properties.Mode, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
 	}
 	for i := range e.Replicas {
 		doc.Replicas[i] = explainNode(&e.Replicas[i], m)
@@ -86,7 +92,7 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 
 func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedReplica {
 	d := client.ExplainedReplica{
-		Node: nodeName(m, r.Node), Role: r.Role.String(), Alive: r.Alive,
+		Node: nodeName(m, r.Node), Role: r.Role.String(),
 		Vector: map[string]uint64{}, Siblings: []client.ExplainedSibling{}, HeldFor: []client.HeldFor{},
 	}
 	if r.Err != nil {
@@ -132,8 +138,8 @@ func copyHash(h uint64) string {
 
 // verdict says in a sentence what an explanation comes to, for the person who
 // has to decide whether something is wrong.
-func verdict(e *coordinator.Explanation, m state.Map) string {
-	v := verdictOf{e: e, m: m}
+func verdict(e *coordinator.Explanation, mode bucket.Mode, m state.Map) string {
+	v := verdictOf{e: e, mode: mode, m: m}
 	v.compareOwners()
 	v.compareOthers()
 	v.namePromises()
@@ -142,6 +148,7 @@ func verdict(e *coordinator.Explanation, m state.Map) string {
 
 type verdictOf struct {
 	e       *coordinator.Explanation
+	mode    bucket.Mode
 	m       state.Map
 	clauses []string
 	// newest is what the others are compared with; nil if nobody answered.
@@ -178,16 +185,23 @@ func (v *verdictOf) compareOwners() {
 	case v.newest.Hash == 0:
 		v.say("%d of %d owners %s no version", same, owners, words.Form(same, "holds", "hold"))
 	case same == answered:
-		v.say("%d of %d owners %s the same version%s", same, owners, words.Form(same, "holds", "hold"), describe(v.newest))
+		v.say("%d of %d owners %s the same version%s", same, owners, words.Form(same, "holds", "hold"), describe(v.newest.Siblings, v.mode))
 	default:
-		v.say("%d of %d owners %s version %s%s", same, owners, words.Form(same, "holds", "hold"), copyHash(v.newest.Hash), describe(v.newest))
+		v.say("%d of %d owners %s version %s%s", same, owners, words.Form(same, "holds", "hold"), copyHash(v.newest.Hash), describe(v.newest.Siblings, v.mode))
 	}
 }
 
-// describe adds what is not usual about a version.
-func describe(c *coordinator.Copy) string {
+// describe adds what is unusual about a version. Several stored values are called
+// siblings only in the mode in which a reader gets them all.
+func describe(stored []coordinator.SiblingInfo, mode bucket.Mode) string {
+	if mode == bucket.LWW && len(stored) > 1 {
+		winner := slices.MaxFunc(stored, func(s, t coordinator.SiblingInfo) int {
+			return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
+		})
+		return describe([]coordinator.SiblingInfo{winner}, mode) + ", with " + words.Count(len(stored)-1, "earlier write") + " that lost to the last"
+	}
 	live, expired := 0, false
-	for _, s := range c.Siblings {
+	for _, s := range stored {
 		if !s.Tombstone {
 			live++
 		}
@@ -198,6 +212,8 @@ func describe(c *coordinator.Copy) string {
 		return ", expired"
 	case live == 0:
 		return ", a delete"
+	case live > 1 && merges(mode):
+		return fmt.Sprintf(", in %d parts that a read merges", live)
 	case live > 1:
 		return fmt.Sprintf(", with %d siblings", live)
 	default:
@@ -205,7 +221,8 @@ func describe(c *coordinator.Copy) string {
 	}
 }
 
-// compareOthers says who is down and who holds another version.
+// compareOthers says who did not answer and who holds another version. It calls
+// nobody down: other members may reach a node that this one does not.
 func (v *verdictOf) compareOthers() {
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
@@ -217,8 +234,8 @@ func (v *verdictOf) compareOthers() {
 			name = r.Role.String() + " " + name
 		}
 		switch c := &r.Reply.Copy; {
-		case r.Err != nil && !r.Alive:
-			v.say("%s is down", name)
+		case errors.Is(r.Err, store.ErrCorrupt):
+			v.say("%s cannot read its copy", name)
 		case r.Err != nil:
 			v.say("%s did not answer", name)
 		case v.newest == nil || c.Hash == v.newest.Hash:

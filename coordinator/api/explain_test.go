@@ -13,6 +13,8 @@ import (
 	"starling/coordinator/health"
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store"
+	"starling/store/bucket"
 	"starling/store/version"
 )
 
@@ -46,7 +48,7 @@ func copyOf(hash uint64, v version.Vector) coordinator.Copy {
 
 // node is one part of an explanation, with hints in pairs of target and copy.
 func node(n byte, role coordinator.Role, c coordinator.Copy, hints ...coordinator.HintCopy) coordinator.ExplainedReplica {
-	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role, Alive: true, Reply: coordinator.InspectReply{Copy: c, Hints: hints}}
+	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role, Reply: coordinator.InspectReply{Copy: c, Hints: hints}}
 }
 
 func hintFor(n byte, c coordinator.Copy) coordinator.HintCopy {
@@ -54,8 +56,8 @@ func hintFor(n byte, c coordinator.Copy) coordinator.HintCopy {
 }
 
 // silent is a node that did not answer.
-func silent(n byte, role coordinator.Role, alive bool) coordinator.ExplainedReplica {
-	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role, Alive: alive,
+func silent(n byte, role coordinator.Role) coordinator.ExplainedReplica {
+	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role,
 		Err: fmt.Errorf("rpc: %w: node %s: dial tcp: refused", rpc.ErrUnreachable, nodeID(n))}
 }
 
@@ -75,7 +77,7 @@ func TestExplain(t *testing.T) {
 			t.Errorf("deadline %v", deadline)
 		}
 		return coordinator.Explanation{Partition: 9, Replicas: []coordinator.ExplainedReplica{
-			owner, silent(4, coordinator.RoleOwner, false), node(5, coordinator.RoleFallback, coordinator.Copy{}, hintFor(4, version1), hintFor(9, version2)),
+			owner, silent(4, coordinator.RoleOwner), node(5, coordinator.RoleFallback, coordinator.Copy{}, hintFor(4, version1), hintFor(9, version2)),
 			node(3, coordinator.RoleFallback, coordinator.Copy{}),
 		}}, nil
 	}}
@@ -102,7 +104,7 @@ func TestExplain(t *testing.T) {
 	want := client.Explanation{
 		KeyName: client.KeyName{Bucket: "carts", Key: "a/b"}, Node: "n1", Partition: 9, Verdict: doc.Verdict,
 		Replicas: []client.ExplainedReplica{
-			{Node: "n1", Role: "owner", Alive: true, Hash: "0000000000000022", Vector: map[string]uint64{"000000000000feed": 2},
+			{Node: "n1", Role: "owner", Hash: "0000000000000022", Vector: map[string]uint64{"000000000000feed": 2},
 				Siblings: []client.ExplainedSibling{
 					{Dot: "000000000000beef:7", Modified: at(0), Deleted: true},
 					{Dot: "000000000000beef:8", Modified: at(0), Expires: at(1000)},
@@ -110,10 +112,10 @@ func TestExplain(t *testing.T) {
 				},
 				Hints: 1, HeldFor: []client.HeldFor{{Node: "n4", Hash: "0000000000000011"}}, Leaf: leaf},
 			{Node: "n4", Role: "owner", Vector: map[string]uint64{}, Siblings: none, HeldFor: nobody, Error: "peer unreachable: node n4: dial tcp: refused"},
-			{Node: "n5", Role: "fallback", Alive: true, Hash: "0000000000000011", Hinted: true, Vector: map[string]uint64{"000000000000feed": 1},
+			{Node: "n5", Role: "fallback", Hash: "0000000000000011", Hinted: true, Vector: map[string]uint64{"000000000000feed": 1},
 				Siblings: []client.ExplainedSibling{{Dot: "000000000000feed:1", Bytes: 12, Modified: at(125)}},
 				Hints:    2, HeldFor: []client.HeldFor{{Node: "n4", Hash: "0000000000000011"}, {Node: nodeID(9).String(), Hash: "0000000000000022"}}},
-			{Node: "n3", Role: "fallback", Alive: true, Vector: map[string]uint64{}, Siblings: none, HeldFor: nobody},
+			{Node: "n3", Role: "fallback", Vector: map[string]uint64{}, Siblings: none, HeldFor: nobody},
 		},
 	}
 	if !reflect.DeepEqual(doc, want) {
@@ -130,21 +132,48 @@ func TestVerdict(t *testing.T) {
 	nothing := coordinator.Copy{}
 	for want, replicas := range map[string][]coordinator.ExplainedReplica{
 		"3 of 3 owners hold the same version":                                                         {node(1, owner, version2), node(2, owner, version2), node(3, owner, version2), node(4, fallback, nothing)},
+		"1 of 2 owners holds the same version; n2 cannot read its copy":                               {node(1, owner, version2), {Node: nodeID(2), Role: owner, Err: store.ErrCorrupt}},
 		"3 of 3 owners hold no version":                                                               {node(1, owner, nothing), node(2, owner, nothing), node(3, owner, nothing)},
 		"1 of 1 owners holds the same version, a delete":                                              {node(1, owner, deleted)},
 		"1 of 1 owners holds the same version, expired":                                               {node(1, owner, expired)},
 		"2 of 2 owners hold the same version, with 2 siblings":                                        {node(1, owner, siblings), node(2, owner, siblings)},
-		"2 of 3 owners hold the same version; n4 is down; n5 holds a hint for n4":                     {node(1, owner, version2), silent(4, owner, false), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
-		"2 of 3 owners hold the same version; n4 is down; n1, n5 hold a hint for n4":                  {node(1, owner, version2, hintFor(4, version1)), silent(4, owner, false), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
-		"1 of 3 owners holds version 0000000000000022; n1 holds an older version; n3 did not answer":  {node(1, owner, version1), node(2, owner, version2), silent(3, owner, true)},
+		"2 of 3 owners hold the same version; n4 did not answer; n5 holds a hint for n4":              {node(1, owner, version2), silent(4, owner), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
+		"2 of 3 owners hold the same version; n4 did not answer; n1, n5 hold a hint for n4":           {node(1, owner, version2, hintFor(4, version1)), silent(4, owner), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
+		"1 of 3 owners holds version 0000000000000022; n1 holds an older version; n3 did not answer":  {node(1, owner, version1), node(2, owner, version2), silent(3, owner)},
 		"2 of 3 owners hold version 0000000000000022; n1 holds no version":                            {node(1, owner, nothing), node(2, owner, version2), node(3, owner, version2)},
 		"1 of 2 owners holds version 0000000000000022; n2 holds a version that has seen other writes": {node(1, owner, version2), node(2, owner, versionB)},
-		"none of 2 owners answered; n1 is down; n2 is down; n5 holds a hint for n1":                   {silent(1, owner, false), silent(2, owner, false), node(5, fallback, nothing, hintFor(1, version1))},
-		"1 of 1 owners holds the same version; pending n2 is down; outgoing n3 holds an older version": {
-			node(1, owner, version2), silent(2, pending, false), node(3, outgoing, version1), silent(4, fallback, false)},
+		"none of 2 owners answered; n1 did not answer; n2 did not answer; n5 holds a hint for n1":     {silent(1, owner), silent(2, owner), node(5, fallback, nothing, hintFor(1, version1))},
+		"1 of 1 owners holds the same version; pending n2 did not answer; outgoing n3 holds an older version": {
+			node(1, owner, version2), silent(2, pending), node(3, outgoing, version1), silent(4, fallback)},
 	} {
-		if got := verdict(&coordinator.Explanation{Replicas: replicas}, testMap()); got != want {
+		if got := verdict(&coordinator.Explanation{Replicas: replicas}, bucket.Siblings, testMap()); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	}
+}
+
+// A bucket that resolves conflicts stores several values too, but has no siblings.
+func TestVerdictByMode(t *testing.T) {
+	values := []coordinator.SiblingInfo{{ModifiedMS: 1}, {ModifiedMS: 2}, {ModifiedMS: 3}}
+	for _, tt := range []struct {
+		mode   bucket.Mode
+		stored []coordinator.SiblingInfo
+		want   string
+	}{
+		{bucket.Siblings, values, "version, with 3 siblings"},
+		{bucket.Counter, values, "version, in 3 parts that a read merges"},
+		{bucket.LWW, values[:1], "version"},
+		{bucket.LWW, values, "version, with 2 earlier writes that lost to the last"},
+		{bucket.LWW, []coordinator.SiblingInfo{{ModifiedMS: 2, Tombstone: true}, {ModifiedMS: 1}}, "version, a delete, with 1 earlier write that lost to the last"},
+	} {
+		d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
+			owner := node(1, coordinator.RoleOwner, coordinator.Copy{Hash: 1, Siblings: tt.stored})
+			return coordinator.Explanation{Replicas: []coordinator.ExplainedReplica{owner}}, nil
+		}}
+		var doc client.Explanation
+		serveMode(t, tt.mode, func(o *Options) { o.Diagnostics = d }).do("GET", "/v1/explain/b/k", "").want(200).decode(&doc)
+		if !strings.HasSuffix(doc.Verdict, tt.want) {
+			t.Errorf("%s: %q does not end in %q", tt.mode, doc.Verdict, tt.want)
 		}
 	}
 }

@@ -315,7 +315,8 @@ paths:
         `conflicts` merge it is merged with everything else. `Content-Type` (at most 256 bytes, default
         `application/octet-stream`) and `X-Starling-Meta-*` headers (at most 32,
         names of 1 to 64 bytes, 8 KiB together, UTF-8; names are kept in lower
-        case) are kept with the value and given back with it.
+        case) are kept with the value and given back with it. A merged value is
+        always read as `application/json`.
 
         `If-Match`, `If-None-Match`, `If-Unmodified-Since`, `Content-Range` and
         `Content-Encoding` are refused, because they could not be honoured.
@@ -1750,11 +1751,10 @@ components:
             node: n1
             partition: 417
             agree: false
-            verdict: 2 of 3 owners hold the same version; n4 is down; n2 holds a hint for n4
+            verdict: 2 of 3 owners hold the same version; n4 did not answer; n2 holds a hint for n4
             replicas:
               - node: n1
                 role: owner
-                alive: true
                 hash: 3b5d5c3712955042
                 hinted: false
                 vector: {000102030405060f: 5}
@@ -1766,7 +1766,6 @@ components:
                 error: ''
               - node: n4
                 role: owner
-                alive: false
                 hash: ''
                 hinted: false
                 vector: {}
@@ -1776,7 +1775,6 @@ components:
                 error: peer unreachable
               - node: n2
                 role: fallback
-                alive: true
                 hash: 3b5d5c3712955042
                 hinted: true
                 vector: {000102030405060f: 5}
@@ -2655,7 +2653,7 @@ components:
           items: {$ref: '#/components/schemas/ExplainedReplica'}
     ExplainedReplica:
       type: object
-      required: [node, role, alive, hash, hinted, vector, siblings, hints, held_for, error]
+      required: [node, role, hash, hinted, vector, siblings, hints, held_for, error]
       additionalProperties: false
       properties:
         node: {type: string}
@@ -2663,7 +2661,6 @@ components:
           type: string
           description: An outgoing node was an owner until the ring changed.
           enum: [owner, pending, outgoing, fallback]
-        alive: {type: boolean, description: The opinion of this node's failure detector.}
         hash: {type: string, pattern: '^([0-9a-f]{16})?$', description: Equal for equal copies; empty where nothing is held.}
         hinted: {type: boolean, description: 'What is shown is not a copy of the node''s own but its first hint; `held_for` has all.'}
         vector:
@@ -2671,6 +2668,7 @@ components:
           description: For each actor, in hexadecimal, the last write of it that the copy has seen.
           additionalProperties: {type: integer, minimum: 1}
         siblings:
+          description: The values and deletes as they are stored, before the bucket's `conflicts` resolves them for a read.
           type: array
           items:
             type: object

@@ -34,7 +34,6 @@ type explanation struct {
 	Agree    bool
 	Replicas []struct {
 		Node, Role, Hash, Error string
-		Alive                   bool
 		Hints                   int
 		Siblings                []struct{ Dot string }
 	}

@@ -16,7 +16,7 @@ export function explanation(doc) {
       h('thead', null, h('tr', null, ['Node', 'Role', 'Copy', 'Values in it', 'Has seen', 'Hints', 'Merkle leaf'].map((c) => h('th', { scope: 'col' }, c)))),
       h('tbody', null, replicas.filter(worthARow).map((r) => row(r, names)))),
     idle(replicas),
-    h('p', { class: 'note' }, 'Copies with the same letter are equal. For each actor (a node, while it owns the partition), a copy has seen the writes up to a number. A copy that has seen more replaces one that has seen less. If each has seen something that the other has not, they are merged, and their values become siblings.'));
+    h('p', { class: 'note' }, 'Copies with the same letter are equal. For each actor (a node, while it owns the partition), a copy has seen the writes up to a number. A copy that has seen more replaces one that has seen less. If each has seen something that the other has not, they are merged, and both values are kept: as siblings, unless the bucket resolves conflicts itself.'));
 }
 
 // agreement tells copies that differ from copies that are not known.
@@ -64,7 +64,7 @@ function row(r, names) {
   const head = h('th', { scope: 'row' }, r.node);
   if (r.error) {
     return h('tr', { class: 'bad' }, head, cell('Role', r.role),
-      h('td', { 'data-label': 'Copy', colspan: 5, class: 'all' }, h('span', { class: 'tag bad' }, r.alive ? 'no answer' : 'down'), ' ', h('span', { class: 'quiet' }, r.error)));
+      h('td', { 'data-label': 'Copy', colspan: 5, class: 'all' }, h('span', { class: 'tag bad' }, 'no answer'), ' ', h('span', { class: 'quiet' }, r.error)));
   }
   return h('tr', null, head, cell('Role', r.role),
     cell('Copy', r.hash ? [copy(r.hash, names), r.hinted ? h('span', { class: 'quiet' }, ' in a hint') : null] : h('span', { class: 'quiet' }, 'none')),
