@@ -19,7 +19,7 @@ type Bootstrapper struct {
 	opts    BootstrapperOptions
 	kick    chan struct{}
 	metrics *fillMetrics
-	pace    *pacer
+	pace    *limiter
 	fill    fill
 	// settledAt is when bits were set last; it belongs to the settling side of
 	// a round.
@@ -32,7 +32,7 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), pace: newPacer(o.Pace.Rate, o.Pressure)}
+	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), pace: newLimiter(o.Pace.Rate, o.Pressure)}
 	if f.metrics, err = newFillMetrics(f); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)
 	}

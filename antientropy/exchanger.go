@@ -18,7 +18,7 @@ import (
 type Exchanger struct {
 	opts    ExchangerOptions
 	metrics *exchangeMetrics
-	pace    *pacer
+	pace    *limiter
 	kick    chan struct{}
 	start   time.Time
 
@@ -35,7 +35,7 @@ func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
 	if err != nil {
 		return nil, err
 	}
-	x := &Exchanger{opts: o, pace: newPacer(func() int64 { return o.BytesPerSecond }, o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
+	x := &Exchanger{opts: o, pace: newLimiter(func() int64 { return o.BytesPerSecond }, o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
 	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, always: o.Enabled}
 	if x.metrics, err = newExchangeMetrics(x); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)

@@ -10,13 +10,10 @@ import (
 	"starling/store/replica"
 )
 
-// errPeer: a peer did not answer, or not what it was asked for.
-var errPeer = errors.New("antientropy: peer")
-
 // pass is a turn of exchanges with one peer. It belongs to one goroutine.
 type pass struct {
-	x    *Exchanger
-	peer ring.NodeID
+	session
+	x *Exchanger
 	// over is when others have their turn, counted from the first answer; zero
 	// before. since is when the work began that was not rested after yet.
 	over, since time.Time
@@ -32,7 +29,13 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 		x.mu.Unlock()
 		x.Kick() // others may wait for their turn
 	}()
-	p := &pass{x: x, peer: peer, since: time.Now()}
+	p := &pass{x: x, since: time.Now()}
+	p.session = session{
+		replica: x.opts.Replica, index: x.opts.Replica,
+		peers: x.opts.Peers, peer: peer, timeout: x.opts.CallTimeout,
+		// A pass times its own work, which includes waiting for the peer.
+		yield: func(ctx context.Context, _ time.Duration) error { return p.rest(ctx) },
+	}
 	var due []uint32
 	for !p.turnOver() {
 		var generation uint64
@@ -157,21 +160,6 @@ func (p *pass) claim(partition uint32) (ring.Claim, error) {
 	return ring.Claim{Partition: partition, Stamp: pl.Stamp}, nil
 }
 
-// compare asks for verdicts; without roots there are none.
-func (p *pass) compare(ctx context.Context, req CompareRequest) (answers []Comparison, err error) {
-	if len(req.Roots) == 0 {
-		return nil, nil
-	}
-	err = p.call(ctx, func(ctx context.Context) error {
-		answers, err = compareMethod.Call(ctx, p.x.opts.Peers, p.peer, req)
-		return err
-	})
-	if err == nil && len(answers) != len(req.Roots) {
-		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errPage, len(answers), len(req.Roots))
-	}
-	return answers, err
-}
-
 // settled notes how the exchange of a partition went that differed. It fails if
 // the peer does, or when the end has come.
 func (p *pass) settled(ctx context.Context, e ending, err error) error {
@@ -198,12 +186,6 @@ func (p *pass) settled(ctx context.Context, e ending, err error) error {
 	return nil
 }
 
-// call runs one request to the peer. What is wrong with it is errPeer, unless
-// it was refused.
-func (p *pass) call(ctx context.Context, request func(context.Context) error) error {
-	return callPeer(ctx, p.x.opts.CallTimeout, request)
-}
-
 // pay waits for the turn of so many bytes. That is no work.
 func (p *pass) pay(ctx context.Context, bytes int) error {
 	start := time.Now()
@@ -214,7 +196,7 @@ func (p *pass) pay(ctx context.Context, bytes int) error {
 // rest pauses for what was done since the last rest.
 func (p *pass) rest(ctx context.Context) error {
 	defer func() { p.since = time.Now() }()
-	return p.x.pace.rest(ctx, time.Since(p.since))
+	return sleep(ctx, restAfter(time.Since(p.since), p.x.opts.Pressure()))
 }
 
 // refresh exchanges cluster maps with the peer: one of the two goes by an older

@@ -3,7 +3,6 @@ package antientropy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 
 	"starling/ring"
@@ -87,11 +86,15 @@ func (p *pass) open(partition uint32) (*exchange, error) {
 func (e *exchange) finish(ctx context.Context, end *ending, salt uint64, answer *Comparison) (err error) {
 	switch answer.Verdict {
 	case VerdictListed:
-		_, err = e.page(ctx, &KeysRequest{Claim: e.claim, Inner: allInner}, &KeysPage{Leaves: answer.Leaves})
+		var plan keyPlan
+		plan, err = e.plan(ctx, &KeysRequest{Claim: e.claim, Inner: allInner}, &KeysPage{Leaves: answer.Leaves})
+		if err == nil {
+			err = e.ship(ctx, &plan)
+		}
 	case VerdictDiffers:
 		inner := e.tree.DiffInner(salt, &answer.Inner)
 		leaves := e.tree.LeafDigests(salt, inner)
-		err = e.keys(ctx, KeysRequest{Claim: e.claim, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage})
+		err = e.walk(ctx, KeysRequest{Claim: e.claim, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage}, e.ship)
 	default:
 		end.outcome = outcomeOf(answer.Verdict)
 		return nil
@@ -103,50 +106,9 @@ func (e *exchange) finish(ctx context.Context, end *ending, salt uint64, answer 
 	return err
 }
 
-// allInner has the bits of all inner nodes.
-const allInner = 1<<merkle.Fanout - 1
-
-// keys goes through the keys of the leaves that differ, page by page.
-func (e *exchange) keys(ctx context.Context, req KeysRequest) error {
-	for req.Inner != 0 {
-		var page KeysPage
-		err := e.call(ctx, func(ctx context.Context) (err error) {
-			page, err = keysMethod.Call(ctx, e.x.opts.Peers, e.peer, req)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		plan, err := e.page(ctx, &req, &page)
-		if err != nil || !plan.more {
-			return err
-		}
-		req.After = plan.upTo
-	}
-	return nil
-}
-
-// page compares a page of the peer's keys with those that are here, and ships
-// what differs.
-func (e *exchange) page(ctx context.Context, req *KeysRequest, page *KeysPage) (keyPlan, error) {
-	theirs, err := req.list(page)
-	if err != nil {
-		return keyPlan{}, fmt.Errorf("%w: %w", errPeer, err)
-	}
-	mine, err := req.mine(ctx, e.x.opts.Replica, page)
-	if err != nil {
-		return keyPlan{}, err
-	}
-	plan := planKeys(mine, theirs)
-	e.found += plan.differences()
-	if err := e.rest(ctx); err != nil {
-		return keyPlan{}, err
-	}
-	return plan, e.ship(ctx, &plan)
-}
-
 // ship carries a plan out.
 func (e *exchange) ship(ctx context.Context, plan *keyPlan) error {
+	e.found += plan.differences()
 	if err := e.fetch(ctx, plan.fetch, false); err != nil {
 		return err
 	}
@@ -160,12 +122,15 @@ func (e *exchange) ship(ctx context.Context, plan *keyPlan) error {
 // back, what they became here is pushed.
 func (e *exchange) fetch(ctx context.Context, refs []object.Ref, back bool) error {
 	for len(refs) > 0 {
-		page, err := e.fetchPage(ctx, refs[:min(len(refs), MaxRefs)])
+		if e.x.held(e.claim.Partition) {
+			return errHeld
+		}
+		page, err := e.fetchPage(ctx, e.claim, refs, e.pageBytes())
 		if err != nil {
 			return err
 		}
 		refs = refs[page.Done:]
-		merged, bytes, err := e.merge(page.Entries)
+		merged, bytes, err := e.merge(e.claim, page.Entries)
 		if err != nil {
 			return err
 		}
@@ -187,55 +152,15 @@ func (e *exchange) fetch(ctx context.Context, refs []object.Ref, back bool) erro
 	return nil
 }
 
-// fetchPage asks for objects and checks that the answer has no others.
-func (e *exchange) fetchPage(ctx context.Context, refs []object.Ref) (page FetchPage, err error) {
-	if e.x.held(e.claim.Partition) {
-		return page, errHeld
-	}
-	req := FetchRequest{Claim: e.claim, Refs: refs, MaxBytes: uint32(e.pageBytes())}
-	err = e.call(ctx, func(ctx context.Context) (err error) {
-		page, err = fetchMethod.Call(ctx, e.x.opts.Peers, e.peer, req)
-		return err
-	})
-	if err != nil {
-		return page, err
-	}
-	return page, req.check(&page)
-}
-
-// merge merges objects here, under the stamp that they were asked for with, and
-// returns when they are durable. It gives what they became, and their size.
-func (e *exchange) merge(entries []object.Entry) (merged []object.Entry, bytes int, err error) {
-	b := batch{replica: e.x.opts.Replica, stamp: e.claim.Stamp}
-	merged = make([]object.Entry, 0, len(entries))
-	for _, entry := range entries {
-		o, err := b.apply(entry)
-		if err != nil {
-			return nil, 0, errors.Join(err, b.wait())
-		}
-		bytes += sizeOf(entry.Ref, entry.Object)
-		merged = append(merged, object.Entry{Ref: entry.Ref, Object: o})
-	}
-	return merged, bytes, b.wait()
-}
-
 // push reads objects and gives them to the peer, page by page.
 func (e *exchange) push(ctx context.Context, refs []object.Ref) error {
 	for len(refs) > 0 {
-		var page []object.Entry
-		bytes, most := 0, e.pageBytes()
-		for len(refs) > 0 && len(page) < MaxRefs && bytes < most {
-			o, err := e.x.opts.Replica.Get(refs[0])
-			if err != nil {
-				return err
-			}
-			if !o.Absent() {
-				page = append(page, object.Entry{Ref: refs[0], Object: o})
-				bytes += sizeOf(refs[0], o)
-			}
-			refs = refs[1:]
+		page, bytes, err := e.readPage(refs, e.pageBytes())
+		if err != nil {
+			return err
 		}
-		if err := e.pushPage(ctx, page, bytes); err != nil {
+		refs = refs[page.Done:]
+		if err := e.pushPage(ctx, page.Entries, bytes); err != nil {
 			return err
 		}
 		if err := e.pause(ctx); err != nil {
@@ -271,16 +196,12 @@ func (e *exchange) pushPage(ctx context.Context, page []object.Entry, bytes int)
 	if e.x.held(e.claim.Partition) {
 		return errHeld
 	}
-	var news uint32
-	err := e.call(ctx, func(ctx context.Context) (err error) {
-		news, err = pushMethod.Call(ctx, e.x.opts.Peers, e.peer, PushRequest{Claim: e.claim, Entries: page})
-		return err
-	})
+	news, err := e.send(ctx, e.claim, page)
 	if err != nil {
 		return err
 	}
 	e.x.metrics.pushed.add(len(page), bytes)
-	e.x.metrics.redundantPush.Add(float64(max(0, len(page)-int(news))))
+	e.x.metrics.redundantPush.Add(float64(max(0, len(page)-news)))
 	e.count(len(page), bytes)
 	return nil
 }

@@ -23,19 +23,39 @@ func restAfter(worked time.Duration, pressure float64) time.Duration {
 	return pace.Rest(worked, pressure, busyShare, leastShare)
 }
 
-// line meters something in the order of those who ask for it. Its zero value is
-// not usable: see newLine.
-type line struct {
-	turn   chan struct{} // held by the one that is metered next; guards bucket
+// errPaceZero: an administrator lets nothing through for now.
+var errPaceZero = errors.New("antientropy: transfers are held")
+
+// limiter limits the bytes per second of one kind of background work. Callers are served
+// in the order in which they arrive.
+type limiter struct {
+	most     func() int64 // bytes per second; 0: held
+	pressure func() float64
+	// under is how the rate falls under pressure.
+	under func(pressure float64, most int64) float64
+
+	turn   chan struct{} // held by the caller that is served next; guards bucket
 	bucket pace.Bucket
 }
 
-func newLine() line { return line{turn: make(chan struct{}, 1)} }
+func newLimiter(most func() int64, pressure func() float64) *limiter {
+	return &limiter{most: most, pressure: pressure, under: pace.RateUnder, turn: make(chan struct{}, 1)}
+}
 
-// take waits until the rate, which is looked at again now and then, allows so
-// much more, or for the end of ctx, whose error it returns. At a rate of 0 it is
-// errPaceZero.
-func (l *line) take(ctx context.Context, amount int64, rate func() float64) error {
+func (l *limiter) rate() float64 { return l.under(l.pressure(), l.most()) }
+
+// held reports whether nothing is to be shipped for now.
+func (l *limiter) held() bool { return l.most() <= 0 }
+
+// pageBytes is the size of a page, up to most: what may be shipped in a second, so that
+// turns end in time.
+func (l *limiter) pageBytes(most int) int {
+	return max(min(most, int(l.rate())), MinPageBytes)
+}
+
+// pay waits until the rate allows that many more bytes. It fails with the error of ctx,
+// or with errPaceZero if the rate is or becomes 0.
+func (l *limiter) pay(ctx context.Context, bytes int) error {
 	select {
 	case l.turn <- struct{}{}:
 	case <-ctx.Done():
@@ -43,11 +63,11 @@ func (l *line) take(ctx context.Context, amount int64, rate func() float64) erro
 	}
 	defer func() { <-l.turn }()
 	for {
-		r := rate()
+		r := l.rate()
 		if r <= 0 {
 			return errPaceZero
 		}
-		wait := l.bucket.Take(time.Now(), amount, r)
+		wait := l.bucket.Take(time.Now(), int64(bytes), r)
 		if wait == 0 {
 			return ctx.Err()
 		}
@@ -57,47 +77,11 @@ func (l *line) take(ctx context.Context, amount int64, rate func() float64) erro
 	}
 }
 
-// errPaceZero: an administrator lets nothing through for now.
-var errPaceZero = errors.New("antientropy: transfers are held")
-
-// pacer is the pace of all exchanges, or transfers, of a node together.
-type pacer struct {
-	most     func() int64 // bytes per second; 0: held
-	pressure func() float64
-	line     line
-}
-
-func newPacer(most func() int64, pressure func() float64) *pacer {
-	return &pacer{most: most, pressure: pressure, line: newLine()}
-}
-
-// held says whether nothing is to be shipped for now.
-func (p *pacer) held() bool { return p.most() <= 0 }
-
-// pageBytes is how large a page is to be: what may be shipped in a second, so
-// that turns end in time, and at most as large as asked for.
-func (p *pacer) pageBytes(most int) int {
-	return max(min(most, int(p.rate())), MinPageBytes)
-}
-
-// pay waits until the rate allows so many bytes more, or for the end of ctx,
-// whose error it returns. It is errPaceZero if nothing is to be shipped by then.
-func (p *pacer) pay(ctx context.Context, bytes int) error {
-	return p.line.take(ctx, int64(bytes), p.rate)
-}
-
-func (p *pacer) rate() float64 { return pace.RateUnder(p.pressure(), p.most()) }
-
-// rest pauses after work that took so long.
-func (p *pacer) rest(ctx context.Context, worked time.Duration) error {
-	if pause := restAfter(worked, p.pressure()); pause > 0 {
-		return sleep(ctx, pause)
-	}
-	return ctx.Err()
-}
-
 // sleep waits, at most until ctx ends; then it returns the error of ctx.
 func sleep(ctx context.Context, d time.Duration) error {
+	if d <= 0 {
+		return ctx.Err()
+	}
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

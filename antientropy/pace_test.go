@@ -30,14 +30,14 @@ func TestRateFallsWithThePressure(t *testing.T) {
 // A page is what may be shipped in a second, within bounds.
 func TestPagesShrinkWithTheRate(t *testing.T) {
 	pressure := 0.0
-	p := newPacer(always(64<<20), func() float64 { return pressure })
+	p := newLimiter(always(64<<20), func() float64 { return pressure })
 	if n := p.pageBytes(1 << 20); n != 1<<20 {
 		t.Errorf("%d bytes on an idle node", n)
 	}
 	if pressure = 1; p.pageBytes(1<<20) != pace.MinBytesPerSecond {
 		t.Errorf("%d bytes on a full node", p.pageBytes(1<<20))
 	}
-	if n := newPacer(always(10), func() float64 { return 0 }).pageBytes(1 << 20); n != MinPageBytes {
+	if n := newLimiter(always(10), func() float64 { return 0 }).pageBytes(1 << 20); n != MinPageBytes {
 		t.Errorf("%d bytes at 10 bytes a second", n)
 	}
 }
@@ -61,10 +61,10 @@ func TestWorkRestsOnlyUnderPressure(t *testing.T) {
 
 // Whatever is paid for, in any time T at most rate × (T + pace.Burst) bytes and one
 // message pass.
-func TestThePacerKeepsItsRate(t *testing.T) {
+func TestTheLimiterKeepsItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rate = 1 << 20
-		p := newPacer(always(rate), func() float64 { return 0 })
+		p := newLimiter(always(rate), func() float64 { return 0 })
 		start, sent := time.Now(), 0
 		for n := range 200 {
 			size := []int{100, 300_000, 0, 20_000}[n%4]

@@ -19,9 +19,8 @@ import (
 // running.
 type Reclaimer struct {
 	opts    ReclaimerOptions
-	differ  differ
 	metrics *partMetrics
-	pace    *pacer
+	pace    *limiter
 	// clear is the view under which there was nothing left to do.
 	clear *ring.View
 	given given
@@ -33,8 +32,7 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Reclaimer{opts: o, pace: newPacer(o.Pace.Rate, o.Pressure)}
-	p.differ = differ{o.Replica.Self(), o.Peers, o.Replica, o.CallTimeout, p.rest}
+	p := &Reclaimer{opts: o, pace: newLimiter(o.Pace.Rate, o.Pressure)}
 	if p.metrics, err = newPartMetrics(o.Metrics); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)
 	}
@@ -257,10 +255,14 @@ func (p *Reclaimer) HandOver(ctx context.Context, claim ring.Claim, owners []rin
 
 // handOver names the owner with which it failed.
 func (p *Reclaimer) handOver(ctx context.Context, claim ring.Claim, owners []ring.NodeID) (ring.NodeID, error) {
-	d := p.differ
-	d.store = newRemembered(d.store)
+	index := newRemembered(p.opts.Replica)
 	for _, owner := range owners {
-		if err := p.give(ctx, d, owner, claim); err != nil {
+		s := &session{
+			replica: p.opts.Replica, index: index,
+			peers: p.opts.Peers, peer: owner, timeout: p.opts.CallTimeout,
+			yield: p.rest,
+		}
+		if err := p.give(ctx, s, claim); err != nil {
 			return owner, fmt.Errorf("%s: %w", p.opts.PeerName(owner), err)
 		}
 	}
@@ -276,12 +278,12 @@ var errLacks = errors.New("antientropy: an owner does not keep what it is given"
 
 // give goes through the keys of an owner, until it was found under several salts
 // that it lacks nothing that is here.
-func (p *Reclaimer) give(ctx context.Context, d differ, owner ring.NodeID, claim ring.Claim) error {
+func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.Claim) error {
 	clean := 0
 	for range maxPasses {
 		news := 0
-		err := d.pass(ctx, owner, claim, func(ctx context.Context, plan *keyPlan) error {
-			n, err := p.push(ctx, owner, claim, append(plan.push, plan.both...))
+		err := s.walkAll(ctx, claim, func(ctx context.Context, plan *keyPlan) error {
+			n, err := p.push(ctx, s, claim, append(plan.push, plan.both...))
 			news += n
 			return err
 		})
@@ -301,46 +303,31 @@ func (p *Reclaimer) give(ctx context.Context, d differ, owner ring.NodeID, claim
 
 // push reads objects and gives them to an owner, page by page. It counts those
 // that were news there.
-func (p *Reclaimer) push(ctx context.Context, owner ring.NodeID, claim ring.Claim, refs []object.Ref) (news int, err error) {
+func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.Claim, refs []object.Ref) (news int, err error) {
 	for len(refs) > 0 {
-		var page []object.Entry
-		bytes, most := 0, p.pace.pageBytes(p.opts.PageBytes)
-		for len(refs) > 0 && len(page) < MaxRefs && bytes < most {
-			o, err := p.opts.Replica.Get(refs[0])
-			if err != nil {
-				return news, err
-			}
-			if !o.Absent() {
-				page = append(page, object.Entry{Ref: refs[0], Object: o})
-				bytes += sizeOf(refs[0], o)
-			}
-			refs = refs[1:]
+		page, bytes, err := s.readPage(refs, p.pace.pageBytes(p.opts.PageBytes))
+		if err != nil {
+			return news, err
 		}
-		if len(page) == 0 {
+		if refs = refs[page.Done:]; len(page.Entries) == 0 {
 			continue
 		}
 		if err := p.pace.pay(ctx, bytes); err != nil {
 			return news, err
 		}
-		err := p.differ.call(ctx, func(ctx context.Context) error {
-			n, err := pushMethod.Call(ctx, p.opts.Peers, owner, PushRequest{Claim: claim, Entries: page})
-			news += int(n)
-			return err
-		})
+		n, err := s.send(ctx, claim, page.Entries)
 		if err != nil {
 			return news, err
 		}
-		p.metrics.pushed.add(len(page), bytes)
+		news += n
+		p.metrics.pushed.add(len(page.Entries), bytes)
 	}
 	return news, nil
 }
 
 // rest pauses after the work of comparing a page of keys.
 func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
-	if pause := partRest(worked, p.opts.Pressure(), p.opts.Streams); pause > 0 {
-		return sleep(ctx, pause)
-	}
-	return ctx.Err()
+	return sleep(ctx, partRest(worked, p.opts.Pressure(), p.opts.Streams))
 }
 
 // pause is between two drops. It ends with ctx.

@@ -283,7 +283,7 @@ func TestAnOwnerThatKeepsNothing(t *testing.T) {
 			}
 		}
 		w.p.opts.Peers = forgetful{w}
-		w.p.differ.peers = forgetful{w}
+		w.p.opts.Peers = forgetful{w}
 		w.run(10 * time.Second)
 		if left := w.left(); len(left) != len(w.away) || w.kept(waitFailed) != len(w.away) {
 			t.Errorf("%v left of %v, %d failed", left, w.away, w.kept(waitFailed))

@@ -29,10 +29,9 @@ var errTime = errors.New("antientropy: time over")
 
 // round is the streams of one round.
 type round struct {
-	f      *Bootstrapper
-	differ differ
-	parts  []*part
-	until  time.Time
+	f     *Bootstrapper
+	parts []*part
+	until time.Time
 
 	mu     sync.Mutex // guards what follows
 	queue  *queue
@@ -47,7 +46,6 @@ type round struct {
 
 func newRound(f *Bootstrapper, p *plan) *round {
 	c := &round{f: f, lost: map[ring.NodeID]bool{}}
-	c.differ = differ{f.opts.Replica.Self(), f.opts.Peers, f.opts.Replica, f.opts.CallTimeout, c.restFor}
 	for _, n := range p.ready() {
 		part := &part{Claim: ring.Claim{Partition: n, Stamp: p.stamps[n]}, confirmed: p.confirmed[n], filling: f.fill.of(n)}
 		part.under(part.Stamp)
@@ -79,11 +77,7 @@ func (c *round) sizes(ctx context.Context) {
 		for i, p := range ask {
 			req.Partitions[i] = p.Partition
 		}
-		var reply SizesReply
-		err := callPeer(ctx, c.f.opts.CallTimeout, func(ctx context.Context) (err error) {
-			reply, err = SizesMethod.Call(ctx, c.f.opts.Peers, source, req)
-			return err
-		})
+		reply, err := call(ctx, c.session(source), SizesMethod, req)
 		if err != nil || len(reply.Bytes) != len(ask) {
 			c.f.opts.Logger.Debug("antientropy: asking for sizes", "owner", source, "err", err)
 			continue
@@ -270,6 +264,15 @@ func (c *round) settle(ctx context.Context, last bool) {
 	}
 }
 
+// session begins a session with an owner.
+func (c *round) session(owner ring.NodeID) *session {
+	return &session{
+		replica: c.f.opts.Replica, index: c.f.opts.Replica,
+		peers: c.f.opts.Peers, peer: owner, timeout: c.f.opts.CallTimeout,
+		yield: c.restFor,
+	}
+}
+
 // rest pauses after a page: until the rate allows its bytes, and for the work
 // that it made.
 func (c *round) rest(ctx context.Context, bytes int, worked time.Duration) error {
@@ -281,10 +284,7 @@ func (c *round) rest(ctx context.Context, bytes int, worked time.Duration) error
 
 // restFor pauses for work that was done here.
 func (c *round) restFor(ctx context.Context, worked time.Duration) error {
-	if pause := transferRest(worked, c.f.opts.Pressure(), c.f.opts.Streams); pause > 0 {
-		return sleep(ctx, pause)
-	}
-	return ctx.Err()
+	return sleep(ctx, transferRest(worked, c.f.opts.Pressure(), c.f.opts.Streams))
 }
 
 // goOn has another round follow this one.

@@ -23,7 +23,8 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	for i, p := range open {
 		claims[i] = p.Claim
 	}
-	same, err := c.differ.equal(ctx, owner, claims)
+	s := c.session(owner)
+	same, err := s.equal(ctx, claims)
 	if err != nil {
 		return err
 	}
@@ -31,7 +32,7 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	for _, p := range open {
 		err := error(nil)
 		if !same[p.Partition] {
-			err = c.compare(ctx, owner, p)
+			err = c.compare(ctx, s, p)
 		}
 		switch {
 		case err == nil:
@@ -54,12 +55,11 @@ func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) err
 		claims[i] = p.Claim
 	}
 	if c.f.opts.Learn != nil && len(claims) > 0 {
-		err := callPeer(ctx, c.f.opts.CallTimeout, func(ctx context.Context) (err error) {
-			claims, err = c.f.opts.Learn(ctx, owner, claims)
-			return err
-		})
-		if err != nil {
-			return err
+		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
+		defer cancel()
+		var err error
+		if claims, err = c.f.opts.Learn(ctx, owner, claims); err != nil {
+			return peerError(err)
 		}
 	}
 	for _, p := range parts {
@@ -70,10 +70,10 @@ func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) err
 
 // compare goes through the keys that differ until what the owner held when it
 // began is here.
-func (c *round) compare(ctx context.Context, owner ring.NodeID, p *part) error {
+func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	for range salts {
-		err := c.differ.pass(ctx, owner, p.Claim, func(ctx context.Context, plan *keyPlan) error {
-			if err := c.fetch(ctx, owner, p, append(plan.fetch, plan.both...)); err != nil {
+		err := s.walkAll(ctx, p.Claim, func(ctx context.Context, plan *keyPlan) error {
+			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.both...)); err != nil {
 				return err
 			}
 			if plan.more && c.late() {
@@ -89,22 +89,15 @@ func (c *round) compare(ctx context.Context, owner ring.NodeID, p *part) error {
 }
 
 // fetch gets objects and returns when they are durable here.
-func (c *round) fetch(ctx context.Context, owner ring.NodeID, p *part, refs []object.Ref) error {
+func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		req := FetchRequest{Claim: p.Claim, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(c.f.pace.pageBytes(int(c.f.opts.PageBytes)))}
-		page, err := c.differ.fetch(ctx, owner, req)
+		page, err := s.fetchPage(ctx, p.Claim, refs, c.f.pace.pageBytes(int(c.f.opts.PageBytes)))
 		if err != nil {
 			return err
 		}
-		began, bytes := time.Now(), 0
-		b := batch{replica: c.f.opts.Replica, stamp: p.Stamp}
-		for _, e := range page.Entries {
-			if _, err = b.apply(e); err != nil {
-				break
-			}
-			bytes += sizeOf(e.Ref, e.Object)
-		}
-		if err = errors.Join(err, b.wait()); err != nil {
+		began := time.Now()
+		_, bytes, err := s.merge(p.Claim, page.Entries)
+		if err != nil {
 			return err
 		}
 		p.here.Add(int64(bytes))

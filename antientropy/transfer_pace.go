@@ -70,14 +70,12 @@ func partRest(worked time.Duration, pressure float64, streams int) time.Duration
 // least of it: whoever gets the page does several times that work, and may
 // share a machine, or the disks, with the owner. So it is bytes and objects that are
 // counted, not the owner's own work.
-type sendLimiter struct {
-	most     func() int64 // bytes per second; 0: held
-	pressure func() float64
-	line     line
-}
+type sendLimiter struct{ *limiter }
 
 func newSendLimiter(most func() int64, pressure func() float64) *sendLimiter {
-	return &sendLimiter{most: most, pressure: pressure, line: newLine()}
+	l := newLimiter(most, pressure)
+	l.under = sendRate
+	return &sendLimiter{l}
 }
 
 // of is what a page of some objects counts for.
@@ -98,7 +96,7 @@ func (t *sendLimiter) limit() int {
 // An owner without requests does not wait, one that is held waits as long as
 // it may. Its error is that of ctx.
 func (t *sendLimiter) pay(ctx context.Context, amount int) error {
-	if t.most() <= 0 {
+	if t.held() {
 		return sleep(ctx, maxSendWait)
 	}
 	if t.pressure() <= 0 {
@@ -106,11 +104,12 @@ func (t *sendLimiter) pay(ctx context.Context, amount int) error {
 	}
 	bounded, cancel := context.WithTimeout(ctx, maxSendWait)
 	defer cancel()
-	_ = t.line.take(bounded, int64(amount), t.rate) // it may be as long as it is
+	_ = t.limiter.pay(bounded, amount) // after maxSendWait the page is sent anyway
 	return ctx.Err()
 }
 
-func (t *sendLimiter) rate() float64 {
-	f := pace.Yielding(t.pressure())
-	return float64(t.most()) * max(sendShare*f*f, leastSendShare)
+// sendRate is the rate of an owner that has requests, in bytes per second.
+func sendRate(pressure float64, most int64) float64 {
+	f := pace.Yielding(pressure)
+	return float64(most) * max(sendShare*f*f, leastSendShare)
 }

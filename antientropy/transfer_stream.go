@@ -64,10 +64,7 @@ func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 	for i, p := range run {
 		req.Claims[i] = p.Claim
 	}
-	err = callPeer(ctx, c.f.opts.CallTimeout, func(ctx context.Context) (err error) {
-		page, err = pullMethod.Call(ctx, c.f.opts.Peers, source, req)
-		return err
-	})
+	page, err = call(ctx, c.session(source), pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
 		err = fmt.Errorf("%w: %w: a page that makes no progress (%d of %d partitions)", errPeer, errPage, page.Done, len(run))
 	}
