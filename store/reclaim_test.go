@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // noise is a value that does not compress.
@@ -186,4 +187,37 @@ func TestIdleLogs(t *testing.T) {
 	if left := filesBytes(t, fs, ".log"); left > keptLogBytes {
 		t.Errorf("%d bytes of log files are left", left)
 	}
+}
+
+// stuckCompactions is a file system on which compactions wait until resume is closed.
+type stuckCompactions struct {
+	vfs.FS
+	resume chan struct{}
+}
+
+func (fs stuckCompactions) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == compactionCategory {
+		<-fs.resume
+	}
+	return fs.FS.Create(name, c)
+}
+
+// On a full disk deletes are flushed while a compaction makes no progress, but not until
+// so many tables have piled up that writes stall.
+func TestFlushesStopBeforeWritesStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := stuckCompactions{vfs.NewMem(), make(chan struct{})}
+		s := openFor(t, small(fs))
+		defer close(fs.resume)
+		var seen version.Vector
+		for range flushDepth + 6 {
+			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
+			s.garbage.add(1, reclaimLeast)
+			s.space.tight <- struct{}{}
+			synctest.Wait()
+		}
+		if depth := s.db.Metrics().Levels[0].Sublevels; depth != flushDepth {
+			t.Errorf("tables lie %d deep, want %d", depth, flushDepth)
+		}
+	})
 }

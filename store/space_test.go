@@ -337,3 +337,24 @@ func TestOpenOnFullDisk(t *testing.T) {
 	_, err = s.Put(testRef(1, "k"), nil, object.Sibling{})
 	wantError(t, err, ErrDiskFull) // below the default floor, but open
 }
+
+// Deletes go on while a compaction borrows from the reserve. Once they are refused,
+// compactions must not make them eat into it again.
+func TestReserveDuringCompaction(t *testing.T) {
+	fs := vfs.NewMem()
+	s := newSpace(Options{FS: fs, FreeFloorBytes: 1 << 30}.mustDefaults(t), nil)
+	s.compacts(1)
+	for i, step := range []struct {
+		free uint64
+		want error
+	}{
+		{spaceReserve / 2, nil}, {spaceReserve / 8, ErrDiskFull},
+		{spaceReserve / 2, ErrDiskFull}, {spaceReserve + spaceReserve/4, nil},
+	} {
+		fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: step.free, TotalBytes: 10 << 30})
+		s.measure()
+		if err := s.checkDelete(); !errors.Is(err, step.want) {
+			t.Errorf("step %d, %d bytes free: got %v, want %v", i, step.free, err, step.want)
+		}
+	}
+}

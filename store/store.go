@@ -385,11 +385,10 @@ const engineFormat = pebble.FormatTableFormatV6
 // engineOptions is how Pebble is set up. The cache must be released by the
 // caller once Pebble is open.
 func (s *Store) engineOptions() *pebble.Options {
-	s.files = s.guarded()
 	compactions := newScheduler()
 	o := &pebble.Options{
 		Cache:                       pebble.NewCache(s.opts.CacheBytes),
-		FS:                          s.files,
+		FS:                          s.opts.FS,
 		Lock:                        s.dir,
 		FormatMajorVersion:          engineFormat,
 		Merger:                      leafMerger,
@@ -417,16 +416,20 @@ func (s *Store) engineOptions() *pebble.Options {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
-	if s.opts.FS == vfs.Default {
-		o.WithFSDefaults() // watches for a disk that hangs
+	if vfs.Root(o.FS) == vfs.Default {
+		// This watches for a disk that hangs. It goes below the guard, or it would take
+		// the wait for space on a full disk for a slow write.
+		o.WithFSDefaults()
 	}
+	s.files = s.guarded(o.FS)
+	o.FS = s.files
 	return o
 }
 
 // guarded is the file system as the engine sees it: a write that meets a full
 // disk is tried once more, and a log that cannot be written ends the process.
-func (s *Store) guarded() *guardedFS {
-	return &guardedFS{FS: vfs.OnDiskFull(s.opts.FS, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, serving: &s.serving}
+func (s *Store) guarded(fs vfs.FS) *guardedFS {
+	return &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, serving: &s.serving}
 }
 
 // events listens to Pebble. A callback may run under Pebble's locks, so it
