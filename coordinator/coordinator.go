@@ -13,6 +13,7 @@ import (
 
 	"starling/coordinator/quorum"
 	"starling/gossip/rpc"
+	"starling/gossip/rpc/workers"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -134,14 +135,16 @@ func New(o Options) (*Coordinator, error) {
 // Run repairs stale replicas and pings peers that are down until ctx ends, then waits for every request
 // that is still being carried out. Requests made after that are refused.
 func (c *Coordinator) Run(ctx context.Context) error {
-	var workers sync.WaitGroup
+	c.tasks.pool.Open()
+	defer c.tasks.pool.Close()
+	var loops sync.WaitGroup
 	for range c.opts.RepairWorkers {
-		workers.Go(func() { c.repairLoop(ctx) })
+		loops.Go(func() { c.repairLoop(ctx) })
 	}
-	workers.Go(func() { c.pulseLoop(ctx) })
-	workers.Go(func() { c.pruneLoop(ctx) })
+	loops.Go(func() { c.pulseLoop(ctx) })
+	loops.Go(func() { c.pruneLoop(ctx) })
 	<-ctx.Done()
-	workers.Wait()
+	loops.Wait()
 	c.tasks.closeAndWait()
 	return nil
 }
@@ -182,6 +185,8 @@ func required(number int, l Level, owners int) int {
 // tasks counts goroutines that outlive the request that started them. Unlike
 // a bare WaitGroup it refuses new ones once it is closed.
 type tasks struct {
+	pool workers.Pool
+
 	mu     sync.Mutex
 	closed bool
 	wg     sync.WaitGroup
@@ -198,6 +203,9 @@ func (t *tasks) start(n int) bool {
 	t.wg.Add(n)
 	return true
 }
+
+// spawn is the go statement for the calls to replicas that every request makes.
+func (t *tasks) spawn(f workers.Func) { t.pool.Go(f) }
 
 func (t *tasks) done(n int) { t.wg.Add(-n) }
 

@@ -219,10 +219,10 @@ func (g *get) askMore(ctx context.Context) {
 		}
 		to, local := g.nodes[i], g.local // the list of nodes may grow meanwhile
 		g.expect(to)
-		go func() {
+		g.c.tasks.spawn(func() {
 			defer g.c.tasks.done(1)
 			g.events <- g.read(ctx, i, to, req, local)
-		}()
+		})
 	}
 }
 

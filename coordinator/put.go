@@ -94,7 +94,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 	}
 	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
 	for i := range p.replicas {
-		go p.replica(ctx, i, written)
+		p.c.tasks.spawn(func() { p.replica(ctx, i, written) })
 	}
 	timeout := p.collect(ctx)
 	if p.gone != nil {

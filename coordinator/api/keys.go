@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/gossip/rpc/workers"
 	"starling/gossip/state"
 	"starling/store/bucket"
 	"starling/store/version"
@@ -182,7 +183,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	deadline := time.Now().Add(q.params.timeout)
 	ctx, cancel := context.WithDeadline(q.r.Context(), deadline)
 	done := make(chan worked[T], 1)
-	go func() {
+	s.workers.Go(workers.Func(func() {
 		defer cancel()
 		w := worked[T]{panicked: true}
 		defer func() {
@@ -195,7 +196,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 			w.res, w.err = work(ctx)
 		}
 		w.panicked = false
-	}()
+	}))
 	select {
 	case w := <-done:
 		return w.res, w.problem(s, q)

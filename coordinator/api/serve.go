@@ -69,6 +69,8 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		// OPTIONS * is answered as that of any resource.
 		DisableGeneralOptionsHandler: true,
 	}
+	s.workers.Open()
+	defer s.workers.Close()
 	serving, ended := context.WithCancel(context.WithoutCancel(ctx))
 	stopped := make(chan error, 1)
 	limited := newLimitedListener(ln, s)

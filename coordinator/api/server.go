@@ -13,6 +13,7 @@ import (
 
 	"starling/coordinator/api/console"
 	"starling/coordinator/traffic"
+	"starling/gossip/rpc/workers"
 )
 
 // Server is the HTTP API of one node. Make it with [New]; it is safe for
@@ -22,6 +23,7 @@ type Server struct {
 	router    *chi.Mux
 	metrics   *metrics
 	admission admission
+	workers   workers.Pool // call the KV; see await
 	layouts   layoutCache
 	// diagnoses has an element for each question to all members under way.
 	diagnoses chan struct{}

@@ -142,7 +142,7 @@ func TestExpiredRequestDoesNotRun(t *testing.T) {
 	if err := c.enter(late); err != nil {
 		t.Fatal(err)
 	}
-	late.run()
+	late.Run()
 	c.wg.Wait()
 	if ran {
 		t.Fatal("ran")

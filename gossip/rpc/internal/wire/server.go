@@ -7,13 +7,10 @@ import (
 	"net"
 	"runtime/debug"
 	"sync"
-	"sync/atomic"
 	"time"
-)
 
-// idleWorkers is how many goroutines a server keeps for the next requests: a
-// goroutine that has run one has a stack of the right size.
-const idleWorkers = 64
+	"starling/gossip/rpc/workers"
+)
 
 // ServerOptions are what the layer above puts in.
 type ServerOptions struct {
@@ -35,10 +32,7 @@ type Server struct {
 	do   ServerOptions
 
 	load    load
-	work    chan *task // to a worker that is idle
-	idle    atomic.Int64
-	stop    chan struct{} // closed when idle workers are to end
-	workers sync.WaitGroup
+	workers workers.Pool
 
 	mu     sync.Mutex
 	conns  map[*serverConn]struct{} // those still exchanging prefaces too
@@ -59,8 +53,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	}
 	return &Server{
 		opts: opts, do: o,
-		load: load{maxRequests: int64(opts.MaxServerInFlight), maxBytes: int64(opts.MaxServerInFlightBytes)},
-		work: make(chan *task), stop: make(chan struct{}),
+		load:  load{maxRequests: int64(opts.MaxServerInFlight), maxBytes: int64(opts.MaxServerInFlightBytes)},
 		conns: map[*serverConn]struct{}{},
 	}, nil
 }
@@ -76,11 +69,12 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		<-listening.Done()
 		ln.Close()
 	}()
+	s.workers.Open()
 	err := s.accept(listening, ln)
 	cancel()
 	<-closed
 	s.drain()
-	close(s.stop)
+	s.workers.Close()
 	s.workers.Wait()
 	if ctx.Err() != nil {
 		return nil
@@ -178,33 +172,6 @@ func (s *Server) admit(peer [16]byte, method uint8) error {
 		return ErrNotJoined
 	}
 	return nil
-}
-
-// dispatch gives a task to an idle worker or a new one.
-func (s *Server) dispatch(t *task) {
-	select {
-	case s.work <- t:
-	default:
-		s.workers.Add(1)
-		go s.worker(t)
-	}
-}
-
-func (s *Server) worker(t *task) {
-	defer s.workers.Done()
-	for {
-		t.run()
-		if s.idle.Add(1) > idleWorkers {
-			s.idle.Add(-1)
-			return
-		}
-		select {
-		case t = <-s.work:
-			s.idle.Add(-1)
-		case <-s.stop:
-			return
-		}
-	}
 }
 
 // handle runs the handler and turns its panic into an error.

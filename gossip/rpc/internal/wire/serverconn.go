@@ -85,7 +85,7 @@ func (c *serverConn) request(h header, payload []byte) error {
 		err = c.enter(t)
 	}
 	if err == nil {
-		c.srv.dispatch(t)
+		c.srv.workers.Go(t)
 		return nil
 	}
 	if errors.Is(err, ErrCorrupt) {
@@ -182,8 +182,8 @@ func (c *serverConn) refuse(id uint64, err error) error {
 	return c.out.controlBuffer(b)
 }
 
-// run is a request's life in its worker.
-func (t *task) run() {
+// Run is a request's life in its worker.
+func (t *task) Run() {
 	c, size := t.conn, len(t.payload)
 	reply := NewBuffer(0)
 	var err error
