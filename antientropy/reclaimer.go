@@ -19,7 +19,7 @@ import (
 // running.
 type Reclaimer struct {
 	opts    ReclaimerOptions
-	metrics *partMetrics
+	metrics *reclaimMetrics
 	pace    *limiter
 	// clear is the view under which there was nothing left to do.
 	clear *ring.View
@@ -33,7 +33,7 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 		return nil, err
 	}
 	p := &Reclaimer{opts: o, pace: newLimiter(o.Pace.Rate, o.Pressure)}
-	if p.metrics, err = newPartMetrics(o.Metrics); err != nil {
+	if p.metrics, err = newReclaimMetrics(o.Metrics); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)
 	}
 	return p, nil
@@ -75,7 +75,7 @@ func (p *Reclaimer) look(ctx context.Context) {
 	if v == nil || v == p.clear {
 		return // under one view no copy comes to be that is not to be kept
 	}
-	l := newLeaveTaking(p)
+	l := newReclaimRound(p)
 	for n := range v.Ring().Config().Partitions {
 		if old, err := p.old(n); err != nil || old {
 			l.left = append(l.left, uint32(n))
@@ -107,8 +107,8 @@ func (p *Reclaimer) look(ctx context.Context) {
 	}
 }
 
-// leaveTaking is one look at all old copies.
-type leaveTaking struct {
+// reclaimRound is one look at all old copies.
+type reclaimRound struct {
 	p          *Reclaimer
 	left       []uint32
 	partitions chan uint32
@@ -121,23 +121,23 @@ type leaveTaking struct {
 	gone int // dropped, or handed over to leave
 }
 
-func newLeaveTaking(p *Reclaimer) *leaveTaking {
-	return &leaveTaking{p: p, lost: map[ring.NodeID]bool{}, partitions: make(chan uint32), dropping: make(chan struct{}, 1)}
+func newReclaimRound(p *Reclaimer) *reclaimRound {
+	return &reclaimRound{p: p, lost: map[ring.NodeID]bool{}, partitions: make(chan uint32), dropping: make(chan struct{}, 1)}
 }
 
 // work takes partitions until there are none. After the end of ctx it does
 // nothing about them.
-func (l *leaveTaking) work(ctx context.Context) {
+func (l *reclaimRound) work(ctx context.Context) {
 	for n := range l.partitions {
 		if ctx.Err() != nil {
 			continue
 		}
-		l.took(n, l.p.part(ctx, n, l))
+		l.took(n, l.p.reclaim(ctx, n, l))
 	}
 }
 
 // took notes how it went with a partition.
-func (l *leaveTaking) took(partition uint32, err error) {
+func (l *reclaimRound) took(partition uint32, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
@@ -150,13 +150,13 @@ func (l *leaveTaking) took(partition uint32, err error) {
 }
 
 // lose notes an owner that does not answer.
-func (l *leaveTaking) lose(id ring.NodeID) {
+func (l *reclaimRound) lose(id ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lost[id] = true
 }
 
-func (l *leaveTaking) isLost(id ring.NodeID) bool {
+func (l *reclaimRound) isLost(id ring.NodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lost[id]
@@ -190,11 +190,11 @@ func (p *Reclaimer) old(partition int) (bool, error) {
 	return p.opts.Replica.Holds(uint32(partition))
 }
 
-// part gives every owner what it lacks and drops the copy, or says why not. The
+// reclaim gives every owner what it lacks and drops the copy, or says why not. The
 // placement is the same from before the first key is compared until the copy is
 // gone. A node that leaves drops nothing. An owner that does not answer is lost,
 // and those who are, are not asked.
-func (p *Reclaimer) part(ctx context.Context, partition uint32, l *leaveTaking) error {
+func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRound) error {
 	v := p.opts.Replica.View()
 	pl, ok := v.At(partition)
 	switch {
@@ -223,7 +223,7 @@ func (p *Reclaimer) part(ctx context.Context, partition uint32, l *leaveTaking) 
 }
 
 // drop drops a copy that was handed over under a view.
-func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Claim, l *leaveTaking) error {
+func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Claim, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
 	// The stamp stands for the placement and not for the time: if it was another
@@ -327,7 +327,7 @@ func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.Claim, refs
 
 // rest pauses after the work of comparing a page of keys.
 func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
-	return sleep(ctx, partRest(worked, p.opts.Pressure(), p.opts.Streams))
+	return sleep(ctx, reclaimRest(worked, p.opts.Pressure(), p.opts.Streams))
 }
 
 // pause is between two drops. It ends with ctx.

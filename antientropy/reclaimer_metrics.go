@@ -21,21 +21,21 @@ const (
 
 var waitingNames = [numWaiting]string{"moving", "placement", "unreachable", "held", "failed"}
 
-// partMetrics are handles, so that nothing is looked up per copy.
-type partMetrics struct {
+// reclaimMetrics are handles, so that nothing is looked up per copy.
+type reclaimMetrics struct {
 	kept    [numWaiting]prometheus.Gauge
 	due     prometheus.Gauge
 	dropped prometheus.Counter
 	pushed  shippedMetrics
 }
 
-func newPartMetrics(reg prometheus.Registerer) (*partMetrics, error) {
+func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
 	kept := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_old_copies_waiting",
 		Help: "Old copies that could not be dropped at the last try, by reason: moving (the partition still moves), placement (nodes use different rings), unreachable (an owner is), held (transfers are paused), failed."},
 		[]string{"waits_for"})
 	pushed := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_old_copies_pushed_total",
 		Help: "What this node sent to owners before dropping its old copies, in objects and in bytes."}, []string{"unit"})
-	m := &partMetrics{
+	m := &reclaimMetrics{
 		pushed: shippedMetrics{pushed.WithLabelValues("objects"), pushed.WithLabelValues("bytes")},
 		due: prometheus.NewGauge(prometheus.GaugeOpts{Name: "starling_old_copies",
 			Help: "Partitions of which this node holds a copy that it is not to keep, except those that it has handed over in order to leave."}),

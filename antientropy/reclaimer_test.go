@@ -178,7 +178,7 @@ func TestThePlacementChangesBeforeTheDrop(t *testing.T) {
 					}
 				}
 				w.old.dropping = func(uint32) error { t.Error("it was dropped"); return nil }
-				if err := w.p.part(t.Context(), p, newLeaveTaking(w.p)); !errors.Is(err, replica.ErrStaleRing) {
+				if err := w.p.reclaim(t.Context(), p, newReclaimRound(w.p)); !errors.Is(err, replica.ErrStaleRing) {
 					t.Errorf("part: %v", err)
 				}
 				w.forgeKeys, w.old.dropping = nil, nil
@@ -235,7 +235,7 @@ func TestAnOldCopyBringsNothingBackThatWasPurged(t *testing.T) {
 						}
 					}
 				}
-				_ = w.p.part(t.Context(), p, newLeaveTaking(w.p))
+				_ = w.p.reclaim(t.Context(), p, newReclaimRound(w.p))
 				for _, owner := range w.ownersNow(p) {
 					if o := owner.get(ref); !o.Absent() {
 						t.Errorf("%v has %v again", owner.id, o.Vector)

@@ -18,8 +18,8 @@ const (
 	// work while there are requests of clients, and leastTransferShare that at the
 	// highest pressure.
 	transferShare, leastTransferShare = 0.12, 0.024
-	// partShare and leastPartShare are the same for comparing old copies.
-	partShare, leastPartShare = 0.03, 0.006
+	// reclaimShare and leastReclaimShare are the same for comparing old copies.
+	reclaimShare, leastReclaimShare = 0.03, 0.006
 	// sendShare is the part of its rate at which an owner sends while it has
 	// requests of clients, and leastSendShare that at the highest pressure.
 	sendShare, leastSendShare = 0.125, 0.1
@@ -61,9 +61,9 @@ func transferRest(worked time.Duration, pressure float64, streams int) time.Dura
 	return pace.Rest(worked, pressure, streamShare(transferShare, streams), streamShare(leastTransferShare, streams))
 }
 
-// partRest is the same for one of so many old copies that are compared at once.
-func partRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return pace.Rest(worked, pressure, streamShare(partShare, streams), streamShare(leastPartShare, streams))
+// reclaimRest is the same for one of so many old copies that are compared at once.
+func reclaimRest(worked time.Duration, pressure float64, streams int) time.Duration {
+	return pace.Rest(worked, pressure, streamShare(reclaimShare, streams), streamShare(leastReclaimShare, streams))
 }
 
 // sendLimiter is the pace of an owner that sends. What it takes to read a page is the

@@ -74,7 +74,7 @@ func TestObjectsCountForTheirWork(t *testing.T) {
 	}
 }
 
-func TestBusyRateIsWhatTheTollLetsThrough(t *testing.T) {
+func TestBusyRateIsWhatTheSendLimiterLetsThrough(t *testing.T) {
 	const rate, objects, size = 64 << 20, 100, 1000
 	cost := newSendLimiter(always(rate), func() float64 { return 0.001 })
 	seconds := float64(cost.of(objects*size, objects)) / cost.rate()

@@ -46,7 +46,7 @@
 //     where it places the hint for a replica that failed, a bounded time after,
 //     and Run waits for all of them.
 //  5. A hint is taken under the same stamp as a copy, and only for a replica of the
-//     partition. So it counts for a write under no ring that its holder knows to be old.
+//     partition. So it counts for a write under no ring that its fallback knows to be old.
 //  6. The nodes that keep hints of one put are all different, and none of them
 //     is a replica: W votes are W nodes. A hint kept by a replica is no vote.
 //  7. Whether a request goes to a peer, and in which order, is decided by the

@@ -113,15 +113,15 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 // and gives their numbers. This node is the first of them if it is no owner.
 func (g *get) fallbacks() []int {
 	g.sloppy = false // once
-	spare := g.c.fallbacks(g.c.replica.View(), g.pl, false)
+	fallbacks := g.c.fallbacks(g.c.replica.View(), g.pl, false)
 	if ownerIndex(g.pl, g.c.self) < 0 {
-		spare = append([]ring.NodeID{g.c.self}, spare...)
+		fallbacks = append([]ring.NodeID{g.c.self}, fallbacks...)
 	}
-	numbers := make([]int, len(spare))
-	for k := range spare {
+	numbers := make([]int, len(fallbacks))
+	for k := range fallbacks {
 		numbers[k] = len(g.nodes) + k
 	}
-	g.nodes = append(g.nodes[:len(g.nodes):len(g.nodes)], spare...)
+	g.nodes = append(g.nodes[:len(g.nodes):len(g.nodes)], fallbacks...)
 	return numbers
 }
 

@@ -38,7 +38,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	}
 	req := ReplicateRequest{Ref: ref, Stamp: pl.Stamp, Object: o, For: target}
 	var errs []error
-	for _, id := range c.holders(v, pl) {
+	for _, id := range c.hintFallbacks(v, pl) {
 		if ctx.Err() != nil {
 			break
 		}
@@ -56,10 +56,10 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	return errors.Join(errs...)
 }
 
-// holders lists the usable members that may take a hint from this node: those
+// hintFallbacks lists the usable members that may take a hint from this node: those
 // first that a reader looks for hints at, the partition's own replicas last. The
 // target may be among these, back just now: it takes the object as its own.
-func (c *Coordinator) holders(v *ring.View, pl ring.Placement) []ring.NodeID {
+func (c *Coordinator) hintFallbacks(v *ring.View, pl ring.Placement) []ring.NodeID {
 	ids := c.fallbacks(v, pl, true)
 	for _, id := range pl.AppendWriters(nil) {
 		if id != c.self && !v.Draining(id) && c.usable(id) {

@@ -88,7 +88,7 @@ func TestANodeThatLeavesKeepsNoNewHints(t *testing.T) {
 	})
 }
 
-func TestANodeThatLeavesDoesNotStandIn(t *testing.T) {
+func TestANodeThatLeavesIsNoFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
 		c := newLeavingCluster(t, 6, leaver)

@@ -143,7 +143,7 @@ func TestAStandstillBeforeTheCommit(t *testing.T) {
 		if _, err := n.coordinate(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as an owner: %v", err)
 		}
-		if _, err := n.standIn(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
+		if _, err := n.putAsFallback(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as a fallback: %v", err)
 		}
 		synctest.Wait()

@@ -39,13 +39,13 @@ type putEvent struct {
 
 // put is one write on its way, at the node that coordinates it.
 type put struct {
-	c        *Coordinator
-	ref      object.Ref
-	pl       ring.Placement
-	req      PutRequest
-	core     *quorum.Put
-	self     int // the replica that this node is, or stands in for
-	standsIn bool
+	c          *Coordinator
+	ref        object.Ref
+	pl         ring.Placement
+	req        PutRequest
+	core       *quorum.Put
+	self       int // the replica that this node is, or stands in for
+	asFallback bool
 
 	replicas  []ring.NodeID
 	up        []bool        // by replica: usable when the put began
@@ -57,17 +57,17 @@ type put struct {
 	beside    []object.Object
 }
 
-func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, self int, standsIn bool) *put {
+func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, self int, asFallback bool) *put {
 	req.Sibling.ModifiedMS = c.nowMS()
 	n := len(pl.Owners) + pl.Extra()
 	nodes := make([]ring.NodeID, n, 2*n)
 	p := &put{
-		c: c, ref: ref, pl: pl, req: req, self: self, standsIn: standsIn,
+		c: c, ref: ref, pl: pl, req: req, self: self, asFallback: asFallback,
 		core: quorum.NewPut(quorum.PutConfig{
 			Owners: len(pl.Owners), Extra: pl.Extra(),
 			W:    max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
 			PW:   req.Consistency.PW,
-			Self: self, StandIn: standsIn, Hints: c.opts.Hints, Sloppy: c.sloppy(req.Consistency),
+			Self: self, Fallback: asFallback, Hints: c.opts.Hints, Sloppy: c.sloppy(req.Consistency),
 		}),
 		replicas: pl.AppendWriters(nodes[:0]),
 		up:       make([]bool, n),
@@ -163,11 +163,11 @@ func (p *put) enoughUp() bool {
 	}
 	votes := len(p.replicas) - down
 	if p.c.sloppy(p.req.Consistency) {
-		spare := p.fallbacks.count()
-		if p.standsIn {
-			spare++
+		fallbacks := p.fallbacks.count()
+		if p.asFallback {
+			fallbacks++
 		}
-		votes += min(down, spare)
+		votes += min(down, fallbacks)
 	}
 	return ownersUp >= p.req.Consistency.PW && votes >= p.core.Required()
 }
@@ -195,7 +195,7 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 	id := p.replicas[i]
 	if i == p.self {
 		p.own(i, w)
-		if !p.standsIn {
+		if !p.asFallback {
 			return
 		}
 	}
@@ -247,7 +247,7 @@ func (c *Coordinator) refreshed(ctx context.Context, peer ring.NodeID, partition
 func (p *put) own(i int, w object.Written) {
 	e := putEvent{replica: i}
 	done, undone := putAcked, putFailed
-	if p.standsIn {
+	if p.asFallback {
 		e.holder, done, undone = p.c.self, putHinted, putHintless
 	}
 	e.kind = done

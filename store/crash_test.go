@@ -129,7 +129,7 @@ func (h *history) deliver(name hintName, o object.Object) {
 	h.delivered[name] = object.Merge(h.delivered[name], o)
 }
 
-// reap deletes, purges or prunes the data of a key, or brings back what was
+// purge deletes, purges or prunes the data of a key, or brings back what was
 // purged. There is no proof that the purge is right, but nobody else has the key.
 func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	name := hintName{ref: ref}

@@ -27,8 +27,8 @@
 //	                        failure, or three trials expired
 //
 // Two opinions about a peer come together in [Peer.Usable]: this node's own
-// calls and the failure detector's. Each may be wrong. An own failure closes
-// the door at once, whatever the detector says; a detector's suspicion does so
+// calls and the failure detector's. Each may be wrong. A failed call marks the
+// peer unusable at once, whatever the detector says; a detector's suspicion does so
 // only when the peer has not answered this node itself for a while.
 //
 // # Invariants

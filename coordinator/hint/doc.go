@@ -66,9 +66,9 @@
 //     partition now, and answers nil only when all of them hold the object.
 //   - A hint that cannot be read is left where it is, counted and logged. Its
 //     write is at the owners that acknowledged it; anti-entropy brings it on.
-//   - A move leaves the hint at the holder, durably, before it goes here. A crash
+//   - A move leaves the hint at the fallback, durably, before it goes here. A crash
 //     in between leaves it at both, which is a delivery more. An answer that was
-//     not heard may leave it at several holders, each of which delivers it.
+//     not heard may leave it at several fallbacks, each of which delivers it.
 //
 // # Why a purge sees a hint that moves
 //
@@ -80,7 +80,7 @@
 //   - X answered without it: it was gone from X by then, and so written at Y before
 //     the epoch is bumped. If Y was asked before that, its count has risen when it
 //     is asked again, or its boot is another one; if after, the hint was there,
-//     or had been delivered by Y, as by any holder.
+//     or had been delivered by Y, as by any fallback.
 //   - X answered before it had it: then it came to X later, and X's own count
 //     tells, wherever it has moved since; or it came under the new epoch, and
 //     nothing in it is stale.

@@ -183,7 +183,7 @@ func TestAHintThatChangesWhileItMovesGoesAgain(t *testing.T) {
 }
 
 // A holder that is overloaded gets less at once.
-func TestAKeeperThatIsBusyIsSpared(t *testing.T) {
+func TestABusyFallbackIsSpared(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving, m.err = true, fmt.Errorf("holder: %w", rpc.ErrOverloaded)
 		w.hints(nodeID(1), 50, 100)

@@ -16,9 +16,9 @@ type PutConfig struct {
 	// node keeps counts towards W.
 	Hints, Sloppy bool
 	// Self numbers the replica whose copy the coordinator writes: its own,
-	// or, where StandIn is set, that of the replica it keeps a hint for.
-	Self    int
-	StandIn bool
+	// or, where Fallback is set, that of the replica it keeps a hint for.
+	Self     int
+	Fallback bool
 }
 
 // Put decides when a put is acknowledged. Make it with [NewPut].
@@ -202,14 +202,14 @@ func (p *Put) owes(h hintState) bool {
 }
 
 func (p *Put) selfDone() bool {
-	if p.cfg.StandIn {
+	if p.cfg.Fallback {
 		return p.hints[p.cfg.Self] == counted
 	}
 	return p.state[p.cfg.Self] == acked
 }
 
 func (p *Put) selfFailed() bool {
-	if p.cfg.StandIn {
+	if p.cfg.Fallback {
 		return p.hints[p.cfg.Self] == hintless
 	}
 	return p.state[p.cfg.Self] == failed

@@ -27,7 +27,7 @@ func TestPutMatchesDumbTwin(t *testing.T) {
 		cfg.Self = rng.IntN(cfg.Owners)
 		cfg.Hints = rng.IntN(4) > 0
 		cfg.Sloppy = cfg.Hints && rng.IntN(3) > 0
-		cfg.StandIn = cfg.Sloppy && rng.IntN(4) == 0
+		cfg.Fallback = cfg.Sloppy && rng.IntN(4) == 0
 		n := cfg.Owners + cfg.Extra
 		p := NewPut(cfg)
 		told := make([]dumbReplica, n)
@@ -108,7 +108,7 @@ func dumbPut(cfg PutConfig, told []dumbReplica) Verdict {
 	}
 	self := told[cfg.Self]
 	selfDone, selfFailed := self.own == 'a', self.own == 'f'
-	if cfg.StandIn {
+	if cfg.Fallback {
 		selfDone, selfFailed = self.hint == 'c', self.hint == 'n'
 	}
 	need := cfg.W + cfg.Extra
@@ -175,7 +175,7 @@ func TestAHintKeptByAReplicaIsNoVote(t *testing.T) {
 }
 
 func TestAFallbackCoordinatesOnItsHint(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 1, Hints: true, Sloppy: true, StandIn: true})
+	p := NewPut(PutConfig{Owners: 3, W: 1, Hints: true, Sloppy: true, Fallback: true})
 	for i := range 3 {
 		p.Fail(i)
 	}

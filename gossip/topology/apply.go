@@ -209,7 +209,7 @@ func (e *edit) label(c Change) error {
 
 // checkMembers refuses maps without a member to keep data, and such with too many.
 func checkMembers(before, after state.Map) error {
-	if keepers(before) > 0 && keepers(after) == 0 {
+	if countPlaced(before) > 0 && countPlaced(after) == 0 {
 		return fmt.Errorf("no member would be left to keep data: let another join first")
 	}
 	switch live := len(present(after)); {
@@ -226,8 +226,8 @@ func present(m state.Map) []state.Member {
 	return slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool { return r.State == state.Removed })
 }
 
-// keepers counts the members that partitions are placed on.
-func keepers(m state.Map) (n int) {
+// countPlaced counts the members that partitions are placed on.
+func countPlaced(m state.Map) (n int) {
 	for _, r := range m.Members {
 		if r.State == state.Joining || r.State == state.Active {
 			n++

@@ -354,7 +354,7 @@ func (p *planner) whyStuck() string {
 // warnFailures is about what the cluster bears.
 func (p *planner) warnFailures() (w []string) {
 	was, will := p.plan.SurvivesBefore, p.plan.SurvivesAfter
-	if n := keepers(p.after); n < p.config().Replicas {
+	if n := countPlaced(p.after); n < p.config().Replicas {
 		w = append(w, fmt.Sprintf("%s %s for %d replicas: partitions have %s until more join.",
 			words.Count(n, "member"), words.Form(n, "stays", "stay"), p.config().Replicas, words.Count(n, "copy")))
 	}
@@ -406,7 +406,7 @@ func (p *planner) warnMembers() (w []string) {
 				label(successor), words.Count(e.PartitionsBefore, "partition"), label(dead)))
 		}
 	}
-	if q, n := p.config().Partitions, keepers(p.after); n > keepers(p.before) && q < 12*n {
+	if q, n := p.config().Partitions, countPlaced(p.after); n > countPlaced(p.before) && q < 12*n {
 		w = append(w, fmt.Sprintf("%d partitions are few for %s: loads will differ more than usual (12 partitions a member keep them even).",
 			q, words.Count(n, "member")))
 	}

@@ -129,7 +129,7 @@ func (s *stop) quorumDetail(total, hit, already, silent int, missing map[ring.No
 }
 
 // copies is how many copies of a partition at rest there are.
-func (s *stop) copies() int { return min(s.v.Ring().Config().Replicas, keepers(s.m)) }
+func (s *stop) copies() int { return min(s.v.Ring().Config().Replicas, countPlaced(s.m)) }
 
 // hints is the reason that the member keeps writes for others.
 func (s *stop) hints() []Reason {

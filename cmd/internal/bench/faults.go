@@ -32,7 +32,7 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	f.DurationVar(&o.Onset, "onset", 2*time.Second, "time after each fault in which requests may fail")
 	f.DurationVar(&o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
 	f.DurationVar(&o.During, "during", 15*time.Second, "time measured from the end of the onset on")
-	f.DurationVar(&o.After, "after", 5*time.Second, "time measured once it is mended")
+	f.DurationVar(&o.After, "after", 5*time.Second, "time measured once it is repaired")
 	return func(ctx context.Context) error {
 		var chosen []lab.Fault
 		for name := range strings.SplitSeq(*only, ",") {

@@ -21,7 +21,7 @@ func TestTwoOwnersDown(t *testing.T) {
 			key := some[n]
 			values[key] = "written at n" + fmt.Sprint(i)
 			r, a := c.put(i, key, "?consistency=quorum", values[key])
-			c.wantStandIns(r, owners[:2], live)
+			c.wantFallbacks(r, owners[:2], live)
 			if want := fmt.Sprintf("acked=%d hinted=%d required=%d", r.Acked, r.Hinted, r.Required); a.Header.Get("X-Starling-Replicas") != want {
 				t.Errorf("X-Starling-Replicas %q, want %q", a.Header.Get("X-Starling-Replicas"), want)
 			}
@@ -61,9 +61,9 @@ func TestTwoOwnersDown(t *testing.T) {
 	})
 }
 
-// wantStandIns checks the receipt of a put that found two owners down: live
+// wantFallbacks checks the receipt of a put that found two owners down: live
 // nodes that are no owners hold hints for them.
-func (c *cluster) wantStandIns(r receipt, down, live []int) {
+func (c *cluster) wantFallbacks(r receipt, down, live []int) {
 	c.t.Helper()
 	hinted := 0
 	for _, part := range r.Replicas {

@@ -88,8 +88,8 @@ func TestSlowNode(t *testing.T) {
 
 // fault is a time in which a node was struck.
 type fault struct {
-	what           string
-	struck, mended time.Time
+	what             string
+	struck, repaired time.Time
 }
 
 // A node that is stopped, or leaves, finishes what it has begun. Clients who keep
@@ -114,7 +114,7 @@ func TestGracefulEnds(t *testing.T) {
 		awaitRequests(t, clients, 300)
 		c.run("start", fmt.Sprint(i))
 		awaitRequests(t, clients, 100)
-		f.mended = time.Now()
+		f.repaired = time.Now()
 		stops = append(stops, f)
 	}
 	stop()
@@ -139,7 +139,7 @@ func TestGracefulEnds(t *testing.T) {
 	trace := clients.Trace()
 	for i, f := range stops {
 		// What was under way when the node was told to stop, and what came later.
-		while := load.Window{From: f.struck.Add(-3 * time.Second), Till: f.mended}
+		while := load.Window{From: f.struck.Add(-3 * time.Second), Till: f.repaired}
 		at := func(here bool) load.Summary {
 			while.Only = func(r load.Request) bool {
 				return !trace.Epoch.Add(r.Start+r.Took).Before(f.struck) && (int(r.Endpoint) == i) == here

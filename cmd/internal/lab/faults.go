@@ -26,10 +26,10 @@ type Fault struct {
 	steps   func(victim) steps
 }
 
-// steps make a fault and mend it. All but strike and mend may be nil. Those two run
+// steps make a fault and repair it. All but strike and repair may be nil. Those two run
 // while clients are served, prepare before and tidy after that; tidy also runs after a
 // step that failed.
-type steps struct{ prepare, strike, mend, tidy func(context.Context) error }
+type steps struct{ prepare, strike, repair, tidy func(context.Context) error }
 
 // Faults are all of them, in the order in which they are made.
 var Faults = []Fault{
@@ -107,12 +107,12 @@ func (v victim) awaitMetric(ctx context.Context, name string, try func()) error 
 	})
 }
 
-func byVerbs(strike, mend string) func(victim) steps {
-	return func(v victim) steps { return steps{strike: v.verb(strike), mend: v.verb(mend)} }
+func byVerbs(strike, repair string) func(victim) steps {
+	return func(v victim) steps { return steps{strike: v.verb(strike), repair: v.verb(repair)} }
 }
 
 func byRestart(setting string) func(victim) steps {
-	return func(v victim) steps { return steps{strike: v.restart(setting), mend: v.restart()} }
+	return func(v victim) steps { return steps{strike: v.restart(setting), repair: v.restart()} }
 }
 
 func full(v victim) steps {
@@ -120,12 +120,12 @@ func full(v victim) steps {
 		strike: inTurn(v.restart("STARLING_FREE_FLOOR_BYTES=1TiB"), func(ctx context.Context) error {
 			return v.awaitMetric(ctx, "starling_store_disk_full", func() {})
 		}),
-		mend: v.restart(),
+		repair: v.restart(),
 	}
 }
 
 // damaged has the node notice the damage by reading: when it stops it writes its tables, and
-// when it starts it has none in memory. It mends the damage itself, from the other owners.
+// when it starts it has none in memory. It repairs the damage itself, from the other owners.
 func damaged(v victim) steps {
 	const bucket, clients, keys = "damaged", 16, 128
 	return steps{
@@ -150,7 +150,7 @@ func damaged(v victim) steps {
 				}
 			})
 		}),
-		mend: func(context.Context) error { return nil },
+		repair: func(context.Context) error { return nil },
 	}
 }
 
@@ -200,7 +200,7 @@ func descriptors(v victim) steps {
 			}
 			return nil
 		},
-		mend: v.restart(),
+		repair: v.restart(),
 	}
 }
 
@@ -230,7 +230,7 @@ func cutOff(v victim) steps {
 				return nil
 			})
 		},
-		mend: func(context.Context) error {
+		repair: func(context.Context) error {
 			f.cut.Store(false)
 			return nil
 		},
@@ -259,7 +259,7 @@ func restored(v victim) steps {
 			}
 			return nil
 		}),
-		mend: inTurn(func(context.Context) error {
+		repair: inTurn(func(context.Context) error {
 			return errors.Join(os.RemoveAll(data), os.Rename(own, data))
 		}, v.verb("start")),
 	}

@@ -29,7 +29,7 @@ type FaultOptions struct {
 	// Onset is the time from the fault on in which requests may fail.
 	Onset time.Duration
 	// Healthy is the time before the fault, During that from the onset's end on, and After
-	// that once it is mended. Each is longer where Requests have not been answered by then.
+	// that once it is repaired. Each is longer where Requests have not been answered by then.
 	Healthy, During, After time.Duration
 	Requests               int64
 }
@@ -60,7 +60,7 @@ type Window struct {
 	Free bool
 }
 
-// Measure strikes a node of a healthy cluster and mends it. Where too many requests failed
+// Measure strikes a node of a healthy cluster and repairs it. Where too many requests failed
 // while another node stood still, because the machine was too busy, that was no single
 // fault, and it is made again, [maxRuns] times in all. Nothing excuses a lost write.
 func Measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (FaultResult, error) {
@@ -145,7 +145,7 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 
 var errLacking = errors.New("an owner lacks acknowledged puts")
 
-// strike makes a fault and mends it, while clients are served.
+// strike makes a fault and repairs it, while clients are served.
 func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions) ([]Window, error) {
 	// pass waits for a time and for enough requests.
 	pass := func(d time.Duration) error {
@@ -169,8 +169,8 @@ func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions)
 		return nil, err
 	}
 	clients.FreshKeys() // what was written during the fault is not hidden by later puts
-	mended := time.Now()
-	if err := s.mend(ctx); err != nil {
+	repaired := time.Now()
+	if err := s.repair(ctx); err != nil {
 		return nil, err
 	}
 	if err := pass(o.After); err != nil {
@@ -179,8 +179,8 @@ func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions)
 	return []Window{
 		{Window: load.Window{Name: "healthy", From: begun, Till: struck}},
 		{Window: load.Window{Name: "onset", From: struck, Till: struck.Add(o.Onset)}, Free: true},
-		{Window: load.Window{Name: "then", From: struck.Add(o.Onset), Till: mended}},
-		{Window: load.Window{Name: "mended", From: mended, Till: time.Now()}},
+		{Window: load.Window{Name: "then", From: struck.Add(o.Onset), Till: repaired}},
+		{Window: load.Window{Name: "repaired", From: repaired, Till: time.Now()}},
 	}, nil
 }
 

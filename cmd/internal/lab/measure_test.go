@@ -12,17 +12,17 @@ func TestJudge(t *testing.T) {
 		return Window{load.Window{Name: name}, load.Summary{Requests: requests, Failed: failed}, name == "onset"}
 	}
 	for _, tt := range []struct {
-		onset, then, mended int // failed, of 3,000 each
-		findings            []load.Finding
-		want                string
+		onset, then, repaired int // failed, of 3,000 each
+		findings              []load.Finding
+		want                  string
 	}{
-		{onset: 3000, then: 3, mended: 3},
+		{onset: 3000, then: 3, repaired: 3},
 		{then: 4, want: "then"},
-		{mended: 4, want: "mended"},
+		{repaired: 4, want: "repaired"},
 		{findings: []load.Finding{{Key: "k", Owner: "n3", Text: "has nothing"}}, want: "k: n3 has nothing"},
 	} {
 		r := FaultResult{Check: load.Check{Findings: tt.findings}, Windows: []Window{
-			window("healthy", 3000, 0), window("onset", 3000, tt.onset), window("then", 3000, tt.then), window("mended", 3000, tt.mended)}}
+			window("healthy", 3000, 0), window("onset", 3000, tt.onset), window("then", 3000, tt.then), window("repaired", 3000, tt.repaired)}}
 		if got := strings.Join(r.judge(), "; "); (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %q", tt, got)
 		}

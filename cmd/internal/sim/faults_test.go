@@ -12,7 +12,7 @@ import (
 const maxNodes = 7
 
 // fault is something that happens to a cluster. It says what that is, and how it
-// ends but for the links, which are mended after every fault.
+// ends but for the links, which are healed after every fault.
 type fault func(c *Cluster, rng *rand.Rand) (what string, end func())
 
 var faults = map[string]fault{
@@ -72,7 +72,7 @@ func disturb(c *Cluster, rng *rand.Rand, kinds []string, until time.Time) {
 		began := clock(time.Now())
 		time.Sleep(between(rng, 100*time.Millisecond, 3*time.Second))
 		c.faults.Add(1)
-		c.net.mend()
+		c.net.heal()
 		if end != nil {
 			end()
 		}

@@ -16,7 +16,7 @@ import (
 // is a quarter of it.
 const maxDelay = 2 * time.Millisecond
 
-// network connects hosts. What is sent over a cut link arrives once it is mended,
+// network connects hosts. What is sent over a cut link arrives once it is healed,
 // as TCP sends it again; memberlist's packets are lost.
 type network struct {
 	mu    sync.Mutex
@@ -60,8 +60,8 @@ func (n *network) cut(links ...link) {
 	})
 }
 
-// mend makes every link whole.
-func (n *network) mend() { n.change(func() { clear(n.cuts) }) }
+// heal makes every link whole.
+func (n *network) heal() { n.change(func() { clear(n.cuts) }) }
 
 // crash ends a host: its ports refuse, and its connections are reset.
 func (h *host) crash() {

@@ -61,7 +61,7 @@ func (s *story) do(i int, method, value, context string, want int, header ...str
 // every node; "" is none.
 func (s *story) leaves(want string) {
 	s.t.Helper()
-	s.net.mend()
+	s.net.heal()
 	s.await("all nodes hold what they own", s.settled)
 	s.await("the replicas are equal", func() error { return s.agree("k") })
 	for i := range s.members[1:] {
@@ -128,7 +128,7 @@ func TestWritesThatMeetANewRing(t *testing.T) {
 	tell(t, func(s *story) {
 		const far, witness, keys = 2, 3, 100
 		before := s.placedAnew(far)
-		s.hears(far) // what it sends arrives when the links are mended
+		s.hears(far) // what it sends arrives when the links are healed
 		var writes sync.WaitGroup
 		for k := range keys {
 			writes.Go(func() {
@@ -148,7 +148,7 @@ func TestWritesThatMeetANewRing(t *testing.T) {
 			}
 			return err
 		})
-		s.net.mend()
+		s.net.heal()
 		writes.Wait()
 		if s.placedAnew(far) == before {
 			t.Error("no write was placed anew")

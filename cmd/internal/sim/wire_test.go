@@ -88,7 +88,7 @@ func TestCutLinkHoldsWhatIsSent(t *testing.T) {
 		if _, err := n.host(ip(2)).dial(ctx, "127.0.0.1:1"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("dialling over half a link: %v", err)
 		}
-		n.mend()
+		n.heal()
 		receive(t, far, "held")
 	})
 }
@@ -100,7 +100,7 @@ func TestWhatWasResetDoesNotArrive(t *testing.T) {
 		send(t, near, "lost")
 		_ = near.(*conn).SetLinger(0)
 		_ = near.Close()
-		n.mend()
+		n.heal()
 		fails(t, far, syscall.ECONNRESET)
 	})
 }
