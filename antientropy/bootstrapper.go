@@ -1,16 +1,22 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"starling/coordinator/quorum"
+	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/replica"
 )
 
 // Bootstrapper fills the partitions that this node is to own. Make it with
@@ -250,4 +256,229 @@ func (f *Bootstrapper) settle(filled []ring.Claim) error {
 		f.opts.Logger.Warn("antientropy: partitions that were given up begin again here, with what was left of them", "partitions", len(begun))
 	}
 	return err
+}
+
+// Defaults of BootstrapperOptions and ReclaimerOptions.
+const (
+	DefaultStreams                = 4
+	DefaultTransferBytesPerSecond = 64 << 20
+)
+
+func setDefaultPace(l **Limit) {
+	if *l == nil {
+		*l = NewLimit(DefaultTransferBytesPerSecond)
+	}
+}
+
+// MaxStreams bounds BootstrapperOptions.Streams.
+const MaxStreams = 64
+
+// Membership is what filling needs of the cluster map.
+type Membership interface {
+	// Alive is the failure detector's opinion of a member.
+	Alive(id ring.NodeID) bool
+	// Refresh exchanges cluster maps with a member.
+	Refresh(ctx context.Context, id ring.NodeID) error
+	// SetSettled sets or clears this node's settled bits of the claims whose
+	// stamp is in force here all the while, durably, and spreads them. It gives
+	// those claims.
+	SetSettled(claims []ring.Claim, settled bool) (done []ring.Claim, err error)
+}
+
+// BootstrapperOptions configures a [Bootstrapper]. Zero values are the defaults.
+type BootstrapperOptions struct {
+	// Replica is this node's copies.
+	Replica *replica.Replica
+	// Peers are asked for what is to be copied: whole partitions, and single keys.
+	Peers      rpc.Caller
+	Membership Membership
+	// Streams is how many transfers are under way at once (1..[MaxStreams]).
+	Streams int
+	// PageBytes is the size of a page, of which each stream has one at most;
+	// default [DefaultPageBytes].
+	PageBytes uint32
+	// Pace is the most that all streams together receive, in encoded objects with
+	// their names. A busy node receives less, but never less than a tenth of it.
+	// At 0 nothing is begun. Default [DefaultTransferBytesPerSecond].
+	Pace *Limit
+	// Pressure says how busy this node is with requests of clients: 0 idle, 1
+	// as busy as it may be. May be nil: always idle.
+	Pressure func() float64
+	// RetryInterval is the pause before a round that could not settle all is
+	// repeated; default 200 ms. A new view starts a round at once.
+	RetryInterval time.Duration
+	// CallTimeout bounds one request to a peer; default [DefaultCallTimeout].
+	CallTimeout time.Duration
+	// Prepare is called before each round, and between two; may be nil. It names
+	// partitions that the round is to leave alone, and those whose copy was
+	// dropped, wholly or in part, since it was called before: whatever was
+	// known to be here of these is to be filled anew.
+	Prepare func(ctx context.Context) (leave, anew []uint32)
+	// Learn gets what an owner knows of partitions beyond their objects, which are
+	// here, and says of which it has. May be nil: there is nothing.
+	Learn func(ctx context.Context, owner ring.NodeID, claims []ring.Claim) (learned []ring.Claim, err error)
+	// GivenUp says whether an administrator gave up partitions that have no owner
+	// any more, by a removal by force: then they begin again with what members
+	// have left of them. May be nil: they wait.
+	GivenUp func() bool
+	// HandOver gives the owners of a partition, under the stamp of a claim, what
+	// they lack of this node's copy; see [Reclaimer.HandOver]. May be nil: then
+	// nobody gives up a vote where that is asked for.
+	HandOver func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error
+	// OnSettled is called after a round that left nothing pending; may be nil.
+	OnSettled func()
+	Logger    *slog.Logger
+	Metrics   prometheus.Registerer
+}
+
+// complete checks the options and fills in the defaults.
+func (o BootstrapperOptions) complete() (BootstrapperOptions, error) {
+	switch {
+	case o.Replica == nil || o.Peers == nil || o.Membership == nil:
+		return o, errors.New("antientropy: Replica, Peers and Membership must be set")
+	case o.Streams < 0 || o.Streams > MaxStreams || o.RetryInterval < 0 || o.CallTimeout < 0:
+		return o, errors.New("antientropy: an option is out of bounds")
+	}
+	setDefault(&o.Streams, DefaultStreams)
+	setDefaultPace(&o.Pace)
+	setDefault(&o.RetryInterval, 200*time.Millisecond)
+	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	if o.PageBytes == 0 {
+		o.PageBytes = DefaultPageBytes
+	}
+	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
+	o.Pressure = transferPressure(o.Pressure)
+	if o.Logger == nil {
+		o.Logger = slog.Default()
+	}
+	return o, nil
+}
+
+// plan is who has to confirm what in one round, and who did.
+type plan struct {
+	owners    map[uint32]int               // by partition: how many owners it has
+	claims    map[ring.NodeID][]ring.Claim // by owner: what to ask
+	confirmed map[uint32][]ring.NodeID     // by partition: which owners agreed
+	refused   map[uint32]bool              // somebody alive did not agree
+	stamps    map[uint32]uint64
+	// rivals are, by partition, those that are pending as well and have not
+	// agreed yet that this node comes first.
+	rivals map[uint32][]ring.NodeID
+	// lost are the partitions without an owner: what counts as an owner's there is
+	// what the other members have left.
+	lost map[uint32]bool
+}
+
+func emptyPlan() *plan {
+	return &plan{
+		owners: map[uint32]int{}, claims: map[ring.NodeID][]ring.Claim{},
+		confirmed: map[uint32][]ring.NodeID{}, refused: map[uint32]bool{}, stamps: map[uint32]uint64{},
+		rivals: map[uint32][]ring.NodeID{}, lost: map[uint32]bool{},
+	}
+}
+
+// newPlan is about the partitions that this node may settle next. Where there
+// are fewer owners than N, each that comes makes quorums larger: then the
+// pending nodes come one by one, and each other one has to agree to the order.
+// Those without any owner are begun again with what is left, if they were given
+// up.
+func newPlan(v *ring.View, self ring.NodeID, leave []uint32, givenUp bool) *plan {
+	p := emptyPlan()
+	for _, part := range v.PendingFor(self) {
+		if slices.Contains(leave, uint32(part)) || !v.Turn(self, part) {
+			continue
+		}
+		pl := v.Placement(part)
+		switch {
+		case len(pl.Owners) > 0:
+			p.add(pl)
+		case givenUp:
+			p.addLost(pl, v.Ring(), self)
+		default:
+			continue // nobody could confirm
+		}
+		if v.Short(part) {
+			p.addRivals(pl, self)
+		}
+	}
+	return p
+}
+
+// addRivals has the other pending nodes of a partition asked.
+func (p *plan) addRivals(pl ring.Placement, self ring.NodeID) {
+	part := uint32(pl.Partition)
+	for _, id := range pl.Pending {
+		if id != self {
+			p.rivals[part] = append(p.rivals[part], id)
+			p.claims[id] = append(p.claims[id], ring.Claim{Partition: part, Stamp: pl.Stamp})
+		}
+	}
+}
+
+// addLost has the members asked that are not to own a partition without an
+// owner: one of them may have an old copy. Those that are to own it are rivals.
+func (p *plan) addLost(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
+	p.add(pl)
+	p.lost[uint32(pl.Partition)] = true
+	for _, m := range r.Members() {
+		if m.ID != self && !contains(pl.Pending, m.ID) {
+			p.claims[m.ID] = append(p.claims[m.ID], ring.Claim{Partition: uint32(pl.Partition), Stamp: pl.Stamp})
+		}
+	}
+}
+
+// add has the owners of a partition asked.
+func (p *plan) add(pl ring.Placement) {
+	part := uint32(pl.Partition)
+	p.owners[part], p.stamps[part] = len(pl.Owners), pl.Stamp
+	for _, o := range pl.Owners {
+		p.claims[o] = append(p.claims[o], ring.Claim{Partition: part, Stamp: pl.Stamp})
+	}
+}
+
+// heard notes an answer; what it left out was refused.
+func (p *plan) heard(id ring.NodeID, agreed []ring.Claim) {
+	yes := make(map[ring.Claim]bool, len(agreed))
+	for _, c := range agreed {
+		yes[c] = true
+	}
+	for _, c := range p.claims[id] {
+		if !yes[c] {
+			p.refused[c.Partition] = true
+			continue
+		}
+		rival := slices.Index(p.rivals[c.Partition], id)
+		if rival >= 0 {
+			p.rivals[c.Partition] = slices.Delete(p.rivals[c.Partition], rival, rival+1)
+		}
+		if rival < 0 || p.lost[c.Partition] {
+			p.confirmed[c.Partition] = append(p.confirmed[c.Partition], id)
+		}
+	}
+}
+
+// ready lists, ascending, the partitions that every live owner, a majority of
+// the owners and all rivals confirmed; and those without an owner that every
+// live member and all rivals confirmed.
+func (p *plan) ready() []uint32 {
+	var ready []uint32
+	for part, owners := range p.owners {
+		enough := p.lost[part] || len(p.confirmed[part]) >= quorum.Majority(owners)
+		if enough && !p.refused[part] && len(p.rivals[part]) == 0 {
+			ready = append(ready, part)
+		}
+	}
+	slices.Sort(ready)
+	return ready
+}
+
+// unanimous lists, by partition, the claims that every owner confirmed.
+func (p *plan) unanimous() (claims []ring.Claim) {
+	for part, n := range p.owners {
+		if n > 0 && len(p.confirmed[part]) == n {
+			claims = append(claims, ring.Claim{Partition: part, Stamp: p.stamps[part]})
+		}
+	}
+	slices.SortFunc(claims, func(a, b ring.Claim) int { return cmp.Compare(a.Partition, b.Partition) })
+	return claims
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
 
 	"starling/antientropy/purge"
 	"starling/gossip/rpc"
@@ -270,4 +271,166 @@ func (r *Collector) publish(maps ...map[ring.NodeID]string) {
 
 func sameNodes(a, b []purge.Blocker) bool {
 	return slices.EqualFunc(a, b, func(a, b purge.Blocker) bool { return a.Node == b.Node })
+}
+
+// purgeCalls is how many members are asked at a time.
+const purgeCalls = 16
+
+// purgeBytes bounds the names and vectors of a message, by one key at most.
+const purgeBytes = 256 << 10
+
+// carryOut does all that a step asks for and reports it to the core. Members
+// are asked at the same time, some at a time.
+func (r *Collector) carryOut(ctx context.Context, core *purge.Round) {
+	asks := core.Asks()
+	if asks[0].Step == purge.Bumping {
+		r.bump(ctx, core, asks[0].Epoch)
+		return
+	}
+	reports := make([]func(), len(asks))
+	var calls errgroup.Group
+	calls.SetLimit(purgeCalls)
+	for i, a := range asks {
+		calls.Go(func() error {
+			reports[i] = r.ask(ctx, core, a)
+			return nil
+		})
+	}
+	_ = calls.Wait() // no call fails
+	for _, report := range reports {
+		report()
+	}
+}
+
+// ask asks one member, in as many messages as it takes, and gives back how to
+// report its answer.
+func (r *Collector) ask(ctx context.Context, core *purge.Round, a purge.Ask) (report func()) {
+	failed := func(reason string) func() {
+		return func() { core.Failed(a.Step, a.To, reason) }
+	}
+	parts := a.Split(MaxPurgeKeys, purgeBytes)
+	if a.Step == purge.Clearing || a.Step == purge.Purging {
+		done := 0
+		for _, req := range parts {
+			n, err := r.purge(ctx, a.To, req)
+			if err != nil {
+				return failed("could not be asked: " + err.Error())
+			}
+			done += int(n)
+		}
+		return func() { core.Purged(a.Step, a.To, done) }
+	}
+	answers := make([]purge.Verification, len(parts))
+	for i, req := range parts {
+		var err error
+		if answers[i], err = r.verify(ctx, a.To, req); err != nil {
+			return failed("could not be asked: " + err.Error())
+		}
+	}
+	all, ok := purge.Join(parts, answers)
+	if !ok {
+		return failed("was restarted during the round")
+	}
+	return func() { core.Verified(a.Step, a.To, all) }
+}
+
+func (r *Collector) verify(ctx context.Context, to ring.NodeID, req purge.Request) (purge.Verification, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout)
+	defer cancel()
+	if to == r.opts.Local.opts.Replica.Self() {
+		return r.opts.Local.HandleVerify(ctx, req)
+	}
+	return verifyMethod.Call(ctx, r.opts.Peers, to, req)
+}
+
+func (r *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request) (done uint32, err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout)
+	defer cancel()
+	if to == r.opts.Local.opts.Replica.Self() {
+		return r.opts.Local.HandlePurge(ctx, req)
+	}
+	return purgeMethod.Call(ctx, r.opts.Peers, to, req)
+}
+
+// bump has the epoch bumped above that one by the member that does so for all.
+func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
+	_, bumper := r.opts.Roster.Members()
+	if bumper.IsZero() {
+		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "knows no active member that could bump the epoch"}})
+		return
+	}
+	// It may have to wait for the time of the next one, and is busy for as long as
+	// a call may take.
+	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout+r.opts.Interval)
+	defer cancel()
+	var bumped Bumped
+	var err error
+	if bumper == r.opts.Local.opts.Replica.Self() {
+		bumped, err = r.opts.Local.HandleBump(ctx, above)
+	} else {
+		bumped, err = bumpMethod.Call(ctx, r.opts.Peers, bumper, above)
+	}
+	v, ok := r.view()
+	switch {
+	case err != nil:
+		core.NotBumped([]purge.Blocker{{Node: bumper, Reason: "could not bump the epoch: " + err.Error()}})
+	case len(bumped.Blockers) > 0:
+		core.NotBumped(bumped.Blockers)
+	case !ok || v.Epoch < bumped.Epoch:
+		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "does not go by the epoch that was bumped"}})
+	default:
+		core.Bumped(v)
+	}
+}
+
+// collectorMetrics are handles, so that nothing is looked up per round.
+type collectorMetrics struct {
+	idle, purged, blocked, waiting prometheus.Counter
+	deletedKeys, prunedKeys        prometheus.Counter
+	epochs                         prometheus.Counter
+}
+
+func newCollectorMetrics(r *Collector) (*collectorMetrics, error) {
+	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_purge_rounds_total",
+		Help: "Purge rounds led by this node, by result: idle, purged (something), blocked (by a node), waiting (for owners to agree, or for actors to retire)."},
+		[]string{"result"})
+	keys := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_purge_keys_total",
+		Help: "Keys that all owners purged, or whose vectors they pruned, in rounds led by this node."}, []string{"done"})
+	m := &collectorMetrics{
+		idle: rounds.WithLabelValues("idle"), purged: rounds.WithLabelValues("purged"),
+		blocked: rounds.WithLabelValues("blocked"), waiting: rounds.WithLabelValues("waiting"),
+		deletedKeys: keys.WithLabelValues("deleted"), prunedKeys: keys.WithLabelValues("pruned"),
+		epochs: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_purge_epochs_total",
+			Help: "Purge rounds led by this node that bumped the epoch. Rounds of several nodes share one epoch."}),
+	}
+	if r.opts.Metrics == nil {
+		return m, nil
+	}
+	blockers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_purge_blockers",
+		Help: "Nodes that block a purge, in the partitions whose purge this node leads."},
+		func() float64 { return float64(len(r.Blockers())) })
+	for _, c := range []prometheus.Collector{rounds, keys, m.epochs, blockers} {
+		if err := r.opts.Metrics.Register(c); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
+}
+
+func (m *collectorMetrics) count(keys int, res purge.Result) {
+	switch {
+	case res.Purged+res.Pruned > 0:
+		m.purged.Inc()
+	case len(res.Blockers) > 0:
+		m.blocked.Inc()
+	case keys > 0:
+		m.waiting.Inc()
+	default:
+		m.idle.Inc()
+	}
+	m.deletedKeys.Add(float64(res.Purged))
+	m.prunedKeys.Add(float64(res.Pruned))
+	if res.Bumped {
+		m.epochs.Inc()
+	}
 }

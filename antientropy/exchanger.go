@@ -4,11 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/antientropy/purge"
+	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/replica"
 )
 
 // Exchanger compares this node's partitions with their other owners, repairs
@@ -246,4 +252,152 @@ func (x *Exchanger) compared() (n int) {
 		n += len(peer.pairs)
 	}
 	return n
+}
+
+// Defaults of ExchangerOptions.
+const (
+	DefaultInterval       = 10 * time.Second
+	DefaultBytesPerSecond = 64 << 20
+	DefaultPageBytes      = 1 << 20
+	DefaultCallTimeout    = 10 * time.Second
+)
+
+// MaxPeers is how many peers a node exchanges with at once, as the one that
+// begins.
+const MaxPeers = 2
+
+// turnTime is how long a pass with one peer goes on while there is work: then
+// the peers that wait come first.
+const turnTime = time.Second
+
+// Liveness is what the exchanger needs of the cluster map.
+type Liveness interface {
+	// Alive is the failure detector's opinion of a member.
+	Alive(id ring.NodeID) bool
+	// Boot numbers the start of a member's store, as known here; it only ever
+	// rises. 0: not known.
+	Boot(id ring.NodeID) uint64
+	// Refresh exchanges cluster maps with a member.
+	Refresh(ctx context.Context, id ring.NodeID) error
+}
+
+// ExchangerOptions configures an [Exchanger]. Zero values are the defaults.
+type ExchangerOptions struct {
+	// Replica is this node's copies.
+	Replica  *replica.Replica
+	Peers    rpc.Caller
+	Liveness Liveness
+	// Enabled: partitions are compared by themselves. Else only a repair that
+	// is asked for begins exchanges here; those of other owners are answered,
+	// and their proofs noted, all the same.
+	Enabled bool
+	// Interval is the time in which this node begins an exchange of each of
+	// its pairs once, if the peer is there.
+	Interval time.Duration
+	// BytesPerSecond is the most that all exchanges together fetch and push,
+	// in encoded objects with their names.
+	BytesPerSecond int64
+	// Pressure says how busy this node is with requests of clients: 0 idle, 1
+	// as busy as it may be. May be nil: always idle.
+	Pressure func() float64
+	// PageBytes ends the page of a fetch and of a push
+	// ([MinPageBytes]..[MaxPageBytes]).
+	PageBytes int
+	// CallTimeout bounds one request to a peer.
+	CallTimeout time.Duration
+	// Blockers are those of the [Report]; may be nil.
+	Blockers func() []purge.Blocker
+	// PeerName labels a peer in logs; default its ID.
+	PeerName func(ring.NodeID) string
+	// Logger may be nil: nothing is logged.
+	Logger *slog.Logger
+	// Metrics may be nil.
+	Metrics prometheus.Registerer
+}
+
+// complete checks the options and fills in the defaults.
+func (o ExchangerOptions) complete() (ExchangerOptions, error) {
+	switch {
+	case o.Replica == nil || o.Peers == nil || o.Liveness == nil:
+		return o, errors.New("antientropy: Replica, Peers and Liveness must be set")
+	case o.Interval < 0 || o.BytesPerSecond < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
+		return o, errors.New("antientropy: an option is below zero")
+	}
+	setDefault(&o.Interval, DefaultInterval)
+	setDefault(&o.BytesPerSecond, DefaultBytesPerSecond)
+	setDefault(&o.PageBytes, DefaultPageBytes)
+	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
+	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	if o.Pressure == nil {
+		o.Pressure = func() float64 { return 0 }
+	}
+	if o.PeerName == nil {
+		o.PeerName = ring.NodeID.String
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	return o, nil
+}
+
+func setDefault[T int | int64 | time.Duration](v *T, d T) {
+	if *v == 0 {
+		*v = d
+	}
+}
+
+// exchangeMetrics are handles, so that nothing is looked up per exchange.
+type exchangeMetrics struct {
+	exchanges     [numOutcomes]prometheus.Counter
+	fetched       shippedMetrics
+	pushed        shippedMetrics
+	redundantPush prometheus.Counter
+}
+
+type shippedMetrics struct{ keys, bytes prometheus.Counter }
+
+func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
+	exchanges := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_antientropy_exchanges_total",
+		Help: "Comparisons of a partition with another owner that this node started, by result."}, []string{"result"})
+	keys := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_antientropy_shipped_keys_total",
+		Help: "Objects that this node fetched from other owners and pushed to them because replicas differed."}, []string{"direction"})
+	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_antientropy_shipped_bytes_total",
+		Help: "Bytes of the objects that were fetched and pushed."}, []string{"direction"})
+	m := &exchangeMetrics{
+		fetched: shippedMetrics{keys.WithLabelValues("fetched"), bytes.WithLabelValues("fetched")},
+		pushed:  shippedMetrics{keys.WithLabelValues("pushed"), bytes.WithLabelValues("pushed")},
+		redundantPush: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_antientropy_redundant_pushes_total",
+			Help: "Objects pushed to owners that already had them by then."}),
+	}
+	for o := range m.exchanges {
+		m.exchanges[o] = exchanges.WithLabelValues(outcomeNames[o])
+	}
+	if x.opts.Metrics == nil {
+		return m, nil
+	}
+	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_oldest_proof_seconds",
+		Help: "Longest time, over all pairs of owners, since the two were last proven equal."}, func() float64 {
+		age, _ := x.Oldest()
+		return age.Seconds()
+	})
+	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_open_pairs",
+		Help: "Pairs of this node and another owner of a partition that are not known to be equal."}, func() float64 {
+		_, n := x.Oldest()
+		return float64(n)
+	})
+	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_pairs",
+		Help: "Pairs of this node and another owner of a partition that anti-entropy compares."}, func() float64 {
+		return float64(x.compared())
+	})
+	for _, c := range []prometheus.Collector{exchanges, keys, bytes, m.redundantPush, oldest, open, pairs} {
+		if err := x.opts.Metrics.Register(c); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
+}
+
+func (m *shippedMetrics) add(keys, bytes int) {
+	m.keys.Add(float64(keys))
+	m.bytes.Add(float64(bytes))
 }

@@ -4,12 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"starling/coordinator/pace"
+	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -334,4 +340,224 @@ func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
 func (p *Reclaimer) pause(ctx context.Context) {
 	f := pace.Yielding(p.opts.Pressure())
 	_ = sleep(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
+}
+
+// Defaults of ReclaimerOptions.
+const (
+	DefaultPartInterval = 2 * time.Second
+	DefaultDropPause    = 20 * time.Millisecond
+	DefaultPartStreams  = 3
+)
+
+// ReclaimerOptions configures a [Reclaimer]. Zero values are the defaults.
+type ReclaimerOptions struct {
+	// Replica is this node's copies.
+	Replica *replica.Replica
+	// Peers are the owners, to be compared with and given what they lack.
+	Peers rpc.Caller
+	// Interval is the pause between two looks for old copies.
+	Interval time.Duration
+	// Streams is how many copies are compared at once (1..[MaxStreams]): most of
+	// the time is spent waiting for owners.
+	Streams int
+	// DropPause is the least time between two drops at an idle node; at a busy
+	// one it grows, up to ten times as long.
+	DropPause time.Duration
+	// Pace is the most that is pushed to owners, in encoded objects with their
+	// names. A busy node pushes less, but never less than a tenth of it. At 0
+	// no copy is compared or dropped. Default [DefaultTransferBytesPerSecond].
+	Pace *Limit
+	// Pressure says how busy this node is with requests of clients: 0 idle, 1
+	// as busy as it may be. May be nil: always idle.
+	Pressure func() float64
+	// PageBytes ends the page of a push ([MinPageBytes]..[MaxPageBytes]).
+	PageBytes int
+	// CallTimeout bounds one request to a peer.
+	CallTimeout time.Duration
+	// PeerName labels a peer in logs; default its ID.
+	PeerName func(ring.NodeID) string
+	// Logger may be nil: nothing is logged.
+	Logger *slog.Logger
+	// Metrics may be nil.
+	Metrics prometheus.Registerer
+}
+
+// complete checks the options and fills in the defaults.
+func (o ReclaimerOptions) complete() (ReclaimerOptions, error) {
+	switch {
+	case o.Replica == nil || o.Peers == nil:
+		return o, errors.New("antientropy: Replica and Peers must be set")
+	case o.Streams < 0 || o.Streams > MaxStreams:
+		return o, errors.New("antientropy: Streams is out of bounds")
+	case o.Interval < 0 || o.DropPause < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
+		return o, errors.New("antientropy: an option is below zero")
+	}
+	setDefault(&o.Interval, DefaultPartInterval)
+	setDefault(&o.Streams, DefaultPartStreams)
+	setDefault(&o.DropPause, DefaultDropPause)
+	setDefaultPace(&o.Pace)
+	setDefault(&o.PageBytes, DefaultPageBytes)
+	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
+	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	o.Pressure = transferPressure(o.Pressure)
+	if o.PeerName == nil {
+		o.PeerName = ring.NodeID.String
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	return o, nil
+}
+
+// leaveInterval is the pause between two looks at a node that leaves: it waits
+// for nothing else.
+const leaveInterval = 250 * time.Millisecond
+
+// leaving says whether a node leaves. Once it does, it does in every later
+// view: it is a target of nothing any more, so it never becomes pending, and a
+// vote that it has given up it never has again.
+func leaving(v *ring.View, id ring.NodeID) bool { return v.Draining(id) }
+
+// interval is the pause before the next look.
+func (p *Reclaimer) interval() time.Duration {
+	if v := p.opts.Replica.View(); v != nil && leaving(v, p.opts.Replica.Self()) {
+		return min(p.opts.Interval, leaveInterval)
+	}
+	return p.opts.Interval
+}
+
+// given is the set of the partitions that this node, which leaves, has handed
+// over: it stands for good, see the package comment, but not over a restart.
+// It holds as many as there are partitions, at most.
+type given struct {
+	mu         sync.Mutex
+	partitions map[uint32]bool
+}
+
+func (g *given) add(partition uint32) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.partitions == nil {
+		g.partitions = map[uint32]bool{}
+	}
+	g.partitions[partition] = true
+}
+
+func (g *given) has(partition uint32) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.partitions[partition]
+}
+
+// maxRemembered is how many keys of a copy are remembered.
+const maxRemembered = 1 << 16
+
+// remembered is the store as it was when a copy was read first: each owner is
+// compared with the same leaves and keys, under every salt, and they are read
+// once. A copy that is given up gets no writes, and what a purge takes out of
+// it meanwhile is seen when the object itself is read. It is for one goroutine,
+// and one partition.
+type remembered struct {
+	copyReader
+	leaves []merkle.Node
+	keys   map[uint16][]object.Digest // of a whole leaf
+	room   int
+}
+
+func newRemembered(s copyReader) *remembered {
+	return &remembered{copyReader: s, keys: map[uint16][]object.Digest{}, room: maxRemembered}
+}
+
+func (r *remembered) Leaves(partition uint32) ([]merkle.Node, error) {
+	if r.leaves == nil {
+		leaves, err := r.copyReader.Leaves(partition)
+		if err != nil {
+			return nil, err
+		}
+		r.leaves = leaves
+	}
+	return slices.Clone(r.leaves), nil
+}
+
+func (r *remembered) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
+	keys, known := r.keys[leaf]
+	switch {
+	case known:
+		return behind(keys, KeyPosition{leaf, after})
+	case after != object.Ref{} || r.room == 0:
+		return r.copyReader.KeyDigests(partition, leaf, after)
+	}
+	return func(yield func(object.Digest, error) bool) {
+		var keys []object.Digest
+		for k, err := range r.copyReader.KeyDigests(partition, leaf, after) {
+			if err == nil && len(keys) < r.room {
+				keys = append(keys, k)
+			} else {
+				r.room = 0 // an error, or too many
+			}
+			if !yield(k, err) {
+				return
+			}
+		}
+		if r.room > 0 {
+			r.keys[leaf] = keys
+			r.room -= len(keys)
+		}
+	}
+}
+
+// behind ranges over the keys of a leaf that come after a position in it.
+func behind(keys []object.Digest, after KeyPosition) iter.Seq2[object.Digest, error] {
+	return func(yield func(object.Digest, error) bool) {
+		for _, k := range keys {
+			if after.Compare(KeyPosition{after.Leaf, k.Ref}) < 0 && !yield(k, nil) {
+				return
+			}
+		}
+	}
+}
+
+// waiting is why an old copy is still here.
+type waiting uint8
+
+// The reasons.
+const (
+	waitMoving      waiting = iota // the partition has pending or outgoing nodes
+	waitPlacement                  // an owner goes by another placement, or this node by a new one
+	waitUnreachable                // an owner does not answer
+	waitHeld                       // transfers are held
+	waitFailed                     // it cannot be read or dropped, or an owner does not keep what it is given
+	numWaiting
+)
+
+var waitingNames = [numWaiting]string{"moving", "placement", "unreachable", "held", "failed"}
+
+// reclaimMetrics are handles, so that nothing is looked up per copy.
+type reclaimMetrics struct {
+	kept    [numWaiting]prometheus.Gauge
+	due     prometheus.Gauge
+	dropped prometheus.Counter
+	pushed  shippedMetrics
+}
+
+func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
+	kept := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_old_copies_waiting",
+		Help: "Old copies that could not be dropped at the last try, by reason: moving (the partition still moves), placement (nodes use different rings), unreachable (an owner is), held (transfers are paused), failed."},
+		[]string{"waits_for"})
+	pushed := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_old_copies_pushed_total",
+		Help: "What this node sent to owners before dropping its old copies, in objects and in bytes."}, []string{"unit"})
+	m := &reclaimMetrics{
+		pushed: shippedMetrics{pushed.WithLabelValues("objects"), pushed.WithLabelValues("bytes")},
+		due: prometheus.NewGauge(prometheus.GaugeOpts{Name: "starling_old_copies",
+			Help: "Partitions of which this node holds a copy that it is not to keep, except those that it has handed over in order to leave."}),
+		dropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_old_copies_dropped_total",
+			Help: "Copies of partitions that this node dropped once every owner had everything in them."}),
+	}
+	for w := range m.kept {
+		m.kept[w] = kept.WithLabelValues(waitingNames[w])
+	}
+	if reg == nil {
+		return m, nil
+	}
+	return m, errors.Join(reg.Register(kept), reg.Register(m.due), reg.Register(pushed), reg.Register(m.dropped))
 }

@@ -119,3 +119,155 @@ func advance(page PullPage, run []*part) {
 		p.after = page.Entries[n-1].Ref
 	}
 }
+
+// catchUp goes through the keys of an owner in all partitions of a group that it
+// confirmed, and gets what is lacking here.
+func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) error {
+	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
+		return p.out || p.blind || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
+	})
+	if len(open) == 0 || c.isLost(owner) {
+		return nil
+	}
+	claims := make([]ring.Claim, len(open))
+	for i, p := range open {
+		claims[i] = p.Claim
+	}
+	s := c.session(owner)
+	same, err := s.equal(ctx, claims)
+	if err != nil {
+		return err
+	}
+	var equal []*part
+	for _, p := range open {
+		err := error(nil)
+		if !same[p.Partition] {
+			err = c.compare(ctx, s, p)
+		}
+		switch {
+		case err == nil:
+			equal = append(equal, p)
+		case errors.Is(err, errTime):
+			c.goOn()
+		case errors.Is(err, errPeer) || ctx.Err() != nil:
+			return err
+		default:
+			c.abandon(p, err)
+		}
+	}
+	return c.learn(ctx, owner, equal)
+}
+
+// learn gets what is lacking beyond the objects of an owner.
+func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) error {
+	claims := make([]ring.Claim, len(parts))
+	for i, p := range parts {
+		claims[i] = p.Claim
+	}
+	if c.f.opts.Learn != nil && len(claims) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
+		defer cancel()
+		var err error
+		if claims, err = c.f.opts.Learn(ctx, owner, claims); err != nil {
+			return peerError(err)
+		}
+	}
+	for _, p := range parts {
+		p.caughtUp[owner] = p.caughtUp[owner] || slices.Contains(claims, p.Claim)
+	}
+	return nil
+}
+
+// compare goes through the keys that differ until what the owner held when it
+// began is here.
+func (c *round) compare(ctx context.Context, s *session, p *part) error {
+	for range salts {
+		err := s.walkAll(ctx, p.Claim, func(ctx context.Context, plan *keyPlan) error {
+			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.both...)); err != nil {
+				return err
+			}
+			if plan.more && c.late() {
+				return errTime
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fetch gets objects and returns when they are durable here.
+func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
+	for len(refs) > 0 {
+		page, err := s.fetchPage(ctx, p.Claim, refs, c.f.pace.pageBytes(int(c.f.opts.PageBytes)))
+		if err != nil {
+			return err
+		}
+		began := time.Now()
+		_, bytes, err := s.merge(p.Claim, page.Entries)
+		if err != nil {
+			return err
+		}
+		p.here.Add(int64(bytes))
+		c.f.metrics.fetched.add(len(page.Entries), bytes)
+		if err := c.rest(ctx, bytes, time.Since(began)); err != nil {
+			return err
+		}
+		if refs = refs[page.Done:]; len(refs) > 0 && c.late() {
+			return errTime // what was fetched will not differ any more
+		}
+	}
+	return nil
+}
+
+// copyWhole fills a partition without reading a row of it here: a file that was
+// damaged may still lie below what was dropped, and to look through such a
+// range fails, while to write there does not. Each owner that confirmed sends
+// all that it holds.
+func (c *round) copyWhole(ctx context.Context, p *part) error {
+	for _, owner := range p.confirmed {
+		if p.out || c.late() {
+			c.goOn()
+			return nil
+		}
+		if p.caughtUp[owner] || c.isLost(owner) {
+			continue
+		}
+		if err := c.pullWhole(ctx, owner, p); err != nil {
+			return err
+		}
+		if p.out {
+			break
+		}
+		if err := c.learn(ctx, owner, []*part{p}); err != nil {
+			return err
+		}
+	}
+	p.streamed = true
+	return nil
+}
+
+// pullWhole merges a partition as one owner has it.
+func (c *round) pullWhole(ctx context.Context, owner ring.NodeID, p *part) error {
+	run := []*part{p}
+	for p.after = (object.Ref{}); !p.out; {
+		page, err := c.page(ctx, owner, run)
+		if err != nil {
+			return err
+		}
+		bytes, err := c.merge(page, run)
+		if err != nil {
+			return err
+		}
+		if err := c.rest(ctx, bytes, 0); err != nil {
+			return err
+		}
+		if page.Done > 0 {
+			return nil
+		}
+		p.after = page.Entries[len(page.Entries)-1].Ref
+	}
+	return nil
+}
