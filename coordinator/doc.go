@@ -58,7 +58,7 @@
 //     itself. Other nodes' coordinators pass it over, and it refuses.
 //  10. What a put becomes by the mode of its bucket is made in the step that reads
 //     and writes the copy of the replica that mints its dot; everybody else merges
-//     whole objects. See modes.go. No increment is minted by a fallback, and a
+//     whole objects. See buckets.go. No increment is minted by a fallback, and a
 //     counter forgets one only with the copies of all members. See counter.go.
 //
 // Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe
