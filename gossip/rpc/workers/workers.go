@@ -1,9 +1,16 @@
 package workers
 
-import "sync"
+import (
+	"sync"
+	"time"
+)
 
-// maxIdle is how many goroutines a pool keeps for later tasks.
-const maxIdle = 64
+const (
+	// maxIdle is how many goroutines a pool keeps for later tasks.
+	maxIdle = 64
+	// keepFor is how long at most, so that those of a burst do not stay for good.
+	keepFor = 30 * time.Second
+)
 
 // Task is work for a [Pool].
 type Task interface{ Run() }
@@ -22,6 +29,7 @@ type Pool struct {
 	mu   sync.Mutex
 	open bool
 	idle []chan Task // the most recently used is last, and is used first
+	trim *time.Timer // ends the idle ones; nil if none was kept since it did
 }
 
 // Open makes the pool keep idle goroutines until [Pool.Close].
@@ -34,11 +42,21 @@ func (p *Pool) Open() {
 // Close ends the idle goroutines. The others end with their tasks.
 func (p *Pool) Close() {
 	p.mu.Lock()
+	p.open = false
+	p.mu.Unlock()
+	p.endIdle()
+}
+
+func (p *Pool) endIdle() {
+	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, next := range p.idle {
 		close(next)
 	}
-	p.open, p.idle = false, nil
+	if p.trim != nil {
+		p.trim.Stop()
+	}
+	p.idle, p.trim = nil, nil
 }
 
 // Wait waits for the goroutines of a closed pool, after the last call of [Pool.Go].
@@ -78,5 +96,8 @@ func (p *Pool) keep(next chan Task) bool {
 		return false
 	}
 	p.idle = append(p.idle, next)
+	if p.trim == nil {
+		p.trim = time.AfterFunc(keepFor, p.endIdle)
+	}
 	return true
 }

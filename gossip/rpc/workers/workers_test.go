@@ -39,3 +39,15 @@ func TestPool(t *testing.T) {
 		p.Wait()
 	})
 }
+
+// Without the trim, Wait would block for ever and fail the bubble.
+func TestIdleGoroutinesEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Pool
+		p.Open()
+		for range 2 {
+			p.Go(Func(func() {}))
+			p.Wait()
+		}
+	})
+}
