@@ -126,6 +126,31 @@ func TestAProofIsOnlyOneOfTheEpochItWasAskedIn(t *testing.T) {
 	}
 }
 
+func TestProofOutlastsAPostponedComparison(t *testing.T) {
+	for _, tt := range []struct {
+		outcome  outcome
+		differed bool
+		times    int
+		holds    bool
+	}{
+		{outcomeBusy, false, 30, true},
+		{outcomeBusy, true, 1, false},
+		{outcomeRefused, false, excusedRefusals, true},
+		{outcomeRefused, false, excusedRefusals + 1, false},
+		{outcomeRefused, true, 1, false},
+	} {
+		l, _ := newLedger(t, 3, 8)
+		proveAll(l, 0)
+		peer := l.peers[0]
+		for range tt.times {
+			l.ended(time.Minute, ending{peer: peer.id, generation: peer.generation, began: time.Minute, outcome: tt.outcome, differed: tt.differed})
+		}
+		if got := l.report(time.Minute)[0]; got.Holds != tt.holds || got.Age != time.Minute {
+			t.Errorf("%+v: %+v", tt, got)
+		}
+	}
+}
+
 // What voids a proof, and what does not.
 func TestProofsHoldUntilSomethingHappens(t *testing.T) {
 	peer := nodeID(1)
