@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -27,8 +28,8 @@ type Drainer struct {
 
 	mu      sync.Mutex
 	running bool
-	// targets are those that had hints since the node started: members, now
-	// or once.
+	// targets are those that had hints since the node started: members, and
+	// removed ones until their hints are gone.
 	targets map[ring.NodeID]*target
 }
 
@@ -61,6 +62,7 @@ func (d *Drainer) Run(ctx context.Context) error {
 	ticker := time.NewTicker(d.opts.Tick)
 	defer ticker.Stop()
 	for {
+		d.forgetRemoved()
 		for _, t := range d.due() {
 			passes.Go(func() { d.pass(ctx, t) })
 		}
@@ -95,6 +97,22 @@ func (d *Drainer) due() []*target {
 		}
 	}
 	return due
+}
+
+// forgetRemoved drops the targets that are no longer members and have no hints left.
+func (d *Drainer) forgetRemoved() {
+	if d.opts.Members == nil {
+		return
+	}
+	keep := d.opts.Members()
+	for _, total := range d.opts.Store.HintTotals() {
+		keep = append(keep, total.Target)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.targets, func(id ring.NodeID, t *target) bool {
+		return !slices.Contains(keep, id) && t.rested(time.Now())
+	})
 }
 
 // ready says whether a target's hints can be sent anywhere now.
@@ -157,8 +175,8 @@ func (d *Drainer) Pending() (hints, bytes int64) {
 	return hints, bytes
 }
 
-// Targets lists the nodes that hints are kept for, or were since this node
-// started, sorted by node.
+// Targets lists the nodes that hints are kept for, and the members that had some
+// since this node started, sorted by node.
 func (d *Drainer) Targets() []Target {
 	totals := make(map[ring.NodeID]object.HintTotals)
 	for _, total := range d.opts.Store.HintTotals() {
