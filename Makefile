@@ -20,9 +20,24 @@ help: ## list the targets
 build: ## bin/starling, one static binary
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=$(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false) -o bin/starling ./cmd/starling
 
-# Those that take longest begin first. With the race detector each package would sleep for a
-# second at its end.
-PACKAGES := ./cmd/internal/e2e ./store ./cmd/internal/node ./...
+# These start no goroutine, so the race detector would only slow their tests down. It still
+# watches their code in the tests of the packages that use them.
+SEQUENTIAL := ring store/version store/object store/bucket store/bucket/resolve store/merkle \
+	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace \
+	antientropy/purge config/nearest config/words cmd/internal/arrows
+
+# All others, the slowest first.
+CONCURRENT = $(addprefix starling/,cmd/internal/e2e cmd/internal/node store coordinator/api coordinator cmd/internal/sim) \
+	$(filter-out $(addprefix starling/,$(SEQUENTIAL)),$(shell $(GO) list -e ./...))
+
+# One package more than there are processors, because some tests mostly wait. make lint runs vet.
+GOTEST = $(GO) test -vet=off -timeout 20m -p $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+
+# The race detector watches the package of Pebble that has the batches and iterators we use, but
+# not those beneath it, whose byte-by-byte loops it makes very slow. With intrinsics off their
+# atomic operations remain calls, so that it still sees what they synchronize.
+PEBBLE := github.com/cockroachdb/pebble/v2
+RACE   := -race -gcflags='$(PEBBLE)/...=-race=false -d=ssa/intrinsics/off' -gcflags=$(PEBBLE)=
 
 # The race detector needs cgo, and with it a C compiler.
 .PHONY: test
@@ -31,12 +46,14 @@ test: ## the whole test suite, with the race detector where there is a C compile
 		$(MAKE) race; \
 	else \
 		echo "no C compiler: testing without the race detector"; \
-		$(GO) test -timeout 20m $(TESTFLAGS) $(PACKAGES); \
+		$(GOTEST) $(TESTFLAGS) $(CONCURRENT) $(addprefix ./,$(SEQUENTIAL)); \
 	fi
 
+# By default the race detector sleeps for a second at the end of each package.
 .PHONY: race
 race: ## the test suite with the race detector; fails where it cannot run
-	GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GO) test -race -timeout 20m $(TESTFLAGS) $(PACKAGES)
+	$(GOTEST) $(TESTFLAGS) $(addprefix ./,$(SEQUENTIAL))
+	GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE) $(TESTFLAGS) $(CONCURRENT)
 
 .PHONY: lint
 lint: ## gofmt, go vet, staticcheck, and shellcheck where it is installed

@@ -156,3 +156,21 @@ func TestCheckLayout(t *testing.T) {
 		t.Errorf("an entry that lacks: %q", bad)
 	}
 }
+
+// The Makefile may keep only pure packages, and this one, from the race detector.
+func TestOnlyPurePackagesSkipTheRaceDetector(t *testing.T) {
+	makefile, err := os.ReadFile(root + "/Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, rest, found := strings.Cut(strings.ReplaceAll(string(makefile), "\\\n", ""), "\nSEQUENTIAL :=")
+	if !found {
+		t.Fatal("the Makefile does not set SEQUENTIAL")
+	}
+	list, _, _ := strings.Cut(rest, "\n")
+	for pkg := range strings.FieldsSeq(list) {
+		if !rules[pkg].pure && pkg != "cmd/internal/arrows" {
+			t.Errorf("%s is not pure: remove it from SEQUENTIAL in the Makefile", pkg)
+		}
+	}
+}
