@@ -16,6 +16,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 	"github.com/go-chi/chi/v5"
+	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
 var loadDocument = sync.OnceValues(func() (*openapi3.T, error) {
@@ -33,6 +34,52 @@ func openapi(t *testing.T) *openapi3.T {
 		t.Fatalf("openapi.yaml: %v", err)
 	}
 	return doc
+}
+
+// compileSchemas returns the document's named schemas by their $ref. openapi3filter uses the
+// same validator, but compiles a schema again for every value.
+var compileSchemas = sync.OnceValues(func() (map[string]*jsonschema.Schema, error) {
+	doc, err := loadDocument()
+	if err != nil {
+		return nil, err
+	}
+	text, err := json.Marshal(doc)
+	if err != nil {
+		return nil, err
+	}
+	tree, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
+	if err != nil {
+		return nil, err
+	}
+	c := jsonschema.NewCompiler()
+	c.AssertFormat()
+	if err := c.AddResource("openapi.yaml", tree); err != nil {
+		return nil, err
+	}
+	schemas := make(map[string]*jsonschema.Schema)
+	for name := range doc.Components.Schemas {
+		ref := "#/components/schemas/" + name
+		if schemas[ref], err = c.Compile("openapi.yaml" + ref); err != nil {
+			return nil, err
+		}
+	}
+	return schemas, nil
+})
+
+// checkBody validates the JSON body of an answer against a named schema.
+func checkBody(t *testing.T, req *http.Request, a *answer, ref string) {
+	t.Helper()
+	schemas, err := compileSchemas()
+	if err != nil {
+		t.Fatalf("openapi.yaml: %v", err)
+	}
+	body, err := jsonschema.UnmarshalJSON(bytes.NewReader(a.body))
+	if err == nil {
+		err = schemas[ref].Validate(body)
+	}
+	if err != nil {
+		t.Errorf("%s %s: answer %d %.200q: %v", req.Method, req.URL, a.status, a.body, err)
+	}
 }
 
 // TestDocumentServed: the served document is the one the tests check.
@@ -165,7 +212,7 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	}
 	route := findRoute(doc, req.Method, req.URL)
 	if route == nil || route.Operation == nil {
-		checkUnrouted(t, doc, req, a, route != nil)
+		checkUnrouted(t, req, a, route != nil)
 		return
 	}
 	params, _ := pathParams(route.Path, req.URL)
@@ -202,6 +249,9 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 		if len(a.body) != 0 {
 			t.Errorf("HEAD %s has a body: %q", req.URL, a.body)
 		}
+	} else if m := response.Value.Content[a.header.Get("Content-Type")]; m != nil && m.Schema != nil && m.Schema.Ref != "" {
+		checkBody(t, req, a, m.Schema.Ref)
+		options.ExcludeResponseBody = true
 	}
 	err := openapi3filter.ValidateResponse(context.Background(), &openapi3filter.ResponseValidationInput{
 		RequestValidationInput: input, Status: a.status, Header: a.header,
@@ -214,7 +264,7 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 
 // checkUnrouted checks the answer to a request that the document does not
 // have: where it has the path 405, or what OPTIONS is answered, else 404.
-func checkUnrouted(t *testing.T, doc *openapi3.T, req *http.Request, a *answer, pathKnown bool) {
+func checkUnrouted(t *testing.T, req *http.Request, a *answer, pathKnown bool) {
 	t.Helper()
 	want := http.StatusNotFound
 	switch {
@@ -235,11 +285,5 @@ func checkUnrouted(t *testing.T, doc *openapi3.T, req *http.Request, a *answer, 
 	if req.Method == http.MethodHead || a.status == http.StatusNoContent {
 		return
 	}
-	var v any
-	if err := json.Unmarshal(a.body, &v); err != nil {
-		t.Fatalf("%s %s: %v in %q", req.Method, req.URL, err, a.body)
-	}
-	if err := doc.Components.Schemas["Problem"].Value.VisitJSON(v, openapi3.EnableJSONSchema2020()); err != nil {
-		t.Errorf("%s %s: %v", req.Method, req.URL, err)
-	}
+	checkBody(t, req, a, "#/components/schemas/Problem")
 }
