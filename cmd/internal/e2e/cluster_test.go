@@ -27,7 +27,7 @@ var root = filepath.Join("..", "..", "..")
 
 // TestMain builds bin/starling, which cluster.sh runs, and ends what tests share.
 func TestMain(m *testing.M) {
-	build := exec.Command("go", "build", "-o", filepath.Join(root, "bin", "starling"), "starling/cmd/starling")
+	build := exec.Command("make", "-s", "-C", root, "build")
 	build.Stdout, build.Stderr = os.Stderr, os.Stderr
 	if err := build.Run(); err != nil {
 		fmt.Fprintln(os.Stderr, "building bin/starling:", err)
@@ -81,7 +81,7 @@ func processes(t *testing.T, n int, home string, env ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, n: n, base: freeBase(t), home: filepath.Join(home, ".starling"), http: &http.Client{
 		Timeout:   30 * time.Second,
-		Transport: &http.Transport{MaxIdleConnsPerHost: 64},
+		Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true},
 	}}
 	c.env = slices.Concat(os.Environ(), modest, env, []string{"STARLING_HOME=" + home, fmt.Sprintf("STARLING_PORT_BASE=%d", c.base)})
 	return c

@@ -76,13 +76,14 @@ func New(t *testing.T, o Options) *Cluster {
 	desk := c.net.host(clientIP)
 	c.http = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 64,
+		DisableCompression:  true,
 		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return desk.dial(ctx, addr) },
 	}}
 	for range o.Nodes {
 		c.Join()
 	}
 	c.await("all nodes are members and hold what they own", c.settled)
-	c.await("nobody has what is not its own any more", c.still)
+	c.poll(time.Second, "nobody has what is not its own any more", c.still) // a scrape is expensive
 	return c
 }
 
@@ -202,6 +203,12 @@ const patience = 10 * time.Minute
 // await waits until a condition holds.
 func (c *Cluster) await(what string, holds func() error) {
 	c.t.Helper()
+	c.poll(100*time.Millisecond, what, holds)
+}
+
+// poll checks a condition at an interval until it holds.
+func (c *Cluster) poll(interval time.Duration, what string, holds func() error) {
+	c.t.Helper()
 	deadline := time.Now().Add(patience)
 	for {
 		err := holds()
@@ -211,7 +218,7 @@ func (c *Cluster) await(what string, holds func() error) {
 		if time.Now().After(deadline) {
 			c.t.Fatalf("after %v it is not so that %s: %v", patience, what, err)
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(interval)
 	}
 }
 
