@@ -40,9 +40,10 @@ func newRand(seed uint64) io.Reader {
 }
 
 // small are options for a store on a file system in memory. It flushes when it
-// is told to: tests damage the tables and logs that they know.
+// is told to: tests damage the tables and logs that they know. Memtables count against
+// the cache, so a smaller one would hold no block at all.
 func small(fs vfs.FS) Options {
-	return Options{Dir: testDir, FS: fs, CacheBytes: 1 << 20, MemtableBytes: DefaultMemtableBytes}
+	return Options{Dir: testDir, FS: fs, MemtableBytes: DefaultMemtableBytes}
 }
 
 func mustOpen(t testing.TB, o Options) *Store {
