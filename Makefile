@@ -24,7 +24,7 @@ build: ## bin/starling, one static binary
 # watches their code in the tests of the packages that use them.
 SEQUENTIAL := ring store/version store/object store/bucket store/bucket/resolve store/merkle \
 	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace \
-	antientropy/purge config/nearest config/words cmd/internal/arrows
+	antientropy/purge config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows
 
 # All others, the slowest first.
 CONCURRENT = $(addprefix starling/,cmd/internal/e2e cmd/internal/node store coordinator/api coordinator cmd/internal/sim) \
@@ -52,8 +52,8 @@ test: ## the whole test suite, with the race detector where there is a C compile
 # By default the race detector sleeps for a second at the end of each package.
 .PHONY: race
 race: ## the test suite with the race detector; fails where it cannot run
-	$(GOTEST) $(TESTFLAGS) $(addprefix ./,$(SEQUENTIAL))
-	GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE) $(TESTFLAGS) $(CONCURRENT)
+	$(GOTEST) $(TESTFLAGS) $(addprefix ./,$(SEQUENTIAL)); status=$$?; \
+	GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE) $(TESTFLAGS) $(CONCURRENT) && exit $$status
 
 .PHONY: lint
 lint: ## gofmt, go vet, staticcheck, and shellcheck where it is installed
