@@ -87,6 +87,11 @@ type Config struct {
 	// partitions, and parts with those that it is to keep no more.
 	TransferBytesPerSecond int64
 
+	// TraceEndpoint is the URL that spans are posted to; empty for none. TraceRatio is
+	// the share of requests without a traceparent that are sampled.
+	TraceEndpoint string
+	TraceRatio    float64
+
 	// ProfilesEnabled serves profiles of the process under /debug/pprof/.
 	ProfilesEnabled bool
 	LogLevel        slog.Level

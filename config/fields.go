@@ -151,6 +151,10 @@ var fields = []field{
 	bind("tombstones_min_age", "1h", duration(0, 10*year), func(c *Config) *time.Duration { return &c.TombstonesMinAge },
 		"Age at which a purge of a deleted key is first attempted. It is a delay, not what makes a purge safe."),
 
+	bind("trace_endpoint", "", collectorURL(), func(c *Config) *string { return &c.TraceEndpoint },
+		"OTLP/HTTP receiver that the spans of sampled requests are sent to. A URL without a path gets /v1/traces. If empty, nothing is sampled."),
+	bind("trace_ratio", "0.001", ratio(), func(c *Config) *float64 { return &c.TraceRatio },
+		"Share of requests that are sampled for trace_endpoint. A request with a traceparent header follows that header's sampled flag instead."),
 	bind("profiles_enabled", "true", boolean(), func(c *Config) *bool { return &c.ProfilesEnabled },
 		"Whether CPU and memory profiles are served under /debug/pprof/; starling diag --profiles collects them. They contain no keys or values."),
 	bind("log_level", "info", logLevel(), func(c *Config) *slog.Level { return &c.LogLevel },

@@ -7,6 +7,7 @@ import (
 	"math/bits"
 	"net"
 	"net/netip"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -49,6 +50,31 @@ func isLabelRune(r rune) bool {
 func path() kind[string] {
 	return kind[string]{label: "path", allowed: "a path", format: verbatim,
 		parse: func(s string) (string, bool) { return s, s != "" && !strings.ContainsRune(s, 0) }}
+}
+
+// collectorURL may be empty. It has no room for secrets, because every client can read
+// a node's settings.
+func collectorURL() kind[string] {
+	return kind[string]{label: "url", allowed: "an http or https URL without user or query, for example http://127.0.0.1:4318", format: verbatim,
+		parse: func(s string) (string, bool) {
+			u, err := url.Parse(s)
+			if s == "" || err != nil {
+				return "", err == nil
+			}
+			if u.Path == "" || u.Path == "/" {
+				u.Path = "/v1/traces"
+			}
+			return u.String(), (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && u.User == nil && u.RawQuery == ""
+		}}
+}
+
+func ratio() kind[float64] {
+	return kind[float64]{label: "ratio", allowed: "0 to 1",
+		format: func(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) },
+		parse: func(s string) (float64, bool) {
+			v, err := strconv.ParseFloat(s, 64)
+			return v, err == nil && v >= 0 && v <= 1
+		}}
 }
 
 // listenAddress may have an empty or unspecified host, or port 0.

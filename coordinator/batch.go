@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/store/object"
 )
@@ -86,6 +87,8 @@ func newBatches(m *batchMetrics) batches {
 // beside each other, in no order: two puts of one key are concurrent writes.
 // The deadline of ctx, which must be set, is that of each.
 func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
+	trace.From(ctx).SetInt("operations", len(ops))
+	ctx = trace.With(ctx, nil) // or a batch would have thousands of spans
 	results := make([]BatchResult, len(ops))
 	c.batches.metrics.operations[batchOwn].Add(float64(len(ops)))
 	reads := &reading{c: c, places: make(chan struct{}, maxReading)}

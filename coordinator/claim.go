@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator/quorum"
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket/resolve"
@@ -317,8 +318,10 @@ func (c *Coordinator) askOwners(ctx context.Context, pl ring.Placement, req Clai
 	}
 	events := make(chan event, len(replicas))
 	for _, id := range replicas {
+		trace.From(ctx).Hold()
 		go func() {
 			defer c.tasks.done(1)
+			defer trace.From(ctx).Release()
 			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 			defer cancel()
 			reply, err := c.claimFrom(ctx, id, req)
@@ -358,6 +361,8 @@ func (r *round) add(from ring.NodeID, reply ClaimReply) {
 
 // claimFrom asks another owner.
 func (c *Coordinator) claimFrom(ctx context.Context, id ring.NodeID, req ClaimRequest) (reply ClaimReply, err error) {
+	span := trace.From(ctx).Call("claim", id)
+	defer func() { endSpan(span, err) }()
 	err = c.placed(withoutBatch(ctx), id, opClaim, req.Ref, req.Stamp, func() (err error) {
 		reply, err = claimMethod.Call(ctx, c.opts.Peers, id, req)
 		return err

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator/quorum"
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/gossip/rpc/workers"
 	"starling/ring"
@@ -58,6 +59,8 @@ type Options struct {
 	RepairQueue, RepairWorkers int
 	// Now is the wall clock that stamps values; default time.Now.
 	Now func() time.Time
+	// Tracer continues the traces of forwarded puts; it may be nil.
+	Tracer *trace.Tracer
 	// Logger defaults to slog.Default; Metrics may be nil.
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"starling/coordinator/trace"
 	"starling/ring"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
@@ -128,9 +129,11 @@ func (c *Coordinator) readFrom(ctx context.Context, id ring.NodeID, ref object.R
 		return c.read(ref, pl, true)
 	}
 	var reply ReadReply
+	span := trace.From(ctx).Call("read", id)
 	err := c.placed(ctx, id, opRead, ref, pl.Stamp, func() (err error) {
 		reply, err = c.sendRead(ctx, id, ReadRequest{Ref: ref, Stamp: pl.Stamp, Hints: true})
 		return err
 	})
+	endSpan(span, err)
 	return reply.Object, err
 }

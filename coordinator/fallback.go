@@ -120,10 +120,13 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	if !p.c.opts.Hints {
 		return
 	}
+	span := p.span.Start("write")
+	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Stamp, o)
 	if err == nil {
 		err = durable(w)
 	}
+	endSpan(span, err)
 	switch {
 	case err == nil:
 		p.c.metrics.hintsPlaced.Inc()

@@ -9,6 +9,7 @@ import (
 
 	"starling/coordinator/health"
 	"starling/coordinator/quorum"
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/object"
@@ -60,6 +61,8 @@ type get struct {
 	// hedgeAt is when one of the nodes under way will have taken longer than
 	// it almost always does; zero: there is nobody to hedge for.
 	hedgeAt time.Time
+	hedging bool        // the next node is asked because another is slow
+	span    *trace.Span // of the request
 }
 
 func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, error) {
@@ -80,6 +83,9 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if usable < len(order) && g.sloppy {
 		cfg.Order = slices.Insert(order, usable, g.fallbacks()...)
 	}
+	g.span = trace.From(ctx)
+	g.span.SetInt("partition", pl.Partition)
+	g.span.SetInt("r", cfg.R)
 	g.core = quorum.NewGet(cfg)
 	g.events = make(chan getEvent, len(pl.Owners)+maxFallbacks+1)
 	timeout := g.run(ctx)
@@ -178,6 +184,7 @@ func (g *get) hedge() {
 	case g.c.hedges.spend():
 		g.c.metrics.hedges.Inc()
 		g.core.Slow()
+		g.hedging = true
 	default:
 		g.c.metrics.hedgesDenied.Inc()
 	}
@@ -204,8 +211,10 @@ const leastHedge = time.Millisecond
 func (g *get) askMore(ctx context.Context) {
 	for i, ok := g.core.Ask(); ok; i, ok = g.core.Ask() {
 		hints := i >= len(g.pl.Owners)
+		span := g.startRead(i)
 		if g.nodes[i] == g.c.self {
 			o, err := g.c.read(g.ref, g.pl, hints)
+			endSpan(span, err)
 			if err == nil && !o.Absent() {
 				g.local, g.have = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
@@ -214,6 +223,7 @@ func (g *get) askMore(ctx context.Context) {
 		}
 		req := ReadRequest{Ref: g.ref, Stamp: g.pl.Stamp, Have: g.have, Hints: hints}
 		if !g.c.tasks.start(1) {
+			endSpan(span, rpc.ErrNotReady)
 			g.report(getEvent{node: i, err: rpc.ErrNotReady})
 			continue
 		}
@@ -221,9 +231,28 @@ func (g *get) askMore(ctx context.Context) {
 		g.expect(to)
 		g.c.tasks.spawn(func() {
 			defer g.c.tasks.done(1)
-			g.events <- g.read(ctx, i, to, req, local)
+			e := g.read(ctx, i, to, req, local)
+			endSpan(span, e.err)
+			g.events <- e
 		})
 	}
+}
+
+// startRead begins the span of asking node i.
+func (g *get) startRead(i int) (span *trace.Span) {
+	if g.nodes[i] == g.c.self {
+		span = g.span.Start("read")
+	} else {
+		span = g.span.Call("read", g.nodes[i])
+	}
+	if i >= len(g.pl.Owners) {
+		span.Set("fallback", "true")
+	}
+	if g.hedging {
+		g.hedging = false
+		span.Set("hedge", "true")
+	}
+	return span
 }
 
 // read asks one peer; local is the copy that req.Have is the hash of.

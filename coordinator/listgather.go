@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/coordinator/health"
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/object"
@@ -241,10 +242,12 @@ func (g *gathering) ask(ctx context.Context, call *listCall, req ScanRequest) {
 		call.refreshed = true
 		return
 	}
+	span := trace.From(ctx).Call("scan", call.node)
 	call.err = c.timed(ctx, call.node, opList, func() (err error) {
 		call.reply, err = listMethod.Call(ctx, g.l.c.opts.Peers, call.node, req)
 		return err
 	})
+	endSpan(span, call.err)
 	switch {
 	case errors.Is(call.err, replica.ErrGone):
 		c.learnGone(ctx, call.node, req.Bucket)

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
@@ -139,6 +140,11 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(18, &p.Plain)
 	rpc.Number(c, 19, &s.Run, uint64(object.RunAgain))
 	rpc.Number(c, 20, &p.Age, math.MaxInt64) // nanoseconds
+	if c.Filled(21, q.Trace != (trace.Parent{})) {
+		in := c.Open(21)
+		trace.CodeParent(c, &q.Trace)
+		c.Close(in)
+	}
 }
 
 func codeConsistency(c *rpc.Codec, x *Consistency) {

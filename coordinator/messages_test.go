@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/gossip/rpc/rpctest"
 	"starling/ring"
@@ -59,6 +60,12 @@ func testForward() ForwardRequest {
 			},
 		},
 	}
+}
+
+func tracedForward() ForwardRequest {
+	q := testForward()
+	q.Trace = trace.Parent{Trace: trace.ID{1, 15: 2}, Span: 3, Sampled: true, Keep: true}
+	return q
 }
 
 func testResult(holders ...ring.NodeID) PutResult {
@@ -160,7 +167,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-hint", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}, replicateMethod.Request),
-		rpctest.Of("forward-request-increment", testForward(), forwardMethod.Request),
+		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-count", testResult(nodeB, nodeA), forwardMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
@@ -175,7 +182,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, Stamp: 2, Have: 3, Hints: true}},
 			readBatchMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
-		rpctest.Of("forward-batch", []ForwardRequest{testForward(), testForward()}, forwardBatchMethod.Request),
+		rpctest.Of("forward-batch-traced", []ForwardRequest{tracedForward(), tracedForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers", []Answer[ReadReply]{
 			{Value: ReadReply{Object: testObject, Same: true}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
@@ -191,6 +198,8 @@ func earlier() []rpctest.Message {
 	return rpctest.Before(
 		rpctest.Of("read-request", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60}, readMethod.Request),
 		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject}, replicateMethod.Request),
+		rpctest.Of("forward-request-increment", testForward(), forwardMethod.Request),
+		rpctest.Of("forward-batch", []ForwardRequest{testForward(), testForward()}, forwardBatchMethod.Request),
 		rpctest.Of("forward-request", putOf(testForward()), forwardMethod.Request),
 		rpctest.Of("forward-reply", uncounted(testResult(ring.NodeID{}, ring.NodeID{})), forwardMethod.Reply),
 		rpctest.Of("forward-reply-holder", uncounted(testResult(nodeB, nodeA)), forwardMethod.Reply),

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/coordinator/quorum"
+	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
@@ -46,6 +47,7 @@ type put struct {
 	core       *quorum.Put
 	self       int // the replica that this node is, or stands in for
 	asFallback bool
+	span       *trace.Span // of the request; set by run
 
 	replicas  []ring.NodeID
 	up        []bool        // by replica: usable when the put began
@@ -81,6 +83,9 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, 
 // run writes this node's copy, sends it to the other replicas, and waits for
 // the verdict. The deadline of ctx must be set.
 func (p *put) run(ctx context.Context, write func() (object.Written, error)) (PutResult, error) {
+	p.span = trace.From(ctx)
+	p.span.SetInt("partition", p.pl.Partition)
+	p.span.SetInt("w", p.core.Required())
 	if err := p.refuse(); err != nil {
 		return PutResult{}, err
 	}
@@ -94,6 +99,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 	}
 	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
 	for i := range p.replicas {
+		p.span.Hold()
 		p.c.tasks.spawn(func() { p.replica(ctx, i, written) })
 	}
 	timeout := p.collect(ctx)
@@ -114,7 +120,13 @@ func (p *put) mint(write func() (object.Written, error)) (object.Written, error)
 	if err := p.c.awake(); err != nil {
 		return object.Written{}, err
 	}
-	return write()
+	span := p.span.Start("write")
+	if p.asFallback {
+		span.SetNode("hint_for", p.replicas[p.self])
+	}
+	w, err := write()
+	endSpan(span, err)
+	return w, err
 }
 
 // refuse answers a put that cannot be done before anything is written: the
@@ -137,6 +149,7 @@ func (p *put) refuse() error {
 	}
 	for i, id := range p.replicas {
 		if !p.up[i] {
+			endSpan(p.span.Call("replicate", id), errDown)
 			p.report(putEvent{replica: i, kind: putFailed, cause: ReplicaError{id, errDown}})
 		}
 	}
@@ -192,6 +205,7 @@ var errDown = fmt.Errorf("%w: it is down as far as this node knows", rpc.ErrUnre
 // replica brings the write to one replica, or a hint for it to another node.
 func (p *put) replica(ctx context.Context, i int, w object.Written) {
 	defer p.c.tasks.done(1)
+	defer p.span.Release()
 	id := p.replicas[i]
 	if i == p.self {
 		p.own(i, w)
@@ -226,10 +240,15 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 
 // replicate sends a copy to one peer.
 func (c *Coordinator) replicate(ctx context.Context, to ring.NodeID, req ReplicateRequest) (reply ReplicateReply, err error) {
+	span := trace.From(ctx).Call("replicate", to)
+	if req.For != (ring.NodeID{}) {
+		span.SetNode("hint_for", req.For)
+	}
 	err = c.placed(ctx, to, opReplicate, req.Ref, req.Stamp, func() error {
 		reply, err = c.sendReplicate(ctx, to, req)
 		return err
 	})
+	endSpan(span, err)
 	return reply, err
 }
 
@@ -251,7 +270,10 @@ func (p *put) own(i int, w object.Written) {
 		e.holder, done, undone = p.c.self, putHinted, putHintless
 	}
 	e.kind = done
-	if err := durable(w); err != nil {
+	span := p.span.Start("sync")
+	err := durable(w)
+	endSpan(span, err)
+	if err != nil {
 		e.kind, e.cause = undone, ReplicaError{p.c.self, err}
 	}
 	p.events <- e

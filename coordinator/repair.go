@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"starling/coordinator/trace"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -20,6 +21,7 @@ type repair struct {
 	stamp  uint64
 	merged object.Object
 	owners []ring.NodeID
+	span   *trace.Span
 }
 
 func (g *get) repairStale() {
@@ -30,7 +32,7 @@ func (g *get) repairStale() {
 	if len(stale) == 0 {
 		return
 	}
-	r := repair{ref: g.ref, stamp: g.pl.Stamp, merged: g.core.Merged()}
+	r := repair{ref: g.ref, stamp: g.pl.Stamp, merged: g.core.Merged(), span: g.span.Start("repair")}
 	for _, i := range stale {
 		r.owners = append(r.owners, g.pl.Owners[i])
 	}
@@ -38,6 +40,7 @@ func (g *get) repairStale() {
 	case g.c.repairs <- r:
 	default:
 		g.c.metrics.repairsDropped.Inc()
+		r.span.End("overloaded", true)
 	}
 }
 
@@ -55,8 +58,10 @@ func (c *Coordinator) repairLoop(ctx context.Context) {
 // repair sends the merged object. A failure is only counted: the next get,
 // or the anti-entropy exchange, finds the difference again.
 func (c *Coordinator) repair(ctx context.Context, r repair) {
-	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
+	ctx, cancel := context.WithTimeout(trace.With(ctx, r.span), repairTimeout)
 	defer cancel()
+	var failure error
+	defer func() { endSpan(r.span, failure) }()
 	req := ReplicateRequest{Ref: r.ref, Stamp: r.stamp, Object: r.merged}
 	for _, id := range r.owners {
 		err := c.replicateTo(ctx, id, req)
@@ -64,6 +69,7 @@ func (c *Coordinator) repair(ctx context.Context, r repair) {
 			return // nothing of it is to be anywhere
 		}
 		if err != nil {
+			failure = err
 			c.metrics.repairsFailed.Inc()
 			c.opts.Logger.Debug("coordinator: read repair", "peer", c.opts.PeerName(id), "bucket", r.ref.Bucket, "err", err)
 			continue

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/coordinator/health"
+	"starling/coordinator/trace"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -206,6 +207,8 @@ type ReplicateReply struct {
 type ForwardRequest struct {
 	Put   PutRequest
 	Stamp uint64
+	// Trace is zero unless the put is traced.
+	Trace trace.Parent
 }
 
 // Copy describes what a node holds of a key, without the values.

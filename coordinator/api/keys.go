@@ -54,6 +54,7 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 				s.admission.leave(q.reserved)
 			}
 			s.metrics.observe(o, q.label, q.status, time.Since(q.start), r.Header)
+			q.endSpan()
 		}()
 		defer func() {
 			if v := recover(); v != nil {
@@ -61,7 +62,10 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 			}
 		}()
 		s.askToClose(w, r)
-		p := admit(q)
+		p := s.beginSpan(q)
+		if p == nil {
+			p = admit(q)
+		}
 		if p == nil {
 			q.label = q.params.label(q.consistency().Level)
 			p = carryOut(q)

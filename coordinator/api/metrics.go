@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator"
+	"starling/coordinator/trace"
 	"starling/coordinator/traffic"
 )
 
@@ -224,26 +225,9 @@ func (m *metrics) observe(o op, label, status int, took time.Duration, h http.He
 	}
 	(*c).Inc()
 	m.count(o, status, took)
-	if id := traceID(h); id != "" {
-		m.durations[o].ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": id})
+	if p := trace.ParseParent(h["Traceparent"]); p.Span != 0 {
+		m.durations[o].ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": p.Trace.String()})
 		return
 	}
 	m.durations[o].Observe(took.Seconds())
-}
-
-// traceID is the trace of a W3C traceparent header (version-trace-parent-flags), ""
-// where there is none, or what is there is not one.
-func traceID(h http.Header) string {
-	const versionEnd, traceEnd, length = 2, 35, 55
-	given := h["Traceparent"]
-	if len(given) != 1 || len(given[0]) != length || given[0][versionEnd] != '-' || given[0][traceEnd] != '-' {
-		return ""
-	}
-	id := given[0][versionEnd+1 : traceEnd]
-	for i := range len(id) {
-		if c := id[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return ""
-		}
-	}
-	return id
 }

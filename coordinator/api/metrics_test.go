@@ -1,7 +1,6 @@
 package api
 
 import (
-	"net/http"
 	"strings"
 	"testing"
 
@@ -24,24 +23,5 @@ func TestTracesAreExemplars(t *testing.T) {
 	}
 	if text := string(f.do("GET", "/metrics", "").want(200).body); strings.Contains(text, trace) {
 		t.Error("an exemplar in the text form, which has none")
-	}
-}
-
-func TestTraceID(t *testing.T) {
-	const id = "4bf92f3577b34da6a3ce929d0e0e4736"
-	for given, want := range map[string]string{
-		"00-" + id + "-00f067aa0ba902b7-01":                       id,
-		"00-" + id + "-00f067aa0ba902b7":                          "",
-		"00-" + strings.ToUpper(id) + "-00f067aa0ba902b7-01":      "",
-		"00-" + strings.Repeat("\"", 32) + "-00f067aa0ba902b7-01": "",
-		"00_" + id + "-00f067aa0ba902b7-01":                       "",
-		"":                                                        "",
-	} {
-		if got := traceID(http.Header{"Traceparent": {given}}); got != want {
-			t.Errorf("%q: %q, want %q", given, got, want)
-		}
-	}
-	if got := traceID(http.Header{}); got != "" {
-		t.Errorf("no header: %q", got)
 	}
 }

@@ -230,6 +230,7 @@ paths:
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
       responses:
         '200': {$ref: '#/components/responses/Keys'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -264,6 +265,7 @@ paths:
         - $ref: '#/components/parameters/pr'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/sessionContext'
@@ -289,6 +291,7 @@ paths:
         - $ref: '#/components/parameters/pr'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/sessionContext'
@@ -326,6 +329,7 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/ttl'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
@@ -372,6 +376,7 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/idempotencyKey'
@@ -413,6 +418,7 @@ paths:
         With a `ttl`, or that of the bucket, all of the counter lasts as long as
         its latest increment.
       parameters:
+        - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/w'
         - $ref: '#/components/parameters/pw'
@@ -476,6 +482,7 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/idempotencyAge'
       requestBody:
@@ -1019,6 +1026,54 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
+  /v1/trace/{name}:
+    parameters:
+      - name: name
+        in: path
+        required: true
+        description: Chosen by the caller. Using a name again replaces its trace.
+        schema: {$ref: '#/components/schemas/TraceName'}
+        example: next
+    put:
+      operationId: catchTrace
+      tags: [operations]
+      summary: Trace the next request that this node receives within a minute.
+      parameters:
+        - name: op
+          in: query
+          description: The kind of request to wait for; any by default.
+          schema: {type: string, enum: [get, head, put, delete, add, batch, list]}
+          example: put
+      responses:
+        '204': {description: The node is waiting for a request.}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    get:
+      operationId: getTrace
+      tags: [operations]
+      summary: The way of one request to the replicas, as far as it has come.
+      description: |
+        The request was caught after a PUT of this path, or came to this node
+        with the name in `X-Starling-Trace`. A node keeps its last 32 traces.
+        They contain no keys or values.
+      responses:
+        '200': {$ref: '#/components/responses/Trace'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NoSuchTrace'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headTrace
+      tags: [operations]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Trace'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NoSuchTrace'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/hints/replay:
     post:
       operationId: replayHints
@@ -1213,6 +1268,11 @@ paths:
 
 components:
   parameters:
+    trace:
+      name: X-Starling-Trace
+      in: header
+      description: Trace this request, and keep it at this node as `/v1/trace/{name}`.
+      schema: {$ref: '#/components/schemas/TraceName'}
     bucket:
       name: bucket
       in: path
@@ -2042,6 +2102,23 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
+    NoSuchTrace:
+      description: '`no-such-resource`: the name is unknown here, no request came in time, or newer traces took its place.'
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    Trace:
+      description: The spans so far.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Trace'}
+          example: {state: waiting, spans: []}
     RepairRunning:
       description: '`repair-running`: the repair that was asked of this node before has not ended.'
       headers:
@@ -2781,6 +2858,34 @@ components:
               alive: {type: boolean, description: As far as failure detection knows.}
               udp: {$ref: '#/components/schemas/Way'}
               rpc: {$ref: '#/components/schemas/Way'}
+    TraceName: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
+    Trace:
+      type: object
+      required: [state, spans]
+      additionalProperties: false
+      properties:
+        state: {type: string, enum: [waiting, running, complete], description: A trace may still be running after the client was answered.}
+        trace_id: {type: string, description: The W3C trace ID; absent while waiting.}
+        missing: {type: array, items: {type: string}, description: Nodes that the request was forwarded to and whose spans are not known.}
+        omitted: {type: integer, description: Spans beyond the 128 that a node records of one request.}
+        spans:
+          type: array
+          description: The request itself first, and parents before their children.
+          items:
+            type: object
+            required: [id, name, node, start_ms, duration_ms]
+            additionalProperties: false
+            properties:
+              id: {type: string}
+              parent: {type: string}
+              name: {type: string}
+              node: {type: string, description: The node that recorded the span.}
+              peer: {type: string, description: The node that it called.}
+              start_ms: {type: number, description: Since the start of the request.}
+              duration_ms: {type: number, description: The time so far while the span runs.}
+              outcome: {type: string, description: The HTTP status of the request or one word for a step; absent while the span runs.}
+              failed: {type: boolean}
+              attributes: {type: object, additionalProperties: {type: string}}
     Way:
       type: object
       required: [ok, round_trip_ms, error]

@@ -12,6 +12,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/hint"
+	"starling/coordinator/trace"
 	"starling/gossip/state"
 	"starling/gossip/topology"
 	"starling/ring"
@@ -150,6 +151,8 @@ type Options struct {
 	Host        Host
 	Observer    Observer
 	Pace        Pace
+	// Tracer may be nil: then no request is traced.
+	Tracer *trace.Tracer
 	// Profiles serves profiles of this process under /debug/pprof/.
 	Profiles bool
 

@@ -99,6 +99,8 @@ func (s *Server) routes() {
 	}
 	s.router.Method(http.MethodPost, "/v1/hints/replay", s.admin(s.replayHints, "target"))
 	s.router.Method(http.MethodPost, "/v1/repair", s.admin(s.startRepair, "partition", "bucket", "node", "local"))
+	s.get(traceRoute, s.admin(s.getTrace))
+	s.router.Method(http.MethodPut, traceRoute, s.admin(s.catchTrace, "op"))
 	unrouted := s.administer(s.unrouted, func(string) *problem { return nil })
 	s.router.NotFound(unrouted)
 	s.router.MethodNotAllowed(unrouted)

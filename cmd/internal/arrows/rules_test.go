@@ -34,13 +34,14 @@ var rules = map[string]rule{
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"gossip/rpc/workers", "ring", "store/object", "store/version"}},
 	"gossip":           {may: []string{"ring", "gossip/rpc", "gossip/state", "store/bucket"}},
-	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health"}},
+	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
 
 	"coordinator/api/console": {},
+	"coordinator/trace":       {may: []string{"gossip/rpc", "ring"}},
 	"gossip/rpc/workers":      {},
 
 	"config":         {may: []string{"config/nearest"}},

@@ -15,6 +15,7 @@ import * as overview from './overview.js';
 import * as nodes from './nodes.js';
 import * as convergence from './convergence.js';
 import * as keys from './keys.js';
+import * as trace from './trace.js';
 
 const element = (id) => document.getElementById(id);
 const staleSeconds = 8; // after this the page says that it is not up to date
@@ -27,6 +28,7 @@ const show = {
   convergence: convergence.mount(element('convergence')),
 };
 const keyView = keys.mount(element('keys'));
+trace.mount(element('trace'));
 
 const cluster = new Poller(askCluster, 2000, draw);
 const proofs = new Poller((signal) => json(`v1/convergence?pairs=${app.view === 'convergence'}`, { signal }), 10_000, draw);
@@ -138,8 +140,8 @@ function drawLive() {
 function route() {
   const [, view = '', bucket = '', ...rest] = location.hash.split('/');
   const before = app.view;
-  app.view = view === 'keys' || show[view] ? view : 'overview';
-  for (const name of ['overview', 'nodes', 'convergence', 'keys']) element(name).hidden = name !== app.view;
+  app.view = view === 'keys' || view === 'trace' || show[view] ? view : 'overview';
+  for (const name of ['overview', 'nodes', 'convergence', 'keys', 'trace']) element(name).hidden = name !== app.view;
   for (const link of document.querySelectorAll('nav a')) {
     if (link.dataset.view === app.view) link.setAttribute('aria-current', 'page');
     else link.removeAttribute('aria-current');
