@@ -28,7 +28,8 @@
 //	sdk/trace with otlptracehttp   156 packages, 69 of gRPC  8.6 MB
 //
 // The exporter is too much for a binary that is also the command line, and for every
-// test program. The SDK alone is affordable, but would replace only the span type, the
+// test program: it also took 0.9 s more CPU to link, though no longer to start.
+// The SDK alone is affordable, but would replace only the span type, the
 // queue and the header's parser. The encoder, the keeping of running requests, their
 // messages between nodes, and a wrapper for invariant 1 would all remain. Reconsider
 // this if Starling ever needs a second protocol or signal.

@@ -92,7 +92,7 @@ function waterfall(trace) {
   function row(span) {
     const late = request.outcome && endOf(span) > endOf(request);
     const kind = !span.outcome ? 'running' : span.failed ? 'failed' : span.peer ? 'call' : 'local';
-    const outcome = (span.outcome ?? 'running').replace('_', ' ');
+    const outcome = span.outcome === 'unknown' ? 'no answer' : (span.outcome ?? 'running').replace('_', ' ');
     return h('li', null,
       h('span', null, label(span), ' ',
         outcome !== 'ok' && h('span', { class: `tag ${span.failed ? 'bad' : ''}` }, outcome),
