@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/trace"
 	"starling/coordinator/traffic"
@@ -123,15 +124,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	for o := range ops {
 		m.durations[o] = durations.WithLabelValues(o.String()).(histogram)
 	}
-	for o := range opAdmin {
-		m.expectFailures(o, int(coordinator.LevelQuorum))
-		m.requests.WithLabelValues(o.String(), labelName(labelNone), strconv.Itoa(http.StatusServiceUnavailable))
-	}
-	for _, o := range batchOpNames {
-		for _, code := range failureCodes {
-			m.batched.WithLabelValues(o.String(), code)
-		}
-	}
+	m.expectFailures()
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_http_refused_total", Help: "Key requests and connections refused because a limit was reached.",
 	}, []string{"bound"})
@@ -167,13 +160,22 @@ func bound(name, help string, limit int64) prometheus.Collector {
 	return g
 }
 
-var failureCodes = []string{"500", "503", "504", "507"}
-
-// expectFailures exposes at 0 the counters of the failures of a kind of request. A counter
-// that first appears at its final value has no rate, which would hide a short outage.
-func (m *metrics) expectFailures(o op, label int) {
-	for _, code := range failureCodes {
-		m.requests.WithLabelValues(o.String(), labelName(label), code)
+// expectFailures exposes the counters of failed requests at 0. A counter that first appears
+// at its final value has no rate, which would hide a short outage.
+func (m *metrics) expectFailures() {
+	for o := range opAdmin {
+		codes := []string{"500", "503", "504"}
+		if o.write() {
+			codes = append(codes, "507")
+		}
+		for _, code := range codes {
+			for label := range labels {
+				m.requests.WithLabelValues(o.String(), labelName(label), code)
+			}
+			if _, ok := batchOpNames[client.OpKind(o.String())]; ok {
+				m.batched.WithLabelValues(o.String(), code)
+			}
+		}
 	}
 }
 
@@ -220,7 +222,6 @@ func (m *metrics) observe(o op, label, status int, took time.Duration, h http.He
 	if c == nil {
 		counter := m.requests.WithLabelValues(o.String(), labelName(label), strconv.Itoa(status))
 		c = &counter
-		m.expectFailures(o, label)
 		handle.Store(c)
 	}
 	(*c).Inc()

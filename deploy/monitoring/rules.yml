@@ -101,7 +101,7 @@ groups:
           runbook_url: docs/runbooks/NodeNotScraped.md
       - alert: NodeIsolated
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="NodeIsolated"})
+          max by (cluster, subject) (starling_finding{finding="NodeIsolated",severity!="note"})
         for: 1m
         labels:
           severity: critical
@@ -110,7 +110,7 @@ groups:
           runbook_url: docs/runbooks/NodeIsolated.md
       - alert: PartitionsWithoutQuorum
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="PartitionsWithoutQuorum"})
+          max by (cluster, subject) (starling_finding{finding="PartitionsWithoutQuorum",severity!="note"})
         for: 1m
         labels:
           severity: critical
@@ -119,7 +119,7 @@ groups:
           runbook_url: docs/runbooks/PartitionsWithoutQuorum.md
       - alert: WritesRefused
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="WritesRefused"})
+          max by (cluster, subject) (starling_finding{finding="WritesRefused",severity!="note"})
         for: 1m
         labels:
           severity: critical
@@ -128,7 +128,7 @@ groups:
           runbook_url: docs/runbooks/WritesRefused.md
       - alert: HintsRefused
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="HintsRefused"})
+          max by (cluster, subject) (starling_finding{finding="HintsRefused",severity!="note"})
         for: 2m
         labels:
           severity: critical
@@ -137,7 +137,7 @@ groups:
           runbook_url: docs/runbooks/HintsRefused.md
       - alert: RequestErrors
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="RequestErrors"})
+          max by (cluster, subject) (starling_finding{finding="RequestErrors",severity!="note"})
         for: 2m
         labels:
           severity: critical
@@ -146,7 +146,7 @@ groups:
           runbook_url: docs/runbooks/RequestErrors.md
       - alert: DataDirectoryOutdated
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="DataDirectoryOutdated"})
+          max by (cluster, subject) (starling_finding{finding="DataDirectoryOutdated",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -155,7 +155,7 @@ groups:
           runbook_url: docs/runbooks/DataDirectoryOutdated.md
       - alert: DataDirectoryLost
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="DataDirectoryLost"})
+          max by (cluster, subject) (starling_finding{finding="DataDirectoryLost",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -164,7 +164,7 @@ groups:
           runbook_url: docs/runbooks/DataDirectoryLost.md
       - alert: NodeDown
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="NodeDown"})
+          max by (cluster, subject) (starling_finding{finding="NodeDown",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -173,7 +173,7 @@ groups:
           runbook_url: docs/runbooks/NodeDown.md
       - alert: NodeStopped
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="NodeStopped"})
+          max by (cluster, subject) (starling_finding{finding="NodeStopped",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -182,7 +182,7 @@ groups:
           runbook_url: docs/runbooks/NodeStopped.md
       - alert: NodeRestarting
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="NodeRestarting"})
+          max by (cluster, subject) (starling_finding{finding="NodeRestarting",severity!="note"})
         for: 0s
         labels:
           severity: warning
@@ -191,7 +191,7 @@ groups:
           runbook_url: docs/runbooks/NodeRestarting.md
       - alert: NodeNotReady
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="NodeNotReady"})
+          max by (cluster, subject) (starling_finding{finding="NodeNotReady",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -200,7 +200,7 @@ groups:
           runbook_url: docs/runbooks/NodeNotReady.md
       - alert: DiskFull
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="DiskFull"})
+          max by (cluster, subject) (starling_finding{finding="DiskFull",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -209,7 +209,7 @@ groups:
           runbook_url: docs/runbooks/DiskFull.md
       - alert: CorruptionDetected
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="CorruptionDetected"})
+          max by (cluster, subject) (starling_finding{finding="CorruptionDetected",severity!="note"})
         for: 0s
         labels:
           severity: warning
@@ -218,7 +218,7 @@ groups:
           runbook_url: docs/runbooks/CorruptionDetected.md
       - alert: FileDescriptorsLow
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="FileDescriptorsLow"})
+          max by (cluster, subject) (starling_finding{finding="FileDescriptorsLow",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -227,7 +227,7 @@ groups:
           runbook_url: docs/runbooks/FileDescriptorsLow.md
       - alert: ProcessStandstill
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="ProcessStandstill"})
+          max by (cluster, subject) (starling_finding{finding="ProcessStandstill",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -236,7 +236,7 @@ groups:
           runbook_url: docs/runbooks/ProcessStandstill.md
       - alert: DiskSlow
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="DiskSlow"})
+          max by (cluster, subject) (starling_finding{finding="DiskSlow",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -245,7 +245,7 @@ groups:
           runbook_url: docs/runbooks/DiskSlow.md
       - alert: WriteStalls
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="WriteStalls"})
+          max by (cluster, subject) (starling_finding{finding="WriteStalls",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -254,7 +254,7 @@ groups:
           runbook_url: docs/runbooks/WriteStalls.md
       - alert: NodeSlow
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="NodeSlow"})
+          max by (cluster, subject) (starling_finding{finding="NodeSlow",severity!="note"})
         for: 2m
         labels:
           severity: warning
@@ -263,7 +263,7 @@ groups:
           runbook_url: docs/runbooks/NodeSlow.md
       - alert: PeerUnreachable
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="PeerUnreachable"})
+          max by (cluster, subject) (starling_finding{finding="PeerUnreachable",severity!="note"})
         for: 1m
         labels:
           severity: warning
@@ -272,7 +272,7 @@ groups:
           runbook_url: docs/runbooks/PeerUnreachable.md
       - alert: GossipBlocked
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="GossipBlocked"})
+          max by (cluster, subject) (starling_finding{finding="GossipBlocked",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -281,7 +281,7 @@ groups:
           runbook_url: docs/runbooks/GossipBlocked.md
       - alert: ClockSkew
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="ClockSkew"})
+          max by (cluster, subject) (starling_finding{finding="ClockSkew",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -290,7 +290,7 @@ groups:
           runbook_url: docs/runbooks/ClockSkew.md
       - alert: DiskSpaceLow
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="DiskSpaceLow"})
+          max by (cluster, subject) (starling_finding{finding="DiskSpaceLow",severity!="note"})
         for: 10m
         labels:
           severity: warning
@@ -299,7 +299,7 @@ groups:
           runbook_url: docs/runbooks/DiskSpaceLow.md
       - alert: HintSpaceLow
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="HintSpaceLow"})
+          max by (cluster, subject) (starling_finding{finding="HintSpaceLow",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -308,7 +308,7 @@ groups:
           runbook_url: docs/runbooks/HintSpaceLow.md
       - alert: RequestsRefused
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="RequestsRefused"})
+          max by (cluster, subject) (starling_finding{finding="RequestsRefused",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -317,7 +317,7 @@ groups:
           runbook_url: docs/runbooks/RequestsRefused.md
       - alert: RequestsSlow
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="RequestsSlow"})
+          max by (cluster, subject) (starling_finding{finding="RequestsSlow",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -326,7 +326,7 @@ groups:
           runbook_url: docs/runbooks/RequestsSlow.md
       - alert: SiblingsMany
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="SiblingsMany"})
+          max by (cluster, subject) (starling_finding{finding="SiblingsMany",severity!="note"})
         for: 15m
         labels:
           severity: warning
@@ -335,7 +335,7 @@ groups:
           runbook_url: docs/runbooks/SiblingsMany.md
       - alert: HandlerPanic
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="HandlerPanic"})
+          max by (cluster, subject) (starling_finding{finding="HandlerPanic",severity!="note"})
         for: 0s
         labels:
           severity: warning
@@ -344,7 +344,7 @@ groups:
           runbook_url: docs/runbooks/HandlerPanic.md
       - alert: RingDisagreement
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="RingDisagreement"})
+          max by (cluster, subject) (starling_finding{finding="RingDisagreement",severity!="note"})
         for: 2m
         labels:
           severity: warning
@@ -353,7 +353,7 @@ groups:
           runbook_url: docs/runbooks/RingDisagreement.md
       - alert: TransferStalled
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="TransferStalled"})
+          max by (cluster, subject) (starling_finding{finding="TransferStalled",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -362,7 +362,7 @@ groups:
           runbook_url: docs/runbooks/TransferStalled.md
       - alert: HintsNotDelivered
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="HintsNotDelivered"})
+          max by (cluster, subject) (starling_finding{finding="HintsNotDelivered",severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -371,7 +371,7 @@ groups:
           runbook_url: docs/runbooks/HintsNotDelivered.md
       - alert: ConvergenceStale
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="ConvergenceStale"})
+          max by (cluster, subject) (starling_finding{finding="ConvergenceStale",severity!="note"})
         for: 10m
         labels:
           severity: warning
@@ -380,7 +380,7 @@ groups:
           runbook_url: docs/runbooks/ConvergenceStale.md
       - alert: PurgeBlocked
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="PurgeBlocked"})
+          max by (cluster, subject) (starling_finding{finding="PurgeBlocked",severity!="note"})
         for: 0s
         labels:
           severity: warning

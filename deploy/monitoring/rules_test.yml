@@ -112,6 +112,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
         values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="NodeIsolated",severity="note"}'
+        values: '1x2'
     alert_rule_test:
       - eval_time: 2m
         alertname: NodeIsolated
@@ -140,6 +142,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="PartitionsWithoutQuorum",subject="n3",severity="critical"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="PartitionsWithoutQuorum",severity="note"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
@@ -170,6 +174,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
         values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="WritesRefused",severity="note"}'
+        values: '1x2'
     alert_rule_test:
       - eval_time: 2m
         alertname: WritesRefused
@@ -198,6 +204,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HintsRefused",subject="n3",severity="critical"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
+        values: '1x3'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintsRefused",severity="note"}'
         values: '1x3'
     alert_rule_test:
       - eval_time: 3m
@@ -228,6 +236,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
         values: '1x3'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="RequestErrors",severity="note"}'
+        values: '1x3'
     alert_rule_test:
       - eval_time: 3m
         alertname: RequestErrors
@@ -256,6 +266,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="DataDirectoryOutdated",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="DataDirectoryOutdated",severity="note"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
@@ -286,6 +298,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="DataDirectoryLost",severity="note"}'
+        values: '1x2'
     alert_rule_test:
       - eval_time: 2m
         alertname: DataDirectoryLost
@@ -314,6 +328,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="NodeDown",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="NodeDown",severity="note"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
@@ -344,6 +360,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="planned"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="NodeStopped",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: NodeStopped
@@ -372,6 +390,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="NodeRestarting",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="NodeRestarting",severity="note"}'
         values: '1x1'
     alert_rule_test:
       - eval_time: 1m
@@ -402,6 +422,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="planned"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="NodeNotReady",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: NodeNotReady
@@ -430,6 +452,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="DiskFull",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="DiskFull",severity="note"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
@@ -460,6 +484,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CorruptionDetected",severity="note"}'
+        values: '1x1'
     alert_rule_test:
       - eval_time: 1m
         alertname: CorruptionDetected
@@ -488,6 +514,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="FileDescriptorsLow",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="FileDescriptorsLow",severity="note"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
@@ -518,6 +546,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ProcessStandstill",severity="note"}'
+        values: '1x2'
     alert_rule_test:
       - eval_time: 2m
         alertname: ProcessStandstill
@@ -546,6 +576,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="DiskSlow",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="DiskSlow",severity="note"}'
         values: '1x6'
     alert_rule_test:
       - eval_time: 6m
@@ -576,6 +608,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="WriteStalls",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: WriteStalls
@@ -604,6 +638,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="NodeSlow",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x3'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="NodeSlow",severity="note"}'
         values: '1x3'
     alert_rule_test:
       - eval_time: 3m
@@ -634,6 +670,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="PeerUnreachable",severity="note"}'
+        values: '1x2'
     alert_rule_test:
       - eval_time: 2m
         alertname: PeerUnreachable
@@ -662,6 +700,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="GossipBlocked",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="GossipBlocked",severity="note"}'
         values: '1x6'
     alert_rule_test:
       - eval_time: 6m
@@ -692,6 +732,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ClockSkew",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: ClockSkew
@@ -720,6 +762,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="DiskSpaceLow",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x11'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="DiskSpaceLow",severity="note"}'
         values: '1x11'
     alert_rule_test:
       - eval_time: 11m
@@ -750,6 +794,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintSpaceLow",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: HintSpaceLow
@@ -778,6 +824,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="RequestsRefused",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="RequestsRefused",severity="note"}'
         values: '1x6'
     alert_rule_test:
       - eval_time: 6m
@@ -808,6 +856,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="RequestsSlow",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: RequestsSlow
@@ -836,6 +886,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="SiblingsMany",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x16'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="SiblingsMany",severity="note"}'
         values: '1x16'
     alert_rule_test:
       - eval_time: 16m
@@ -866,6 +918,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HandlerPanic",severity="note"}'
+        values: '1x1'
     alert_rule_test:
       - eval_time: 1m
         alertname: HandlerPanic
@@ -894,6 +948,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="RingDisagreement",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x3'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="RingDisagreement",severity="note"}'
         values: '1x3'
     alert_rule_test:
       - eval_time: 3m
@@ -924,6 +980,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="TransferStalled",severity="note"}'
+        values: '1x6'
     alert_rule_test:
       - eval_time: 6m
         alertname: TransferStalled
@@ -952,6 +1010,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HintsNotDelivered",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintsNotDelivered",severity="note"}'
         values: '1x6'
     alert_rule_test:
       - eval_time: 6m
@@ -982,6 +1042,8 @@ tests:
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x11'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ConvergenceStale",severity="note"}'
+        values: '1x11'
     alert_rule_test:
       - eval_time: 11m
         alertname: ConvergenceStale
@@ -1010,6 +1072,8 @@ tests:
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="PurgeBlocked",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="PurgeBlocked",severity="note"}'
         values: '1x1'
     alert_rule_test:
       - eval_time: 1m

@@ -71,10 +71,11 @@ func alertOf(k *diagnosis.Kind) Alert {
 	lasting := fmt.Sprintf("1x%d", at/time.Minute)
 	a := Alert{
 		Name: k.Name, Severity: Warning, For: k.For,
-		Expr:    `max by (cluster, subject) (starling_finding{finding="` + k.Name + `"})`,
+		Expr:    `max by (cluster, subject) (starling_finding{finding="` + k.Name + `",severity!="note"})`,
 		Summary: strings.ReplaceAll(k.Alert, "SUBJECT", "{{ $labels.subject }}"),
 		Fires:   Case{At: at, Labels: inCluster("subject", "n3"), Series: []string{finding(n1, k.Name), lasting, finding(n2, k.Name), lasting}},
-		Silent:  Case{At: at, Series: []string{finding(n1, k.Name), "1 stale", finding(n1, "Another"), lasting}},
+		Silent: Case{At: at, Series: []string{finding(n1, k.Name), "1 stale", finding(n1, "Another"), lasting,
+			of("starling_finding", n2, `finding="`+k.Name+`"`, `severity="note"`), lasting}},
 	}
 	if k.Severity == client.Critical {
 		a.Severity = Critical
