@@ -1,11 +1,12 @@
 # Starling. `make help` lists the targets. Works with GNU make 3.81 and a BSD
 # userland. Variables: FUZZTIME, SEED and SEEDS (of make sim), TESTFLAGS (more flags of go test),
-# BENCHFLAGS (flags of a measurement).
+# BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots).
 
 GO          ?= go
 FUZZTIME    ?= 30s
 SEED        ?= 1
 SEEDS       ?= 100
+SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SCRIPTS     := deploy/local/*.sh findings/*.sh .ci/run
@@ -113,6 +114,13 @@ cluster: build ## build, start five local nodes, show a put and a get at each le
 monitoring: ## render the rules, the dashboards, docs/metrics.md and the list of runbooks anew
 	$(GO) test ./cmd/internal/node -run TestCatalogueIsWhatANodeExposes -update
 	$(GO) test ./cmd/internal/monitoring -run TestFilesAreRendered -update
+
+.PHONY: console-shots console-picture
+console-shots: ## make each fault; have Chromium check the console and photograph it into SHOTS (bin/shots)
+	mkdir -p $(SHOTS)
+	CONSOLE_SHOTS=$(abspath $(SHOTS)) $(GO) test ./cmd/internal/e2e -run '^TestConsole(Faults)?$$' -count 1 -timeout 30m -v $(TESTFLAGS)
+console-picture: ## take docs/console.png, the README's picture, anew
+	CONSOLE_SHOTS=$(abspath docs) $(GO) test ./cmd/internal/e2e -run '^TestConsolePicture$$' -count 1 -v
 
 .PHONY: cover
 cover: ## test coverage per function, coverage.out for go tool cover

@@ -3,7 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
-	"encoding/base64"
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -57,7 +57,8 @@ func chromium(t *testing.T) string {
 func browse(t *testing.T) *browser {
 	t.Helper()
 	args := []string{"--headless", "--remote-debugging-pipe", "--user-data-dir=" + t.TempDir(), "--no-first-run", "--disable-gpu",
-		"--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update", "--disable-extensions", "--hide-scrollbars"}
+		"--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update", "--disable-extensions", "--hide-scrollbars",
+		"--disable-lcd-text"}
 	if os.Geteuid() == 0 {
 		args = append(args, "--no-sandbox") // which root cannot have
 	}
@@ -93,6 +94,9 @@ func browse(t *testing.T) *browser {
 	return b
 }
 
+//go:embed testdata/flaws.js
+var flawsScript string
+
 // open makes the page and listens to its console.
 func (b *browser) open() {
 	b.t.Helper()
@@ -104,6 +108,7 @@ func (b *browser) open() {
 	for _, domain := range []string{"Page", "Runtime", "Log"} {
 		b.call(domain+".enable", nil, nil)
 	}
+	b.call("Page.addScriptToEvaluateOnNewDocument", map[string]any{"source": flawsScript}, nil)
 }
 
 // receive takes what the browser sends, until it ends.
@@ -229,13 +234,13 @@ func (b *browser) eval(expression string, result any) {
 	}
 }
 
-// see waits until an expression is true.
+// see waits until an expression, which may use await, is true.
 func (b *browser) see(what, expression string) {
 	b.t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for {
 		var holds bool
-		b.eval("Boolean("+expression+")", &holds)
+		b.eval("(async () => Boolean("+expression+"))()", &holds)
 		if holds {
 			return
 		}
@@ -293,35 +298,57 @@ func (b *browser) visit(url string) {
 	b.call("Page.navigate", map[string]any{"url": url}, nil)
 }
 
-// shots, where CONSOLE_SHOTS names a directory, keeps pictures of the
-// page there: light and dark, on a desk and on a phone.
-func (b *browser) shots(name string) {
+// screen is the size of a device, in CSS pixels.
+type screen struct {
+	name          string
+	width, height int
+}
+
+var desk, phone = screen{"desk", 1280, 800}, screen{"phone", 360, 780}
+
+// shotsDir is where pictures of the page are kept. If it is empty, none are taken.
+var shotsDir = os.Getenv("CONSOLE_SHOTS")
+
+// emulate shows the page on a screen, in the theme "light" or "dark".
+func (b *browser) emulate(s screen, theme string) {
 	b.t.Helper()
-	dir := os.Getenv("CONSOLE_SHOTS")
-	if dir == "" {
-		return
-	}
-	for _, device := range []struct {
-		name          string
-		width, height int
-		phone         bool
-	}{{"desk", 1280, 800, false}, {"phone", 390, 844, true}} {
-		for _, theme := range []string{"light", "dark"} {
-			b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": device.width, "height": device.height, "deviceScaleFactor": 1, "mobile": device.phone}, nil)
-			b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": theme}}}, nil)
-			b.eval("scrollTo(0, 0)", nil)
-			b.eval("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(done, 300))))", nil)
-			var shot struct{ Data string }
-			b.call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true, "format": "png"}, &shot)
-			picture, err := base64.StdEncoding.DecodeString(shot.Data)
-			if err == nil {
-				err = os.WriteFile(filepath.Join(dir, fmt.Sprintf("%s-%s-%s.png", name, device.name, theme)), picture, 0o644)
-			}
-			if err != nil {
-				b.t.Fatal(err)
-			}
+	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": s.width, "height": s.height, "deviceScaleFactor": 1, "mobile": s == phone}, nil)
+	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{
+		{"name": "prefers-color-scheme", "value": theme}, {"name": "prefers-reduced-motion", "value": "reduce"}}}, nil)
+}
+
+// inspect wants nothing cut off and everything legible, on a desk in the light and on a
+// phone in the dark.
+func (b *browser) inspect(name string) {
+	b.t.Helper()
+	on := func(s screen, theme string) {
+		b.t.Helper()
+		b.emulate(s, theme)
+		var flaws []string
+		b.eval(fmt.Sprintf("flaws(%d)", s.width), &flaws)
+		for _, flaw := range flaws {
+			b.t.Errorf("%s, on a %s, %s: %s", name, s.name, theme, flaw)
+		}
+		if shotsDir != "" {
+			b.keep(name+"-"+s.name, b.photograph())
 		}
 	}
-	b.call("Emulation.clearDeviceMetricsOverride", nil, nil)
-	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{}}, nil)
+	on(desk, "light")
+	on(phone, "dark")
+}
+
+// photograph returns a PNG of the whole page.
+func (b *browser) photograph() []byte {
+	b.t.Helper()
+	b.eval("scrollTo(0, 0), painted()", nil)
+	var shot struct{ Data []byte }
+	b.call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true, "format": "png"}, &shot)
+	return shot.Data
+}
+
+func (b *browser) keep(name string, picture []byte) {
+	b.t.Helper()
+	if err := os.WriteFile(filepath.Join(shotsDir, name+".png"), picture, 0o644); err != nil {
+		b.t.Fatal(err)
+	}
 }

@@ -45,6 +45,25 @@ var Faults = []Fault{
 	{"damaged", "bytes of its tables are overwritten", "CorruptionDetected", damaged},
 }
 
+// Strike makes the fault at a node, and returns what mends it. The cluster must be under
+// load: some faults act only once a request meets them.
+func (f Fault) Strike(ctx context.Context, c *Cluster, node int) (mend func(context.Context) error, err error) {
+	s := f.steps(victim{c, node})
+	tidy := func(ctx context.Context) error {
+		if s.tidy == nil {
+			return nil
+		}
+		return s.tidy(context.WithoutCancel(ctx))
+	}
+	if s.prepare != nil {
+		s.strike = inTurn(s.prepare, s.strike)
+	}
+	if err := s.strike(ctx); err != nil {
+		return nil, errors.Join(err, tidy(ctx))
+	}
+	return func(ctx context.Context) error { return errors.Join(s.mend(ctx), tidy(ctx)) }, nil
+}
+
 // victim is the node of a cluster that is struck.
 type victim struct {
 	*Cluster

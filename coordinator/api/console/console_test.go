@@ -128,7 +128,7 @@ var (
 )
 
 // TestReferences: whatever the files refer to is one of them, and every file
-// is referred to.
+// is referred to. A library comes with its licence.
 func TestReferences(t *testing.T) {
 	seen := map[string]bool{page: true}
 	refer := func(from, to string) {
@@ -144,6 +144,9 @@ func TestReferences(t *testing.T) {
 			continue
 		}
 		refer(page, to)
+		if library := path.Dir(to); library != "." {
+			refer(to, library+"/LICENSE.txt")
+		}
 	}
 	for name, f := range files {
 		if path.Ext(name) != ".js" {
@@ -165,8 +168,8 @@ func TestReferences(t *testing.T) {
 	}
 }
 
-// allowedURL are names of namespaces, which nobody fetches.
-var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg`)
+// allowedURL is what nobody fetches: the name of a namespace, and uPlot's opening comment.
+var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg|^/\*! https://github\.com/leeoniya/uPlot `)
 
 // forbidden is what would break the policy or the rule that data is never
 // markup.

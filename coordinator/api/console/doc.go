@@ -1,6 +1,10 @@
 // Package console is the page at / of every node: the state of the cluster for
 // a person, and the values of single keys. Its files are in the binary; they
-// need nothing from elsewhere and no build step.
+// need nothing from elsewhere and no build step. It judges nothing itself: what
+// is wrong, and who is up, it takes from /v1/health.
+//
+// The directory assets/uplot-VERSION has two files of the npm package uplot,
+// unchanged, and their licence (MIT).
 //
 // # Guarantees
 //
@@ -10,8 +14,9 @@
 // # Requirements
 //
 //   - Requests of GET and HEAD alone, and the rest of the node's interface on
-//     the same origin: the page asks it for /v1/cluster, /v1/ring,
-//     /v1/convergence, /v1/hints, /v1/explain, /v1/buckets and keys.
+//     the same origin: the page asks it for /v1/health, /v1/history,
+//     /v1/events, /v1/cluster, /v1/ring, /v1/convergence, /v1/hints,
+//     /v1/explain, /v1/buckets and keys.
 //
 // # Invariants
 //

@@ -1,16 +1,17 @@
 // The console of a node: what it asks, when, and which view shows it.
 //
-// /v1/cluster is asked every 2 s; /v1/ring only when the map has changed, or
-// was not got; /v1/hints with the cluster; /v1/convergence, for which the node
+// /v1/health and /v1/cluster are asked every 2 s; /v1/history and /v1/events
+// every 10 s, while the overview is shown; /v1/ring only when the map has changed,
+// or was not got; /v1/hints with the cluster; /v1/convergence, for which the node
 // asks every member for all its pairs, every 10 s, sooner when something has
 // happened, and with its pairs only while they are looked at. Nothing is asked while the page is hidden.
 
 import { json } from './api.js';
-import { h, icon, redraw } from './dom.js';
-import { judge } from './judge.js';
+import { h, redraw } from './dom.js';
 import { modelOf } from './model.js';
 import { Poller } from './poll.js';
 import { duration } from './text.js';
+import * as findings from './findings.js';
 import * as overview from './overview.js';
 import * as nodes from './nodes.js';
 import * as convergence from './convergence.js';
@@ -30,8 +31,21 @@ const show = {
 const keyView = keys.mount(element('keys'));
 trace.mount(element('trace'));
 
+const showFindings = findings.mount(element('verdict'));
+
+const health = new Poller(askHealth, 2000, draw);
+const history = new Poller((signal) => json('v1/history', { signal }), 10_000, draw);
+const events = new Poller((signal) => json('v1/events', { signal }), 10_000, draw);
 const cluster = new Poller(askCluster, 2000, draw);
 const proofs = new Poller((signal) => json(`v1/convergence?pairs=${app.view === 'convergence'}`, { signal }), 10_000, draw);
+
+// askHealth keeps the events from lagging behind a finding that begins or ends.
+async function askHealth(signal) {
+  const doc = await json('v1/health', { signal });
+  const names = (d) => JSON.stringify(d.findings?.map((f) => [f.name, f.subject]));
+  if (health.data && names(health.data) !== names(doc)) events.now();
+  return doc;
+}
 
 async function askCluster(signal) {
   const doc = await json('v1/cluster', { signal });
@@ -80,46 +94,24 @@ function draw() {
 
 function drawNow() {
   drawLive();
-  if (!cluster.data) return;
-  const model = modelOf(cluster.data, app.ring, proofs.data, app.hints);
-  document.title = `${model.node || 'Starling'} · Starling`;
+  // A view appears only when the height of all that is above it is known.
+  const loading = [health, cluster].some((p) => !p.data && !p.error);
+  element('main').classList.toggle('loading', loading);
+  if (loading || !health.data) return;
+  const model = modelOf({ health: health.data, cluster: cluster.data, ring: app.ring, convergence: proofs.data, hints: app.hints });
   redraw(element('node'), [model.node, model.clusterID], () => [
     h('b', null, model.node), model.clusterID ? h('span', { class: 'quiet', title: `Cluster ${model.clusterID}` }, ` cluster ${model.clusterID.slice(0, 8)}`) : null]);
-  const verdict = judge(model, location.host === '127.0.0.1:4700' ? '' : location.host);
-  const full = app.view === 'overview';
-  element('verdict').className = `verdict ${verdict.level}${full ? '' : ' brief'}`;
-  redraw(element('headline'), [verdict.level, verdict.headline], () => h('h1', { class: 'headline' }, icon(verdict.level), verdict.headline));
-  redraw(element('points'), [full, verdict.points], () => full ? verdict.points.map((p) => h('p', { class: `point ${p.level}` }, p.text)) : null);
-  redraw(element('commands'), [full, verdict.commands], () => full && verdict.commands.length > 0 ? commands(verdict.commands) : null);
   if (app.view === 'convergence') show.convergence(model, proofs);
-  else show[app.view]?.(model);
+  else show[app.view]?.(model, { health, history, events });
 }
 
-function commands(list) {
-  return h('dl', { class: 'commands' }, list.map((c) => [
-    h('dt', null, c.why), h('dd', null, h('code', { tabindex: 0 }, c.command), copyButton(c.command))]));
-}
-
-function copyButton(text) {
-  if (!navigator.clipboard) return null; // not on plain HTTP from elsewhere
-  const button = h('button', { type: 'button', class: 'copy-button', 'aria-label': `Copy ${text}` }, 'Copy');
-  button.addEventListener('click', async () => {
-    try {
-      await navigator.clipboard.writeText(text);
-      button.textContent = 'Copied';
-    } catch {
-      button.textContent = 'Not allowed';
-    }
-    setTimeout(() => { button.textContent = 'Copy'; }, 1500);
-  });
-  return button;
-}
-
-// drawLive says how old what is shown is. It runs every second, too.
+// drawLive shows the findings, and how old the page's data is. It runs every second, too.
 function drawLive() {
-  const age = cluster.at ? Math.max(0, (Date.now() - cluster.at) / 1000) : null;
-  const failed = cluster.failures > 0;
+  const poll = cluster.error && !health.error ? cluster : health;
+  const age = poll.at ? Math.max(0, (Date.now() - poll.at) / 1000) : null;
+  const failed = poll.failures > 0;
   const late = age > staleSeconds && (Date.now() - app.wokeAt) / 1000 > staleSeconds;
+  if (health.data) showFindings(health.data, { brief: app.view !== 'overview', stale: poll === health && (failed || late) });
   const level = failed || late ? 'bad' : age === null ? '' : 'ok';
   const words = age === null ? (failed ? 'not reachable' : 'asking …') : `updated ${age < 1.5 ? 'now' : `${Math.round(age)} s ago`}`;
   redraw(element('live'), [level, words, failed], () => [
@@ -127,12 +119,12 @@ function drawLive() {
   const stale = element('stale');
   stale.hidden = !(failed || late);
   if (stale.hidden) return;
-  const why = cluster.error ? ` (${cluster.error.message.replace(/\.$/, '')})` : '';
-  const next = cluster.nextAt > Date.now() ? `Trying again in ${Math.ceil((cluster.nextAt - Date.now()) / 1000)} s.` : 'Trying again …';
+  const why = poll.error ? ` (${poll.error.message.replace(/\.$/, '')})` : '';
+  const next = poll.nextAt > Date.now() ? `Trying again in ${Math.ceil((poll.nextAt - Date.now()) / 1000)} s.` : 'Trying again …';
   const since = age === null ? 'Nothing is known yet.' : `What is shown is ${duration(age)} old.`;
   redraw(stale, [why, since], () => [
-    h('p', null, h('b', null, `${cluster.data?.node ?? 'The node'} does not answer${why}.`), ` ${since} `, h('span', { class: 'next' })),
-    h('button', { type: 'button', onclick: () => cluster.now() }, 'Try now')]);
+    h('p', null, h('b', null, `${health.data?.node ?? 'The node'} does not answer${why}.`), ` ${since} `, h('span', { class: 'next' })),
+    h('button', { type: 'button', onclick: () => [health, cluster, history, events].forEach((p) => p.now()) }, 'Try now')]);
   stale.querySelector('.next').textContent = next;
 }
 
@@ -151,13 +143,20 @@ function route() {
     keyView.open(bucket, rest.join('/'));
   }
   if (app.view === 'convergence' && before !== 'convergence') proofs.now();
+  runPollers();
   drawNow();
+}
+
+// runPollers asks for what can be seen, and for nothing else.
+function runPollers() {
+  for (const poller of [health, cluster, proofs]) document.hidden ? poller.stop() : poller.start();
+  for (const poller of [history, events]) document.hidden || app.view !== 'overview' ? poller.stop() : poller.start();
 }
 
 let ticking = null;
 function wake() {
   const hidden = document.hidden;
-  for (const poller of [cluster, proofs]) hidden ? poller.stop() : poller.start();
+  runPollers();
   clearInterval(ticking);
   ticking = hidden ? null : setInterval(drawLive, 1000);
   app.wokeAt = Date.now();

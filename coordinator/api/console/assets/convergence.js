@@ -41,13 +41,16 @@ export function mount(root) {
     redraw(summary, [doc ? [doc.converged, doc.stale, doc.unproven, doc.pairs_total, doc.unreachable, doc.filling, doc.hints, doc.oldest_proof_seconds] : poll.error?.message ?? null], () => summaryOf(doc, poll));
     redraw(deletes, [doc?.tombstones, doc?.purge_blockers], () => deletesOf(doc));
     const groups = doc?.pairs ? pairGroups(doc.pairs) : null;
+    // The summary and the map have no height to reserve, so what follows them waits.
+    rows.parentNode.hidden = !doc;
+    readout.hidden = deletes.parentNode.hidden = !groups;
+    redraw(legend, [], () => legendItems());
     if (!groups) {
       canvases.clear();
       redrawEach(rows, [0], () => 'none', () => [Boolean(doc), poll.error?.message], () => h('p', { class: 'empty' }, poll.error ? `The map could not be loaded: ${poll.error.message}.` : 'Asking all members …'));
       return;
     }
     const shown = groups.slice(0, mostGroups);
-    redraw(legend, [], () => legendItems());
     redrawEach(rows, shown, (g) => g.name, (g) => [g.cells.length, g.stale, g.never], (g) => {
       const canvas = h('canvas', { role: 'img', onpointermove: (e) => read(e, canvases.get(g.name).group), onpointerleave: () => { readout.textContent = ''; } });
       canvases.set(g.name, { canvas, group: g });

@@ -79,6 +79,7 @@ export function icon(name) {
     ok: 'M3.5 8.5l3 3 6-7',
     info: 'M8 7.2v4.3M8 4.4v.2',
     warn: 'M8 4v5M8 11.6v.2',
+    unknown: 'M4.5 8h7',
     bad: 'M4.5 4.5l7 7M11.5 4.5l-7 7',
   };
   return svg('svg', { class: `icon icon-${name}`, viewBox: '0 0 16 16', 'aria-hidden': 'true' },

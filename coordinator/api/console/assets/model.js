@@ -6,25 +6,33 @@ import { byName } from './text.js';
 const array = (x) => (Array.isArray(x) ? x : []);
 const amount = (x) => (Number.isFinite(x) ? x : 0);
 
-// modelOf puts together /v1/cluster, /v1/ring, /v1/convergence and /v1/hints,
-// each of which may be null.
-export function modelOf(cluster, ring, convergence, hints) {
-  const members = array(cluster?.members).filter((m) => m.state !== 'removed').map(memberOf).sort(byName);
+// levelOf is the class, and the icon, of a finding's severity.
+export function levelOf(finding) {
+  return { critical: 'bad', planned: 'info', note: 'info' }[finding?.severity] ?? 'warn';
+}
+
+// labelOf is a finding's name as it reads beside a node's: "disk full", "down".
+export function labelOf(finding) {
+  return finding.name.replace(/^Node/, '').replace(/\B[A-Z]/g, ' $&').toLowerCase();
+}
+
+// modelOf puts together the documents of these names, of which all but health
+// may be null. Who is a member, and who is up, is for health alone to say.
+export function modelOf({ health, cluster, ring, convergence, hints }) {
+  const current = array(cluster?.members).filter((m) => m.state !== 'removed');
+  const members = array(health.nodes).map((n) => memberOf(n, current.find((m) => m.name === n.name) ?? {}, array(health.findings))).sort(byName);
   members.forEach((m, i) => { m.colour = i % 12; });
   const owned = members.reduce((sum, m) => sum + m.settled, 0);
   for (const m of members) m.share = owned > 0 ? m.settled / owned : 0;
   return {
-    node: cluster?.node ?? '',
+    node: health.node,
     joined: Boolean(cluster?.cluster_id),
-    waits: cluster?.waits_for ?? '',
     clusterID: cluster?.cluster_id ?? '',
     partitions: amount(cluster?.partitions),
     replicas: amount(cluster?.replicas),
-    removed: array(cluster?.members).length - members.length,
+    removed: array(cluster?.members).length - current.length,
     members,
-    down: members.filter((m) => !m.up),
     hints: members.reduce((sum, m) => sum + m.hints, 0),
-    silent: members.filter((m) => m.up && !m.answered),
     layout: layoutOf(ring, members),
     convergence,
     // kept is what the node that answers keeps for others.
@@ -32,19 +40,18 @@ export function modelOf(cluster, ring, convergence, hints) {
   };
 }
 
-function memberOf(m) {
-  const breaker = typeof m.breaker === 'string' ? m.breaker : '';
+function memberOf(node, m, findings) {
+  const worst = findings.find((f) => f.severity !== 'note' && f.subject.split(',').includes(node.name));
   return {
-    name: String(m.name || m.id || '?'),
-    id: String(m.id ?? ''),
+    name: node.name,
+    id: String(m.id ?? node.name),
     state: String(m.state ?? 'unknown'),
-    alive: m.alive === true,
-    // up: alive, and not shunned by the node that answers.
-    up: m.alive === true && breaker !== 'open',
-    breaker,
+    up: node.up,
+    trouble: worst ? [labelOf(worst), levelOf(worst)] : null,
+    vitals: node.vitals ?? null,
     zone: String(m.zone ?? ''),
     weight: amount(m.weight),
-    http: String(m.http ?? ''),
+    http: node.http,
     rpc: String(m.rpc ?? ''),
     gossip: String(m.gossip ?? ''),
     settled: amount(m.settled),
@@ -54,7 +61,6 @@ function memberOf(m) {
     hintBytes: amount(m.hint_bytes),
     draining: m.draining === true,
     transfer: m.transfer ?? null,
-    leaving: String(m.leaving ?? ''),
     readMS: amount(m.read_p95_ms),
     writeMS: amount(m.write_p95_ms),
   };
@@ -67,25 +73,6 @@ function layoutOf(ring, members) {
   const mine = array(ring.members).map((m) => index.get(m.id) ?? -1);
   const lists = (all) => array(all).map((list) => array(list).map((i) => mine[i] ?? -1).filter((i) => i >= 0));
   return { owners: lists(ring.owners), pending: lists(ring.pending) };
-}
-
-// coverage counts the partitions by how many of their owners are up.
-export function coverage(model) {
-  const found = { partitions: 0, full: 0, short: 0, minority: 0, dark: 0, settling: 0, leastUp: Infinity, quorum: 1 };
-  if (!model.layout) return null;
-  model.layout.owners.forEach((owners, p) => {
-    const up = owners.filter((i) => model.members[i].up).length;
-    const quorum = Math.floor(owners.length / 2) + 1;
-    found.partitions++;
-    found.quorum = Math.max(found.quorum, quorum);
-    found.leastUp = Math.min(found.leastUp, up);
-    if (up === owners.length && up > 0) found.full++;
-    else if (up === 0) found.dark++;
-    else if (up < quorum) found.minority++;
-    else found.short++;
-    if (model.layout.pending[p]?.length > 0) found.settling++;
-  });
-  return found;
 }
 
 // proofAge buckets say how fresh a proof is; the index is the step of the scale.

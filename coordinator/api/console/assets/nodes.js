@@ -2,49 +2,78 @@
 
 import { h, redraw, redrawEach } from './dom.js';
 import { statusOf } from './overview.js';
-import { bytes, count, milliseconds, number, percent } from './text.js';
+import { bytes, count, duration, milliseconds, number, percent } from './text.js';
 
-const columns = ['Node', 'Liveness', 'State', 'Zone', 'Weight', 'Owned', 'Pending', 'Hints held', 'p95 read / write', 'Addresses'];
-const numeric = new Set(['Weight', 'Owned', 'Pending', 'Hints held', 'p95 read / write']);
+// A column is its title, its class, and what it shows of a member.
+const machines = [
+  ['Health', null, (m) => h('span', { class: `tag ${statusOf(m)[1]}` }, statusOf(m)[0])],
+  ['Stored', 'num', (m) => bytes(m.vitals?.disk_used_bytes)],
+  ['Disk', 'all', (m) => disk(m.vitals)],
+  ['Clock', null, (m) => offset(m.vitals?.clock_offset_seconds)],
+  ['Uptime', 'num', (m) => duration(m.vitals?.uptime_seconds)],
+  ['Version', 'version', (m) => m.vitals?.version ?? '–'],
+  ['Console', null, (m) => h('a', { href: `http://${m.http}/` }, m.http)],
+];
+const shares = [
+  ['State', null, (m) => m.state],
+  ['Zone', null, (m) => m.zone || '–'],
+  ['Weight', 'num', (m) => number(m.weight)],
+  ['Owned', 'num', (m) => [percent(m.share, 1), aside(number(m.settled))]],
+  ['Pending', 'num', (m) => number(m.pending)],
+  ['Hints held', 'num', (m) => [m.answered ? number(m.hints) : '–', m.hintBytes > 0 && aside(bytes(m.hintBytes))]],
+  ['p95 read / write', 'num', (m) => `${milliseconds(m.readMS)} / ${milliseconds(m.writeMS)}`],
+  ['Addresses', 'addresses', (m) => [address('RPC', m.rpc), address('gossip', m.gossip)]],
+];
 
 export function mount(root) {
-  const rows = h('tbody');
-  const foot = h('p', { class: 'note' });
-  root.append(h('div', { class: 'card' },
-    h('div', { class: 'card-head' }, h('h2', null, 'Nodes')),
-    h('table', { class: 'stacks' },
-      h('caption', { class: 'hidden' }, 'The members of the cluster, as seen by the node that serves this page'),
-      h('thead', null, h('tr', null, columns.map((c) => h('th', { scope: 'col', class: numeric.has(c) ? 'num' : null }, c)))),
-      rows),
-    foot));
-  const kept = h('div', { class: 'card' });
+  const showMachines = table(root, 'Nodes', machines);
+  const showShares = table(root, 'Their place in the ring', shares);
+  const kept = h('div', { id: 'kept', class: 'card' });
   root.append(kept);
   return (model) => {
-    redrawEach(rows, model.members, (m) => m.id, (m) => [{ ...m, readMS: milliseconds(m.readMS), writeMS: milliseconds(m.writeMS) }, m.name === model.node], (m) => row(model, m));
-    redraw(foot, [model.node, model.removed, model.members.length], () => [
-      model.members.length ? `Liveness and latency are those that ${model.node} sees; another node may see others.` : 'No member is known.',
-      model.removed ? ` ${count(model.removed, 'member has', 'members have')} left for good and ${model.removed === 1 ? 'is' : 'are'} not shown.` : '']);
+    showMachines(model, model.members.length ? 'Clocks are compared with the median of all members. Below its floor of free space a node refuses new values.' : 'No member is known.');
+    const removed = model.removed ? ` ${count(model.removed, 'member has', 'members have')} left for good and ${model.removed === 1 ? 'is' : 'are'} not shown.` : '';
+    showShares(model, `Latencies are those of requests from ${model.node}.${removed}`);
     redraw(kept, [model.node, model.kept], () => hintsOf(model));
   };
 }
 
-function row(model, m) {
-  const [word, level] = statusOf(m);
-  const self = m.name === model.node;
-  const cell = (column, ...content) => h('td', { 'data-label': column, class: numeric.has(column) ? 'num' : null }, content);
-  return h('tr', { class: level },
-    h('th', { scope: 'row' }, h('span', { class: `dot c${m.colour}${m.up ? '' : ' hollow'}`, 'aria-hidden': 'true' }), m.name, self ? h('span', { class: 'quiet' }, ' this node') : null),
-    cell('Liveness', h('span', { class: `tag ${level}` }, word)),
-    cell('State', m.state),
-    cell('Zone', m.zone || '–'),
-    cell('Weight', number(m.weight)),
-    cell('Owned', percent(m.share, 1), h('span', { class: 'quiet' }, ` ${number(m.settled)}`)),
-    cell('Pending', number(m.pending)),
-    cell('Hints held', m.answered ? number(m.hints) : h('abbr', { title: 'The reason is unknown.' }, '?'), m.hintBytes > 0 ? h('span', { class: 'quiet' }, ` ${bytes(m.hintBytes)}`) : null),
-    cell('p95 read / write', self ? '–' : `${milliseconds(m.readMS)} / ${milliseconds(m.writeMS)}`),
-    h('td', { 'data-label': 'Addresses', class: 'addresses' }, address('HTTP', m.http), address('RPC', m.rpc), address('gossip', m.gossip)));
+// table adds a card with a row for each member; the function it returns fills
+// the rows, and the note below them.
+function table(root, title, columns) {
+  const rows = h('tbody');
+  const foot = h('p', { class: 'note' });
+  root.append(h('div', { class: 'card' },
+    h('div', { class: 'card-head' }, h('h2', null, title)),
+    h('table', { class: 'stacks', 'aria-label': title },
+      h('thead', null, h('tr', null, [['Node'], ...columns].map(([name, kind]) => h('th', { scope: 'col', class: kind }, name)))),
+      rows),
+    foot));
+  return (model, note) => {
+    const row = (m) => h('tr', null,
+      h('th', { scope: 'row' }, h('span', { class: `dot c${m.colour}${m.up ? '' : ' hollow'}`, 'aria-hidden': 'true' }), m.name, m.name === model.node && aside('this node')),
+      columns.map(([name, kind, content]) => h('td', { 'data-label': name, class: kind }, content(m))));
+    // The numbers change with every answer; rounded, they mostly do not.
+    redrawEach(rows, model.members, (m) => m.id, (m) => [m.colour, m.up, m.trouble, row(m).textContent], row);
+    redraw(foot, note, () => note);
+  };
 }
 
+function disk(vitals) {
+  if (!(vitals?.disk_total_bytes > 0)) return '–';
+  const { disk_free_bytes: free, disk_total_bytes: total, disk_floor_bytes: floor } = vitals;
+  return [`${bytes(free)} of ${bytes(total)} free`, aside(`floor ${bytes(floor)}`),
+    h('span', { class: 'meter disk', 'aria-hidden': 'true', vars: { '--part': String(1 - free / total) } })];
+}
+
+function offset(seconds) {
+  if (!Number.isFinite(seconds)) return '–';
+  const size = Math.abs(seconds);
+  if (size < 0.1) return 'within 0.1 s';
+  return `${size < 10 ? `${size.toFixed(1)} s` : duration(size)} ${seconds > 0 ? 'ahead' : 'behind'}`;
+}
+
+const aside = (text) => h('span', { class: 'quiet' }, ` ${text}`);
 const address = (kind, where) => where ? h('span', null, h('span', { class: 'quiet' }, `${kind} `), h('code', null, where)) : null;
 
 // hintsOf shows for whom the node itself keeps writes; the counts of the others

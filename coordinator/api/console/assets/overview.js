@@ -1,11 +1,13 @@
-// The overview: the ring, the nodes beside it, and four figures.
+// The overview: the charts, the ring with the nodes and the events beside it, and four figures.
 
 import { h, redraw, redrawEach } from './dom.js';
-import { coverage } from './model.js';
 import { drawRing, drawingPoint, orders } from './ring.js';
 import { count, duration, list, number, percent } from './text.js';
+import * as events from './events.js';
+import * as traffic from './traffic.js';
 
-// mount builds the view once; the function it returns shows a model.
+// mount builds the view once; the function it returns shows a model, and the
+// Pollers of health, history and events.
 export function mount(root) {
   const view = { order: 'owner', chosen: '', drawn: null, model: null };
   const figures = h('dl', { class: 'figures' });
@@ -15,13 +17,19 @@ export function mount(root) {
   const switches = Object.entries(orders).map(([order, name]) => h('button', {
     type: 'button', 'data-order': order, onclick: () => { view.order = order; show(view.model); },
   }, name));
+  const trafficCard = h('div', { class: 'card traffic' });
+  const eventCard = h('div', { class: 'card events' });
+  const showTraffic = traffic.mount(trafficCard);
+  const showEvents = events.mount(eventCard);
   root.append(
-    figures,
+    trafficCard,
     h('div', { class: 'ring-and-nodes' },
       h('div', { class: 'card ring-card' },
         h('div', { class: 'card-head' }, h('h2', null, 'Ring'), h('div', { class: 'switch', role: 'group', 'aria-label': 'Order of the partitions' }, switches)),
         stage, readout),
-      h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Nodes')), nodes)));
+      h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Nodes')), nodes),
+      eventCard),
+    figures);
   stage.addEventListener('pointermove', (event) => read(event));
   stage.addEventListener('pointerleave', () => tell(null));
 
@@ -60,16 +68,20 @@ export function mount(root) {
       view.drawn = drawRing(model, view.order);
       return view.drawn.drawing;
     });
-    redrawEach(nodes, model.members, (m) => m.id, (m) => [m.name, m.up, m.alive, m.state, m.settled, m.share, m.pending, m.hints, m.answered, m.transfer, m.draining, m.colour], (m) => nodeItem(m, choose));
+    redrawEach(nodes, model.members, (m) => m.id, (m) => [m.name, m.up, m.trouble, m.state, m.settled, m.share, m.pending, m.hints, m.answered, m.transfer, m.draining, m.colour], (m) => nodeItem(m, choose));
     if (!readout.textContent) tell(null);
     bringOut(model);
   }
-  return show;
+  return (model, polls) => {
+    show(model);
+    showEvents(polls.events);
+    showTraffic(polls);
+  };
 }
 
 function hint(model) {
   if (!model?.layout) return '';
-  return 'Each band is one copy of every partition. Point at the ring to see who owns a partition; choose a node to highlight it.';
+  return 'Each band is one copy of every partition. Point at it for the owners, or choose a node.';
 }
 
 function placeOf(model, partition) {
@@ -79,17 +91,18 @@ function placeOf(model, partition) {
 }
 
 function figuresOf(model) {
-  const c = coverage(model);
+  const owners = model.layout?.owners ?? [];
+  const short = owners.filter((all) => all.length === 0 || all.some((i) => !model.members[i].up)).length;
   const proofs = model.convergence;
   return [
-    c && c.partitions > 0
-      ? ['Partitions with all owners up', percent(c.full, c.partitions), c.full === c.partitions ? `all ${number(c.partitions)}` : count(c.partitions - c.full, 'is short', 'are short'), c.dark + c.minority > 0 ? 'bad' : c.short > 0 ? 'warn' : '']
-      : ['Partitions with all owners up', '–', 'not known', ''],
-    ['Hints waiting', number(model.hints), model.hints === 0 ? 'no write waits for a node' : `at ${count(model.members.filter((m) => m.hints > 0).length, 'node', 'nodes')}`, model.hints > 0 ? 'warn' : ''],
-    ['Settling', number(model.members.reduce((sum, m) => sum + m.pending, 0)), settlingNote(model), ''],
+    owners.length > 0
+      ? ['Partitions with all owners up', percent(owners.length - short, owners.length), short === 0 ? `all ${number(owners.length)}` : count(short, 'lacks an owner', 'lack an owner')]
+      : ['Partitions with all owners up', '–', 'not known'],
+    ['Hints waiting', number(model.hints), model.hints === 0 ? 'no write waits for a node' : `at ${count(model.members.filter((m) => m.hints > 0).length, 'node', 'nodes')}`],
+    ['Settling', number(model.members.reduce((sum, m) => sum + m.pending, 0)), settlingNote(model)],
     proofs
-      ? ['Copies proven equal', percent(proofs.pairs_total - proofs.stale, proofs.pairs_total), proofNote(proofs), '']
-      : ['Copies proven equal', '–', 'not known yet', ''],
+      ? ['Copies proven equal', percent(proofs.pairs_total - proofs.stale, proofs.pairs_total), proofNote(proofs)]
+      : ['Copies proven equal', '–', 'not known yet'],
   ];
 }
 
@@ -104,15 +117,15 @@ function proofNote(c) {
   return `${count(c.stale, 'pair', 'pairs')} to compare`;
 }
 
-function figure([name, value, note, level]) {
-  return h('div', { class: `figure ${level}` }, h('dt', null, name), h('dd', null, h('b', null, value), h('span', null, note)));
+function figure([name, value, note]) {
+  return h('div', { class: 'figure' }, h('dt', null, name), h('dd', null, h('b', null, value), h('span', null, note)));
 }
 
 // statusOf is a node's state in a word or two, and how bad that is.
 export function statusOf(m) {
-  if (!m.alive) return ['down', 'bad'];
-  if (!m.up) return ['no answer', 'bad'];
-  if (m.draining) return ['stopping', 'warn'];
+  if (m.trouble) return m.trouble;
+  if (!m.up) return ['not reached', 'warn'];
+  if (m.draining) return ['stopping', 'info'];
   if (m.state === 'joining') return ['joining', 'info'];
   if (m.state === 'leaving') return ['leaving', 'info'];
   if (m.pending > 0) return ['settling', 'info'];

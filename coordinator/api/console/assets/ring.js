@@ -121,10 +121,9 @@ function labels(model, sequence, turn) {
     const x = centre.x + labelRadius * Math.sin(angle);
     const y = centre.y - labelRadius * Math.cos(angle);
     const anchor = Math.abs(Math.sin(angle)) < 0.25 ? 'middle' : Math.sin(angle) > 0 ? 'start' : 'end';
-    const notes = [m.up ? '' : 'down', m.pending ? `settling ${number(m.pending)}` : '', m.hints ? `holds ${count(m.hints, 'hint', 'hints')}` : ''].filter(Boolean);
-    return [svg('text', { class: `label of-${i}${m.up ? '' : ' down'}`, x, y: y + 4 - (notes.length ? 6 + 8 * Math.cos(angle) : 0), 'text-anchor': anchor },
+    return [svg('text', { class: `label of-${i}${m.up ? '' : ' down'}`, x, y: y + 5 - (m.up ? 0 : 6 + 10 * Math.cos(angle)), 'text-anchor': anchor },
       svg('tspan', { class: 'label-name' }, clip(m.name, 16)),
-      notes.length ? svg('tspan', { class: 'label-note', x, dy: 15 }, notes.join(' · ')) : null)];
+      m.up ? null : svg('tspan', { class: 'label-note', x, dy: 18 }, 'down'))];
   });
 }
 

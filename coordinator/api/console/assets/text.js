@@ -7,6 +7,13 @@ export function number(n) {
   return Number.isFinite(n) ? whole.format(n) : '–';
 }
 
+const short = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
+
+// measure is a rate or the like in three digits: 0.25, 118, 12.4K.
+export function measure(n) {
+  return Number.isFinite(n) ? short.format(n) : '–';
+}
+
 export function count(n, one, many) {
   return `${number(n)} ${n === 1 ? one : many}`;
 }
@@ -67,6 +74,11 @@ export function time(iso) {
   const today = t.toDateString() === new Date().toDateString();
   const day = today ? 'today' : `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())}`;
   return `${day} ${two(t.getHours())}:${two(t.getMinutes())}:${two(t.getSeconds())}`;
+}
+
+// clock is time without the word "today".
+export function clock(moment) {
+  return time(moment).replace('today ', '');
 }
 
 export function clip(text, most) {

@@ -1,0 +1,168 @@
+// The charts of /v1/history, with a mark where each finding began. They are
+// drawn by uPlot, which index.html loads.
+
+import { h, redraw } from './dom.js';
+import { labelOf } from './model.js';
+import { byName, clip, clock, measure } from './text.js';
+
+const spans = [[600, '10 min'], [3600, '1 hour']];
+const shortestSeconds = 120;
+const fontFamily = 'system-ui, sans-serif';
+
+// The lines of one chart differ in their dashes as well as in colour.
+const charts = [
+  { title: 'Requests/s', lines: [{ column: 'reads', name: 'reads', colour: '--c0' }, { column: 'writes', name: 'writes', colour: '--c1', dashed: true }] },
+  { title: 'Errors/s', lines: [{ column: 'errors', name: 'status 5xx', colour: '--bad' }] },
+  { title: 'Latency, ms', lines: [{ column: 'p50_ms', name: 'p50', colour: '--c0' }, { column: 'p99_ms', name: 'p99', colour: '--c1', dashed: true }] },
+];
+
+// mount fills a card; the function it returns shows the Pollers of health,
+// history and events.
+export function mount(card) {
+  let latest = null;
+  let span = 3600;
+  const scope = h('select', { id: 'traffic-scope', 'aria-label': 'Whose traffic', onchange: () => show(latest) });
+  const switches = spans.map(([seconds, name]) => h('button', { type: 'button', value: seconds, onclick: () => { span = seconds; show(latest); } }, name));
+  const caption = h('p', { class: 'chart-caption' });
+  const drawn = charts.map((chart) => new Chart(chart, tell));
+  card.append(
+    h('div', { class: 'card-head' }, h('h2', null, 'Traffic'), caption,
+      h('div', { class: 'controls' }, scope, h('div', { class: 'switch', role: 'group', 'aria-label': 'Time span' }, switches))),
+    h('div', { class: 'charts' }, drawn.map((c) => c.element)));
+
+  // tell says which moment the legends are about, and what began near it.
+  function tell(seconds, marks = []) {
+    const { data, error } = latest.history;
+    if (error) caption.textContent = `Could not be loaded: ${error.message}`;
+    else caption.textContent = data ? [`at ${clock(seconds * 1000)}`, ...marks.map((m) => m.text)].join(' · ') : 'Loading …';
+  }
+
+  function show(polls) {
+    latest = polls;
+    const history = polls.history.data;
+    const names = Object.keys(history?.nodes ?? {}).map((name) => ({ name })).sort(byName);
+    const chosen = scope.value;
+    redraw(scope, names, () => [h('option', { value: '' }, 'All nodes'), names.map(({ name }) => h('option', { value: name, selected: name === chosen }, name))]);
+    for (const b of switches) b.setAttribute('aria-pressed', String(Number(b.value) === span));
+    if (!history) {
+      tell();
+      return;
+    }
+    // A value is drawn at the end of its step.
+    const times = history.cluster.reads.map((_, i) => secondsOf(history.start) + (i + 1) * history.step_seconds);
+    const to = times.at(-1) + 2 * history.step_seconds; // findings are newer than the last full step
+    // The first minutes of a cluster are not squeezed into a corner.
+    const first = times[history.cluster.reads.findIndex((v) => v !== null)] ?? to;
+    const from = Math.max(to - span, Math.min(first, to - shortestSeconds));
+    const marks = marksOf(polls.health.data, polls.events.data).filter((m) => m.at >= from && m.at <= to);
+    for (const c of drawn) c.show({ times, traffic: history.nodes?.[scope.value] ?? history.cluster, from, to, marks });
+  }
+  return show;
+}
+
+const secondsOf = (time) => Date.parse(time) / 1000;
+
+// marksOf lists the onsets of the current findings, worst first, and without a
+// label those of the faults that are over.
+function marksOf(health, events) {
+  const current = (health.findings ?? []).filter((f) => f.severity !== 'note')
+    .map((f) => ({ at: secondsOf(f.since), text: f.summary, label: `${clip(f.subject, 16)} ${labelOf(f)}`.trim() }));
+  const past = (events?.events ?? []).filter((e) => e.kind === 'fault').map((e) => ({ at: secondsOf(e.at), text: e.text }));
+  return [...current, ...past.filter((p) => !current.some((c) => Math.abs(c.at - p.at) < 2))];
+}
+
+// Chart is one plot with its legend. The style sheet gives it its size before
+// there is any data.
+class Chart {
+  constructor({ title, lines }, tell) {
+    Object.assign(this, { title, lines, tell, plot: null, view: null });
+    this.values = lines.map(() => h('b', null, '–'));
+    this.stage = h('div', { class: 'plot', role: 'img', 'aria-label': title });
+    this.element = h('figure', { class: 'chart' },
+      h('figcaption', null, h('h3', null, title), lines.map((line, i) => h('span', { class: 'series' },
+        h('span', { class: line.dashed ? 'stroke dashed' : 'stroke', vars: { '--own': `var(${line.colour})` } }), line.name, this.values[i]))),
+      this.stage);
+    new ResizeObserver(() => this.stage.clientWidth > 0 && this.plot?.setSize(this.size())).observe(this.stage);
+    matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.plot?.redraw());
+  }
+
+  show(view) {
+    this.view = view;
+    const data = [view.times, ...this.lines.map((line) => view.traffic[line.column])];
+    if (this.plot) this.plot.setData(data);
+    else this.plot = new uPlot(this.options(), data, this.stage);
+    const peaks = this.lines.map((line, i) => `${line.name} up to ${measure(Math.max(...data[i + 1].filter((v, k) => v !== null && view.times[k] >= view.from)))}`);
+    const onsets = view.marks.filter((m) => m.label).map((m) => `${m.label} since ${clock(m.at * 1000)}`);
+    this.stage.setAttribute('aria-label', `${this.title}: ${[...peaks, ...onsets].join('; ')}`);
+    this.read(this.plot);
+  }
+
+  size() {
+    return { width: this.stage.clientWidth, height: this.stage.clientHeight };
+  }
+
+  colour(name) {
+    return getComputedStyle(this.stage).getPropertyValue(name);
+  }
+
+  options() {
+    const axis = { font: `11px ${fontFamily}`, stroke: () => this.colour('--quiet'), ticks: { show: false } };
+    return {
+      ...this.size(),
+      padding: [20, 16, 0, 0],
+      legend: { show: false },
+      cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: 'traffic' } },
+      scales: {
+        x: { range: () => [this.view.from, this.view.to] },
+        y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.15 : 1] },
+      },
+      axes: [
+        { ...axis, size: 24, space: 56, incrs: [60, 120, 300, 600, 900, 1800], grid: { show: false }, values: '{HH}:{mm}' },
+        { ...axis, size: 40, space: 24, grid: { width: 1, stroke: () => this.colour('--line') }, values: (_plot, ticks) => ticks.map(measure) },
+      ],
+      series: [{}, ...this.lines.map((line) => ({
+        width: 1.75,
+        stroke: () => this.colour(line.colour),
+        dash: line.dashed ? [5 * devicePixelRatio, 3 * devicePixelRatio] : [],
+        points: { show: false, size: 4, fill: () => this.colour(line.colour), filter: (plot, i) => isolated(plot.data[i]) },
+      }))],
+      hooks: { draw: [(plot) => this.drawMarks(plot)], setCursor: [(plot) => this.read(plot)] },
+    };
+  }
+
+  // read puts the values under the pointer into the legend, or else the latest.
+  read(plot) {
+    const { idx, left } = plot.cursor;
+    const step = idx ?? this.view.times.length - 1;
+    this.values.forEach((value, i) => { value.textContent = measure(plot.data[i + 1][step]); });
+    this.tell(this.view.times[step], this.view.marks.filter((m) => left >= 0 && Math.abs(plot.valToPos(m.at, 'x') - left) < 6));
+  }
+
+  drawMarks(plot) {
+    const { ctx: pen, bbox: box } = plot;
+    const px = uPlot.pxRatio;
+    const labelled = [];
+    pen.save();
+    Object.assign(pen, { font: `600 ${11 * px}px ${fontFamily}`, textAlign: 'left', textBaseline: 'bottom', lineWidth: px, fillStyle: this.colour('--ink') });
+    for (const { at, label } of this.view.marks) {
+      const x = Math.round(plot.valToPos(at, 'x', true)) + px / 2;
+      pen.strokeStyle = this.colour(label ? '--ink' : '--quiet');
+      pen.setLineDash(label ? [] : [px, 3 * px]);
+      pen.stroke(new Path2D(`M${x} ${box.top - 3 * px}V${box.top + box.height}`));
+      if (!label) continue;
+      const { width } = pen.measureText(label);
+      const left = Math.max(0, Math.min(x - width / 2, pen.canvas.width - width));
+      const right = left + width + 8 * px;
+      if (labelled.some(([l, r]) => left < r && l < right)) continue; // a worse finding has the place
+      labelled.push([left, right]);
+      pen.fillText(label, left, box.top - 4 * px);
+    }
+    pen.restore();
+  }
+}
+
+// isolated lists the values between two gaps, which no line would show.
+function isolated(values) {
+  const known = (i) => Number.isFinite(values[i]);
+  return [...values.keys()].filter((i) => known(i) && !known(i - 1) && !known(i + 1));
+}
