@@ -72,6 +72,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
 		case <-r.Context().Done():
+			return
 		}
 	}
 	switch r.URL.Path {

@@ -62,7 +62,7 @@ function table(root, title, columns) {
 function disk(vitals) {
   if (!(vitals?.disk_total_bytes > 0)) return '–';
   const { disk_free_bytes: free, disk_total_bytes: total, disk_floor_bytes: floor } = vitals;
-  return [`${bytes(free)} of ${bytes(total)} free`, aside(`floor ${bytes(floor)}`),
+  return [`${bytes(free)} of ${bytes(total)} free`, aside(`(floor ${bytes(floor)})`),
     h('span', { class: 'meter disk', 'aria-hidden': 'true', vars: { '--part': String(1 - free / total) } })];
 }
 
@@ -73,7 +73,7 @@ function offset(seconds) {
   return `${size < 10 ? `${size.toFixed(1)} s` : duration(size)} ${seconds > 0 ? 'ahead' : 'behind'}`;
 }
 
-const aside = (text) => h('span', { class: 'quiet' }, ` ${text}`);
+const aside = (text) => [' ', h('span', { class: 'quiet aside' }, text)];
 const address = (kind, where) => where ? h('span', null, h('span', { class: 'quiet' }, `${kind} `), h('code', null, where)) : null;
 
 // hintsOf shows for whom the node itself keeps writes; the counts of the others

@@ -3,7 +3,7 @@
 // the partitions that are being copied to a new owner.
 
 import { svg } from './dom.js';
-import { clip, count, number } from './text.js';
+import { count, number } from './text.js';
 
 const width = 520;
 const height = 440;
@@ -13,6 +13,7 @@ const inner = 104;
 const gap = 2;
 const settlingBand = { from: 168, to: 176 };
 const labelRadius = 190;
+const letterWidth = 11.5; // of a label, roughly
 
 // Orders of the partitions along the ring: as the hash has them, or those of
 // the same owners beside each other, which shows shares and neighbours.
@@ -122,10 +123,13 @@ function labels(model, sequence, turn) {
     const y = centre.y - labelRadius * Math.cos(angle);
     const anchor = Math.abs(Math.sin(angle)) < 0.25 ? 'middle' : Math.sin(angle) > 0 ? 'start' : 'end';
     return [svg('text', { class: `label of-${i}${m.up ? '' : ' down'}`, x, y: y + 5 - (m.up ? 0 : 6 + 10 * Math.cos(angle)), 'text-anchor': anchor },
-      svg('tspan', { class: 'label-name' }, clip(m.name, 16)),
+      svg('tspan', { class: 'label-name' }, ending(m.name, anchor === 'middle' ? 10 : Math.floor(Math.min(x, width - x) / letterWidth))),
       m.up ? null : svg('tspan', { class: 'label-note', x, dy: 18 }, 'down'))];
   });
 }
+
+// ending shortens a name from the front: those of nodes tend to differ at the end.
+const ending = (name, most) => (name.length <= most ? name : `…${name.slice(1 - most)}`);
 
 function describe(model) {
   const share = (m) => `${m.name}: ${m.up ? 'up' : 'down'}, owns ${count(m.settled, 'partition', 'partitions')}${m.pending ? `, ${m.pending} settling` : ''}${m.hints ? `, holds ${m.hints} hints` : ''}`;

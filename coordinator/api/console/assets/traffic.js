@@ -122,6 +122,7 @@ class Chart {
       ],
       series: [{}, ...this.lines.map((line) => ({
         width: 1.75,
+        pxAlign: 0,
         stroke: () => this.colour(line.colour),
         dash: line.dashed ? [5 * devicePixelRatio, 3 * devicePixelRatio] : [],
         points: { show: false, size: 4, fill: () => this.colour(line.colour), filter: (plot, i) => isolated(plot.data[i]) },
