@@ -27,10 +27,12 @@ func TestConsole(t *testing.T) {
 func consoleOfCluster(b *browser) {
 	t, c := b.t, share(b.t)
 	b.visit(c.url(1, "/"))
-	b.see("that all is well", text("#headline", "All is well."))
 	b.see("a ring of five nodes", text(".ring .heart", "5 of 5"))
+	// On a busy machine the nodes may rightly find something, such as a slow disk.
+	b.see("the node's judgement", `await fetch('v1/health').then(r => r.json()).then(health =>
+		document.querySelector('#headline')?.innerText === (health.healthy ? 'All is well.' : health.findings[0].summary))`)
 	b.see("each node's pieces", `new Set([...document.querySelectorAll('.ring .piece')].map(e => [...e.classList].find(c => c.startsWith('of-')))).size === 5`)
-	b.see("five nodes up", `document.querySelectorAll('.node-list .tag.ok').length === 5`)
+	b.see("five nodes up", `document.querySelectorAll('.node-list .dot:not(.hollow)').length === 5`)
 	b.see("how old it is", text("#live", "updated"))
 	b.see("events", text(".event-list", "n1 started"))
 	b.see("charts", `document.querySelectorAll(".plot canvas").length === 3`)

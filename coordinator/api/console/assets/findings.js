@@ -62,9 +62,10 @@ function addressed(text) {
   return /^starling (?!serve\b)/.test(text) && location.host !== defaultEndpoint ? `${text} --endpoint ${location.host}` : text;
 }
 
-// command wraps between words: left to itself, a browser breaks --data-dir at a hyphen.
+// command wraps between words, and keeps a flag with its value. Left to itself, a
+// browser breaks --data-dir at a hyphen.
 function command(text) {
-  return h('div', { class: 'command' }, h('code', null, text.split(' ').map((word, i) => [i > 0 && ' ', h('span', null, word)])), copyButton(text));
+  return h('div', { class: 'command' }, h('code', null, text.split(/(?<!--\S+) | (?=--)/).map((word, i) => [i > 0 && ' ', h('span', null, word)])), copyButton(text));
 }
 
 function copyButton(text) {

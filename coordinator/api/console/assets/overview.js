@@ -27,7 +27,7 @@ export function mount(root) {
       h('div', { class: 'card ring-card' },
         h('div', { class: 'card-head' }, h('h2', null, 'Ring'), h('div', { class: 'switch', role: 'group', 'aria-label': 'Order of the partitions' }, switches)),
         stage, readout),
-      h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Nodes')), nodes),
+      h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Nodes'), h('small', { class: 'quiet' }, 'share of all copies')), nodes),
       eventCard),
     figures);
   stage.addEventListener('pointermove', (event) => read(event));
@@ -96,7 +96,7 @@ function figuresOf(model) {
   const proofs = model.convergence;
   return [
     owners.length > 0
-      ? ['Partitions with all owners up', percent(owners.length - short, owners.length), short === 0 ? `all ${number(owners.length)}` : count(short, 'lacks an owner', 'lack an owner')]
+      ? ['Partitions with all owners up', percent(owners.length - short, owners.length), short === 0 ? `all ${number(owners.length)}` : count(short, 'has an owner down', 'have an owner down')]
       : ['Partitions with all owners up', '–', 'not known'],
     ['Hints waiting', number(model.hints), model.hints === 0 ? 'no write waits for a node' : `at ${count(model.members.filter((m) => m.hints > 0).length, 'node', 'nodes')}`],
     ['Settling', number(model.members.reduce((sum, m) => sum + m.pending, 0)), settlingNote(model)],

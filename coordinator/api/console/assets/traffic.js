@@ -114,7 +114,7 @@ class Chart {
       cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: 'traffic' } },
       scales: {
         x: { range: () => [this.view.from, this.view.to] },
-        y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.15 : 1] },
+        y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.15)] }, // one error is no mountain
       },
       axes: [
         { ...axis, size: 24, space: 56, incrs: [60, 120, 300, 600, 900, 1800], grid: { show: false }, values: '{HH}:{mm}' },
