@@ -238,6 +238,8 @@ func consoleShowsFindings(b *browser) {
 	b.see("no markup", `document.querySelectorAll('main img').length === 0`)
 	b.see("all nodes", `document.querySelectorAll('.node-list li').length === 12`)
 	b.inspect("bounds")
+	b.eval(`Object.assign(document.querySelector('.command code').style, {whiteSpace: 'nowrap', color: '#444'}), null`, nil)
+	b.see("that flaws would be noticed", `/cut off.*contrast/.test(flaws(360))`)
 	b.pick("#traffic-scope", "n5")
 	b.see("the reads of one node", text(".chart", "700"))
 	b.pick("#event-kind", "fault")
