@@ -59,12 +59,12 @@ func TestConsoleFaults(t *testing.T) {
 			var shown []string
 			for i, fault := range strings.Split(name, "-") {
 				node := 3 + i
-				mend, err := faults[fault].Strike(t.Context(), c.site(), node)
+				repair, err := faults[fault].Strike(t.Context(), c.site(), node)
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer func() {
-					if err := mend(t.Context()); err != nil {
+					if err := repair(t.Context()); err != nil {
 						t.Error(err)
 					}
 				}()

@@ -45,9 +45,9 @@ var Faults = []Fault{
 	{"damaged", "bytes of its tables are overwritten", "CorruptionDetected", damaged},
 }
 
-// Strike makes the fault at a node, and returns what mends it. The cluster must be under
+// Strike makes the fault at a node, and returns what repairs it. The cluster must be under
 // load: some faults act only once a request meets them.
-func (f Fault) Strike(ctx context.Context, c *Cluster, node int) (mend func(context.Context) error, err error) {
+func (f Fault) Strike(ctx context.Context, c *Cluster, node int) (repair func(context.Context) error, err error) {
 	s := f.steps(victim{c, node})
 	tidy := func(ctx context.Context) error {
 		if s.tidy == nil {
@@ -61,7 +61,7 @@ func (f Fault) Strike(ctx context.Context, c *Cluster, node int) (mend func(cont
 	if err := s.strike(ctx); err != nil {
 		return nil, errors.Join(err, tidy(ctx))
 	}
-	return func(ctx context.Context) error { return errors.Join(s.mend(ctx), tidy(ctx)) }, nil
+	return func(ctx context.Context) error { return errors.Join(s.repair(ctx), tidy(ctx)) }, nil
 }
 
 // victim is the node of a cluster that is struck.

@@ -36,8 +36,11 @@ export function mount(root) {
     readout.textContent = c ? `Partition ${number(c.partition)}, ${group.a} and ${group.b}: ${inWords(c)}` : '';
   }
 
+  let shownDoc = null;
   return (model, poll) => {
     const doc = model.convergence;
+    if (doc && doc === shownDoc) return; // painting thousands of cells is not cheap
+    shownDoc = doc;
     redraw(summary, [doc ? [doc.converged, doc.stale, doc.unproven, doc.pairs_total, doc.unreachable, doc.filling, doc.hints, doc.oldest_proof_seconds] : poll.error?.message ?? null], () => summaryOf(doc, poll));
     redraw(deletes, [doc?.tombstones, doc?.purge_blockers], () => deletesOf(doc));
     const groups = doc?.pairs ? pairGroups(doc.pairs) : null;

@@ -87,10 +87,11 @@ class Chart {
   }
 
   show(view) {
+    const unchanged = view.traffic === this.view?.traffic && view.from === this.view.from && JSON.stringify(view.marks) === JSON.stringify(this.view.marks);
     this.view = view;
     const data = [view.times, ...this.lines.map((line) => view.traffic[line.column])];
-    if (this.plot) this.plot.setData(data);
-    else this.plot = new uPlot(this.options(), data, this.stage);
+    if (!this.plot) this.plot = new uPlot(this.options(), data, this.stage);
+    else if (!unchanged) this.plot.setData(data);
     const peaks = this.lines.map((line, i) => `${line.name} up to ${measure(Math.max(...data[i + 1].filter((v, k) => v !== null && view.times[k] >= view.from)))}`);
     const onsets = view.marks.filter((m) => m.label).map((m) => `${m.label} since ${clock(m.at * 1000)}`);
     this.stage.setAttribute('aria-label', `${this.title}: ${[...peaks, ...onsets].join('; ')}`);
