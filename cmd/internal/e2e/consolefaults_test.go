@@ -43,10 +43,6 @@ func (b *browser) seeSteps(n int) {
 
 // The console names every real fault, alone and in pairs, and says what to do.
 func TestConsoleFaults(t *testing.T) {
-	findings := map[string]string{
-		"dead": "NodeDown", "stopped": "NodeStopped", "hanging": "NodeDown", "slow": "NodeSlow", "clock": "ClockSkew", "full": "DiskFull",
-		"descriptors": "FileDescriptorsLow", "cut": "PeerUnreachable", "restored": "DataDirectoryOutdated", "damaged": "CorruptionDetected",
-	}
 	scenes := []string{"full-dead", "clock-slow", "stopped-dead"}
 	faults := map[string]lab.Fault{}
 	for _, f := range lab.Faults {
@@ -68,7 +64,7 @@ func TestConsoleFaults(t *testing.T) {
 						t.Error(err)
 					}
 				}()
-				shown = append(shown, text(fmt.Sprintf("#findings [data-key^='%s n%d']", findings[fault], node), "What to do"))
+				shown = append(shown, text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
 			}
 			b.see("a finding for each fault", strings.Join(shown, " && "))
 			b.inspect(name)
