@@ -116,7 +116,7 @@ monitoring: ## render the rules, the dashboards, docs/metrics.md and the list of
 	$(GO) test ./cmd/internal/monitoring -run TestFilesAreRendered -update
 
 .PHONY: console-shots console-picture
-console-shots: ## make each fault; have Chromium check the console and photograph it into SHOTS (bin/shots)
+console-shots: ## make each fault; check status, doctor, alerts and the console, and photograph that into SHOTS (bin/shots)
 	mkdir -p $(SHOTS)
 	CONSOLE_SHOTS=$(abspath $(SHOTS)) $(GO) test ./cmd/internal/e2e -run '^TestConsole(Faults)?$$' -count 1 -timeout 30m -v $(TESTFLAGS)
 console-picture: ## take docs/console.png, the README's picture, anew

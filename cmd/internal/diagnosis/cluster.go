@@ -67,9 +67,12 @@ func (j *judge) quorums() {
 		if fallbacks {
 			impact = "Fallbacks take most writes of these keys as hints, which reads may miss until there is space. Writes with sloppy=false fail."
 		}
-		j.find(writesRefused, "", "%s of the keys have no majority of owners that can store a value.", percent(unwritable, all)).
+		f := j.find(writesRefused, "", "%s of the keys have no majority of owners that can store a value.", percent(unwritable, all)).
 			means(impact, j.failures()).
 			do(fmt.Sprintf("Free disk space at %s.", words.List(full)), "")
+		if len(down) > 0 {
+			f.do(fmt.Sprintf("Bring back %s.", words.List(down)), "")
+		}
 	}
 }
 

@@ -89,8 +89,9 @@ type judge struct {
 	nodes, reporters []*node
 	byID             map[ring.NodeID]*node
 	// traffic is the recent traffic of all reporters.
-	traffic traffic.Counts
-	found   []*finding
+	traffic     traffic.Counts
+	found       []*finding
+	toldOfHints bool
 }
 
 func newJudge(t *Tracker, now time.Time, c Cluster) *judge {

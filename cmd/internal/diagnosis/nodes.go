@@ -60,15 +60,16 @@ func (j *judge) absence(n *node) {
 	f.means(j.reassure("Reads and writes at quorum go on through the other nodes."), "Clients of "+n.Name+" must use another node.", j.hints())
 }
 
-// hints says how many writes wait for their owners, if any do.
+// hints says how many writes wait for their owners, if any do and that was not said yet.
 func (j *judge) hints() string {
 	var count int64
 	for _, n := range j.reporters {
 		count += n.report.Hints
 	}
-	if count == 0 {
+	if count == 0 || j.toldOfHints {
 		return ""
 	}
+	j.toldOfHints = true
 	return fmt.Sprintf("The cluster keeps %s as %s, to be delivered later.", words.Count(count, "write"), words.Form(count, "a hint", "hints"))
 }
 

@@ -13,9 +13,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"starling/cmd/internal/lab"
 	"starling/cmd/internal/load"
+	"starling/cmd/internal/monitoring"
 )
 
 // The tests in this file take minutes. They run with make console-shots and make console-picture.
@@ -41,7 +43,21 @@ func (b *browser) seeSteps(n int) {
 	b.see(fmt.Sprint(n, " steps of history"), fmt.Sprintf(`(await (await fetch('v1/history')).json()).cluster.reads.filter(v => v !== null).length >= %d`, n))
 }
 
-// The console names every real fault, alone and in pairs, and says what to do.
+// wantNamed wants the commands and the alerts to show a finding about a node.
+func (c *cluster) wantNamed(p *prometheus, finding string, node int) {
+	c.t.Helper()
+	for _, command := range []string{"status", "doctor"} {
+		if out := c.starling(4, 2, command); !strings.Contains(out, "("+finding+" since ") {
+			c.t.Errorf("%s does not name %s:\n%s", command, finding, out)
+		}
+	}
+	eventually(c.t, "one alert "+finding, func() bool {
+		n, _ := p.sum(fmt.Sprintf(`ALERTS{alertstate="firing",alertname=%q,subject=~"n%d.*"}`, finding, node))
+		return n == 1
+	})
+}
+
+// The console, the commands and the alerts name every real fault, alone and in pairs.
 func TestConsoleFaults(t *testing.T) {
 	scenes := []string{"full-dead", "clock-slow", "stopped-dead"}
 	faults := map[string]lab.Fault{}
@@ -51,6 +67,7 @@ func TestConsoleFaults(t *testing.T) {
 	for _, name := range scenes {
 		t.Run(name, func(t *testing.T) {
 			b, c := scene(t)
+			p := c.watch(monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}, 2)
 			b.seeSteps(1)
 			var shown []string
 			for i, fault := range strings.Split(name, "-") {
@@ -67,6 +84,9 @@ func TestConsoleFaults(t *testing.T) {
 				shown = append(shown, text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
 			}
 			b.see("a finding for each fault", strings.Join(shown, " && "))
+			for i, fault := range strings.Split(name, "-") {
+				c.wantNamed(p, faults[fault].Finding, 3+i)
+			}
 			b.inspect(name)
 			b.click("nav [data-view=nodes]")
 			b.see("that n3 is marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)

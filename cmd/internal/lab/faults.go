@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"starling/client"
@@ -36,6 +37,7 @@ var Faults = []Fault{
 	{"dead", "killed, and started again", "NodeDown", byVerbs("kill", "start")},
 	{"stopped", "told to stop, and started again", "NodeStopped", byVerbs("stop", "start")},
 	{"hanging", "its process stands still, with all connections open", "NodeDown", byVerbs("pause", "resume")},
+	{"freezing", "its process stands still seven eighths of the time", "ProcessStandstill", freezing},
 	{"slow", "answers other nodes 300 ms late", "NodeSlow", byRestart("STARLING_TEST_REPLICA_DELAY=300ms")},
 	{"clock", "its clock is an hour ahead", "ClockSkew", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
 	{"full", "its disk has less free space than it must leave", "DiskFull", full},
@@ -132,6 +134,21 @@ func byVerbs(strike, repair string) func(victim) steps {
 
 func byRestart(setting string) func(victim) steps {
 	return func(v victim) steps { return steps{strike: v.restart(setting), repair: v.restart()} }
+}
+
+// freezing suspends the process for 0.7 s at a time: too briefly for its peers to give it up.
+func freezing(v victim) steps {
+	const cycle = `trap 'kill -CONT "$pid"; exit 0' TERM; pid=$(cat "$0")
+		while kill -STOP "$pid"; do sleep 0.7; kill -CONT "$pid"; sleep 0.1; done`
+	freezer := exec.Command("sh", "-c", cycle, filepath.Join(v.Dir(v.node), "pid"))
+	thaw := func(context.Context) error {
+		if freezer.Process == nil || freezer.ProcessState != nil {
+			return nil
+		}
+		return errors.Join(freezer.Process.Signal(syscall.SIGTERM), freezer.Wait())
+	}
+	// The restart ends the finding, which would otherwise linger and hide that of the next fault.
+	return steps{strike: func(context.Context) error { return freezer.Start() }, repair: inTurn(thaw, v.restart()), tidy: thaw}
 }
 
 func full(v victim) steps {
