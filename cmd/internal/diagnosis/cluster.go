@@ -55,9 +55,9 @@ func (j *judge) quorums() {
 		if none > 0 {
 			impact += fmt.Sprintf(" %s of the keys have no owner up, and cannot be read at all.", percent(none, all))
 		}
-		f := j.find(partitionsWithoutQuorum, "", "%s of the keys have no majority of their owners up.", percent(minority, all)).means(impact, j.failures())
+		f := j.find(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.", percent(minority, all)).means(impact, j.failures())
 		if len(down) > 0 {
-			f.do(fmt.Sprintf("Bring back %s. Remove no node meanwhile: it may have the only copy of a write.", words.List(down)), "")
+			f.do(fmt.Sprintf("Bring back %s. Give up no node whose disk still exists: it may have the only copy of a write.", words.List(down)), "")
 		} else {
 			f.do("Their owners were removed. See what is left of them:", "starling cluster plan")
 		}
@@ -67,7 +67,7 @@ func (j *judge) quorums() {
 		if fallbacks {
 			impact = "Fallbacks take most writes of these keys as hints, which reads may miss until there is space. Writes with sloppy=false fail."
 		}
-		f := j.find(writesRefused, "", "%s of the keys have no majority of owners that can store a value.", percent(unwritable, all)).
+		f := j.find(writesRefused, "", "For %s of the keys, most owners are full or down.", percent(unwritable, all)).
 			means(impact, j.failures()).
 			do(fmt.Sprintf("Free disk space at %s.", words.List(full)), "")
 		if len(down) > 0 {

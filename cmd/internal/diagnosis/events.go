@@ -128,7 +128,7 @@ func (t *Tracker) noteFindings(now time.Time, shown []*finding) {
 			return o.kind == nodeIsolated || o.Subject == f.Subject && slices.Contains(absences, o.kind)
 		})
 		if f.Fault() && !among(shown, f) && !superseded {
-			t.note(now, client.EventRepair, "Over after %s: %s", words.Duration(now.Sub(f.onset)), f.Summary)
+			t.note(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
 		}
 	}
 	for _, f := range shown {

@@ -34,14 +34,14 @@ func (j *judge) absence(n *node) {
 	case Outdated:
 		f = j.find(dataDirectoryOutdated, n.Name, "%s refuses to start: its data directory is an older copy.", n.Name).
 			do("If you still have its current directory, start it with that.", "").
-			do("Otherwise start it empty, with its usual addresses; the other owners fill it:", j.replaceCommand(n))
+			do("Otherwise start it empty, and the other owners fill it. Add its usual settings to this:", j.replaceCommand(n))
 	case Usurped:
 		f = j.find(dataDirectoryLost, n.Name, "%s is gone: a node without its data answers at %s.", n.Name, n.RPC).
 			do("If its disk is only not mounted, stop that node, mount the disk and start it again.", "")
 		if heirs := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.up() }); len(heirs) > 0 {
 			f.do("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.Shell(n.Name), words.Shell(heirs[0])))
 		} else {
-			f.do("If the disk is lost, restart that node as its replacement:", j.replaceCommand(n))
+			f.do("If the disk is lost, restart that node as its replacement. Add its usual settings to this:", j.replaceCommand(n))
 		}
 	case Refused:
 		f = j.find(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
@@ -55,7 +55,7 @@ func (j *judge) absence(n *node) {
 	case n.State == state.Joining:
 		f.do("If it will not come back, remove it:", "starling cluster remove "+words.Shell(n.Name))
 	default:
-		f.do("Only if its disk is lost for good, start a new node in its place:", j.replaceCommand(n))
+		f.do("Only if its disk is lost for good, start a new node in its place. Add its usual settings to this:", j.replaceCommand(n))
 	}
 	f.means(j.reassure("Reads and writes at quorum go on through the other nodes."), "Clients of "+n.Name+" must use another node.", j.hints())
 }
@@ -70,7 +70,7 @@ func (j *judge) hints() string {
 		return ""
 	}
 	j.toldOfHints = true
-	return fmt.Sprintf("The cluster keeps %s as %s, to be delivered later.", words.Count(count, "write"), words.Form(count, "a hint", "hints"))
+	return fmt.Sprintf("Other nodes keep missed writes as hints, %d so far.", count)
 }
 
 // standstill finds a process that keeps freezing. While it is frozen it is silent, and what it
@@ -113,7 +113,7 @@ func (j *judge) asSeenByOthers(n *node) {
 		j.find(nodeSlow, n.Name, "%s is slow: it takes %s to answer other nodes.", n.Name, words.Duration(slices.Min(delays))).after(2*time.Second).
 			means(j.reassure("Most requests at quorum do not wait for it."), "Those with consistency=all do.").
 			do("Check the CPU load and the network of its machine.", "").
-			do("Before you restart it:", "starling safe-to-stop "+words.Shell(n.Name))
+			do("If you decide to restart it, see first whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
 	}
 	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < lingering {
 		j.find(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.", n.Name, crashes).
@@ -128,9 +128,9 @@ func (j *judge) disk(n *node, r *Report) {
 	room, needed := r.DiskFree-r.DiskFloor, max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
 	switch {
 	case r.DiskFull:
-		j.find(diskFull, n.Name, "The disk of %s is full: %s are free, and it must leave %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
+		j.find(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
 			means("It stores no new values.", j.reassure("Writes at quorum go on through the other nodes."), j.hints()).
-			do(makeRoom+" It then resumes by itself. The limit is the setting free_floor_bytes.", "")
+			do(makeRoom+" It then resumes by itself. The floor is the setting free_floor_bytes.", "")
 		return
 	case r.DiskFree >= 0 && room < needed:
 		j.find(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(room, 0))).
@@ -143,7 +143,7 @@ func (j *judge) disk(n *node, r *Report) {
 			do("Bring back or replace the nodes that the hints are for:", "starling hints ls")
 	}
 	const waiting = "Writes that it coordinates, or that need its copy, are slow."
-	const checkDisk = "See whether the device is failing, throttled, or busy with something else:"
+	const checkDisk = "See whether the device is failing, throttled, or busy with something else, or the machine is short of CPU:"
 	switch c := &r.Recent; {
 	case c.Frozen >= time.Second: // to a process that stood still, everything seems to have taken long
 	case c.DiskHangs > 0:
@@ -191,7 +191,7 @@ func (j *judge) process(n *node, r *Report) {
 			how = "has run"
 		}
 		j.find(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, how, r.Descriptors, r.DescriptorLimit).
-			means("Without any it accepts no new connections, and its store may stop.").
+			means("A node that has none left accepts no new connections, and its store may stop.").
 			do("Raise the limit (ulimit -n, LimitNOFILE) to 65536, and restart it when that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
 	}
 	if r.ClockOffset.Abs() > maxSkew {
@@ -200,7 +200,7 @@ func (j *judge) process(n *node, r *Report) {
 			side = "behind"
 		}
 		j.find(clockSkew, n.Name, "The clock of %s is %s %s the others.", n.Name, words.Duration(r.ClockOffset.Abs()), side).
-			means("Values expire early or late, and in lww buckets the wrong one of two concurrent writes may win.").
+			means("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
 			do("Have NTP or chrony keep the clock of its machine. To see whether one does, run there:", "timedatectl")
 	}
 	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < lingering {
@@ -215,7 +215,7 @@ func (j *judge) links() {
 	j.eachBroken(func(l Link) bool { return l.State != Reached }, func(subject, ends string) {
 		// The hold is for a node that has just come back, and that others have yet to dial.
 		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(4*time.Second).
-			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Strict ones that need both ends fail.").
+			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Those with consistency=all and sloppy=false can fail.").
 			do("Check routes and firewalls between them, in both directions, for the addresses that they advertise for RPC.", "")
 	})
 	j.eachBroken(func(l Link) bool { return l.NoGossip }, func(subject, ends string) {
