@@ -27,12 +27,16 @@ SEQUENTIAL := ring store/version store/object store/bucket store/bucket/resolve 
 	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace coordinator/traffic \
 	antientropy/purge config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows
 
-# All others, the slowest first.
-CONCURRENT = $(addprefix starling/,cmd/internal/e2e cmd/internal/node store coordinator/api coordinator cmd/internal/sim) \
-	$(filter-out $(addprefix starling/,$(SEQUENTIAL)),$(shell $(GO) list -e ./...))
+# The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
+# stories in virtual time take many times as long with it: make race-stories runs those.
+PLAIN := $(addprefix starling/,cmd/internal/e2e $(SEQUENTIAL))
 
-# One package more than there are processors, because some tests mostly wait. make lint runs vet.
-GOTEST = $(GO) test -vet=off -timeout 20m -p $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+# All others, the slowest first.
+WATCHED = $(addprefix starling/,cmd/internal/node store cmd/internal/sim coordinator/api coordinator) \
+	$(filter-out $(PLAIN),$(shell $(GO) list -e ./...))
+
+# make lint runs vet.
+GOTEST = $(GO) test -vet=off -timeout 20m
 
 # The race detector watches the package of Pebble that has the batches and iterators we use, but
 # not those beneath it, whose byte-by-byte loops it makes very slow. With intrinsics off their
@@ -47,14 +51,22 @@ test: ## the whole test suite, with the race detector where there is a C compile
 		$(MAKE) race; \
 	else \
 		echo "no C compiler: testing without the race detector"; \
-		$(GOTEST) $(TESTFLAGS) $(CONCURRENT) $(addprefix ./,$(SEQUENTIAL)); \
+		$(GOTEST) $(TESTFLAGS) $(PLAIN) $(WATCHED); \
 	fi
 
 # By default the race detector sleeps for a second at the end of each package.
-.PHONY: race
+GORACE_TEST = GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE)
+
+# Both halves run at once, because the end-to-end tests wait much of the time.
+.PHONY: race test-plain test-watched race-stories
 race: ## the test suite with the race detector; fails where it cannot run
-	$(GOTEST) $(TESTFLAGS) $(addprefix ./,$(SEQUENTIAL)); status=$$?; \
-	GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE) $(TESTFLAGS) $(CONCURRENT) && exit $$status
+	@$(MAKE) -k -j 2 test-plain test-watched
+test-plain:
+	$(GOTEST) -p 1 $(TESTFLAGS) $(PLAIN)
+test-watched:
+	$(GORACE_TEST) $(TESTFLAGS) $(WATCHED)
+race-stories: ## the end-to-end stories in virtual time, with the race detector
+	$(GORACE_TEST) -short $(TESTFLAGS) ./cmd/internal/e2e
 
 .PHONY: lint
 lint: ## gofmt, go vet, staticcheck, and shellcheck where it is installed

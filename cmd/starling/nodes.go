@@ -21,13 +21,18 @@ func eachMember(members []client.Member, do func(i int, m client.Member)) {
 	under.Wait()
 }
 
-// members asks for those that have not left for good.
+// members asks for those that have not left for good. They are alive if status says so: the
+// failure detector takes some seconds longer.
 func (a *app) members(ctx context.Context) ([]client.Member, error) {
-	doc, err := ask(ctx, a, (*client.Client).Cluster)
+	s, err := ask(ctx, a, askStatus)
 	if err != nil {
 		return nil, err
 	}
-	return remaining(doc.Members), nil
+	members := remaining(s.cluster.Members)
+	for i := range members {
+		members[i].Alive = s.Members[i].Alive
+	}
+	return members, nil
 }
 
 // remaining are the members that have not left for good, by name.

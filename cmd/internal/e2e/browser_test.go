@@ -44,6 +44,7 @@ type devtoolsMessage struct {
 // chromium is the path of a browser; the test is skipped where there is none.
 func chromium(t *testing.T) string {
 	t.Helper()
+	needsProcesses(t)
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path

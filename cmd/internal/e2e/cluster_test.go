@@ -28,6 +28,7 @@ var root = filepath.Join("..", "..", "..")
 // TestMain builds bin/starling, which cluster.sh runs, and ends what tests share.
 func TestMain(m *testing.M) {
 	build := exec.Command("make", "-s", "-C", root, "build")
+	build.Env = append(os.Environ(), "MAKEFLAGS=") // it is no job of a make that runs the tests
 	build.Stdout, build.Stderr = os.Stderr, os.Stderr
 	if err := build.Run(); err != nil {
 		fmt.Fprintln(os.Stderr, "building bin/starling:", err)
@@ -105,6 +106,7 @@ func share(t *testing.T) *cluster {
 	whole.Lock()
 	defer whole.Unlock()
 	if whole.cluster == nil {
+		needsProcesses(t)
 		home, err := os.MkdirTemp("", "starling-e2e-")
 		if err != nil {
 			t.Fatal(err)
@@ -132,6 +134,13 @@ func (c *cluster) showLogs() {
 
 func tail(b []byte, n int) []byte { return b[max(0, len(b)-n):] }
 
+func needsProcesses(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short leaves out the tests of real processes")
+	}
+}
+
 // basesTried counts the port bases that were tried: tests that run at the same
 // time never share one.
 var basesTried atomic.Int64
@@ -141,6 +150,7 @@ var basesTried atomic.Int64
 // Linux): one of those could take a node's port while the node is down.
 func freeBase(t *testing.T) int {
 	t.Helper()
+	needsProcesses(t)
 	const first, last, step = 10_000, 32_000, 100
 	const bases = (last - first) / step
 	for range bases {

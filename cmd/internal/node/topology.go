@@ -81,7 +81,7 @@ func (t membership) mayGo(ctx context.Context, g *gossip.Gossip, member state.Me
 		return nil
 	}
 	if g.Alive(member.ID) {
-		return &api.PreconditionError{Reason: fmt.Sprintf("%s is alive: have it leave, or stop it first", member.Name)}
+		return &api.PreconditionError{Reason: fmt.Sprintf("%s is alive, or was within the last seconds: have it leave, or stop it and try again", member.Name)}
 	}
 	ctx, cancel := context.WithTimeout(ctx, freshenTimeout)
 	defer cancel()

@@ -334,6 +334,7 @@ func (o *Observer) Farewell(ctx context.Context, m state.Map, why diagnosis.Link
 	defer cancel()
 	f := farewell{Why: why, Last: o.report()}
 	each(o.peers(m), func(_ int, m state.Member) {
+		_ = rpc.Ping(ctx, o.opts.Transport, m.ID) // which waits for a connection, if there is none
 		_, _ = farewellMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, f)
 	})
 }

@@ -62,9 +62,9 @@ func TestFaultsAreNamed(t *testing.T) {
 		var own *vfs.MemFS
 		older := c.members[3].disk.CrashClone(vfs.CrashCloneCfg{})
 		for _, f := range []struct {
-			want         []string
-			strike, mend func()
-			safe         bool // to stop n2
+			want           []string
+			strike, repair func()
+			safe           bool // to stop n2
 		}{
 			{[]string{"NodeDown n3"}, func() { c.Kill(3) }, start, false},
 			{[]string{"NodeStopped n3"}, func() { c.Stop(3) }, start, false},
@@ -85,8 +85,8 @@ func TestFaultsAreNamed(t *testing.T) {
 			if s := document[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2"); s.Safe != f.safe || len(s.Findings) < len(f.want) {
 				t.Errorf("%q: %+v", f.want, s)
 			}
-			f.mend()
-			time.Sleep(time.Second)
+			f.repair()
+			time.Sleep(5 * time.Second)
 		}
 	})
 }
