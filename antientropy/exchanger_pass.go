@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
@@ -183,7 +184,7 @@ func (p *pass) settled(ctx context.Context, e ending, err error) error {
 	if errors.Is(err, errPeer) {
 		return err
 	}
-	if e.outcome == outcomeFailed {
+	if e.outcome == outcomeFailed && !errors.Is(err, store.ErrDiskFull) { // which the store has logged, once
 		p.x.opts.Logger.Warn("antientropy: partition cannot be repaired here", "partition", e.partition, "err", err)
 	}
 	return nil

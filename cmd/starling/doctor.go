@@ -107,7 +107,7 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 	for _, f := range doc.Findings {
 		text.add(plain, "")
 		text.finding(f, doc.At.Time)
-		text.advice(f)
+		text.advice(f, a.endpointFlag)
 	}
 	if doc.Healthy {
 		text.add(plain, "")
@@ -141,11 +141,15 @@ func (l *lines) finding(f client.Finding, now time.Time) {
 		formatTime(f.Since.Truncate(time.Second)), durationText(now.Sub(f.Since.Time).Seconds()))
 }
 
-// advice adds what a finding means, and what to do about it.
-func (l *lines) advice(f client.Finding) {
+// advice adds what a finding means, and what to do about it. Commands that ask a node get
+// the endpoints that were given as flags.
+func (l *lines) advice(f client.Finding, endpoints []string) {
 	l.add(plain, "  %s", f.Impact)
 	for _, step := range f.Steps {
 		l.add(plain, "  - %s", step.Text)
+		if len(endpoints) > 0 && strings.HasPrefix(step.Command, "starling ") && !strings.HasPrefix(step.Command, "starling serve ") {
+			step.Command += " --endpoint " + words.Shell(strings.Join(endpoints, ","))
+		}
 		if step.Command != "" {
 			l.add(bold, "      %s", step.Command)
 		}

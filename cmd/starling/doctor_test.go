@@ -87,3 +87,11 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("without any node: %+v", got)
 	}
 }
+
+func TestAdviceKeepsTheEndpoint(t *testing.T) {
+	f := newFakeNode(t)
+	f.cluster(func(m []map[string]any) { m[1]["alive"] = false })
+	if got := newCLI(t).run("status", "--endpoint", f.URL); !strings.Contains(got.out, "starling status --watch --endpoint "+f.URL+"\n") {
+		t.Errorf("%+v", got)
+	}
+}

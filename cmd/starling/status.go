@@ -274,8 +274,8 @@ func (a *app) printStatus(s *statusDoc) error {
 		text.add(green, "healthy: %s, %s each", words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
 	}
 	for _, f := range s.Findings {
-		if text.finding(f, s.At.Time); f.Fault() {
-			text.advice(f)
+		if text.finding(f, s.At.Time); f.Severity != client.Note {
+			text.advice(f, a.endpointFlag)
 		}
 	}
 	return a.printLines(text)

@@ -136,7 +136,7 @@ func (w *watch) changes(s *statusDoc, stamp string) (text lines) {
 	last := cmp.Or(w.last, s)
 	for _, f := range last.Findings {
 		if !slices.ContainsFunc(s.Findings, f.Same) {
-			text.add(green, "%s ended: %s", stamp, f.Summary)
+			text.add(green, "%s resolved: “%s”", stamp, f.Summary)
 		}
 	}
 	for _, f := range s.Findings {

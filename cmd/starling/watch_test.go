@@ -182,11 +182,11 @@ func TestWatchSaysWhatChanged(t *testing.T) {
 		{look(stateActive, true), ""},
 		{look(stateActive, false), "T began: n3 is down.;"},
 		{look(stateActive, false), ""},
-		{look(stateRemoved, false), "T ended: n3 is down.;T n3 is now removed;"},
+		{look(stateRemoved, false), "T resolved: “n3 is down.”;T n3 is now removed;"},
 	} {
 		got := ""
 		for _, line := range w.changes(step.status, "T") {
-			got += strings.TrimSuffix(line.text, "\x1b[2J") + ";"
+			got += strings.ReplaceAll(line.text, "\x1b[2J", "") + ";"
 		}
 		if got != step.want {
 			t.Errorf("%q, want %q", got, step.want)

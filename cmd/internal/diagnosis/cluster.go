@@ -11,6 +11,7 @@ import (
 	"starling/config/words"
 	"starling/coordinator/traffic"
 	"starling/gossip/state"
+	"starling/ring"
 )
 
 func (j *judge) notJoined(name string) {
@@ -43,12 +44,13 @@ func (j *judge) quorums() {
 	all := j.View.Ring().Config().Partitions
 	down := names(j.nodes, func(n *node) bool { return !n.up() })
 	full := names(j.nodes, func(n *node) bool { return n.up() && !n.writable() })
-	fallbacks := writable > min(len(j.nodes), j.View.Ring().Config().Replicas)/2 &&
+	receivers := len(names(j.nodes, func(n *node) bool { return n.pending > 0 }))
+	fallbacks := writable-min(receivers, 1) > min(len(j.nodes), j.View.Ring().Config().Replicas)/2 &&
 		!slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.setting("hints_enabled") == "false" })
 
 	minority, none := j.without((*node).up)
 	if minority > 0 {
-		impact := "Reads and writes of these keys at quorum fail; consistency=one still works where an owner is up."
+		impact := "Writes of these keys at quorum fail, and reads may; reads with consistency=one work where an owner is up."
 		if fallbacks {
 			impact = "Reads of these keys may fail or miss recent writes. Fallbacks take most writes; those with sloppy=false and increments fail."
 		}
@@ -76,25 +78,30 @@ func (j *judge) quorums() {
 	}
 }
 
-// without counts the partitions that have no majority of able owners, and those among them
-// that have none.
-func (j *judge) without(able func(*node) bool) (minority, none int) {
-	for p := range j.View.Ring().Config().Partitions {
-		owners, count := j.View.Placement(p).Owners, 0
-		for _, id := range owners {
-			// The view may be a moment behind the map, and have an owner that is gone from that.
-			if n := j.byID[id]; n == nil || able(n) {
+// without counts the partitions that have no quorum of able nodes, and those among them that
+// have no able owner. While a partition moves, a write needs one more node for each that is
+// pending or outgoing.
+func (j *judge) without(able func(*node) bool) (quorum, owner int) {
+	unable := func(ids []ring.NodeID) (count int) {
+		for _, id := range ids {
+			// The view may be a moment behind the map, and have a node that is gone from that.
+			if n := j.byID[id]; n != nil && !able(n) {
 				count++
 			}
 		}
-		if count <= len(owners)/2 {
-			minority++
+		return count
+	}
+	for p := range j.View.Ring().Config().Partitions {
+		pl := j.View.Placement(p)
+		owners := len(pl.Owners) - unable(pl.Owners)
+		if owners-unable(pl.Pending)-unable(pl.Outgoing) <= len(pl.Owners)/2 {
+			quorum++
 		}
-		if count == 0 {
-			none++
+		if owners == 0 {
+			owner++
 		}
 	}
-	return minority, none
+	return quorum, owner
 }
 
 // many reports whether part is more than 1 % of the whole, and too many to be chance.
@@ -105,7 +112,8 @@ func (j *judge) failures() string {
 	if !many(j.traffic[traffic.Failed], j.traffic.Requests()) {
 		return ""
 	}
-	return percent(j.traffic[traffic.Failed], j.traffic.Requests()) + " of all requests are failing."
+	failed, all := j.traffic[traffic.Failed], j.traffic.Requests()
+	return fmt.Sprintf("In the last %s, %d of %d requests failed (%s).", words.Duration(window), failed, all, percent(failed, all))
 }
 
 // outlasting is the hold of a finding that one hiccup must not cause: a hiccup stays in the
@@ -118,7 +126,7 @@ func (j *judge) requests() {
 		r := n.report
 		if r.Recent.HintsRefused > 0 && !r.DiskFull {
 			j.find(hintsRefused, n.Name, "%s has no space left for hints.", n.Name).
-				means("Writes that need a fallback fail once no node has room for them.", j.failures()).
+				means("Writes of keys with an owner down fail once no node has room for their hints.", j.failures()).
 				do("Bring back or replace the nodes that the hints are for, or raise hints_max_bytes and hints_max_target_bytes.", "starling hints ls")
 		}
 		if refused := r.Recent.Traffic[traffic.Refused]; refused > uint64(window/time.Second) {
@@ -130,8 +138,8 @@ func (j *judge) requests() {
 	if failures := j.failures(); failures != "" && !j.critical() {
 		at := names(j.reporters, func(n *node) bool { return n.report.Recent.Traffic[traffic.Failed] > 0 })
 		j.find(requestErrors, "", "%s", failures).
-			means(fmt.Sprintf("Clients of %s get errors with a status of 500 or more. A write that failed may still have been applied.", words.List(at))).
-			do("Deal with the other findings first. If there are none, read the body of such an error: it names the replicas that failed, and why.", "")
+			means(fmt.Sprintf("Clients of %s got errors with a status of 500 or more. A write that failed may still have been applied.", words.List(at))).
+			do("Deal with the other findings first. If one has just ended, this ends shortly too. Otherwise read the body of such an error: it names the replicas that failed, and why.", "")
 	}
 	if many(j.traffic.Slow(), j.traffic.Requests()) {
 		j.find(requestsSlow, "", "%s of the requests take over half a second.", percent(j.traffic.Slow(), j.traffic.Requests())).after(outlasting).
@@ -166,7 +174,7 @@ func (j *judge) movement() {
 	if len(parts) > 0 {
 		j.find(dataMoving, "", "%s.", strings.Join(parts, "; ")).
 			means(j.reassure("Reads and writes go on."), "Transfers yield to client traffic.").
-			do("It ends by itself. To follow it:", "starling status --watch --until-settled")
+			do("It ends by itself, provided that these nodes are up. To follow it:", "starling status --watch --until-settled")
 	}
 }
 

@@ -43,7 +43,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{t: t, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), probes: map[[2]int]Probe{}}
 	w.m.Settings = state.Settings{Cluster: [16]byte{1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{1}}
 	for i := 1; i <= 5; i++ {
-		w.m = w.m.With(state.Member{ID: id(i), Name: name(i), RPC: name(i) + ":4701", HTTP: name(i) + ":4700", Weight: 100, State: state.Active})
+		w.m = w.m.With(state.Member{ID: id(i), Name: name(i), RPC: name(i) + ":4701", HTTP: name(i) + ":4700", Gossip: name(i) + ":4702", Weight: 100, State: state.Active})
 		w.start(i, 1)
 	}
 	view := w.view()
@@ -107,6 +107,7 @@ func (w *world) probe(i, to int) bool {
 	if p.State = max(p.State, w.nodes[to].away); p.State == Reached {
 		p.Ahead = new(w.nodes[to].ahead - w.nodes[i].ahead)
 		w.nodes[i].tracker.Gossiped(id(to), i != w.noGossip && to != w.noGossip)
+		w.nodes[to].tracker.Greeted(w.now, id(i), w.nodes[i].Boot)
 		defer w.hear(i, to)
 	}
 	w.nodes[i].tracker.Probed(id(to), p)
@@ -188,6 +189,34 @@ var situations = []struct {
 	{"freezing, and so slow", soon, "ProcessStandstill n3", func(w *world, n *machine) {
 		n.Total.Freezes, n.Total.Frozen, n.Total.DiskHangs = n.Total.Freezes+3, n.Total.Frozen+2600*time.Millisecond, 1
 		w.link(Probe{Took: 400 * time.Millisecond}, 1, 2, 4, 5)
+	}},
+	{"freezing and full, and frozen just now", soon, "DiskFull n3; ProcessStandstill n3", func(_ *world, n *machine) {
+		n.DiskFull, n.DiskFree, n.Total.Freezes, n.Total.Frozen = true, 0, 2, 6*time.Second
+		if n.Uptime > 12*time.Second {
+			n.away = Silent
+		}
+	}},
+	{"advertises a wrong address", soon, "PeerUnreachable n3", func(w *world, _ *machine) {
+		for _, i := range []int{1, 2, 4, 5} {
+			w.probes[[2]int{i, 3}] = Probe{State: Refused}
+		}
+	}},
+	{"stopped often with a full disk", soon, "", func(w *world, n *machine) {
+		for _, other := range w.nodes[1:] {
+			other.tracker.Farewell(id(3), n.Boot, Stopped)
+		}
+		w.start(3, n.Boot+1)
+		w.nodes[3].Crashed = true
+	}},
+	{"a joiner and an owner dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; DataMoving", func(w *world, n *machine) {
+		joining(w, n)
+		for _, i := range []int{1, 2, 4, 5} {
+			w.edit(i, func(m *state.Member) { m.Settled = m.Settled.With(w.view().PendingFor(id(3))...) })
+		}
+		n.away, w.nodes[4].away = Refused, Refused
+	}},
+	{"two clocks", soon, "PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3", func(w *world, n *machine) {
+		n.ahead, w.nodes[2].away, w.nodes[4].away, w.nodes[5].away = time.Minute, Refused, Refused, Refused
 	}},
 	{"paused once", soon, "", func(_ *world, n *machine) { n.Total.Freezes, n.Total.Frozen = 1, 10*time.Second }},
 	{"cut from one, and full", soon, "DiskFull n3; PeerUnreachable n1,n3", func(w *world, n *machine) {

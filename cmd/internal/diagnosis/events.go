@@ -123,9 +123,11 @@ func (t *Tracker) noteFindings(now time.Time, shown []*finding) {
 		return slices.ContainsFunc(all, func(o *finding) bool { return o.Same(f.Finding) })
 	}
 	for _, f := range t.shown {
-		// A full disk is not mended by its node going down: it has only gone out of sight.
+		// A full disk is not mended by its node going down: it has only gone out of sight. Nor
+		// do requests succeed again because their failures now have another name.
 		superseded := slices.ContainsFunc(shown, func(o *finding) bool {
-			return o.kind == nodeIsolated || o.Subject == f.Subject && slices.Contains(absences, o.kind)
+			return o.kind == nodeIsolated || f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
+				o.Subject == f.Subject && slices.Contains(absences, o.kind)
 		})
 		if f.Fault() && !among(shown, f) && !superseded {
 			t.note(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
@@ -135,10 +137,12 @@ func (t *Tracker) noteFindings(now time.Time, shown []*finding) {
 		switch {
 		case among(t.shown, f):
 		case f.onset.Add(f.hold).Before(t.inherited): // it is among the inherited events
+		case f.Fault() && f.kind.Severity == client.Planned:
+			t.noteOnce(f.onset.Add(f.kind.For), client.EventFault, "Overdue: "+f.Summary)
+		case f.Fault():
+			t.noteOnce(f.onset, client.EventFault, f.Summary)
 		case f.kind == nodeStopped:
 			t.noteOnce(f.onset, client.EventMember, f.Summary)
-		case f.Fault():
-			t.note(f.onset, client.EventFault, "%s", f.Summary)
 		}
 	}
 	t.shown = shown

@@ -62,9 +62,9 @@ type node struct {
 	state.Member
 	// link is Reached if any member reaches it, and otherwise the most that any knows.
 	link LinkState
-	// report is nil if none came in this round; lastWords is then the latest, if that is recent.
-	report, lastWords *Report
-	pending           int
+	// report is nil if there is no fresh one.
+	report  *Report
+	pending int
 }
 
 func (n *node) up() bool       { return n.link == Reached }
@@ -105,15 +105,13 @@ func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
 	for _, n := range j.nodes {
 		j.byID[n.ID] = n
 		p := t.peer(n.ID)
-		if p.current {
-			n.report = p.report
+		n.link = p.link(now).State
+		// A slow or freezing node misses some rounds. Its findings must not come and go with that.
+		missed := now.Sub(p.heard) < freshFor && (n.link == Reached || !n.link.Ended() && p.report.freezing())
+		if p.current || missed {
+			n.link, n.report = Reached, p.report
 			j.reporters = append(j.reporters, n)
 			j.traffic.Add(&p.report.Recent.Traffic)
-			continue
-		}
-		n.link = p.link(now).State
-		if now.Sub(p.heard) < window {
-			n.lastWords = p.report
 		}
 	}
 	for _, witness := range j.reporters {
@@ -138,7 +136,8 @@ func (j *judge) all() {
 	j.requests()
 	for _, n := range j.nodes {
 		switch {
-		case j.standstill(n):
+		case n.report != nil && n.report.freezing():
+			j.standstill(n, n.report)
 		case n.up():
 			j.asSeenByOthers(n)
 		case !isolated:
@@ -149,6 +148,7 @@ func (j *judge) all() {
 		j.disk(n, n.report)
 		j.damage(n, n.report)
 		j.process(n, n.report)
+		j.clock(n, n.report)
 	}
 	j.links()
 	j.movement()
@@ -205,22 +205,19 @@ func percent[N ~int | ~int64 | ~uint64](part, whole N) string {
 // replaceCommand starts an empty node in the place of n.
 func (j *judge) replaceCommand(n *node) string {
 	self, _ := j.Map.Member(j.self)
-	return fmt.Sprintf("starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --join %s", words.Shell(n.Name), words.Shell(self.RPC))
+	return fmt.Sprintf("starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
+		words.Shell(n.Name), words.Shell(n.HTTP), words.Shell(n.RPC), words.Shell(n.Gossip), words.Shell(self.RPC))
 }
 
 // impairing are the kinds of findings about nodes that are up, but that a quorum should not
 // depend on.
-var impairing = []*Kind{diskFull, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable}
+var impairing = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable}
 
 // Impaired reports whether a quorum should not depend on the node called name while the node
 // called stopped is away. A fault that goes away with that node does not count.
 func Impaired(findings []client.Finding, name, stopped string) bool {
 	return slices.ContainsFunc(findings, func(f client.Finding) bool {
-		return f.About(name) && !f.About(stopped) &&
+		return f.Fault() && f.About(name) && !f.About(stopped) &&
 			slices.ContainsFunc(impairing, func(k *Kind) bool { return k.Name == f.Name })
 	})
 }
-
-// Blind reports whether a finding means that nodes which seem down may be up, beyond a split
-// of the network.
-func Blind(f client.Finding) bool { return f.Name == nodeIsolated.Name }

@@ -25,37 +25,40 @@ const (
 func (j *judge) absence(n *node) {
 	var f *finding
 	switch n.link {
+	case Calling:
+		f = j.find(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
+			do("Check its setting advertise_rpc, and the firewall in front of that address.", "")
 	case Starting:
 		f = j.find(nodeNotReady, n.Name, "%s is running, but has not joined the cluster yet.", n.Name).
 			do("If that takes more than seconds, ask it what it waits for:", "curl "+words.Shell("http://"+n.HTTP+"/readyz"))
 	case Stopped:
 		f = j.find(nodeStopped, n.Name, "%s was stopped.", n.Name).
-			do("Start it again before you stop another node. Then watch it catch up:", "starling status --watch")
+			do("Start it again before you stop another node. Then watch it return:", "starling status --watch")
 	case Outdated:
 		f = j.find(dataDirectoryOutdated, n.Name, "%s refuses to start: its data directory is an older copy.", n.Name).
 			do("If you still have its current directory, start it with that.", "").
-			do("Otherwise start it empty, and the other owners fill it. Add its usual settings to this:", j.replaceCommand(n))
+			do("Otherwise start it empty, and the other owners fill it. Add its other settings to this:", j.replaceCommand(n))
 	case Usurped:
 		f = j.find(dataDirectoryLost, n.Name, "%s is gone: a node without its data answers at %s.", n.Name, n.RPC).
 			do("If its disk is only not mounted, stop that node, mount the disk and start it again.", "")
 		if heirs := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.up() }); len(heirs) > 0 {
 			f.do("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.Shell(n.Name), words.Shell(heirs[0])))
 		} else {
-			f.do("If the disk is lost, restart that node as its replacement. Add its usual settings to this:", j.replaceCommand(n))
+			f.do("If the disk is lost, restart that node as its replacement. Add its other settings to this:", j.replaceCommand(n))
 		}
 	case Refused:
 		f = j.find(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
-			do("Look in its log for why it ended, and start it again. Then watch it catch up:", "starling status --watch")
+			do("Start it again. Its log says why it ended, unless it was killed, as for lack of memory. Then watch it return:", "starling status --watch")
 	default:
 		f = j.find(nodeDown, n.Name, "%s is down: no member gets an answer from it.", n.Name).
-			do("Check its machine and its network, and restart the process if it hangs. Then watch it catch up:", "starling status --watch")
+			do("Check its machine and its network, and restart the process if it hangs. Then watch it return:", "starling status --watch")
 	}
 	switch {
 	case f.kind != nodeDown:
 	case n.State == state.Joining:
 		f.do("If it will not come back, remove it:", "starling cluster remove "+words.Shell(n.Name))
 	default:
-		f.do("Only if its disk is lost for good, start a new node in its place. Add its usual settings to this:", j.replaceCommand(n))
+		f.do("Only if its disk is lost for good, start a new node in its place. Add its other settings to this:", j.replaceCommand(n))
 	}
 	f.means(j.reassure("Reads and writes at quorum go on through the other nodes."), "Clients of "+n.Name+" must use another node.", j.hints())
 }
@@ -73,25 +76,14 @@ func (j *judge) hints() string {
 	return fmt.Sprintf("Other nodes keep missed writes as hints, %d so far.", count)
 }
 
-// standstill finds a process that keeps freezing. While it is frozen it is silent, and what it
-// last said stands.
-func (j *judge) standstill(n *node) bool {
-	r := n.report
-	if r == nil && n.link <= Silent {
-		r = n.lastWords
-	}
-	if r == nil || r.Recent.Frozen < window/5 {
-		return false
-	}
-	// One pause that is over is no fault.
-	if r.Recent.Freezes < 2 && n.report != nil {
-		return false
-	}
+// freezing reports whether the process keeps standing still. One pause that is over is no fault.
+func (r *Report) freezing() bool { return r.Recent.Freezes >= 2 && r.Recent.Frozen >= window/5 }
+
+func (j *judge) standstill(n *node, r *Report) {
 	j.find(processStandstill, n.Name, "%s keeps freezing: its process stood still for %s of the last %s.", n.Name, words.Duration(r.Recent.Frozen), words.Duration(r.Span)).
 		means("Requests that are sent to it, or wait for it, are slow or time out.").
 		do("Look on its machine for a CPU limit, swapping, or something that suspends the process.", "").
 		do("A stopped node does less harm than a freezing one. See whether you can stop it:", "starling safe-to-stop "+words.Shell(n.Name))
-	return true
 }
 
 // asSeenByOthers finds what a node that is up cannot know of itself.
@@ -110,7 +102,7 @@ func (j *judge) asSeenByOthers(n *node) {
 	}
 	// To a node with a slow network everybody looks slow, so it takes a majority.
 	if len(delays) > witnesses/2 {
-		j.find(nodeSlow, n.Name, "%s is slow: it takes %s to answer other nodes.", n.Name, words.Duration(slices.Min(delays))).after(2*time.Second).
+		j.find(nodeSlow, n.Name, "%s is slow: it takes %s or more to answer other nodes.", n.Name, words.Duration(min(slices.Min(delays), time.Second))).after(2*time.Second).
 			means(j.reassure("Most requests at quorum do not wait for it."), "Those with consistency=all do.").
 			do("Check the CPU load and the network of its machine.", "").
 			do("If you decide to restart it, see first whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
@@ -139,7 +131,7 @@ func (j *judge) disk(n *node, r *Report) {
 	}
 	if r.HintBytes > r.HintLimitBytes/10*7 && !j.has(n, hintsRefused) {
 		j.find(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
-			means("When no node has any left, writes that need a fallback fail.").
+			means("When no node has any left, writes of keys with an owner down fail.").
 			do("Bring back or replace the nodes that the hints are for:", "starling hints ls")
 	}
 	const waiting = "Writes that it coordinates, or that need its copy, are slow."
@@ -192,16 +184,7 @@ func (j *judge) process(n *node, r *Report) {
 		}
 		j.find(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, how, r.Descriptors, r.DescriptorLimit).
 			means("A node that has none left accepts no new connections, and its store may stop.").
-			do("Raise the limit (ulimit -n, LimitNOFILE) to 65536, and restart it when that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
-	}
-	if r.ClockOffset.Abs() > maxSkew {
-		side := "ahead of"
-		if r.ClockOffset < 0 {
-			side = "behind"
-		}
-		j.find(clockSkew, n.Name, "The clock of %s is %s %s the others.", n.Name, words.Duration(r.ClockOffset.Abs()), side).
-			means("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
-			do("Have NTP or chrony keep the clock of its machine. To see whether one does, run there:", "timedatectl")
+			do("Raise the limit (ulimit -n, LimitNOFILE) to 65536, and restart it. See first whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
 	}
 	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < lingering {
 		j.find(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
@@ -210,15 +193,32 @@ func (j *judge) process(n *node, r *Report) {
 	}
 }
 
+func (j *judge) clock(n *node, r *Report) {
+	var f *finding
+	switch off := words.Duration(r.ClockOffset.Abs()); {
+	case r.ClockOffset.Abs() <= maxSkew, len(j.reporters) == 2 && n == j.reporters[1]:
+		return
+	case len(j.reporters) == 2: // and no third to say which is right
+		other := j.reporters[1].Name
+		f = j.find(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, off)
+	case r.ClockOffset > 0:
+		f = j.find(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, off)
+	default:
+		f = j.find(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, off)
+	}
+	f.means("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
+		do("Have NTP or chrony keep the machine's clock. To see whether one does, run there:", "timedatectl")
+}
+
 // links finds trouble between nodes that are both up.
 func (j *judge) links() {
-	j.eachBroken(func(l Link) bool { return l.State != Reached }, func(subject, ends string) {
+	j.eachBroken(func(l Link) bool { return l.State != Reached }, func(at *node, subject, ends string) {
 		// The hold is for a node that has just come back, and that others have yet to dial.
 		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(4*time.Second).
 			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Those with consistency=all and sloppy=false can fail.").
-			do("Check routes and firewalls between them, in both directions, for the addresses that they advertise for RPC.", "")
+			do("Check routes and firewalls between them, in both directions, for their RPC addresses. This tries the connections of one of them:", "curl "+words.Shell("http://"+at.HTTP+"/v1/node/peers"))
 	})
-	j.eachBroken(func(l Link) bool { return l.NoGossip }, func(subject, ends string) {
+	j.eachBroken(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, ends string) {
 		j.find(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", ends).after(outlasting).
 			means("Failures are noticed late, and live nodes may be taken for dead.").
 			do("Open the gossip port for UDP and TCP, in both directions.", "")
@@ -227,7 +227,7 @@ func (j *judge) links() {
 
 // eachBroken calls found for the broken links. The two directions of a link count as one,
 // and so do all links of a node that has several.
-func (j *judge) eachBroken(broken func(Link) bool, found func(subject, ends string)) {
+func (j *judge) eachBroken(broken func(Link) bool, found func(at *node, subject, ends string)) {
 	sound := func(n *node) bool { return n != nil && n.up() && !j.has(n, processStandstill, fileDescriptorsLow) }
 	cut := map[*node][]*node{}
 	for _, a := range j.reporters {
@@ -243,9 +243,9 @@ func (j *judge) eachBroken(broken func(Link) bool, found func(subject, ends stri
 		case 0:
 			return
 		case 1:
-			found(worst.Name+","+others[0], worst.Name+" and "+others[0])
+			found(worst, worst.Name+","+others[0], worst.Name+" and "+others[0])
 		default:
-			found(worst.Name, worst.Name+" and each of "+words.List(others))
+			found(worst, worst.Name, worst.Name+" and each of "+words.List(others))
 		}
 		for _, n := range cut[worst] {
 			cut[n] = slices.DeleteFunc(cut[n], func(o *node) bool { return o == worst })

@@ -29,7 +29,8 @@ type Sample struct {
 	Descriptors, DescriptorLimit int
 	Connections, ConnectionLimit int
 
-	// Hints are the writes that it keeps for others.
+	// Hints are the writes that it keeps for others. The sizes are those of the limit that is
+	// nearest: that for all hints, or that for one target.
 	Hints, HintBytes, HintLimitBytes int64
 	// OldestProof is how long the comparison of one of its copies with another is overdue.
 	OldestProof  time.Duration
@@ -125,11 +126,15 @@ const (
 	Reached  LinkState = iota
 	Silent             // nothing comes back
 	Refused            // nothing listens at its address
+	Calling            // it cannot be reached, but its own requests keep coming
 	Starting           // it answers that it is not ready
 	Stopped            // it announced that it was stopping
 	Outdated           // it announced that its data directory is an older copy
 	Usurped            // another node answers at its address
 )
+
+// Ended reports whether the peer's process is known not to run.
+func (s LinkState) Ended() bool { return s == Refused || s >= Stopped }
 
 // Onset says how long a finding has lasted.
 type Onset struct {

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -21,6 +22,8 @@ const (
 	crashWindow = 30 * time.Minute
 	// redialWithin is how long calls may still fail after a peer is back.
 	redialWithin = time.Second
+	// freshFor is how long a report or a request is a sign of life: longer than any round.
+	freshFor = 10 * time.Second
 )
 
 // Tracker is what one node knows of its cluster's health, now and over time. Make it with
@@ -65,6 +68,8 @@ type peer struct {
 	farewell     LinkState
 	farewellBoot uint64
 	back         time.Time
+	// firstCall and lastCall span the requests that have come from it since it was last reached.
+	firstCall, lastCall time.Time
 }
 
 // NewTracker returns the tracker of a node that starts now.
@@ -146,6 +151,9 @@ func median(all []time.Duration) time.Duration {
 
 func (p *peer) link(now time.Time) (l Link) {
 	if l.State = p.state; l.State != Reached {
+		if p.lastCall.Sub(p.firstCall) > 2*redialWithin && now.Sub(p.lastCall) < freshFor {
+			l.State = max(l.State, Calling)
+		}
 		if p.back.IsZero() || now.Sub(p.back) < redialWithin {
 			l.State = max(l.State, p.farewell)
 		}
@@ -182,6 +190,7 @@ func (t *Tracker) Probed(id ring.NodeID, probe Probe) {
 	p.state, p.ahead = probe.State, probe.Ahead
 	if probe.State == Reached {
 		p.trips = [3]time.Duration{p.trips[1], p.trips[2], probe.Took}
+		p.firstCall, p.lastCall = time.Time{}, time.Time{}
 	} else {
 		p.trips, p.noGossip = [3]time.Duration{}, false
 	}
@@ -200,14 +209,14 @@ func (t *Tracker) Heard(now time.Time, name string, r *Report) {
 	before := p.report
 	switch {
 	case before == nil:
-	case r.Boot < before.Boot, r.Boot == before.Boot && r.Uptime < before.Uptime:
+	case now.Sub(p.heard) < redialWithin && cmp.Or(cmp.Compare(r.Boot, before.Boot), cmp.Compare(r.Uptime, before.Uptime)) < 0:
 		p.current = true // overtaken by a newer one
 		return
-	case r.Boot > before.Boot && r.Crashed:
+	case r.Boot > before.Boot && r.Crashed && p.farewellBoot != r.Boot-1: // on a full disk no stop is clean
 		p.crashes = append(p.crashes[max(0, len(p.crashes)+1-manyCrashes):], now)
 	}
 	p.report, p.heard, p.current = r, now, true
-	t.Greeted(now, r.ID, r.Boot)
+	p.runs(now, r.Boot)
 	t.history.add(now, name, before, r)
 	t.noteReport(now, name, before, r)
 }
@@ -218,10 +227,24 @@ func (t *Tracker) Farewell(id ring.NodeID, boot uint64, why LinkState) {
 	p.farewell, p.farewellBoot, p.back = why, boot, time.Time{}
 }
 
-// Greeted records that a start of a peer is running, which ends the farewell of another.
-func (t *Tracker) Greeted(now time.Time, id ring.NodeID, boot uint64) {
-	// An older copy counts its own starts, so the real node may have the same number.
-	if p := t.peer(id); p.back.IsZero() && (boot != p.farewellBoot || p.farewell == Outdated) {
+// Greeted records a request from a start of a peer. It reports whether that is the first sign
+// of life from one that could not be reached.
+func (t *Tracker) Greeted(now time.Time, id ring.NodeID, boot uint64) (news bool) {
+	p := t.peer(id)
+	if p.runs(now, boot); p.state == Reached {
+		return false
+	}
+	if news = now.Sub(p.lastCall) >= freshFor; news {
+		p.firstCall = now
+	}
+	p.lastCall = now
+	return news
+}
+
+// runs ends the farewell of any other start. An older copy counts its own starts, so the real
+// node may have the same number.
+func (p *peer) runs(now time.Time, boot uint64) {
+	if p.back.IsZero() && (boot != p.farewellBoot || p.farewell == Outdated) {
 		p.back = now
 	}
 }

@@ -40,6 +40,7 @@ func consoleOfCluster(b *browser) {
 
 	consoleResolves(b, c)
 	consoleMapsConvergence(b)
+	consoleTraces(b)
 	b.wantQuiet()
 	// What the test would not notice would not be quiet either.
 	b.eval("document.body.setAttribute('style', 'color: red')", nil)
@@ -133,4 +134,13 @@ func consoleMapsConvergence(b *browser) {
 	})()`)
 	b.see("what they come to", `/of 192 pairs|All 192 pairs/.test(document.querySelector("#convergence .lead").innerText)`)
 	b.inspect("convergence")
+}
+
+// consoleTraces follows a put to its replicas.
+func consoleTraces(b *browser) {
+	b.t.Helper()
+	b.click("nav [data-view=trace]")
+	b.eval(`[...document.querySelectorAll('.trace-controls button')].find(e => e.textContent.includes('test put')).click()`, nil)
+	b.see("the put at three nodes", `document.querySelectorAll('.trace-node').length >= 3`)
+	b.inspect("trace")
 }

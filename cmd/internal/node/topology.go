@@ -143,10 +143,14 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 			facts.Impaired = append(facts.Impaired, r.ID)
 		}
 	}
-	if !health.Up(stopped.Name) && slices.ContainsFunc(health.Findings, diagnosis.Blind) {
-		return topology.Safety{Reasons: []topology.Reason{{Kind: topology.KindUnknown, Detail: health.Node + " cannot tell: ask another member."}}}, health.Findings, nil
+	safety := topology.SafeToStop(m, id, facts)
+	// A node that is only out of reach may be about to return, or be serving the other side of a split.
+	missed := func(r topology.Reason) bool { return r.Kind == topology.KindDown && r.Partitions > 0 }
+	if slices.ContainsFunc(safety.Reasons, missed) && !t.n.observer.Link(id).State.Ended() {
+		safety = topology.Safety{Reasons: []topology.Reason{{Kind: topology.KindUnknown, Partitions: safety.Reasons[0].Partitions,
+			Detail: stopped.Name + " does not answer " + health.Node + ", but may be running, and partitions have no quorum without it."}}}
 	}
-	return topology.SafeToStop(m, id, facts), health.Findings, nil
+	return safety, health.Findings, nil
 }
 
 // busyRate is about what a node that serves clients gives of its partitions in a

@@ -126,7 +126,7 @@ func (o *Observer) round(ctx context.Context, c diagnosis.Cluster, peers []state
 		done, o.next = o.next, make(chan struct{})
 	})
 	each(peers, func(i int, m state.Member) {
-		if o.probe(ctx, m) != nil && (i == turn%len(peers) || o.link(m.ID).NoGossip) {
+		if o.probe(ctx, m) != nil && (i == turn%len(peers) || o.Link(m.ID).NoGossip) {
 			answered := o.opts.Gossips(ctx, m.ID)
 			o.track(func(t *diagnosis.Tracker, _ time.Time) { t.Gossiped(m.ID, answered) })
 		}
@@ -151,7 +151,8 @@ func (o *Observer) round(ctx context.Context, c diagnosis.Cluster, peers []state
 	o.log(before.Findings, after.Findings)
 }
 
-func (o *Observer) link(id ring.NodeID) (l diagnosis.Link) {
+// Link returns how a peer looked from this node when it was last asked.
+func (o *Observer) Link(id ring.NodeID) (l diagnosis.Link) {
 	o.track(func(t *diagnosis.Tracker, now time.Time) { l = t.Link(now, id) })
 	return l
 }
@@ -166,7 +167,7 @@ func (o *Observer) report() (r diagnosis.Report) {
 // probe asks a peer for its report and records the outcome. It returns nil if none came.
 func (o *Observer) probe(ctx context.Context, m state.Member) *diagnosis.Report {
 	p, r := o.ask(ctx, m)
-	if p.State == diagnosis.Silent && o.link(m.ID).State == diagnosis.Reached {
+	if p.State == diagnosis.Silent && o.Link(m.ID).State == diagnosis.Reached {
 		// Perhaps only the connection has ended, as it does when this process was paused.
 		dial, cancel := context.WithTimeout(ctx, briefTimeout)
 		_ = rpc.Ping(dial, o.opts.Transport, m.ID) // it waits for a new one; ask finds the outcome
@@ -345,7 +346,11 @@ func (o *Observer) Handlers() []rpc.Handler {
 }
 
 func (o *Observer) handleHealth(ctx context.Context, q question) (a answer, _ error) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) { t.Greeted(now, q.From, q.Boot) })
+	o.track(func(t *diagnosis.Tracker, now time.Time) {
+		if t.Greeted(now, q.From, q.Boot) {
+			o.Kick() // one that keeps freezing may be gone again by the next round
+		}
+	})
 	if len(q.Check) > 0 {
 		members := slices.DeleteFunc(o.peers(o.opts.Cluster().Map), func(m state.Member) bool { return !slices.Contains(q.Check, m.ID) })
 		reports := make([]*diagnosis.Report, len(members))

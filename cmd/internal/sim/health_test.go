@@ -72,7 +72,13 @@ func TestFaultsAreNamed(t *testing.T) {
 			{[]string{"NodeSlow n3"}, func() { restart("STARLING_TEST_REPLICA_DELAY=5s") }, func() { restart() }, false},
 			{[]string{"ClockSkew n3"}, func() { restart("STARLING_TEST_CLOCK_OFFSET=5m") }, func() {}, true},
 			{[]string{"PeerUnreachable n1,n3", "ClockSkew n3"}, func() { cut(1) }, func() { c.net.heal(); restart() }, false},
-			{[]string{"NodeDown n3"}, func() { cut(1, 2, 4) }, func() { c.wantFindings(3, "NodeIsolated n3"); c.net.heal() }, false},
+			{[]string{"NodeDown n3"}, func() { cut(1, 2, 4) }, func() {
+				c.wantFindings(3, "NodeIsolated n3")
+				if s := document[api.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
+					t.Errorf("n3 takes n2, which serves, for down: %+v", s)
+				}
+				c.net.heal()
+			}, false},
 			{[]string{"PartitionsWithoutQuorum", "NodeDown n4", "NodeStopped n3"}, func() { c.Stop(3); c.Kill(4) }, func() { start(); c.Start(4) }, false},
 			{[]string{"DataDirectoryOutdated n3"}, func() { c.Stop(3); own = c.members[3].disk; c.start(3, older) }, func() {}, false},
 			{[]string{"DataDirectoryLost n3"}, func() { c.start(3, vfs.NewCrashableMem(), "STARLING_JOIN=") }, func() { c.Stop(3); c.start(3, own) }, false},
@@ -198,4 +204,21 @@ func (c *Cluster) wantSilence(i int, left string) {
 	if writes := document[api.History](c, i, "/v1/history").Cluster.Writes; !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
 		c.t.Errorf("the history of n%d has no writes", i)
 	}
+}
+
+// One node that is down can use only a part of the space for hints. The warning comes
+// before that part is full.
+func TestHintSpaceWarnsBeforeWritesFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
+		defer c.End()
+		c.Kill(3)
+		for key := range 8 {
+			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.status != 204 {
+				t.Fatalf("%d %s", a.status, a.body)
+			}
+		}
+		time.Sleep(5 * time.Second)
+		c.wantFindings(2, "NodeDown n3", "HintSpaceLow n1")
+	})
 }
