@@ -56,7 +56,7 @@ func TestOperationsPath(t *testing.T) {
 		}
 		t.Fatalf("%v\n%s", err, tail(out, 8000))
 	}
-	for _, says := range []string{"red", "green", "0 problems", "converged, oldest proof", "n2 may be stopped", "starling-diag/"} {
+	for _, says := range []string{"red", "green", "no fault found", "converged, oldest proof", "n2 may be stopped", "starling-diag/"} {
 		if !strings.Contains(string(out), says) {
 			t.Errorf("the path does not print %q:\n%s", says, tail(out, 8000))
 		}
