@@ -25,7 +25,7 @@ build: ## bin/starling, one static binary
 # watches their code in the tests of the packages that use them.
 SEQUENTIAL := ring store/version store/object store/bucket store/bucket/resolve store/merkle \
 	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace coordinator/traffic \
-	antientropy/purge config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows
+	antientropy/purge coordinator/access/registry config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows
 
 # The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
 # stories in virtual time take many times as long with it: make race-stories runs those.

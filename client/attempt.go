@@ -238,7 +238,7 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*answer, error
 		}
 		req.Header.Set("Idempotency-Age", strconv.FormatInt(age.Milliseconds(), 10))
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.roundTrip(req)
 	if err != nil {
 		return nil, err
 	}

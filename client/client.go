@@ -12,6 +12,8 @@ import (
 type Client struct {
 	opts Options
 	http *http.Client
+	// authorization is the value of that header; nil without credentials.
+	authorization atomic.Pointer[string]
 	// traced is set where httptrace tells reliably whether a request was
 	// given a connection.
 	traced     bool
@@ -33,14 +35,17 @@ func New(o Options) (*Client, error) {
 	}
 	c := &Client{opts: o, http: o.HTTPClient, start: time.Now()}
 	for _, s := range o.Endpoints {
-		u, err := ParseEndpoint(s)
+		u, err := o.Endpoint(s)
 		if err != nil {
 			return nil, err
 		}
 		c.configured = append(c.configured, &endpoint{url: *u})
 	}
+	if header := o.Authorization(); header != "" {
+		c.authorization.Store(&header)
+	}
 	if c.http == nil {
-		c.http = newHTTPClient()
+		c.http = newHTTPClient(o.TLS)
 	}
 	_, c.traced = c.http.Transport.(*http.Transport)
 	c.traced = c.traced || c.http.Transport == nil

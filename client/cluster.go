@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 )
 
 // Cluster is the cluster as one node sees it.
@@ -252,7 +253,10 @@ func askNode[T any](ctx context.Context, c *Client, address string, k *call) (_ 
 
 // endpoint is the one at an address, with what is known of it.
 func (c *Client) endpoint(address string) (*endpoint, error) {
-	u, err := ParseEndpoint(address)
+	if !strings.Contains(address, "://") {
+		address = c.configured[0].url.Scheme + "://" + strings.TrimSpace(address)
+	}
+	u, err := c.opts.Endpoint(address)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}

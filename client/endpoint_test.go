@@ -91,7 +91,7 @@ func TestADeadEndpointIsRemembered(t *testing.T) {
 	srv := httptest.NewServer(newFakeStore())
 	defer srv.Close()
 	dials := 0
-	transport := newTransport()
+	transport := newTransport(nil)
 	dial := transport.DialContext
 	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr == dead {

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"crypto/tls"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -25,10 +27,16 @@ const (
 
 // Options configure a [Client]. Only Endpoints is required.
 type Options struct {
-	// Endpoints are the nodes to talk to: "http://host:port", or "host:port"
-	// for plain HTTP. One is enough to find the others through the ring;
-	// several survive the loss of one at start.
+	// Endpoints are the nodes to talk to: "http://host:port", "https://host:port", or
+	// "host:port", which means https if TLS or credentials are set. One is enough to
+	// find the others through the ring; several survive the loss of one at start.
 	Endpoints []string
+	// TLS has the CAs to trust and perhaps a client certificate; see [LoadTLS]. If it is
+	// nil, https endpoints are checked against the system's CAs. HTTPClient must be nil with it.
+	TLS *tls.Config
+	// Token, or else User and Password, authenticate the client. They are never sent
+	// without TLS: with them, an http endpoint is an error.
+	Token, User, Password string
 	// HTTPClient sends the requests. Nil: one of the client's own, with a
 	// transport that keeps connections alive and does not follow redirects.
 	HTTPClient *http.Client
@@ -67,6 +75,9 @@ func (o Options) withDefaults() (Options, error) {
 	if len(o.Endpoints) == 0 {
 		return o, errors.New("client: no endpoints given")
 	}
+	if o.TLS != nil && o.HTTPClient != nil {
+		return o, errors.New("client: Options.TLS has no effect on Options.HTTPClient: set it in that client's transport instead")
+	}
 	for _, d := range []struct {
 		name  string
 		value *time.Duration
@@ -99,9 +110,36 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
+// Authorization is the value of that header for the credentials; empty if there are none.
+func (o Options) Authorization() string {
+	switch {
+	case o.Token != "":
+		return "Bearer " + o.Token
+	case o.User != "":
+		return "Basic " + base64.StdEncoding.EncodeToString([]byte(o.User+":"+o.Password))
+	}
+	return ""
+}
+
+// Endpoint is [ParseEndpoint] for a client with these options.
+func (o Options) Endpoint(s string) (*url.URL, error) {
+	u, err := ParseEndpoint(s)
+	switch {
+	case err != nil || o.TLS == nil && o.Authorization() == "":
+	case !strings.Contains(s, "://"):
+		u.Scheme = "https"
+	case u.Scheme != "https":
+		return nil, fmt.Errorf("client: endpoint %q is plain HTTP, but certificates or credentials are set: use https://%s", s, u.Host)
+	}
+	return u, err
+}
+
 // ParseEndpoint reads an endpoint as [Options] has them: "http://host:port",
 // "https://host" or "host:port". The result has a scheme and a host alone.
 func ParseEndpoint(s string) (*url.URL, error) {
+	if strings.ContainsAny(s, "@?") { // and it is not repeated, for what it has may be a secret
+		return nil, errors.New("client: an endpoint has credentials or a query: only http://host:port is allowed")
+	}
 	text := strings.TrimSpace(s)
 	if !strings.Contains(text, "://") {
 		text = "http://" + text
@@ -114,7 +152,7 @@ func ParseEndpoint(s string) (*url.URL, error) {
 		return nil, fmt.Errorf("client: endpoint %q: the scheme must be http or https", s)
 	case u.Hostname() == "":
 		return nil, fmt.Errorf("client: endpoint %q names no host; wanted http://host:port", s)
-	case u.Path != "" && u.Path != "/", u.RawQuery != "", u.Fragment != "", u.User != nil:
+	case u.Path != "" && u.Path != "/", u.Fragment != "":
 		return nil, fmt.Errorf("client: endpoint %q: only http://host:port is allowed", s)
 	}
 	return &url.URL{Scheme: u.Scheme, Host: u.Host}, nil
@@ -122,10 +160,11 @@ func ParseEndpoint(s string) (*url.URL, error) {
 
 // newTransport is the transport of a client that was given none. Connections
 // are kept and reused: a store is asked often, by few processes.
-func newTransport() *http.Transport {
+func newTransport(secure *tls.Config) *http.Transport {
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DialContext:         (&net.Dialer{Timeout: 2 * time.Second, KeepAlive: 15 * time.Second}).DialContext,
+		TLSClientConfig:     secure,
 		TLSHandshakeTimeout: 3 * time.Second,
 		MaxIdleConns:        1024,
 		MaxIdleConnsPerHost: 128,
@@ -135,9 +174,9 @@ func newTransport() *http.Transport {
 	}
 }
 
-func newHTTPClient() *http.Client {
+func newHTTPClient(secure *tls.Config) *http.Client {
 	return &http.Client{
-		Transport:     newTransport(),
+		Transport:     newTransport(secure),
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }

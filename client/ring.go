@@ -172,7 +172,7 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 	if c.ring.etag != "" {
 		req.Header.Set("If-None-Match", c.ring.etag)
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.roundTrip(req)
 	if err != nil {
 		e.failed(c.now())
 		return err

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"starling/config/certs"
+
 	"github.com/spf13/pflag"
 )
 
@@ -41,6 +43,16 @@ type Config struct {
 	Zone string
 	// Weight is this node's relative share of the data; 100 is normal.
 	Weight uint32
+
+	// CertsDir holds this node's certificate, and Security says how strictly it is used.
+	CertsDir string
+	Security certs.Level
+	// NodeNames are patterns for the names of nodes in the certificates of another CA.
+	NodeNames []string
+	// Insecure allows listening beyond loopback below [certs.Require].
+	Insecure bool
+	// AuditLog is a file, "-" for standard output, or empty for no audit log.
+	AuditLog string
 
 	// Replicas (N) and Partitions (Q) are fixed when a cluster is created.
 	Replicas, Partitions int
@@ -160,7 +172,7 @@ type machine struct {
 // derive fills the fields whose default is computed. Those in bad were given
 // with an unusable value, so nothing is derived from them.
 func (c *Config) derive(m machine, bad map[string]bool) Problems {
-	var problems Problems
+	problems := c.deriveSecurity()
 	if !c.IsSet("hints_max_target_bytes") {
 		c.HintsMaxTargetBytes = c.HintsMaxBytes / 2
 	}

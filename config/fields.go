@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"strings"
 	"time"
+
+	"starling/config/certs"
 )
 
 // field is one row of the table of settings.
@@ -70,12 +72,12 @@ const (
 // fields is the table of settings, in the order of the documentation.
 var fields = []field{
 	derive(bind("name", "", label(false), func(c *Config) *string { return &c.Name },
-		"Name of this node in answers and tables. A label: it may change, but no other member may have it."), "the host name"),
+		"Name of this node in answers and tables. No other member may have it. With certs_dir it is the name in the certificate, and cannot change."), "the host name"),
 	bind("data_dir", "./starling-data", path(), func(c *Config) *string { return &c.DataDir },
 		"Directory of this node's data. It holds the node's identity: never copy it, never share it."),
 
 	bind("http", "127.0.0.1:4700", listenAddress(), func(c *Config) *string { return &c.HTTP },
-		"Address that serves clients. There is no authentication: keep it on loopback or a trusted network."),
+		"Address that serves clients. Like the other two, it must be on loopback unless certs_dir or insecure is set."),
 	bind("rpc", "127.0.0.1:4701", listenAddress(), func(c *Config) *string { return &c.RPC },
 		"Address that serves other nodes."),
 	bind("gossip", "127.0.0.1:4702", listenAddress(), func(c *Config) *string { return &c.Gossip },
@@ -96,6 +98,17 @@ var fields = []field{
 		"Failure domain of this node. Replicas of a key go to different zones if there are enough."),
 	bind("weight", "100", number[uint32](1, 10000), func(c *Config) *uint32 { return &c.Weight },
 		"Share of the data relative to other nodes; 100 is normal."),
+
+	bind("certs_dir", "", optional(path()), func(c *Config) *string { return &c.CertsDir },
+		"Directory with this node's ca.crt, tls.crt and tls.key. It turns on TLS, gossip encryption and authentication. Changed files take effect within a second."),
+	derive(bind("security", "", securityLevel(), func(c *Config) *certs.Level { return &c.Security },
+		"Step on the way from an open cluster to a closed one. accept: encrypted traffic is accepted. prefer: it is also sent. require: plain traffic and clients without credentials are refused."), "require with certs_dir, else off"),
+	many(bind("node_names", "", namePatterns(), func(c *Config) *[]string { return &c.NodeNames },
+		"Common or DNS names that make a certificate a node's. Needed with any CA but that of starling cert. Whoever can get such a certificate can join the cluster.")),
+	bind("insecure", "false", boolean(), func(c *Config) *bool { return &c.Insecure },
+		"Whether the node may listen beyond loopback although security is not require. Anybody who reaches it can then read and change all data."),
+	derive(bind("audit_log", "", optional(path()), func(c *Config) *string { return &c.AuditLog },
+		"File that gets a JSON line for each administrative action and each refusal, or - for standard output. SIGHUP reopens it."), "- unless security is off"),
 
 	bind("replicas", "3", number[int](1, 7), func(c *Config) *int { return &c.Replicas },
 		"Copies of every key (N). Fixed when the cluster is created."),

@@ -52,7 +52,17 @@ func path() kind[string] {
 		parse: func(s string) (string, bool) { return s, s != "" && !strings.ContainsRune(s, 0) }}
 }
 
-// collectorURL may be empty. It has no room for secrets, because every client can read
+// optional is a kind of text that may also be empty.
+func optional(k kind[string]) kind[string] {
+	parse := k.parse
+	k.parse = func(s string) (string, bool) {
+		v, ok := parse(s)
+		return v, ok || s == ""
+	}
+	return k
+}
+
+// collectorURL may be empty. It has no room for secrets, because every operator can read
 // a node's settings.
 func collectorURL() kind[string] {
 	return kind[string]{label: "url", allowed: "an http or https URL without user or query, for example http://127.0.0.1:4318", format: verbatim,

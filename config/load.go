@@ -23,7 +23,7 @@ const (
 
 // elsewhere are the STARLING_ variables that other parts read: the commands of
 // a client, and the scripts of the local cluster.
-var elsewhere = []string{fileEnv, "STARLING_ENDPOINT", "STARLING_HOME", "STARLING_PORT_BASE"}
+var elsewhere = []string{fileEnv, "STARLING_ENDPOINT", "STARLING_TOKEN", "STARLING_USER", "STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE"}
 
 // given is one value as text, and where it came from.
 type given struct{ text, source string }
@@ -94,7 +94,7 @@ func (c *Config) cross(bad map[string]bool) Problems {
 		}
 		problems = append(problems, c.problem(inner, "an address that other machines reach, as "+outer+" is one: set "+strings.TrimPrefix(inner, "advertise_")+" too"))
 	}
-	listeners := []struct{ name, addr string }{{"http", c.HTTP}, {"rpc", c.RPC}, {"gossip", c.Gossip}}
+	listeners := c.listeners()
 	for i, a := range listeners {
 		for _, b := range listeners[:i] {
 			if !bad[a.name] && !bad[b.name] && collide(a.addr, b.addr) {
@@ -103,6 +103,13 @@ func (c *Config) cross(bad map[string]bool) Problems {
 		}
 	}
 	return problems
+}
+
+// listener is a setting that opens a port.
+type listener struct{ name, addr string }
+
+func (c *Config) listeners() []listener {
+	return []listener{{"http", c.HTTP}, {"rpc", c.RPC}, {"gossip", c.Gossip}}
 }
 
 // problem is about a value that was read well but must not be.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"starling/gossip/rpc"
 	"starling/ring"
@@ -73,6 +74,27 @@ type ListPage struct {
 	// were all. A page without any key may have more.
 	More bool
 	Next string
+}
+
+// ListWithin lists a page of the keys that have one of several prefixes, which take the place of
+// req.Prefix. They must be sorted, and none may begin with another. Not even the page's Next
+// tells of any other key.
+func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), prefixes []string, req ListRequest) (page ListPage, err error) {
+	for i, prefix := range prefixes {
+		last := i == len(prefixes)-1
+		if !last && req.After > prefix && !strings.HasPrefix(req.After, prefix) {
+			continue // an earlier page has passed it
+		}
+		req.Prefix = prefix
+		if page, err = list(ctx, req); err != nil || page.More || last {
+			break
+		}
+		if n := len(page.Entries); n > 0 {
+			page.More, page.Next = true, page.Entries[n-1].Ref.Key
+			break
+		}
+	}
+	return page, err
 }
 
 // ScanRequest asks one owner for its rows of some partitions.

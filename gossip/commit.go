@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"starling/config/certs"
 	"starling/gossip/state"
 	"starling/ring"
 )
@@ -206,6 +207,11 @@ func (g *Gossip) merge(theirs state.Map) (m state.Map, changed bool, err error) 
 	}
 	if what := state.LostTime(cur.Map, theirs, g.self.ID); what != "" {
 		return state.Map{}, false, g.fail(lostTime(g.self, what))
+	}
+	if g.opt.Security == certs.Require {
+		if err := sameNames(cur.Map, merged); err != nil {
+			return state.Map{}, false, err
+		}
 	}
 	began := g.began()
 	if merged, err = g.begin(merged, len(theirs.Members) > 0); err != nil {

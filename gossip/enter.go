@@ -84,3 +84,14 @@ func warnOfName(logger *slog.Logger, before state.Map, self state.Member, config
 		"its place until `starling cluster replace %[1]s --by %[3]s` or `starling cluster remove %[1]s`; "+
 		"if its disk only is missing, stop this node and mount it", lost.Name, lost.ID, self.Name, how))
 }
+
+// sameNames refuses a map that renames a member. A certificate speaks as the member of its name, so whoever could rename
+// another member could speak as it.
+func sameNames(before, after state.Map) error {
+	for _, was := range before.Members {
+		if is, ok := after.Member(was.ID); ok && is.Name != was.Name {
+			return fmt.Errorf("%w: the map renames the member %s to %s, and names are fixed while security is required", state.ErrInvalid, was.Name, is.Name)
+		}
+	}
+	return nil
+}

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"starling/config/certs"
+
 	"github.com/hashicorp/memberlist"
 )
 
@@ -35,6 +37,9 @@ func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 	c.GossipInterval = gossipInterval
 	// The few small messages are not worth the CPU.
 	c.EnableCompression = false
+	if level := g.opt.Security; level != certs.Off {
+		c.Keyring, c.GossipVerifyOutgoing, c.GossipVerifyIncoming = &g.opt.Keys.ring, level >= certs.Prefer, level == certs.Require
+	}
 	c.Delegate = delegate{g}
 	c.Events = g.table
 	c.Logger = log.New(logWriter{g.logger}, "", 0)

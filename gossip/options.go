@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/config/certs"
 	"starling/gossip/state"
 	"starling/ring"
 )
@@ -75,6 +76,10 @@ type Options struct {
 	// Transport replaces the network. Self.Gossip must then be given. Optional.
 	Transport Transport
 
+	// Security says whether gossip is encrypted, and whether plain gossip is refused. Above certs.Off, Keys must hold a key.
+	Security certs.Level
+	Keys     *Keyring
+
 	// RejoinInterval is the mean pause between attempts to reach missing members, ExchangeInterval that between
 	// exchanges with a random peer; ExchangeTimeout bounds one exchange, LeaveTimeout the farewell when Run ends. Zero
 	// values are the defaults.
@@ -95,6 +100,8 @@ func (o Options) complete() (Options, error) {
 	switch {
 	case o.Save == nil || o.Exchanger == nil:
 		return o, fmt.Errorf("%w: Save and Exchanger are needed", ErrOptions)
+	case o.Security != certs.Off && (o.Keys == nil || o.Keys.ring.GetPrimaryKey() == nil):
+		return o, fmt.Errorf("%w: Security needs Keys", ErrOptions)
 	case o.Self.Boot == 0:
 		return o, fmt.Errorf("%w: the boot counter is 0", ErrOptions)
 	case o.Transport != nil && o.Self.Gossip == "":

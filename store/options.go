@@ -146,7 +146,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("%w: memtable of %d bytes: %d to %d", ErrInvalid, o.MemtableBytes, MinMemtableBytes, MaxMemtableBytes)
 	}
 	if o.FS == nil || o.FS == vfs.Default {
-		o.FS = vfs.Default
+		o.FS = privateFS{vfs.Default}
 		// One directory has one name, or the lock would not hold inside a process.
 		dir, err := filepath.Abs(o.Dir)
 		if err != nil {

@@ -145,6 +145,11 @@ func (s *Store) lockDir() error {
 	switch {
 	case err == nil:
 		s.dir = lock
+		if _, real := s.opts.FS.(privateFS); real {
+			if err := makePrivate(s.opts.Dir); err != nil {
+				s.opts.Logger.Warn("other users may be able to read the data: give the node a directory that it owns", "err", err)
+			}
+		}
 		return nil
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist), isDiskFull(err):
 		return wrap("locking the directory", err)
@@ -161,7 +166,7 @@ func makeDir(fsys vfs.FS, dir string) error {
 		}
 		missing = append(missing, d)
 	}
-	if err := fsys.MkdirAll(dir, 0o755); err != nil {
+	if err := fsys.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	for _, d := range missing {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"starling/client"
 	"starling/cmd/internal/load"
 	"starling/config/words"
 )
@@ -51,12 +52,13 @@ func (b *benchFlags) check() error {
 	return nil
 }
 
-func (b *benchFlags) target(a *app) load.Target {
+func (b *benchFlags) target(a *app) (load.Target, error) {
 	query := url.Values{"consistency": {b.consistency}}
 	if a.timeout > 0 {
 		query.Set("timeout", a.timeout.String())
 	}
-	return load.Target{Name: "starling", Endpoints: a.endpoints(), Bucket: b.bucket, Query: query.Encode()}
+	access, err := a.authenticated(client.Options{Endpoints: a.endpoints()})
+	return load.Target{Name: "starling", Endpoints: a.endpoints(), Bucket: b.bucket, Query: query.Encode(), Access: access}, err
 }
 
 func newBenchCommand(a *app) *cobra.Command {
@@ -92,8 +94,12 @@ endpoints. It is a closed loop: the latencies are those at the throughput shown.
 		if duration <= 0 {
 			return usagef("--duration %v: it must be positive", duration)
 		}
+		target, err := b.target(a)
+		if err != nil {
+			return err
+		}
 		l, err := load.New(load.Options{
-			Target: b.target(a), Connections: b.connections, Records: b.records, ValueBytes: b.valueBytes, Seed: b.seed,
+			Target: target, Connections: b.connections, Records: b.records, ValueBytes: b.valueBytes, Seed: b.seed,
 		})
 		if err != nil {
 			return usageError{err}

@@ -87,7 +87,7 @@ func (a *app) dial(o client.Options) (*client.Client, error) {
 	if o.Attempts == 0 {
 		o.Attempts = max(callAttempts, len(o.Endpoints))
 	}
-	return client.New(o)
+	return a.newClient(o)
 }
 
 // within bounds a command by --timeout, with time for the answer that says

@@ -399,7 +399,7 @@ func TestGetOfBytes(t *testing.T) {
 
 func TestDefaultEndpoint(t *testing.T) {
 	for env, want := range map[string]string{"": defaultEndpoint, " , ": defaultEndpoint, "a:1, b:2": "a:1|b:2"} {
-		a := &app{env: func(string) string { return env }}
+		a := &app{env: func(name string) string { return map[string]string{endpointEnv: env}[name] }}
 		if got := strings.Join(a.endpoints(), "|"); got != want {
 			t.Errorf("%q: %s, want %s", env, got, want)
 		}

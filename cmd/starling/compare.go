@@ -52,9 +52,13 @@ goal or a measured request failed.`,
 		case o.RoundDuration <= 0:
 			return usagef("--round-duration %v: it must be positive", o.RoundDuration)
 		}
+		target, err := b.target(a)
+		if err != nil {
+			return err
+		}
 		bar := a.newBar()
 		defer bar.clear()
-		o.Store, o.Echo = b.target(a), load.Target{Name: "echo", Endpoints: []string{echo}, Bucket: b.bucket}
+		o.Store, o.Echo = target, load.Target{Name: "echo", Endpoints: []string{echo}, Bucket: b.bucket}
 		o.Connections, o.Records, o.ValueBytes = b.connections, b.records, b.valueBytes
 		o.Seed, o.WarmUp, o.Progress = b.seed, b.warmUp, bar.show
 		c, err := load.Compare(endAtSignal(cmd.Context(), func() {}), o)

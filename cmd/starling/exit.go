@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -19,6 +20,7 @@ const (
 	exitUnreachable  = 3
 	exitUnhealthy    = 4
 	exitPrecondition = 5
+	exitDenied       = 6
 )
 
 // usageError is a mistake in the command line.
@@ -59,6 +61,8 @@ func exitCode(err error) int {
 			return exitUsage
 		case http.StatusConflict, http.StatusPreconditionFailed:
 			return exitPrecondition
+		case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests:
+			return exitDenied
 		}
 		return exitFailed
 	case errors.As(err, &network) && network.Op == "listen":
@@ -68,6 +72,21 @@ func exitCode(err error) int {
 	default:
 		return exitFailed
 	}
+}
+
+// securityHint says which flag mends an error of TLS or of missing credentials; empty for others.
+func securityHint(err error, secured bool) string {
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "Name a directory that has this cluster's ca.crt with --certs-dir or $" + certsEnv + "."
+	case errors.As(err, new(x509.HostnameError)):
+		return "Use one of the certificate's hosts as --endpoint, or add this one with starling cert node --renew NAME=HOST,..."
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return "The node runs without TLS: use http://, and give no certificates or credentials."
+	case exitCode(err) == exitDenied && !secured:
+		return "The cluster is secure: give --certs-dir with your certificate, or with ca.crt and a token in $" + tokenEnv + "."
+	}
+	return ""
 }
 
 // message is an error's text without the names of packages that its parts

@@ -108,7 +108,7 @@ func parseSince(text string) (time.Time, error) {
 // exportFile exports to a file that gets its name when it is whole.
 func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, path string) error {
 	part := exportPart(path, bucket, o.of())
-	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o666)
+	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return usageError{err}
 	}
@@ -160,7 +160,7 @@ func resumeExport(f *os.File) (after string, err error) {
 
 // exportTo writes the lines.
 func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out io.Writer) error {
-	c, err := client.New(client.Options{Endpoints: a.endpoints()})
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
 		return err
 	}

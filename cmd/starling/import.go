@@ -132,7 +132,7 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 			a.note("going on behind line %d", imp.state.Lines)
 		}
 	}
-	c, err := client.New(client.Options{
+	c, err := a.newClient(client.Options{
 		Endpoints: a.endpoints(), Attempts: importAttempts, AttemptTimeout: o.batch.Timeout, Timeout: importAttempts * o.batch.Timeout,
 	})
 	if err != nil {

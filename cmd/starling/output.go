@@ -156,3 +156,11 @@ func formatTime(t time.Time) string {
 	}
 	return t.UTC().Format("2006-01-02T15:04:05.999Z07:00")
 }
+
+// printEither prints a document or its table, as -o says.
+func (a *app) printEither(doc any, t *table) error {
+	if a.output == outputJSON {
+		return a.printJSON(doc)
+	}
+	return a.printTable(t)
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,6 +34,10 @@ var commands = []func(*app) *cobra.Command{
 	newConvergenceCommand,
 	newRepairCommand,
 	newClusterCommand,
+	newCertCommand,
+	newUserCommand,
+	newTokenCommand,
+	newWhoamiCommand,
 	newSafeToStopCommand,
 	newDoctorCommand,
 	newDiagCommand,
@@ -59,6 +64,13 @@ type app struct {
 	endpointFlag []string
 	output       string
 	timeout      time.Duration
+	who          credentialFlags
+	// credentials are read when first needed, and once: that may prompt.
+	credentials struct {
+		once  sync.Once
+		given client.Options
+		err   error
+	}
 	// began is set when a command's own code runs: errors before that are
 	// mistakes in the command line.
 	began bool
@@ -78,6 +90,9 @@ func execute(ctx context.Context, a *app, args []string) int {
 		err = usageError{err}
 	}
 	_, _ = fmt.Fprintf(a.err, "starling: %s\n", message(err)) // there is nowhere else to say it
+	if hint := securityHint(err, a.secured()); hint != "" {
+		a.note("%s", hint)
+	}
 	code := exitCode(err)
 	if code == exitUsage {
 		_, _ = fmt.Fprintf(a.err, "Run '%s --help' for usage.\n", cmd.CommandPath())
@@ -93,7 +108,8 @@ func newRootCommand(a *app) *cobra.Command {
 Amazon's Dynamo. This program is its server, its client and its tools.
 
 Exit codes: 0 done, 1 failed (or not found), 2 usage, 3 unreachable,
-4 unhealthy, 5 precondition (409 or 412), or a get that found several values.`,
+4 unhealthy, 5 precondition (409 or 412), or a get that found several values,
+6 denied (401, 403 or 429).`,
 		Example: `  starling put carts alice '2 apples'
   starling get carts alice
   starling --endpoint http://10.0.0.1:4700,http://10.0.0.2:4700 status`,
@@ -114,6 +130,7 @@ Exit codes: 0 done, 1 failed (or not found), 2 usage, 3 unreachable,
 	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil, "node to talk to; repeatable or comma-separated (default $"+endpointEnv+" or "+defaultEndpoint+")")
 	flags.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
 	flags.DurationVar(&a.timeout, "timeout", 0, "how long to wait for the cluster (default 10s for the whole call)")
+	a.who.add(flags)
 	complete(root, "output", outputTable, outputJSON)
 	for _, newCommand := range commands {
 		root.AddCommand(newCommand(a))
@@ -185,10 +202,14 @@ func (a *app) endpoints() []string {
 			list = append(list, e)
 		}
 	}
-	if len(list) == 0 {
+	switch {
+	case len(list) > 0:
+		return list
+	case a.secured():
+		return []string{strings.Replace(defaultEndpoint, "http", "https", 1)}
+	default:
 		return []string{defaultEndpoint}
 	}
-	return list
 }
 
 // exactly is a check of positional arguments that names them.

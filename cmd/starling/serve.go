@@ -21,6 +21,10 @@ func newServeCommand(a *app) *cobra.Command {
 		Long: `Run one node until SIGTERM or SIGINT. It then stops gracefully: it reports that it
 is not ready, keeps serving for drain_delay, and gives running requests up to
 shutdown_grace to finish. A second signal ends it at once, with exit code 1.
+SIGHUP reopens the audit log.
+
+To listen beyond loopback, a node needs --certs-dir (see starling cert) or, on a
+network that you trust completely, --insecure.
 
 How a node with an empty data directory starts:
   with --join       it waits until a member answers, and joins its cluster. If all
@@ -35,11 +39,14 @@ under another address. A node that has left the cluster (starling cluster leave)
 exits with code 0. Settings come from flags, STARLING_ variables, the file named
 by --config, and defaults, in this order; "starling config show" lists them.`,
 		Example: `  starling serve --data-dir /var/lib/starling
-  starling serve --http :4700 --rpc :4701 --gossip :4702 --join db1:4701,db2:4701,db3:4701
-  starling serve --http :4700 --rpc :4701 --gossip :4702 --join db1:4701 --replace n3`,
+  starling serve --certs-dir certs/n1 --http :4700 --rpc :4701 --gossip :4702 --join db1:4701,db2:4701,db3:4701
+  starling serve --certs-dir certs/n3 --http :4700 --rpc :4701 --gossip :4702 --join db1:4701 --replace n3`,
 		Args: exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
+			if err == nil {
+				err = cfg.CheckExposure()
+			}
 			if err != nil {
 				return usageError{err}
 			}
@@ -58,6 +65,13 @@ func serve(ctx context.Context, cfg config.Config, logs io.Writer) error {
 	n, err := node.New(node.Options{Config: cfg, Version: version(), Logger: log})
 	if err != nil {
 		return err
+	}
+	if cfg.AuditLog != "" {
+		defer onHangup(func() {
+			if err := n.ReopenAudit(); err != nil {
+				log.Error("the audit log stays in its old file", "err", err)
+			}
+		})()
 	}
 	ctx = endAtSignal(ctx, func() {
 		log.Info("stopping gracefully; a second signal ends the process at once",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 )
 
@@ -34,4 +35,23 @@ func endAtSignal(parent context.Context, asked func()) context.Context {
 		}
 	}()
 	return ctx
+}
+
+// onHangup calls do at each SIGHUP, until stop is called. It also keeps the process alive when
+// whoever reads its standard output goes away: the write fails instead.
+func onHangup(do func()) (stop func()) {
+	signal.Ignore(syscall.SIGPIPE)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGHUP)
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		for range signals {
+			do()
+		}
+	})
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+		calls.Wait()
+	}
 }

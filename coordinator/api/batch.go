@@ -38,6 +38,9 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/batch"); p != nil {
 		return p
 	}
+	if p = refused(s.opts.Guard.CheckBucket(&q.caller, q.bucket)); p != nil {
+		return p
+	}
 	switch {
 	case crossOrigin.Check(q.r) != nil:
 		return &problem{kind: &kindOrigin, detail: "A page of another origin must not write. Nothing was written."}
@@ -327,6 +330,9 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 		return field(name, badOperation(fmt.Sprintf("%s is not for %s.", name, o.op.method())))
 	}
 	if o.key, p = doc.key(); p != nil {
+		return p
+	}
+	if p = b.s.permit(b.q, o.op, o.key); p != nil {
 		return p
 	}
 	c, given, p := b.openContext(&doc, o.key)

@@ -18,7 +18,7 @@ import (
 const maxFieldsBytes = 4 << 10
 
 // readFields reads a body that is a JSON object of some of these fields, each
-// a *string, a *bool or a *[boundedField], and says which are given; no body is
+// a *string, a *bool, a *[grantsField] or a *[boundedField], and says which are given; no body is
 // an object without any. What is misspelt, repeated or null is refused: whoever
 // asks for a change must not be misunderstood.
 func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (given map[string]bool, p *problem) {
@@ -90,6 +90,8 @@ func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *p
 	switch field := into.(type) {
 	case *bool:
 		wanted = "true or false"
+	case *grantsField:
+		wanted = "a list of objects with the strings right, bucket and prefix"
 	case *boundedField:
 		wanted = field.allowed
 	}

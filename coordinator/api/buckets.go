@@ -69,19 +69,23 @@ func bucketDocument(r bucket.Record) client.Bucket {
 }
 
 // getBuckets lists the buckets that the cluster knows something of: those that
-// were declared, and those that were dropped once.
-func (s *Server) getBuckets(w http.ResponseWriter, _ *http.Request) *problem {
+// were declared, and those that were dropped once. It leaves out those in which the
+// caller has no rights.
+func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
+	grants, err := s.opts.Guard.Grants(&visitOf(r).Caller)
+	if err != nil {
+		return refused(err)
+	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
-	known := s.opts.Cluster.Map().Buckets.Named()
-	doc := client.BucketsDocument{Buckets: make([]client.Bucket, len(known))}
-	for i, r := range known {
-		doc.Buckets[i] = bucketDocument(r)
+	doc := client.BucketsDocument{Buckets: []client.Bucket{}}
+	for _, record := range s.opts.Cluster.Map().Buckets.Named() {
+		if grants.Reveal(record.Name) {
+			doc.Buckets = append(doc.Buckets, bucketDocument(record))
+		}
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // getBucket answers for every name: a bucket that nobody declared has the
@@ -91,12 +95,13 @@ func (s *Server) getBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+	if err := s.opts.Guard.CheckBucket(&visitOf(r).Caller, name); err != nil {
+		return refused(err)
+	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, bucketDocument(s.opts.Cluster.Map().Buckets.Find(name)))
-	return nil
+	return answerFresh(w, bucketDocument(s.opts.Cluster.Map().Buckets.Find(name)))
 }
 
 // putBucket gives a bucket properties, all of them: those that are not named are
@@ -127,13 +132,11 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	if changed { // applications may declare their buckets at every start
 		s.opts.Logger.Info("api: bucket declared", "bucket", name, "from", r.RemoteAddr)
-		s.acted(r, "declared the bucket %s", name)
+		s.actedOnBucket(r, "declared", name)
 	}
 	doc := bucketDocument(known)
 	doc.Pending = pending
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // dropBucket makes a bucket empty, with the defaults, and says who has not heard
@@ -151,7 +154,7 @@ func (s *Server) dropBucket(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	s.opts.Logger.Info("api: bucket dropped", "bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
-	s.acted(r, "dropped the bucket %s", name)
+	s.actedOnBucket(r, "dropped", name)
 	w.Header()["Cache-Control"] = noStore
 	if len(pending) == 0 {
 		w.WriteHeader(http.StatusNoContent)

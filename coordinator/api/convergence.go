@@ -57,9 +57,7 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 	}
 	doc := newConvergenceDoc(meter, s.opts.Cluster.Map(), missing, pairsListed{none: !pairs, staleOnly: stale})
 	doc.Node = s.opts.Name
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // newConvergenceDoc puts names to what a meter has found.

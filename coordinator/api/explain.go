@@ -59,6 +59,9 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	if p != nil {
 		return p
 	}
+	if err := s.opts.Guard.Check(&visitOf(r).Caller, client.RightList, bucket, key); err != nil {
+		return refused(err)
+	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
@@ -85,9 +88,7 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	for i := range e.Replicas {
 		doc.Replicas[i] = explainNode(&e.Replicas[i], m)
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedReplica {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -33,9 +34,7 @@ func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // remembered answers with a document that the observer has at hand.
@@ -44,19 +43,30 @@ func remembered[T any](o Observer, doc func(Observer) T) adminHandler {
 		if o == nil {
 			return notOffered()
 		}
-		w.Header()["Cache-Control"] = noStore
-		writeJSON(w, http.StatusOK, doc(o))
-		return nil
+		return answerFresh(w, doc(o))
 	}
 }
 
-// acted enters a change that a request has made in the list of events. The text
-// goes on from "Somebody".
+// acted enters a change that a request has made in the list of events, and describes it
+// for the audit log. The text goes on from "Somebody".
 func (s *Server) acted(r *http.Request, format string, args ...any) {
+	v := visitOf(r)
+	v.subject = fmt.Sprintf(format, args...)
 	if s.opts.Observer != nil {
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
-		s.opts.Observer.Acted(fmt.Sprintf("Somebody at %s %s.", host, fmt.Sprintf(format, args...)))
+		s.opts.Observer.Acted(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "Somebody"), host, v.subject))
 	}
+}
+
+// actedOnBucket is acted for a bucket. With security only the audit log names it, because every
+// operator sees the events, whatever buckets it may know of.
+func (s *Server) actedOnBucket(r *http.Request, verb, name string) {
+	if s.opts.Guard.Certs() == nil {
+		s.acted(r, "%s the bucket %s", verb, name)
+		return
+	}
+	s.acted(r, "%s a bucket", verb)
+	visitOf(r).subject = verb + " the bucket " + name
 }
 
 // Traffic counts the requests for keys since the server was made.

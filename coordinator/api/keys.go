@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/coordinator/access"
 	"starling/gossip/rpc/workers"
 	"starling/gossip/state"
 	"starling/store/bucket"
@@ -18,8 +19,9 @@ import (
 // keyRequest is one request about the value of a key while it is served.
 type keyRequest struct {
 	recorder
-	r  *http.Request
-	op op
+	r      *http.Request
+	op     op
+	caller access.Caller
 
 	bucket, key string
 	cluster     state.Map // as it was when the bucket was looked up
@@ -62,7 +64,11 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 			}
 		}()
 		s.askToClose(w, r)
-		p := s.beginSpan(q)
+		q.caller = access.Caller{From: r.RemoteAddr, Action: o.String()}
+		p := s.identify(w, r, &q.caller)
+		if p == nil {
+			p = s.beginSpan(q)
+		}
 		if p == nil {
 			p = admit(q)
 		}
@@ -82,6 +88,9 @@ func (s *Server) admit(q *keyRequest) *problem { return s.admitKey(q, q.r.URL) }
 // admitKey is admit for the key that a URL has in its path.
 func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if q.bucket, q.key, p = parseKeyPath(u, "/v1/buckets/", "/keys/"); p != nil {
+		return p
+	}
+	if p = s.permit(q, q.op, q.key); p != nil {
 		return p
 	}
 	if s.opts.Cluster.View() == nil {
@@ -184,6 +193,12 @@ const overdueGrace = 50 * time.Millisecond
 // a problem is then the answer. A request that the KV is still working on keeps its place
 // in MaxInflight, and its bytes, until that ends.
 func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem) {
+	var none T
+	if q.bodyRead { // which may have been held back until after a revocation
+		if p := s.permit(q, q.op, q.key); p != nil {
+			return none, p
+		}
+	}
 	deadline := time.Now().Add(q.params.timeout)
 	ctx, cancel := context.WithDeadline(q.r.Context(), deadline)
 	done := make(chan worked[T], 1)
@@ -220,7 +235,6 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	}(q.reserved)
 	s.metrics.overdue.Inc()
 	write := q.op.write()
-	var none T
 	return none, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The deadline passed before this node finished." + outcome(write, write)}
 }
 

@@ -65,6 +65,9 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
 	}
+	if _, err := s.opts.Guard.Listable(&q.caller, q.bucket, "", false); err != nil {
+		return refused(err)
+	}
 	switch {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
@@ -110,6 +113,11 @@ func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 // page gathers the next page of at most limit keys. What it holds of the bytes
 // of all requests is given back by release.
 func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
+	// Asked for each page, so that a revocation ends a stream.
+	prefixes, err := s.opts.Guard.Listable(&q.caller, q.bucket, q.want.prefix, q.want.values)
+	if err != nil {
+		return coordinator.ListPage{}, nil, refused(err)
+	}
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout)
 	defer cancel()
 	select {
@@ -135,8 +143,8 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 		q.reserved -= held
 	}
 	list := func() (coordinator.ListPage, error) {
-		return s.opts.Lists.List(ctx, coordinator.ListRequest{
-			Bucket: q.stored, Prefix: q.want.prefix, After: after, Limit: limit,
+		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, coordinator.ListRequest{
+			Bucket: q.stored, After: after, Limit: limit,
 			Consistency: q.consistency(), Values: q.want.values,
 		})
 	}

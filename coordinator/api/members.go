@@ -41,6 +41,7 @@ func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 		if p != nil {
 			return p
 		}
+		visitOf(r).subject = req.describe(m) // even if it fails
 		done, p := s.diagnose()
 		if p != nil {
 			return p
@@ -253,9 +254,7 @@ func (s *Server) getPlan(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // plan asks what a change would move, before it is made.
@@ -440,7 +439,5 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 	for _, r := range safety.Reasons {
 		doc.Reasons = append(doc.Reasons, client.SafetyReason{Kind: r.Kind, Partitions: r.Partitions, Detail: named(m, r.Detail)})
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }

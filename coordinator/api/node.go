@@ -61,9 +61,7 @@ func (s *Server) getHost(w http.ResponseWriter, _ *http.Request) *problem {
 	doc := s.opts.Host.Report()
 	doc.Name, doc.ID, doc.ClusterID = s.opts.Name, s.opts.Self.String(), clusterID(s.opts.Cluster.Map().Settings)
 	doc.Now = client.Time{Time: s.opts.Now()}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // reachTimeout bounds the look at the ways to the others.
@@ -86,9 +84,7 @@ func (s *Server) getReach(w http.ResponseWriter, r *http.Request) *problem {
 	for i, way := range ways {
 		doc.Peers[i] = client.PeerReach{Name: nodeName(m, way.Node), ID: way.Node.String(), Alive: way.Alive, UDP: wayOf(way.UDP, m), RPC: wayOf(way.RPC, m)}
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 func wayOf(way Way, m state.Map) client.Way {
@@ -193,9 +189,7 @@ func readPace(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *p
 // writePace answers with the pace in force.
 func (s *Server) writePace(w http.ResponseWriter) *problem {
 	rate, until := s.opts.Pace.Now()
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, client.Pace{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.Pace.Setting(), Held: rate == 0, Until: client.Time{Time: until}})
-	return nil
+	return answerFresh(w, client.Pace{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.Pace.Setting(), Held: rate == 0, Until: client.Time{Time: until}})
 }
 
 func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
@@ -212,9 +206,7 @@ func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
 			State: t.State.String(), Delivered: t.Delivered, LastError: named(m, plainText(errors.New(t.LastError))),
 		})
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, doc)
-	return nil
+	return answerFresh(w, doc)
 }
 
 // replayHints begins the delivery of the hints for one target, or for all.
@@ -293,9 +285,7 @@ func (s *Server) health(w http.ResponseWriter, status string, err error, k *kind
 	if err != nil {
 		return &problem{kind: k, detail: plainTextWithin(err, maxReasonBytes)}
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
-	return nil
+	return answerFresh(w, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
 }
 
 func (s *Server) getMetrics() adminHandler {

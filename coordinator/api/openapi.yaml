@@ -36,11 +36,27 @@ info:
 
     A **refusal** may come before the body was sent. What is still sent is taken
     in for some seconds, 64 MiB at most, so that the answer is not lost.
+
+    **Access.** A node with `security: require` speaks HTTPS only, and needs
+    credentials. The `x-access` of each operation says whose: `anyone` needs none,
+    `user` is any user, `bucket` is one with any right in that bucket, and the other
+    words are rights, of which the caller needs all. `admin` has every right. Each
+    operation of a batch is checked by itself, and a listing has only the keys that
+    the caller may list, and with `values=true` read. `X-Starling-Trace` needs
+    `operate`. `OPTIONS` needs no credentials. A node that has not compared
+    revocations with a majority of the members for 15 seconds adds
+    `X-Starling-Access-Age`, in seconds, to every answer that depends on them.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
 servers:
   - url: /
+security:
+  - {}
+  - token: []
+  - password: []
+  - session: []
+  - certificate: []
 tags:
   - name: keys
     description: Values and their siblings.
@@ -48,6 +64,8 @@ tags:
     description: What buckets differ in.
   - name: cluster
     description: Members and placement.
+  - name: access
+    description: Users, their credentials and rights, and gossip keys. While security is off, these answer 409.
   - name: operations
     description: Probes, metrics and this document.
 
@@ -56,6 +74,8 @@ paths:
     get:
       operationId: getConsole
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: The console, a page for people.
       description: |
         It shows the cluster as this node sees it, and the values of single keys,
@@ -65,15 +85,21 @@ paths:
         '200': {$ref: '#/components/responses/Console'}
         '304': {$ref: '#/components/responses/ConsoleUnchanged'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
     head:
       operationId: headConsole
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Console'}
         '304': {$ref: '#/components/responses/ConsoleUnchanged'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
 
   /console/{key}:
@@ -87,21 +113,29 @@ paths:
     get:
       operationId: getConsoleFile
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: A file of the console.
       responses:
         '200': {$ref: '#/components/responses/Console'}
         '304': {$ref: '#/components/responses/ConsoleUnchanged'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchFile'}
         '500': {$ref: '#/components/responses/Internal'}
     head:
       operationId: headConsoleFile
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Console'}
         '304': {$ref: '#/components/responses/ConsoleUnchanged'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchFile'}
         '500': {$ref: '#/components/responses/Internal'}
 
@@ -109,6 +143,7 @@ paths:
     get:
       operationId: listBuckets
       tags: [buckets]
+      x-access: [user]
       summary: The buckets that were declared, and those that were dropped once.
       description: |
         A bucket that was neither has the defaults and is not listed, whatever is
@@ -116,15 +151,22 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Buckets'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headBuckets
       tags: [buckets]
+      x-access: [user]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Buckets'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -134,25 +176,34 @@ paths:
     get:
       operationId: getBucket
       tags: [buckets]
+      x-access: [bucket]
       summary: The properties of a bucket.
       description: Every bucket has some; one that was never declared has the defaults.
       responses:
         '200': {$ref: '#/components/responses/Bucket'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headBucket
       tags: [buckets]
+      x-access: [bucket]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Bucket'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     put:
       operationId: putBucket
       tags: [buckets]
+      x-access: [admin]
       summary: Declare a bucket, or give it other properties.
       description: |
         The body has all that the bucket is to differ in: what is not named, or
@@ -169,14 +220,17 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Bucket'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/ConflictsDiffer'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
     delete:
       operationId: dropBucket
       tags: [buckets]
+      x-access: [admin]
       summary: Drop a bucket with all that is in it.
       description: |
         From the answer on the bucket is empty and has the defaults. It may be
@@ -191,7 +245,9 @@ paths:
         '200': {$ref: '#/components/responses/BucketDropped'}
         '204': {$ref: '#/components/responses/BucketGone'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -202,6 +258,7 @@ paths:
     get:
       operationId: listKeys
       tags: [keys]
+      x-access: [list]
       summary: The keys of a bucket in byte order, page by page or as a stream.
       description: |
         Keys that are deleted or expired are not listed. As many owners of every
@@ -234,7 +291,10 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Keys'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '406': {$ref: '#/components/responses/KeysNotAcceptable'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -246,6 +306,7 @@ paths:
     get:
       operationId: getKey
       tags: [keys]
+      x-access: [read]
       summary: Read the value of a key, or its siblings.
       description: |
         `Accept` matters only for siblings: `application/json` is the default;
@@ -275,15 +336,19 @@ paths:
         '300': {$ref: '#/components/responses/Siblings'}
         '304': {$ref: '#/components/responses/KeyNotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KeyNotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
         '412': {$ref: '#/components/responses/NotVisible'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
     head:
       operationId: headKey
       tags: [keys]
+      x-access: [read]
       summary: The headers of a GET, without the body.
       parameters:
         - $ref: '#/components/parameters/readConsistency'
@@ -301,15 +366,19 @@ paths:
         '300': {$ref: '#/components/responses/Siblings'}
         '304': {$ref: '#/components/responses/KeyNotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KeyNotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
         '412': {$ref: '#/components/responses/NotVisible'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
     put:
       operationId: putKey
       tags: [keys]
+      x-access: [write]
       summary: Write a value.
       description: |
         Without `X-Starling-Context` the value replaces what is there. With one it
@@ -348,10 +417,13 @@ paths:
         '200': {$ref: '#/components/responses/Receipt'}
         '204': {$ref: '#/components/responses/Written'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
         '411': {$ref: '#/components/responses/LengthRequired'}
         '413': {$ref: '#/components/responses/TooLarge'}
         '422': {$ref: '#/components/responses/Unfit'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -359,6 +431,7 @@ paths:
     delete:
       operationId: deleteKey
       tags: [keys]
+      x-access: [delete]
       summary: Delete what the caller has seen.
       description: |
         With a context the delete replaces what that has seen. Without one it
@@ -384,7 +457,10 @@ paths:
       responses:
         '204': {$ref: '#/components/responses/Deleted'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -397,6 +473,7 @@ paths:
     post:
       operationId: addKey
       tags: [keys]
+      x-access: [read, write]
       summary: Add to a counter.
       description: |
         For buckets with `conflicts=counter`; in others the answer is 422. A
@@ -442,9 +519,11 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Counted'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
         '422': {$ref: '#/components/responses/Unfit'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -456,6 +535,7 @@ paths:
     post:
       operationId: batch
       tags: [keys]
+      x-access: [bucket]
       summary: Read and write many keys of a bucket.
       description: |
         At most 1000 operations, in a document of 8 MiB or twice the largest
@@ -498,8 +578,10 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/BatchResults'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/TooLarge'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -508,6 +590,7 @@ paths:
     get:
       operationId: getRing
       tags: [cluster]
+      x-access: [user]
       summary: The placement of every partition.
       description: |
         All that a client needs to send a request to an owner of its key: the
@@ -521,11 +604,15 @@ paths:
         '200': {$ref: '#/components/responses/Ring'}
         '304': {$ref: '#/components/responses/RingNotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headRing
       tags: [cluster]
+      x-access: [user]
       summary: The headers of a GET, without the body.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -533,6 +620,9 @@ paths:
         '200': {$ref: '#/components/responses/Ring'}
         '304': {$ref: '#/components/responses/RingNotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -543,19 +633,27 @@ paths:
     get:
       operationId: getKeyRing
       tags: [cluster]
+      x-access: [user]
       summary: Where a key is kept, whether it exists or not.
       responses:
         '200': {$ref: '#/components/responses/KeyRing'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headKeyRing
       tags: [cluster]
+      x-access: [user]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/KeyRing'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -563,6 +661,7 @@ paths:
     get:
       operationId: getCluster
       tags: [cluster]
+      x-access: [operate]
       summary: The members, as this node knows them.
       description: |
         A node that has not joined yet answers with an empty `cluster_id`. Every
@@ -570,15 +669,22 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Cluster'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headCluster
       tags: [cluster]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Cluster'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -586,6 +692,7 @@ paths:
     get:
       operationId: planChange
       tags: [cluster]
+      x-access: [operate]
       summary: What a change of the members would move, and what it does to safety.
       description: |
         Nothing is changed. All parameters together are one change; each may be
@@ -603,14 +710,18 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Plan'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
         '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
     head:
       operationId: headPlan
       tags: [cluster]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       parameters:
         - $ref: '#/components/parameters/planLeave'
@@ -622,8 +733,11 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Plan'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
         '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -632,26 +746,34 @@ paths:
     get:
       operationId: getSafety
       tags: [cluster]
+      x-access: [operate]
       summary: Whether a member may be stopped without anybody missing it.
       parameters:
         - $ref: '#/components/parameters/stopNode'
       responses:
         '200': {$ref: '#/components/responses/Safety'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
     head:
       operationId: headSafety
       tags: [cluster]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       parameters:
         - $ref: '#/components/parameters/stopNode'
       responses:
         '200': {$ref: '#/components/responses/Safety'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -660,6 +782,7 @@ paths:
     post:
       operationId: leaveCluster
       tags: [cluster]
+      x-access: [admin]
       summary: Have a member hand on all that it holds and go.
       description: |
         The answer comes when the member is known to leave; what it holds moves
@@ -678,9 +801,11 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/Changed'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
         '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -689,6 +814,7 @@ paths:
     post:
       operationId: removeMember
       tags: [cluster]
+      x-access: [admin]
       summary: Take a dead member out of the cluster, for ever.
       description: |
         Its store never comes back. What it held is copied from the others to
@@ -710,9 +836,11 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/Changed'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
         '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -721,6 +849,7 @@ paths:
     post:
       operationId: replaceMember
       tags: [cluster]
+      x-access: [admin]
       summary: Take a dead member out and give its place to another.
       description: |
         What the dead member was to hold goes to the other, which must have
@@ -742,9 +871,11 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/Changed'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
         '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -756,6 +887,7 @@ paths:
     get:
       operationId: explainKey
       tags: [cluster]
+      x-access: [list]
       summary: What every replica and fallback holds for a key, and whether they agree.
       description: |
         Every owner, pending, outgoing and fallback node of the key is asked.
@@ -763,16 +895,23 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Explanation'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
     head:
       operationId: headExplanation
       tags: [cluster]
+      x-access: [list]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Explanation'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
@@ -781,19 +920,27 @@ paths:
     get:
       operationId: getHost
       tags: [operations]
+      x-access: [operate]
       summary: How this process was built and started, its settings, and its clock.
       responses:
         '200': {$ref: '#/components/responses/Host'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headHost
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Host'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -801,21 +948,29 @@ paths:
     get:
       operationId: getReach
       tags: [operations]
+      x-access: [operate]
       summary: How this node reaches every other member just now.
       description: |
         By a packet of failure detection (UDP), and by a request between nodes.
       responses:
         '200': {$ref: '#/components/responses/Reach'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headReach
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Reach'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -823,24 +978,33 @@ paths:
     get:
       operationId: getPace
       tags: [operations]
+      x-access: [operate]
       summary: The pace at which this node transfers partitions.
       responses:
         '200': {$ref: '#/components/responses/Pace'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headPace
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Pace'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     put:
       operationId: putPace
       tags: [operations]
+      x-access: [operate]
       summary: Have this node transfer partitions at another pace for a while, or hold them.
       description: |
         For the hours in which clients need all that a node has. It ends by
@@ -866,18 +1030,23 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Pace'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     delete:
       operationId: resetPace
       tags: [operations]
+      x-access: [operate]
       summary: Have this node transfer partitions at the pace of its setting again.
       description: Where it does so already nothing is done.
       responses:
         '200': {$ref: '#/components/responses/Pace'}
         '400': {$ref: '#/components/responses/BadRequest'}
-        '403': {$ref: '#/components/responses/CrossOrigin'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -885,6 +1054,7 @@ paths:
     get:
       operationId: getProfile
       tags: [operations]
+      x-access: [operate]
       summary: A profile of this process, for the pprof tool.
       description: |
         `profile` samples the CPU and is answered when that is over, for one caller
@@ -907,12 +1077,16 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Profile'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoRoute'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headProfile
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       parameters:
         - name: profile
@@ -931,7 +1105,10 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Profile'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoRoute'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -939,6 +1116,7 @@ paths:
     get:
       operationId: getHealth
       tags: [operations]
+      x-access: [operate]
       summary: What is wrong with the cluster, since when, and what to do.
       description: |
         The node asks every member for its report, and judges. That takes
@@ -947,15 +1125,22 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Health'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headHealth
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Health'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -963,6 +1148,7 @@ paths:
     get:
       operationId: getHistory
       tags: [operations]
+      x-access: [operate]
       summary: The client traffic of the last hour, of the cluster and of each node.
       description: |
         Every node keeps it in memory for all members, and one that starts takes
@@ -970,15 +1156,22 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/History'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headHistory
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/History'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -986,6 +1179,7 @@ paths:
     get:
       operationId: getEvents
       tags: [operations]
+      x-access: [operate]
       summary: What has happened lately, newest first.
       description: |
         Every node keeps the latest 125 events of each kind in memory, and one that
@@ -994,15 +1188,22 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Events'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headEvents
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Events'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1010,19 +1211,27 @@ paths:
     get:
       operationId: getHints
       tags: [operations]
+      x-access: [operate]
       summary: The writes that this node keeps for others.
       responses:
         '200': {$ref: '#/components/responses/Hints'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headHints
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Hints'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1037,6 +1246,7 @@ paths:
     put:
       operationId: catchTrace
       tags: [operations]
+      x-access: [operate]
       summary: Trace the next request that this node receives within a minute.
       parameters:
         - name: op
@@ -1047,11 +1257,15 @@ paths:
       responses:
         '204': {description: The node is waiting for a request.}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     get:
       operationId: getTrace
       tags: [operations]
+      x-access: [operate]
       summary: The way of one request to the replicas, as far as it has come.
       description: |
         The request was caught after a PUT of this path, or came to this node
@@ -1060,17 +1274,24 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Trace'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchTrace'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headTrace
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Trace'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchTrace'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1078,6 +1299,7 @@ paths:
     post:
       operationId: replayHints
       tags: [operations]
+      x-access: [operate]
       summary: Deliver now what this node keeps for others.
       description: |
         Hints are delivered unaided once their target is back; this asks for it
@@ -1091,7 +1313,10 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/Replay'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1099,6 +1324,7 @@ paths:
     get:
       operationId: getConvergence
       tags: [operations]
+      x-access: [operate]
       summary: When the replicas were last proven equal, and what stands in the way.
       description: |
         Owners of a partition compare it with each other all the time. Every
@@ -1114,11 +1340,15 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Convergence'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headConvergence
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       parameters:
         - $ref: '#/components/parameters/pairs'
@@ -1126,6 +1356,9 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Convergence'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1133,24 +1366,33 @@ paths:
     get:
       operationId: getRepair
       tags: [operations]
+      x-access: [operate]
       summary: How far the last repair of every member is.
       responses:
         '200': {$ref: '#/components/responses/Repair'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headRepair
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Repair'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     post:
       operationId: startRepair
       tags: [operations]
+      x-access: [operate]
       summary: Compare replicas now.
       description: |
         Replicas are compared and made equal unaided; this makes the pairs of
@@ -1180,29 +1422,454 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/RepairBegun'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NoSuchNode'}
         '409': {$ref: '#/components/responses/RepairRunning'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
+
+  /v1/session:
+    get:
+      operationId: getSession
+      tags: [access]
+      x-access: [user]
+      summary: Who this node takes the caller for, and what it may do.
+      responses:
+        '200': {$ref: '#/components/responses/Session'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headSession
+      tags: [access]
+      x-access: [user]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Session'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: signIn
+      tags: [access]
+      x-access: [user]
+      summary: Exchange a password or a token for a session cookie.
+      description: |
+        The session lasts 12 hours at most, and ends with that password or token. Every
+        node accepts it. A user may sign in 256 times a week: it is meant for browsers.
+      responses:
+        '200': {$ref: '#/components/responses/Session'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+    delete:
+      operationId: signOut
+      tags: [access]
+      x-access: [user]
+      summary: End the caller's session on every node.
+      responses:
+        '200': {$ref: '#/components/responses/Spread'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/users:
+    get:
+      operationId: listUsers
+      tags: [access]
+      x-access: [admin]
+      summary: All users and their grants.
+      responses:
+        '200': {$ref: '#/components/responses/Users'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headUsers
+      tags: [access]
+      x-access: [admin]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Users'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/users/{user}:
+    parameters:
+      - $ref: '#/components/parameters/user'
+    put:
+      operationId: createUser
+      tags: [access]
+      x-access: [admin]
+      summary: Add a user without rights. One that exists stays as it is.
+      responses:
+        '200': {$ref: '#/components/responses/User'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+    delete:
+      operationId: removeUser
+      tags: [access]
+      x-access: [admin]
+      summary: End a user with its grants, password, tokens, sessions and certificates.
+      description: |
+        None of them returns if the name is used again. The last admin cannot be removed.
+      responses:
+        '200': {$ref: '#/components/responses/Spread'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/users/{user}/password:
+    parameters:
+      - $ref: '#/components/parameters/user'
+    put:
+      operationId: setPassword
+      tags: [access]
+      x-access: [admin]
+      summary: Set a password, and end the sessions of the old one.
+      description: |
+        Besides admins, users who authenticate with their password may change it.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [password]
+              additionalProperties: false
+              properties:
+                password: {type: string, format: password, description: 12 to 256 bytes.}
+            example: {password: correct horse battery}
+      responses:
+        '200': {$ref: '#/components/responses/User'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+    delete:
+      operationId: removePassword
+      tags: [access]
+      x-access: [admin]
+      summary: End a user's password and its sessions.
+      responses:
+        '200': {$ref: '#/components/responses/User'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/users/{user}/grant:
+    parameters:
+      - $ref: '#/components/parameters/user'
+    post:
+      operationId: grant
+      tags: [access]
+      x-access: [admin]
+      summary: Give a user rights, all of them or none.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Grants'}
+            example: {grants: [{right: read, bucket: photos, prefix: 2026/}]}
+      responses:
+        '200': {$ref: '#/components/responses/User'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/users/{user}/revoke:
+    parameters:
+      - $ref: '#/components/parameters/user'
+    post:
+      operationId: revoke
+      tags: [access]
+      x-access: [admin]
+      summary: Take grants back, exactly as they were given.
+      description: |
+        A revocation wins against a grant that was made without knowing of it.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Grants'}
+            example: {grants: [{right: read, bucket: photos, prefix: 2026/}]}
+      responses:
+        '200': {$ref: '#/components/responses/User'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/tokens:
+    get:
+      operationId: listTokens
+      tags: [access]
+      x-access: [admin]
+      summary: The tokens that are not revoked, without their secrets.
+      responses:
+        '200': {$ref: '#/components/responses/Tokens'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headTokens
+      tags: [access]
+      x-access: [admin]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Tokens'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: createToken
+      tags: [access]
+      x-access: [admin]
+      summary: Make a token with a user's rights. Only this answer shows it.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [user]
+              additionalProperties: false
+              properties:
+                user: {type: string}
+                seconds: {type: integer, minimum: 1, maximum: 315360000, default: 7776000, description: Its lifetime.}
+                note: {type: string, maxLength: 128}
+            example: {user: alice, seconds: 3600, note: nightly export}
+      responses:
+        '200': {$ref: '#/components/responses/Token'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/tokens/{id}:
+    parameters:
+      - name: id
+        in: path
+        required: true
+        description: The ID of a token, never the token itself.
+        schema: {type: string}
+        example: 3f9c2a7e51d04b86
+    delete:
+      operationId: revokeToken
+      tags: [access]
+      x-access: [admin]
+      summary: End a token and its sessions.
+      responses:
+        '200': {$ref: '#/components/responses/Spread'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchRecord'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/revocations:
+    get:
+      operationId: listRevocations
+      tags: [access]
+      x-access: [admin]
+      summary: The certificates that the cluster refuses.
+      responses:
+        '200': {$ref: '#/components/responses/Revocations'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headRevocations
+      tags: [access]
+      x-access: [admin]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Revocations'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/revocations/{fingerprint}:
+    parameters:
+      - name: fingerprint
+        in: path
+        required: true
+        description: The SHA-256 of a certificate's public key, 64 lower-case hex digits.
+        schema: {type: string}
+        example: 9b4e1fa07c4e1fa07c4e1fa07c4e1fa07c4e1fa07c4e1fa07c4e1fa07cd35a68
+    put:
+      operationId: revokeCertificate
+      tags: [access]
+      x-access: [admin]
+      summary: Refuse a client's or a node's certificate for good.
+      responses:
+        '200': {$ref: '#/components/responses/Spread'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/cluster/keys:
+    get:
+      operationId: getKeyring
+      tags: [access]
+      x-access: [operate]
+      summary: The keys that encrypt gossip, without their secrets.
+      responses:
+        '200': {$ref: '#/components/responses/Keyring'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headKeyring
+      tags: [access]
+      x-access: [operate]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Keyring'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: rotateKeyring
+      tags: [access]
+      x-access: [admin]
+      summary: Replace the gossip key while the cluster serves.
+      responses:
+        '200': {$ref: '#/components/responses/Keyring'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Precondition'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
 
   /healthz:
     get:
       operationId: getLive
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: Whether the process makes progress.
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headLive
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1210,6 +1877,8 @@ paths:
     get:
       operationId: getReady
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: Whether the node has joined and is not draining.
       description: |
         It does not depend on a quorum. A node that drains is not ready and
@@ -1217,15 +1886,21 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headReady
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
@@ -1233,41 +1908,71 @@ paths:
     get:
       operationId: getMetrics
       tags: [operations]
+      x-access: [operate]
       summary: Metrics for Prometheus.
       description: Native histograms are in the protobuf form only.
       responses:
         '200': {$ref: '#/components/responses/Metrics'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
     head:
       operationId: headMetrics
       tags: [operations]
+      x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Metrics'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
 
   /openapi.yaml:
     get:
       operationId: getDocument
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: This document.
       responses:
         '200': {$ref: '#/components/responses/Document'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
     head:
       operationId: headDocument
       tags: [operations]
+      x-access: [anyone]
+      security: []
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Document'}
         '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '500': {$ref: '#/components/responses/Internal'}
 
 components:
+  securitySchemes:
+    token: {type: http, scheme: bearer, description: From `POST /v1/tokens`.}
+    password: {type: http, scheme: basic}
+    session: {type: apiKey, in: cookie, name: __Host-starling, description: From `POST /v1/session`.}
+    certificate: {type: mutualTLS, description: Its common name is the user.}
   parameters:
+    user:
+      name: user
+      in: path
+      required: true
+      description: 1 to 64 of `A-Z a-z 0-9 . _ @ -`, beginning with a letter or digit.
+      schema: {type: string}
+      example: alice
     trace:
       name: X-Starling-Trace
       in: header
@@ -2205,14 +2910,122 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
-    CrossOrigin:
-      description: '`cross-origin`: a browser sent the request for a page of another origin. Nothing has changed.'
+    Unauthenticated:
+      description: |
+        `unauthenticated`: the credentials are missing, wrong, expired or revoked, or they
+        are in the URL. Nothing has changed.
+      headers:
+        WWW-Authenticate: {required: true, schema: {type: string}}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    Forbidden:
+      description: |
+        `forbidden`: the caller's grants do not cover this, whether or not the key exists.
+        `tls-required`: the request came over plain HTTP. `cross-origin`: a browser sent it
+        for a page of another origin. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
+    TooManyTries:
+      description: |
+        `too-many-tries`: too many credentials from this address, or passwords for this
+        user, were wrong lately.
+      headers:
+        Retry-After: {required: true, schema: {type: integer}}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    NoSuchRecord:
+      description: |
+        `no-such-resource`: this node knows no such user, grant or token.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    Session:
+      description: |
+        The caller.
+      headers:
+        Set-Cookie: {description: After signing in or out., schema: {type: string}}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Session'}
+    Spread:
+      description: |
+        It is in force at all members but those pending.
+      headers:
+        Set-Cookie: {description: After signing in or out., schema: {type: string}}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Spread'}
+    User:
+      description: |
+        The user as it is now.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/User'}
+    Users:
+      description: |
+        The users, by name.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Users'}
+    Token:
+      description: |
+        The new token.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Token'}
+    Tokens:
+      description: |
+        The tokens, oldest first. Expired ones stay for a week.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Tokens'}
+    Revocations:
+      description: |
+        The revoked certificates.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Revocations'}
+    Keyring:
+      description: |
+        The gossip keys, the primary first.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Keyring'}
     NotAcceptable:
       description: '`not-acceptable`: there are siblings, and `Accept` allows neither of their forms.'
       headers:
@@ -2361,6 +3174,101 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
 
   schemas:
+    PendingMembers:
+      type: array
+      description: The members that have not confirmed a change. Each learns of it within seconds of reaching another.
+      items: {type: string}
+    Spread:
+      type: object
+      additionalProperties: false
+      properties:
+        pending: {$ref: '#/components/schemas/PendingMembers'}
+    Grant:
+      type: object
+      required: [right]
+      additionalProperties: false
+      properties:
+        right: {type: string, enum: [read, write, delete, list, operate, admin]}
+        bucket: {type: string, description: 'A name, or the beginning of names followed by `*`. Not with operate and admin.'}
+        prefix: {type: string, maxLength: 256, description: Limits the right to the keys that begin with it.}
+    Grants:
+      type: object
+      required: [grants]
+      additionalProperties: false
+      properties:
+        grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
+    User:
+      type: object
+      required: [name, has_password, grants]
+      additionalProperties: false
+      properties:
+        name: {type: string}
+        has_password: {type: boolean}
+        grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
+        pending: {$ref: '#/components/schemas/PendingMembers'}
+    Users:
+      type: object
+      required: [users]
+      additionalProperties: false
+      properties:
+        users: {type: array, items: {$ref: '#/components/schemas/User'}}
+    Token:
+      type: object
+      required: [id, user, created, expires]
+      additionalProperties: false
+      properties:
+        id: {type: string}
+        user: {type: string}
+        note: {type: string}
+        created: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
+        token: {type: string, description: Only in the answer that creates it.}
+        pending: {$ref: '#/components/schemas/PendingMembers'}
+    Tokens:
+      type: object
+      required: [tokens]
+      additionalProperties: false
+      properties:
+        tokens: {type: array, items: {$ref: '#/components/schemas/Token'}}
+    Session:
+      type: object
+      required: [security, grants, age_seconds]
+      additionalProperties: false
+      properties:
+        security: {type: string, enum: ['off', accept, prefer, require]}
+        user: {type: string, description: Missing for a caller without credentials.}
+        method: {type: string, enum: [token, password, certificate, session]}
+        grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
+        expires: {type: string, format: date-time}
+        age_seconds: {type: integer, description: How long ago the node last compared users and revocations with a majority of the members.}
+    Revocation:
+      type: object
+      required: [fingerprint, revoked]
+      additionalProperties: false
+      properties:
+        fingerprint: {type: string}
+        revoked: {type: string, format: date-time}
+    Revocations:
+      type: object
+      required: [revocations]
+      additionalProperties: false
+      properties:
+        revocations: {type: array, items: {$ref: '#/components/schemas/Revocation'}}
+    GossipKey:
+      type: object
+      required: [id, created, primary]
+      additionalProperties: false
+      properties:
+        id: {type: string}
+        created: {type: string, format: date-time}
+        primary: {type: boolean}
+    Keyring:
+      type: object
+      required: [keys]
+      additionalProperties: false
+      properties:
+        keys: {type: array, items: {$ref: '#/components/schemas/GossipKey'}}
+        pending: {$ref: '#/components/schemas/PendingMembers'}
     Bucket:
       type: object
       required: [name, declared, incarnation, properties]
@@ -3205,6 +4113,10 @@ components:
             - /problems/method-not-allowed
             - /problems/not-acceptable
             - /problems/cross-origin
+            - /problems/unauthenticated
+            - /problems/forbidden
+            - /problems/tls-required
+            - /problems/too-many-tries
             - /problems/repair-running
             - /problems/precondition
             - /problems/conflicts-differ

@@ -122,7 +122,8 @@ func TestRoutesAreDocumented(t *testing.T) {
 // TestProblemsAreDocumented: the document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*kind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNoAccepted, &kindNotLive, &kindInternal, &kindQuorum, &kindMode}
+		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNoAccepted, &kindNotLive, &kindInternal, &kindQuorum, &kindMode,
+		&kindUnauthenticated, &kindForbidden, &kindPlain, &kindTries}
 	for _, row := range errorTable {
 		kinds = append(kinds, row.kind)
 	}
@@ -198,7 +199,7 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 // genericHeaders are those of HTTP itself, which the document leaves out, and
 // those that stand for any number of names.
 func isGenericHeader(name string) bool {
-	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date"}, name) ||
+	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date", hAccessAge}, name) ||
 		strings.HasPrefix(name, hMetaPrefix)
 }
 
@@ -215,8 +216,9 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 		checkUnrouted(t, req, a, route != nil)
 		return
 	}
+	req.Body = http.NoBody // the validator of security schemes would read it, and some are cut short
 	params, _ := pathParams(route.Path, req.URL)
-	options := &openapi3filter.Options{IncludeResponseStatus: true, SkipSettingDefaults: true, ExcludeRequestBody: true}
+	options := &openapi3filter.Options{IncludeResponseStatus: true, SkipSettingDefaults: true, ExcludeRequestBody: true, AuthenticationFunc: openapi3filter.NoopAuthenticationFunc}
 	input := &openapi3filter.RequestValidationInput{Request: req, PathParams: params, Route: route, Options: options}
 	if a.status < 400 || a.status == 404 || a.status == 409 || a.status >= 500 {
 		if err := openapi3filter.ValidateRequest(context.Background(), input); err != nil {

@@ -11,6 +11,7 @@ import (
 	"starling/antientropy"
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/access"
 	"starling/coordinator/hint"
 	"starling/coordinator/trace"
 	"starling/gossip/state"
@@ -151,6 +152,8 @@ type Options struct {
 	Host        Host
 	Observer    Observer
 	Pace        Pace
+	// Guard says who may do what, and has the certificate for TLS. If it is nil, security is off.
+	Guard *access.Guard
 	// Tracer may be nil: then no request is traced.
 	Tracer *trace.Tracer
 	// Profiles serves profiles of this process under /debug/pprof/.
@@ -210,6 +213,12 @@ type Options struct {
 func (o Options) withDefaults() (Options, error) {
 	if o.KV == nil || o.Cluster == nil {
 		return o, errors.New("api: KV and Cluster must be set")
+	}
+	if o.Guard == nil {
+		var err error
+		if o.Guard, err = access.New(access.Options{}); err != nil {
+			return o, err
+		}
 	}
 	always := func() error { return nil }
 	if o.Ready == nil {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"starling/client"
+	"starling/coordinator/access"
 )
 
 // kind is one sort of problem. Its slug and status are part of the API; the
@@ -52,6 +53,8 @@ type problem struct {
 	quorum *client.QuorumFailure
 	// lost and atRisk are what a refused change of the members would cost.
 	lost, atRisk []int
+	// audited marks a refusal that is in the audit log already.
+	audited bool
 }
 
 func (p *problem) doc() *client.Problem {
@@ -76,8 +79,14 @@ func (p *problem) write(w http.ResponseWriter) {
 	h["Cache-Control"] = noStore
 	h["X-Content-Type-Options"] = noSniff
 	h.Set("Content-Length", strconv.Itoa(len(body)))
-	if p.kind.status == http.StatusServiceUnavailable {
+	switch p.kind.status {
+	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", retryAfterSeconds)
+	case http.StatusTooManyRequests:
+		h.Set("Retry-After", strconv.Itoa(int(access.RetryLimited.Seconds())))
+	case http.StatusUnauthorized:
+		// Basic is accepted too, but to offer it would open the browser's own dialog over the console.
+		h.Set("Www-Authenticate", `Bearer realm="starling"`)
 	}
 	w.WriteHeader(p.kind.status)
 	_, _ = w.Write(body) // the caller has gone: nothing to tell, nobody to tell it to

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"starling/config/certs"
 )
 
 // Bounds of a connection. A request's header may have 1 MiB; net/http itself
@@ -66,6 +68,8 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		ErrorLog:          slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 		ConnContext:       withConn,
 		ConnState:         s.open.note,
+		// The frames that a stranger can make this node hold are as small as HTTP/2 allows.
+		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10},
 		// OPTIONS * is answered as that of any resource.
 		DisableGeneralOptionsHandler: true,
 	}
@@ -75,7 +79,15 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	stopped := make(chan error, 1)
 	limited := newLimitedListener(ln, s)
 	go func() { stopped <- s.stopAfter(ctx, serving, srv, limited) }()
-	err := srv.Serve(limited)
+	ln = limited
+	if s.opts.Guard.Certs() != nil {
+		secure := newTLSListener(limited)
+		var accepting sync.WaitGroup
+		accepting.Go(secure.run)
+		defer accepting.Wait()
+		ln = secure
+	}
+	err := srv.Serve(ln)
 	if limited.closed.Load() {
 		defer ended()
 		return <-stopped
@@ -236,6 +248,12 @@ type servedConn struct {
 	begun atomic.Int64
 	// overLimit: it is beyond MaxConnections, and ends with its first answer.
 	overLimit bool
+	// certificate is the client's, if it has presented one.
+	certificate *certs.Peer
+	// multiplexed marks HTTP/2, where bytes that arrive need not be those of a request.
+	multiplexed bool
+	// counted is set once it is among the open connections.
+	counted bool
 
 	// place is that among the idle connections; nil while a request is served.
 	place *list.Element
@@ -249,7 +267,7 @@ type servedConn struct {
 func (c *servedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		if c.begun.Load() == 0 {
+		if c.begun.Load() == 0 && !c.multiplexed {
 			c.begun.Store(time.Now().UnixNano())
 		}
 		c.moves.Add(1)
@@ -339,11 +357,15 @@ func (o *openConns) leaveIdle(c *servedConn) {
 
 // note follows the state of a connection.
 func (o *openConns) note(nc net.Conn, state http.ConnState) {
-	c := nc.(*servedConn)
+	c := served(nc)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch state {
 	case http.StateNew:
+		if c.counted {
+			return // before its handshake
+		}
+		c.counted = true
 		o.count.Add(1)
 		if c.overLimit {
 			o.overLimit++
@@ -382,7 +404,7 @@ func (o *openConns) closeQuiet(now time.Time) int {
 type connKey struct{}
 
 func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, c)
+	return context.WithValue(ctx, connKey{}, served(c))
 }
 
 // isOverLimit reports whether a request came over a connection beyond MaxConnections.

@@ -62,46 +62,46 @@ func (s *Server) routes() {
 	s.router.Method(http.MethodPost, keyRoute, s.addHandler())
 	s.router.Method(http.MethodGet, listRoute, http.HandlerFunc(s.listKeys))
 	s.router.Method(http.MethodPost, "/v1/buckets/{bucket}/batch", s.valueHandler(opBatch, s.admitBatch, s.batch))
-	s.router.Method(http.MethodPut, bucketRoute, s.admin(s.putBucket))
-	s.router.Method(http.MethodDelete, bucketRoute, s.admin(s.dropBucket))
-	s.router.Method(http.MethodPut, paceRoute, s.admin(s.putPace))
-	s.router.Method(http.MethodDelete, paceRoute, s.admin(s.deletePace))
-	for path, h := range map[string]adminHandler{
-		"/v1/buckets":            s.getBuckets,
-		bucketRoute:              s.getBucket,
-		"/v1/ring":               s.getRing,
-		"/v1/ring/{bucket}/*":    s.getKeyRing,
-		"/v1/explain/{bucket}/*": s.getExplanation,
-		"/v1/cluster":            s.getCluster,
-		"/v1/hints":              s.getHints,
-		"/v1/node":               s.getHost,
-		"/v1/node/peers":         s.getReach,
-		paceRoute:                s.getPace,
-		"/v1/repair":             s.getRepair,
-		"/v1/health":             s.getHealth,
-		"/v1/history":            remembered(s.opts.Observer, Observer.History),
-		"/v1/events":             remembered(s.opts.Observer, Observer.Events),
-		"/healthz":               s.getLive,
-		"/readyz":                s.getReady,
-		"/metrics":               s.getMetrics(),
-		"/openapi.yaml":          getDocument,
-		"/":                      getConsole,
-		console.Prefix + "*":     getConsole,
-	} {
-		s.get(path, s.admin(h))
-	}
-	s.get("/debug/pprof/{profile}", s.admin(s.getProfile, "seconds", "debug"))
-	s.get("/v1/convergence", s.admin(s.getConvergence, "pairs", "stale"))
-	s.get("/v1/cluster/plan", s.adminRepeated(s.getPlan, planParams...))
-	s.get("/v1/cluster/safe-to-stop", s.admin(s.getSafety, "node"))
+	s.get("/v1/buckets", s.admin(forUsers, s.getBuckets))
+	s.get(bucketRoute, s.admin(forUsers, s.getBucket))
+	s.router.Put(bucketRoute, s.admin(forAdmins, s.putBucket))
+	s.router.Delete(bucketRoute, s.admin(forAdmins, s.dropBucket))
+	s.get("/v1/ring", s.admin(forUsers, s.getRing))
+	s.get("/v1/ring/{bucket}/*", s.admin(forUsers, s.getKeyRing))
+	s.get("/v1/explain/{bucket}/*", s.admin(forUsers, s.getExplanation))
+
+	s.get("/v1/cluster", s.admin(forOperators, s.getCluster))
+	s.get("/v1/cluster/plan", s.adminRepeated(forOperators, s.getPlan, planParams...))
+	s.get("/v1/cluster/safe-to-stop", s.admin(forOperators, s.getSafety, "node"))
 	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
-		s.router.Method(http.MethodPost, "/v1/cluster/"+string(kind), s.admin(s.changeMembers(kind)))
+		s.router.Post("/v1/cluster/"+string(kind), s.admin(forAdmins, s.changeMembers(kind)))
 	}
-	s.router.Method(http.MethodPost, "/v1/hints/replay", s.admin(s.replayHints, "target"))
-	s.router.Method(http.MethodPost, "/v1/repair", s.admin(s.startRepair, "partition", "bucket", "node", "local"))
-	s.get(traceRoute, s.admin(s.getTrace))
-	s.router.Method(http.MethodPut, traceRoute, s.admin(s.catchTrace, "op"))
-	unrouted := s.administer(s.unrouted, func(string) *problem { return nil })
+	s.get("/v1/node", s.admin(forOperators, s.getHost))
+	s.get("/v1/node/peers", s.admin(forOperators, s.getReach))
+	s.get(paceRoute, s.admin(forOperators, s.getPace))
+	s.router.Put(paceRoute, s.admin(forOperators, s.putPace))
+	s.router.Delete(paceRoute, s.admin(forOperators, s.deletePace))
+	s.get("/v1/hints", s.admin(forOperators, s.getHints))
+	s.router.Post("/v1/hints/replay", s.admin(forOperators, s.replayHints, "target"))
+	s.get("/v1/convergence", s.admin(forOperators, s.getConvergence, "pairs", "stale"))
+	s.get("/v1/repair", s.admin(forOperators, s.getRepair))
+	s.router.Post("/v1/repair", s.admin(forOperators, s.startRepair, "partition", "bucket", "node", "local"))
+	s.get("/v1/health", s.admin(forOperators, s.getHealth))
+	s.get("/v1/history", s.admin(forOperators, remembered(s.opts.Observer, Observer.History)))
+	s.get("/v1/events", s.admin(forOperators, remembered(s.opts.Observer, Observer.Events)))
+	s.get(traceRoute, s.admin(forOperators, s.getTrace))
+	s.router.Put(traceRoute, s.admin(forOperators, s.catchTrace, "op"))
+	s.get("/metrics", s.admin(forOperators, s.getMetrics()))
+	s.get("/debug/pprof/{profile}", s.admin(forOperators, s.getProfile, "seconds", "debug"))
+
+	s.accessRoutes()
+
+	s.get("/healthz", s.admin(forAnyone, s.getLive))
+	s.get("/readyz", s.admin(forAnyone, s.getReady))
+	s.get("/openapi.yaml", s.admin(forAnyone, getDocument))
+	s.get("/", s.admin(forAnyone, getConsole))
+	s.get(console.Prefix+"*", s.admin(forAnyone, getConsole))
+	unrouted := s.administer(forAnyone, s.unrouted, func(string) *problem { return nil })
 	s.router.NotFound(unrouted)
 	s.router.MethodNotAllowed(unrouted)
 }
@@ -121,18 +121,18 @@ type adminHandler func(w http.ResponseWriter, r *http.Request) *problem
 
 // admin serves a route without query parameters but those of params, each
 // given once at most.
-func (s *Server) admin(h adminHandler, params ...string) http.HandlerFunc {
-	return s.administer(h, func(query string) *problem { return onlyParams(query, params, false) })
+func (s *Server) admin(who rule, h adminHandler, params ...string) http.HandlerFunc {
+	return s.administer(who, h, func(query string) *problem { return onlyParams(query, params, false) })
 }
 
 // adminRepeated is admin for parameters that may be repeated.
-func (s *Server) adminRepeated(h adminHandler, params ...string) http.HandlerFunc {
-	return s.administer(h, func(query string) *problem { return onlyParams(query, params, true) })
+func (s *Server) adminRepeated(who rule, h adminHandler, params ...string) http.HandlerFunc {
+	return s.administer(who, h, func(query string) *problem { return onlyParams(query, params, true) })
 }
 
-// administer wraps what is common to all routes but those of values: the check
-// of the query, problems, panics and metrics.
-func (s *Server) administer(h adminHandler, check func(query string) *problem) http.HandlerFunc {
+// administer wraps what is common to all routes but those of values: the checks
+// of the caller and the query, audit, problems, panics and metrics.
+func (s *Server) administer(who rule, h adminHandler, check func(query string) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		rec := &recorder{ResponseWriter: w}
@@ -144,14 +144,28 @@ func (s *Server) administer(h adminHandler, check func(query string) *problem) h
 			}
 		}()
 		s.askToClose(w, r)
-		p := check(r.URL.RawQuery)
+		r = withVisit(r)
+		p := s.authorize(w, r, who)
+		if p == nil {
+			p = check(r.URL.RawQuery)
+		}
 		if p == nil {
 			p = h(rec, r)
+		}
+		if !who.public {
+			s.audit(r, p)
 		}
 		if p != nil {
 			p.write(rec)
 		}
 	}
+}
+
+// answerFresh sends a document that nobody may cache.
+func answerFresh(w http.ResponseWriter, doc any) *problem {
+	w.Header()["Cache-Control"] = noStore
+	writeJSON(w, http.StatusOK, doc)
+	return nil
 }
 
 // recorder remembers the status that was sent.

@@ -122,7 +122,7 @@ func TestPanics(t *testing.T) {
 	if n := f.server.admission.requests.Load(); n != 0 {
 		t.Errorf("%d requests are in flight", n)
 	}
-	f.server.router.Get("/half", f.server.admin(func(w http.ResponseWriter, _ *http.Request) *problem {
+	f.server.router.Get("/half", f.server.admin(forAnyone, func(w http.ResponseWriter, _ *http.Request) *problem {
 		_, _ = io.WriteString(w, "half")
 		panic("in the middle")
 	}))

@@ -32,6 +32,11 @@ func (s *Server) beginSpan(q *keyRequest) *problem {
 	if name != "" && !validBucket(name) {
 		return badHeader(hTrace, traceNameRule)
 	}
+	if name != "" {
+		if err := s.opts.Guard.Check(&q.caller, client.RightOperate, "", ""); err != nil {
+			return refused(err)
+		}
+	}
 	if span := s.opts.Tracer.Begin(q.op.String(), trace.ParseParent(q.r.Header["Traceparent"]), name); span != nil {
 		q.r = q.r.WithContext(trace.With(q.r.Context(), span))
 	}
@@ -93,9 +98,17 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d, and waits %.0f s for a request to catch. "+
 			"PUT this path to catch the next request, or send one with the header %s.", name, trace.MaxKept, trace.CatchFor.Seconds(), hTrace)}
 	}
-	w.Header()["Cache-Control"] = noStore
-	writeJSON(w, http.StatusOK, traceDocument(t))
-	return nil
+	grants, err := s.opts.Guard.Grants(&visitOf(r).Caller)
+	if err != nil {
+		return refused(err)
+	}
+	doc := traceDocument(t)
+	for _, span := range doc.Spans {
+		if !grants.Reveal(span.Attributes["bucket"]) {
+			delete(span.Attributes, "bucket")
+		}
+	}
+	return answerFresh(w, doc)
 }
 
 func traceDocument(t trace.Trace) client.Trace {

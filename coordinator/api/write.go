@@ -239,7 +239,7 @@ const (
 
 // addHandler serves a POST below a bucket's keys: increments, and nothing else.
 func (s *Server) addHandler() http.HandlerFunc {
-	add, refuse := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(s.unrouted)
+	add, refuse := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(forAnyone, s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isAdd(rawPath(r.URL)) {
 			add(w, r)

@@ -387,3 +387,30 @@ groups:
         annotations:
           summary: "Deleted keys have not been purged for two hours"
           runbook_url: docs/runbooks/PurgeBlocked.md
+      - alert: CertificateExpiring
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="CertificateExpiring",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.subject }} is about to expire"
+          runbook_url: docs/runbooks/CertificateExpiring.md
+      - alert: CertificateUnusable
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="CertificateUnusable",severity!="note"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} cannot use its new certificate files"
+          runbook_url: docs/runbooks/CertificateUnusable.md
+      - alert: AuditFailing
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="AuditFailing",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} cannot write its audit log"
+          runbook_url: docs/runbooks/AuditFailing.md

@@ -1079,3 +1079,96 @@ tests:
       - eval_time: 1m
         alertname: PurgeBlocked
         exp_alerts: []
+  - name: CertificateExpiring fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateExpiring",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateExpiring",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CertificateExpiring
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "The certificate of n3 is about to expire"
+              runbook_url: docs/runbooks/CertificateExpiring.md
+  - name: CertificateExpiring is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateExpiring",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateExpiring",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CertificateExpiring
+        exp_alerts: []
+  - name: CertificateUnusable fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateUnusable",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateUnusable",subject="n3",severity="warning"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: CertificateUnusable
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 cannot use its new certificate files"
+              runbook_url: docs/runbooks/CertificateUnusable.md
+  - name: CertificateUnusable is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateUnusable",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateUnusable",severity="note"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: CertificateUnusable
+        exp_alerts: []
+  - name: AuditFailing fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="AuditFailing",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="AuditFailing",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: AuditFailing
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 cannot write its audit log"
+              runbook_url: docs/runbooks/AuditFailing.md
+  - name: AuditFailing is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="AuditFailing",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="AuditFailing",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: AuditFailing
+        exp_alerts: []

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"starling/config/certs"
 	"starling/gossip/rpc/internal/wire"
 	"starling/ring"
 )
@@ -22,13 +23,19 @@ const (
 	Bulk
 	// Greeting is Bulk, for nodes without a common cluster too.
 	Greeting
+	// Secret is Interactive, but sent and served over mutual TLS only, even while other traffic is plain.
+	Secret
 )
 
-func (c Class) wire() wire.Class {
-	if c == Interactive {
+func (c Class) wire(level certs.Level) wire.Class {
+	switch {
+	case c == Secret && level < certs.Prefer:
+		return wire.Secret
+	case c == Secret, c == Interactive:
 		return wire.Interactive
+	default:
+		return wire.Bulk
 	}
-	return wire.Bulk
 }
 
 // Endpoint is what a [Method] is without the types of its messages.

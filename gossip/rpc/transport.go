@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/config/certs"
 	"starling/gossip/rpc/internal/wire"
 	"starling/ring"
 )
@@ -24,7 +25,7 @@ type Options struct {
 	// Resolve gives a member's RPC address.
 	Resolve func(ring.NodeID) (addr string, ok bool)
 	// Ready says whether this node may ask members for anything. Before, it only
-	// pings them and exchanges maps. nil: always.
+	// pings them and exchanges maps and secrets. nil: always.
 	Ready   func() bool
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer // nil: none
@@ -33,6 +34,14 @@ type Options struct {
 	Mistaken func(Mistake)
 	// Dial opens a connection; nil: TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+
+	// Certs secures connections with mutual TLS as its level says; nil: all are plain.
+	// Admit and Refused are required with it.
+	Certs *certs.Source
+	// Admit says why a node's verified certificate may not speak as the node with this ID.
+	Admit func(peer *certs.Peer, node [16]byte) error
+	// Refused hears of every caller that did not prove who it is. peer may be nil.
+	Refused func(from net.Addr, peer *certs.Peer, why error)
 
 	// QueueBytes bounds what waits to be written on one connection, MaxPending
 	// the calls that wait on one, MaxInFlight the requests that run for one.
@@ -110,6 +119,7 @@ func (t *Transport) wireOptions(counted *wire.Metrics) wire.Options {
 	return wire.Options{
 		Node: o.Node, Cluster: func() [16]byte { return *t.cluster.Load() }, Unjoined: unjoined, Mistaken: mistaken,
 		Metrics: counted, Logger: o.Logger, Dial: o.Dial,
+		Certs: o.Certs, Admit: o.Admit, Refused: o.Refused, Secret: secret,
 		QueueBytes: o.QueueBytes, MaxPending: o.MaxPending, MaxInFlight: o.MaxInFlight,
 		MaxServerInFlight: o.MaxServerInFlight, MaxServerInFlightBytes: o.MaxServerInFlightBytes,
 		PingEvery: o.PingEvery, DeadAfter: o.DeadAfter,
@@ -144,6 +154,15 @@ var pong = pingMethod.Handle(func(context.Context, struct{}) (struct{}, error) {
 
 // unjoined reports whether a method is for nodes without a common cluster too.
 func unjoined(number uint8) bool { return known(number) != 0 && endpoints[number].Class == Greeting }
+
+func secret(number uint8) bool { return endpoints[known(number)].Class == Secret }
+
+// Review judges all open connections anew, for they outlive their handshakes: certificates
+// are renewed, expire and are revoked. It is cheap enough to be called every second.
+func (t *Transport) Review() {
+	t.pool.Review()
+	t.server.Review()
+}
 
 // serve runs one request of a peer.
 func (t *Transport) serve(ctx context.Context, number uint8, payload []byte, reply *wire.Buffer) error {
@@ -196,7 +215,7 @@ func (t *Transport) locate(to target, e *Endpoint) (target, error) {
 	switch to.addr, ok = t.opts.Resolve(to.node); {
 	case !ok:
 		return to, fmt.Errorf("%w: no address is known for node %s", ErrUnreachable, to.node)
-	case e != pingMethod.Endpoint && t.opts.Ready != nil && !t.opts.Ready():
+	case e != pingMethod.Endpoint && e.Class != Secret && t.opts.Ready != nil && !t.opts.Ready():
 		return to, fmt.Errorf("%w: this node has not exchanged maps with another member yet", ErrUnreachable)
 	}
 	return to, nil
@@ -227,7 +246,7 @@ func (t *Transport) connect(ctx context.Context, to target, e *Endpoint) (*wire.
 	if e == pingMethod.Endpoint {
 		get = t.pool.Probe
 	}
-	conn, err := get(ctx, to.addr, to.node, e.Class.wire())
+	conn, err := get(ctx, to.addr, to.node, e.Class.wire(t.opts.Certs.Level()))
 	if err != nil {
 		return nil, outcome(ctx, to, err)
 	}

@@ -32,19 +32,23 @@ var rules = map[string]rule{
 
 	"store":            {may: []string{"store/merkle", "store/object", "store/version"}},
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
-	"gossip/rpc":       {may: []string{"gossip/rpc/workers", "ring", "store/object", "store/version"}},
-	"gossip":           {may: []string{"ring", "gossip/rpc", "gossip/state", "store/bucket"}},
+	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
+	"gossip":           {may: []string{"config/certs", "ring", "gossip/rpc", "gossip/state", "store/bucket"}},
 	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
 
 	"coordinator/api/console": {},
 	"coordinator/trace":       {may: []string{"gossip/rpc", "ring"}},
 	"gossip/rpc/workers":      {},
 
-	"config":         {may: []string{"config/nearest"}},
+	"coordinator/access":          {may: []string{"client", "config/certs", "coordinator/access/registry", "gossip/rpc", "ring", "store/version"}},
+	"coordinator/access/registry": {pure: true, may: []string{"client", "store/version"}},
+
+	"config/certs":   {},
+	"config":         {may: []string{"config/certs", "config/nearest"}},
 	"config/nearest": {pure: true},
 	"config/words":   {pure: true},
 	"client":         {},
@@ -56,9 +60,9 @@ var rules = map[string]rule{
 	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/load"}},
 	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load"}},
 
-	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
+	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/certs", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
-	"cmd/starling":      {may: []string{"cmd/internal/*", "config", "config/words", "client"}},
+	"cmd/starling":      {may: []string{"cmd/internal/*", "config", "config/certs", "config/words", "client"}},
 
 	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
 	"cmd/internal/observer":               {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},

@@ -247,6 +247,14 @@ var situations = []struct {
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
+	{"certificate about to expire", soon, "CertificateExpiring n3", func(_ *world, n *machine) {
+		n.CertificateLeft, n.CertificateLife = 20*24*time.Hour, 365*24*time.Hour
+	}},
+	{"short-lived certificate", soon, "", func(_ *world, n *machine) { n.CertificateLeft, n.CertificateLife = 8*time.Hour, 24*time.Hour }},
+	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) { n.CertificateError = "tls.key is not the key of tls.crt" }},
+	{"audit log", soon, "AuditFailing n3", func(_ *world, n *machine) { n.AuditError = "no space left on device" }},
+	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
+	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
 	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},
 	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Refused] += 10 }},
 	{"slow requests", time.Minute, "RequestsSlow", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] += 60 }},

@@ -153,6 +153,7 @@ func (j *judge) all() {
 	j.links()
 	j.movement()
 	j.background()
+	j.security()
 	j.advice()
 }
 
@@ -205,8 +206,15 @@ func percent[N ~int | ~int64 | ~uint64](part, whole N) string {
 // replaceCommand starts an empty node in the place of n.
 func (j *judge) replaceCommand(n *node) string {
 	self, _ := j.Map.Member(j.self)
+	security := ""
+	if j.own("insecure") == "true" {
+		security = " --insecure"
+	}
+	if j.secure() {
+		security += " --certs-dir CERTS_DIR --security " + j.own("security")
+	}
 	return fmt.Sprintf("starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
-		words.Shell(n.Name), words.Shell(n.HTTP), words.Shell(n.RPC), words.Shell(n.Gossip), words.Shell(self.RPC))
+		words.Shell(n.Name), words.Shell(n.HTTP), words.Shell(n.RPC), words.Shell(n.Gossip), words.Shell(self.RPC)) + security
 }
 
 // impairing are the kinds of findings about nodes that are up, but that a quorum should not

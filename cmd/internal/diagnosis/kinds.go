@@ -35,6 +35,7 @@ var Kinds = []*Kind{
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
 	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, purgeBlocked,
+	certificateExpiring, certificateUnusable, auditFailing, insecure, accessStale,
 	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
 }
 
@@ -85,6 +86,15 @@ var (
 	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been proven equal for more than an hour", 10 * time.Minute}
 	purgeBlocked      = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
 	dataMoving        = &Kind{Name: "DataMoving", Severity: client.Planned}
+)
+
+// Security.
+var (
+	certificateExpiring = &Kind{"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute}
+	certificateUnusable = &Kind{"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute}
+	auditFailing        = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}
+	insecure            = &Kind{Name: "Insecure", Severity: client.Note}
+	accessStale         = &Kind{Name: "AccessStale", Severity: client.Note}
 )
 
 // Advice.

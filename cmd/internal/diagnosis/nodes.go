@@ -30,7 +30,7 @@ func (j *judge) absence(n *node) {
 			do("Check its setting advertise_rpc, and the firewall in front of that address.", "")
 	case Starting:
 		f = j.find(nodeNotReady, n.Name, "%s is running, but has not joined the cluster yet.", n.Name).
-			do("If that takes more than seconds, ask it what it waits for:", "curl "+words.Shell("http://"+n.HTTP+"/readyz"))
+			do("If that takes more than seconds, ask it what it waits for:", j.curl(n, "/readyz"))
 	case Stopped:
 		f = j.find(nodeStopped, n.Name, "%s was stopped.", n.Name).
 			do("Start it again before you stop another node. Then watch it return:", "starling status --watch")
@@ -216,7 +216,7 @@ func (j *judge) links() {
 		// The hold is for a node that has just come back, and that others have yet to dial.
 		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(4*time.Second).
 			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Those with consistency=all and sloppy=false can fail.").
-			do("Check routes and firewalls between them, in both directions, for their RPC addresses. This tries the connections of one of them:", "curl "+words.Shell("http://"+at.HTTP+"/v1/node/peers"))
+			do("Check routes and firewalls between them, in both directions, for their RPC addresses. This tries the connections of one of them:", j.curl(at, "/v1/node/peers"))
 	})
 	j.eachBroken(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, ends string) {
 		j.find(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", ends).after(outlasting).

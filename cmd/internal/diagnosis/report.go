@@ -42,6 +42,13 @@ type Sample struct {
 	// Repair numbers the last repair that was asked for and has ended; it shipped RepairedKeys.
 	Repair, RepairedKeys uint64
 
+	// CertificateLeft is how much remains of its certificate's CertificateLife; both are 0 without one.
+	CertificateLeft, CertificateLife time.Duration
+	// CertificateError and AuditError say why it cannot reload the one, or write the other.
+	CertificateError, AuditError string
+	// AccessAge is how old its knowledge of users and revocations is if that is stale, and otherwise 0.
+	AccessAge time.Duration
+
 	// Total is what it has counted since it started.
 	Total Counters
 }

@@ -23,6 +23,8 @@ type Target struct {
 	Bucket string
 	// Query goes with every request, for example "consistency=quorum".
 	Query string
+	// Access has the TLS configuration and the credentials, if any; its other fields are not used.
+	Access starling.Options
 }
 
 const headerContext = "X-Starling-Context"
@@ -32,7 +34,8 @@ const headerContext = "X-Starling-Context"
 type conn struct {
 	transport *http.Transport
 	endpoints []url.URL
-	at        int // index of the endpoint in use
+	header    http.Header // of every request
+	at        int         // index of the endpoint in use
 	records   int
 	// prefix begins the names of the records that a Fill makes; inserted
 	// ones begin with fresh, which no other Load has, so that an insert
@@ -70,14 +73,19 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 	c := &conn{
 		transport: &http.Transport{
 			DialContext:           (&net.Dialer{Timeout: o.Timeout}).DialContext,
+			TLSClientConfig:       o.Target.Access.TLS,
 			MaxIdleConnsPerHost:   1,
 			DisableCompression:    true,
 			ResponseHeaderTimeout: o.Timeout,
 		},
 		records: o.Records, prefix: prefix, fresh: prefix + "-" + id + "-",
 	}
+	c.header = http.Header{}
+	if value := o.Target.Access.Authorization(); value != "" {
+		c.header.Set("Authorization", value)
+	}
 	for _, s := range o.Target.Endpoints {
-		u, err := starling.ParseEndpoint(s)
+		u, err := o.Target.Access.Endpoint(s)
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +109,7 @@ func (c *conn) renew() {
 	c.body.closed.Store(true)
 	request := func(method string) *http.Request {
 		return (&http.Request{
-			Method: method, URL: c.url, Header: http.Header{},
+			Method: method, URL: c.url, Header: c.header.Clone(),
 			Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 		}).WithContext(c.ctx)
 	}

@@ -15,7 +15,7 @@ import (
 // ownSettings are those that differ from node to node, or that matter only when a cluster is
 // created. All others should be the same everywhere.
 var ownSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "advertise_http", "advertise_rpc", "advertise_gossip",
-	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "log_level", "log_format"}
+	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "audit_log", "log_level", "log_format"}
 
 // assembleObserver makes the component that judges the cluster's health.
 func (n *Node) assembleObserver() error {
@@ -70,6 +70,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		HintsDelivered: st.HintsDeleted, HintsRefused: st.HintsRefused,
 	}
 
+	n.sampleSecurity(&s)
 	s.Total.Traffic = n.api.Traffic()
 	s.Total.Freezes, s.Total.Frozen = n.coord.Frozen()
 	s.Connections, s.ConnectionLimit = n.api.Connections()

@@ -35,6 +35,8 @@ func (n *Node) reachable(ctx context.Context, self state.Member, peers []string)
 	} {
 		_, port, _ := net.SplitHostPort(*a.addr)
 		switch {
+		case a.setting == "http" && n.certs != nil && n.certs.Certificate().VerifyHostname(here) != nil:
+			// Clients would refuse the certificate at that address.
 		case here != "" && isAny(a.listen) && !n.cfg.IsSet("advertise_"+a.setting):
 			*a.addr = net.JoinHostPort(here, port)
 		case !isLoopback(*a.addr):

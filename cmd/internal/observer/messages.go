@@ -113,6 +113,11 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Number(c, 24, &s.Repair, anyNumber)
 	rpc.Number(c, 25, &s.RepairedKeys, anyNumber)
 	rpc.One(c, 26, &s.Total, codeCounters)
+	rpc.Count(c, 27, &s.CertificateLeft, anyCount)
+	rpc.Count(c, 28, &s.CertificateLife, anyCount)
+	c.Short(29, &s.CertificateError)
+	c.Short(30, &s.AuditError)
+	rpc.Count(c, 31, &s.AccessAge, anyCount)
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {

@@ -12,13 +12,22 @@ export class Problem extends Error {
   }
 }
 
+let signedOut = () => {};
+
+// whenSignedOut has a function called with the Problem of any call whose credentials are refused.
+export function whenSignedOut(then) {
+  signedOut = then;
+}
+
 // call sends a request and waits, for a bounded time, for the whole answer.
 export async function call(path, { method = 'GET', headers = {}, body, signal, waitMS = timeoutMS } = {}) {
   const deadline = AbortSignal.timeout(waitMS);
   const either = signal ? AbortSignal.any([signal, deadline]) : deadline;
   try {
     const response = await fetch(path, { method, headers, body, signal: either, credentials: 'same-origin' });
-    return { status: response.status, headers: response.headers, bytes: new Uint8Array(await response.arrayBuffer()) };
+    const answer = { status: response.status, headers: response.headers, bytes: new Uint8Array(await response.arrayBuffer()) };
+    if (answer.status === 401) signedOut(problemOf(answer));
+    return answer;
   } catch (error) {
     if (signal?.aborted) throw error;
     if (deadline.aborted) throw new Problem(`no answer within ${waitMS / 1000} s`);

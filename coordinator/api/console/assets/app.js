@@ -16,13 +16,15 @@ import * as overview from './overview.js';
 import * as nodes from './nodes.js';
 import * as convergence from './convergence.js';
 import * as keys from './keys.js';
+import * as session from './session.js';
 import * as trace from './trace.js';
 
 const element = (id) => document.getElementById(id);
 const staleSeconds = 8; // after this the page says that it is not up to date
 const hurryMS = 4000;
 
-const app = { view: 'overview', ring: null, hints: null, drawing: null, wokeAt: Date.now() };
+// operator is null while nobody is signed in, and false for a user who may only see keys.
+const app = { operator: null, view: 'overview', ring: null, hints: null, drawing: null, wokeAt: Date.now() };
 const show = {
   overview: overview.mount(element('overview')),
   nodes: nodes.mount(element('nodes')),
@@ -93,6 +95,7 @@ function draw() {
 }
 
 function drawNow() {
+  if (!app.operator) return;
   drawLive();
   // A view appears only when the height of all that is above it is known.
   const loading = [health, cluster].some((p) => !p.data && !p.error);
@@ -101,6 +104,8 @@ function drawNow() {
   const model = modelOf({ health: health.data, cluster: cluster.data, ring: app.ring, convergence: proofs.data, hints: app.hints });
   redraw(element('node'), [model.node, model.clusterID], () => [
     h('b', null, model.node), model.clusterID ? h('span', { class: 'quiet', title: `Cluster ${model.clusterID}` }, ` cluster ${model.clusterID.slice(0, 8)}`) : null]);
+  const open = health.data.findings?.find((f) => f.name === 'Insecure');
+  Object.assign(element('insecure'), { hidden: !open, title: open?.summary ?? '' });
   if (app.view === 'convergence') show.convergence(model, proofs);
   else show[app.view]?.(model, { health, history, events });
 }
@@ -130,9 +135,11 @@ function drawLive() {
 
 // route shows the view that the page's address names.
 function route() {
+  if (app.operator === null) return;
   const [, view = '', bucket = '', ...rest] = location.hash.split('/');
   const before = app.view;
   app.view = view === 'keys' || view === 'trace' || show[view] ? view : 'overview';
+  if (!app.operator) app.view = 'keys';
   for (const name of ['overview', 'nodes', 'convergence', 'keys', 'trace']) element(name).hidden = name !== app.view;
   for (const link of document.querySelectorAll('nav a')) {
     if (link.dataset.view === app.view) link.setAttribute('aria-current', 'page');
@@ -149,13 +156,14 @@ function route() {
 
 // runPollers asks for what can be seen, and for nothing else.
 function runPollers() {
-  for (const poller of [health, cluster, proofs]) document.hidden ? poller.stop() : poller.start();
-  for (const poller of [history, events]) document.hidden || app.view !== 'overview' ? poller.stop() : poller.start();
+  const idle = document.hidden || !app.operator;
+  for (const poller of [health, cluster, proofs]) idle ? poller.stop() : poller.start();
+  for (const poller of [history, events]) idle || app.view !== 'overview' ? poller.stop() : poller.start();
 }
 
 let ticking = null;
 function wake() {
-  const hidden = document.hidden;
+  const hidden = document.hidden || !app.operator;
   runPollers();
   clearInterval(ticking);
   ticking = hidden ? null : setInterval(drawLive, 1000);
@@ -165,5 +173,14 @@ function wake() {
 
 addEventListener('hashchange', route);
 document.addEventListener('visibilitychange', wake);
+app.operator = await session.begin(() => {
+  app.operator = null;
+  wake();
+});
+if (app.operator === false) {
+  document.body.classList.add('keys-only');
+  element('main').classList.remove('loading');
+}
+document.body.classList.remove('unknown');
 route();
 wake();

@@ -12,7 +12,7 @@ const machines = [
   ['Clock', null, (m) => offset(m.vitals?.clock_offset_seconds)],
   ['Uptime', 'num', (m) => duration(m.vitals?.uptime_seconds)],
   ['Version', 'version', (m) => m.vitals?.version ?? '–'],
-  ['Console', null, (m) => h('a', { href: `http://${m.http}/` }, m.http)],
+  ['Console', null, (m) => h('a', { href: `${location.protocol}//${m.http}/` }, m.http)],
 ];
 const shares = [
   ['State', null, (m) => m.state],

@@ -40,6 +40,8 @@ var (
 	ErrCorrupt = errors.New("wire: corrupt frame")
 	// ErrMagic: the peer does not speak this protocol.
 	ErrMagic = errors.New("wire: not a Starling node port")
+	// errNoTLS is usual while a cluster is being closed.
+	errNoTLS = fmt.Errorf("%w: the peer speaks TLS, and this node has no certificate", ErrMagic)
 	// ErrVersion: the two version ranges do not meet.
 	ErrVersion = errors.New("wire: no common protocol version")
 	// ErrMistaken: the caller took this node for a member of its own cluster.

@@ -2,18 +2,25 @@ package wire
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"time"
+
+	"starling/config/certs"
 )
 
 // link is what both ends of a connection have in common: the socket, the
 // writer, the keepalive, and one reason for which it ended.
 type link struct {
 	opts       *Options
-	nc         net.Conn
+	nc         net.Conn          // the socket: closing it never waits, unlike closing TLS
+	stream     net.Conn          // what is read and written: nc, or TLS over it
+	cert       *certs.Peer       // the peer's; nil without TLS
+	presented  *x509.Certificate // this node's, at the time of the handshake
 	ours, peer Preface
 	version    uint16
 	count      *countingReader
@@ -30,12 +37,15 @@ type link struct {
 // init sets a link up after the prefaces. afterFail runs once, when the link
 // has ended.
 func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
-	l.opts, l.nc, l.afterFail = opts, nc, afterFail
+	l.opts, l.nc, l.stream, l.afterFail = opts, nc, nc, afterFail
 	l.wake, l.done = make(chan struct{}, 1), make(chan struct{})
 	l.count = &countingReader{r: nc, bytes: opts.Metrics.readBytes}
 	l.in = newFrameReader(l.count, opts.maxPayload)
 	l.out = writer{out: nc, bound: opts.QueueBytes, fail: l.fail, metrics: opts.Metrics, wg: &l.wg}
 }
+
+// use has the link read and write through a layer over its socket.
+func (l *link) use(stream net.Conn) { l.stream, l.count.r, l.out.out = stream, stream, stream }
 
 // fail ends the link; the first reason stays.
 func (l *link) fail(err error) {
@@ -102,25 +112,25 @@ func (l *link) hurry() {
 
 // dial sends our preface, which names the node that is meant, reads the other
 // side's, and leaves the agreed version in the link. The end of ctx ends it.
-func (l *link) dial(ctx context.Context, callee [16]byte) error {
+func (l *link) dial(ctx context.Context, callee [16]byte, class Class) error {
 	l.ours = l.opts.preface()
 	l.ours.Callee = callee
-	return l.exchange(ctx, true)
+	return l.exchange(ctx, true, func() error { return l.secure(class) })
 }
 
 // accept is dial at the other end.
 func (l *link) accept(ctx context.Context) error {
 	l.ours = l.opts.preface()
-	return l.exchange(ctx, false)
+	return l.exchange(ctx, false, l.detect)
 }
 
-func (l *link) exchange(ctx context.Context, dialled bool) error {
+func (l *link) exchange(ctx context.Context, dialled bool, secure func() error) error {
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		l.nc.Close()
 		close(closed)
 	})
-	err := l.prefaces(dialled)
+	err := l.prefaces(dialled, secure)
 	if !stop() {
 		<-closed
 		return context.Cause(ctx)
@@ -128,23 +138,32 @@ func (l *link) exchange(ctx context.Context, dialled bool) error {
 	return err
 }
 
-func (l *link) prefaces(dialled bool) error {
+func (l *link) prefaces(dialled bool, secure func() error) error {
 	if err := l.nc.SetDeadline(time.Now().Add(l.opts.PrefaceTimeout)); err != nil {
 		return err
 	}
+	if err := secure(); err != nil {
+		return err
+	}
 	if dialled {
-		if _, err := l.nc.Write(AppendPreface(nil, l.ours)); err != nil {
+		if _, err := l.stream.Write(AppendPreface(nil, l.ours)); err != nil {
 			return err
 		}
 	}
 	var err error
-	if l.peer, err = ReadPreface(l.nc); err != nil {
+	if l.peer, err = ReadPreface(l.stream); err != nil {
+		return err
+	}
+	if err := l.vet(); err != nil {
+		if !dialled {
+			_, _ = io.WriteString(l.stream, magicRefused) // if it is still there
+		}
 		return err
 	}
 	if !dialled {
 		// A peer that we refuse is told who we are all the same: it names
 		// the mismatch to its own operator.
-		if _, err := l.nc.Write(AppendPreface(nil, l.ours)); err != nil {
+		if _, err := l.stream.Write(AppendPreface(nil, l.ours)); err != nil {
 			return err
 		}
 		if l.peer.mistakes(l.ours) {

@@ -2,10 +2,13 @@ package wire
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"time"
+
+	"starling/config/certs"
 )
 
 // Defaults of [Options].
@@ -39,6 +42,16 @@ type Options struct {
 	Mistaken func(caller Preface, from net.Addr)
 	Metrics  *Metrics
 	Logger   *slog.Logger
+
+	// Certs secures connections as its level says; nil: all are plain. The next three
+	// are required with it.
+	Certs *certs.Source
+	// Admit says why a node's verified certificate may not speak as the node with this ID.
+	Admit func(peer *certs.Peer, node [16]byte) error
+	// Refused hears of every caller that was turned away with [ErrRefused]. peer may be nil.
+	Refused func(from net.Addr, peer *certs.Peer, why error)
+	// Secret says which methods are served over TLS only.
+	Secret func(method uint8) bool
 
 	Versions Versions
 	Features uint64
@@ -82,6 +95,9 @@ func (o Options) withDefaults() (*Options, error) {
 	}
 	if o.Unjoined == nil {
 		o.Unjoined = func(uint8) bool { return false }
+	}
+	if o.Certs != nil && (o.Admit == nil || o.Refused == nil || o.Secret == nil) {
+		return nil, errors.New("wire: Certs requires Admit, Refused and Secret")
 	}
 	if o.Mistaken == nil {
 		o.Mistaken = func(Preface, net.Addr) {}

@@ -26,6 +26,8 @@ type Class uint8
 const (
 	Interactive Class = iota
 	Bulk
+	// Secret uses TLS at every level.
+	Secret
 )
 
 // Pool holds at most one connection for each address and class, opened on
@@ -158,7 +160,7 @@ func (p *Pool) roomForPeer() bool {
 func (p *Pool) open(key peerKey, pr *peer, d *dial) {
 	defer p.wg.Done()
 	start := time.Now()
-	conn, err := p.connect(key.addr, d.node)
+	conn, err := p.connect(key, d.node)
 	p.mu.Lock()
 	switch {
 	case err != nil:
@@ -214,16 +216,16 @@ func (pr *peer) failed(err error, took time.Duration) {
 }
 
 // connect opens a connection for the sake of a node and exchanges prefaces.
-func (p *Pool) connect(addr string, node [16]byte) (*Conn, error) {
+func (p *Pool) connect(key peerKey, node [16]byte) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, p.opts.DialTimeout)
 	defer cancel()
-	nc, err := p.opts.Dial(ctx, addr)
+	nc, err := p.opts.Dial(ctx, key.addr)
 	if err != nil {
 		return nil, err
 	}
 	c := &Conn{pending: map[uint64]*call{}}
 	c.init(p.opts, nc, c.failed)
-	if err := c.dial(ctx, node); err != nil {
+	if err := c.dial(ctx, node, key.class); err != nil {
 		nc.Close()
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -17,6 +18,12 @@ const (
 // magic opens every preface. Its line end makes an HTTP server that was
 // dialled by mistake answer at once.
 const magic = "STARLN\r\n"
+
+// These take the place of a preface for a peer that is to learn nothing about this node.
+const (
+	magicNeedsTLS = "USETLS\r\n"
+	magicRefused  = "DENIED\r\n"
+)
 
 const (
 	// prefaceBodyBytes is the part of the body that this version knows. A
@@ -90,6 +97,12 @@ func checkMagic(b []byte) error {
 	switch {
 	case string(b) == magic:
 		return nil
+	case string(b) == magicNeedsTLS:
+		return errors.New("wire: the peer requires TLS: give this node a certificate (certs_dir), with security set to prefer or require")
+	case string(b) == magicRefused:
+		return errors.New("wire: the peer refuses this node's certificate, which is revoked or is another member's: its audit log says which")
+	case bytes.HasPrefix(b, []byte("\x16\x03")):
+		return errNoTLS
 	case bytes.HasPrefix(b, []byte("HTTP/")):
 		return fmt.Errorf("%w: the peer speaks HTTP; is this its HTTP address?", ErrMagic)
 	default:

@@ -35,8 +35,12 @@ func (c *serverConn) serve(ctx context.Context) {
 	log := c.opts.Logger.With("remote", c.nc.RemoteAddr().String())
 	if err := c.accept(ctx); err != nil {
 		c.fail(err)
+		if errors.Is(err, ErrRefused) {
+			c.opts.Refused(c.nc.RemoteAddr(), c.cert, err)
+			return
+		}
 		level := log.Warn
-		if errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMistaken) || ctx.Err() != nil {
+		if errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMistaken) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
 			level = log.Debug // a port check, Mistaken has heard of it, or we are stopping
 		}
 		level("rpc: connection refused", "error", err)
@@ -76,6 +80,11 @@ func (c *serverConn) read() error {
 
 // request lets a request in or refuses it. An error ends the connection.
 func (c *serverConn) request(h header, payload []byte) error {
+	if c.opts.Certs != nil && c.cert == nil && c.opts.Secret(h.method) {
+		err := fmt.Errorf("%w: it asked for secrets without TLS", ErrRefused)
+		c.opts.Refused(c.nc.RemoteAddr(), nil, err)
+		return err
+	}
 	t := &task{conn: c, id: h.id, method: h.method, payload: payload}
 	if h.budget > 0 {
 		t.ctx.deadline = time.Now().Add(time.Duration(h.budget) * time.Microsecond)

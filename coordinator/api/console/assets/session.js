@@ -1,0 +1,80 @@
+// Signing in and out. The session is a cookie that no script can read, and the
+// page keeps neither the password nor the token.
+
+import { json, whenSignedOut } from './api.js';
+import { h } from './dom.js';
+
+// begin finds out who is looking. It resolves to whether that user may see the state
+// of the cluster, or to null if it has put up the sign-in form. stop is called when
+// the session ends while the page is open.
+export async function begin(stop) {
+  let session = null;
+  try {
+    session = await json('v1/session', { waitMS: 3000 });
+  } catch (error) {
+    if (error.status === 401 || error.status === 429) {
+      showForm('');
+      return null;
+    }
+    // The views say best what is wrong with a node that does not answer.
+  }
+  whenSignedOut((problem) => {
+    stop();
+    showForm(problem.message);
+  });
+  if (session?.user) showAccount(session);
+  return session?.grants?.some((g) => g.right === 'admin' || g.right === 'operate') ?? true;
+}
+
+function showAccount(session) {
+  const button = h('button', { type: 'button', id: 'sign-out', onclick: signOut }, 'Sign out');
+  async function signOut() {
+    try {
+      await json('v1/session', { method: 'DELETE' });
+      location.reload();
+    } catch (error) {
+      button.textContent = 'Still signed in: try again';
+      button.title = error.message;
+    }
+  }
+  const account = document.getElementById('account');
+  account.replaceChildren(h('span', { title: `Authenticated by ${session.method}` }, session.user));
+  if (session.method === 'session') account.append(button);
+  account.hidden = false;
+}
+
+// basic is the Authorization header for a user and password, in UTF-8 (RFC 7617).
+function basic(user, password) {
+  return `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+}
+
+// showForm replaces the whole page, so that nothing of the last user's stays in it.
+function showForm(why) {
+  if (document.getElementById('sign-in')) return;
+  const user = h('input', { id: 'user', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false' });
+  const secret = h('input', { id: 'secret', type: 'password', autocomplete: 'current-password', required: '' });
+  const fault = h('p', { class: 'refusal', role: 'alert' }, why);
+  const button = h('button', { type: 'submit', class: 'primary' }, 'Sign in');
+  async function submit(event) {
+    event.preventDefault();
+    const token = /^starling_[0-9a-f_]{81}$/.exec(secret.value.trim());
+    button.disabled = true;
+    try {
+      await json('v1/session', { method: 'POST', headers: { Authorization: token ? `Bearer ${token[0]}` : basic(user.value.trim(), secret.value) } });
+      location.reload();
+    } catch (error) {
+      fault.textContent = error.status ? error.message : `The node does not answer (${error.message}).`;
+      button.disabled = false;
+      secret.select();
+    }
+  }
+  document.body.classList.add('signed-out');
+  document.getElementById('main').replaceChildren(h('form', { id: 'sign-in', class: 'card sign-in', onsubmit: submit },
+    h('h1', null, 'Sign in'),
+    h('div', { class: 'field' }, h('label', { for: 'user' }, 'User'), user),
+    h('div', { class: 'field' }, h('label', { for: 'secret' }, 'Password or token'), secret),
+    button, fault,
+    h('p', { class: 'quiet' }, 'A token needs no user name. An admin makes one with ', h('code', null, 'starling token create'),
+      ', or sets a password with ', h('code', null, 'starling user password'), '.')));
+  user.focus();
+}

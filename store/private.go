@@ -1,0 +1,49 @@
+package store
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// privateFS is the machine's file system, on which new files are their owner's alone, whatever
+// the umask is. Pebble has no option for that.
+type privateFS struct{ vfs.FS }
+
+// Unwrap implements vfs.FS.
+func (p privateFS) Unwrap() vfs.FS { return p.FS }
+
+// Create implements vfs.FS.
+func (p privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := p.FS.Create(name, c)
+	if err == nil {
+		_ = os.Chmod(name, 0o600) // if the file system has no modes, makePrivate has said so
+	}
+	return f, err
+}
+
+// makePrivate takes the access of group and others away from a directory and the files in it.
+func makePrivate(dir string) error {
+	entries, err := os.ReadDir(dir)
+	err = errors.Join(err, restrict(dir))
+	for _, e := range entries {
+		if e.Type().IsRegular() {
+			err = errors.Join(err, restrict(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
+}
+
+func restrict(path string) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode()&0o077 == 0 {
+		return err
+	}
+	if info.Mode()&fs.ModeSticky != 0 {
+		return errors.New(path + " is shared between users")
+	}
+	return os.Chmod(path, info.Mode()&^0o077)
+}
