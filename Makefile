@@ -92,6 +92,10 @@ sim: ## search SEEDS (100) simulated clusters from SEED (1) on for lost and retu
 quiet-week: ## a week of ordinary load and maintenance in virtual time: no node may find a fault
 	$(GO) test ./cmd/internal/sim -run '^TestAnOrdinaryTimeIsSilent$$' -count 1 -timeout 0 -v -ordinary 168h
 
+.PHONY: test-network
+test-network: ## five secure nodes in network namespaces: tcpdump must see no key or value; needs root
+	$(GO) test ./cmd/internal/e2e -run '^TestNothingCanBeReadOnTheNetwork$$' -count 1 -v -network
+
 .PHONY: test-prometheus3
 test-prometheus3: ## the rules and panels in the engine of Prometheus 3, with both kinds of histograms
 	cd cmd/internal/monitoring/prometheus3 && $(GO) test ./...

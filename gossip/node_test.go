@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/config/certs"
 	"starling/gossip/state"
 	"starling/ring"
 )
@@ -30,6 +31,9 @@ type node struct {
 	saves   int
 	saveErr error
 	saving  func(state.Map) (crashed bool) // before a map is on disk
+
+	security certs.Level
+	keys     Keyring
 
 	backup     state.Map
 	backupBoot uint64
@@ -80,6 +84,7 @@ func (d *node) saved() state.Map {
 
 func (d *node) options() Options {
 	return Options{Self: d.self, Map: d.saved(), Save: d.save, Exchanger: exchanger{d.net, d.ip},
+		Security: d.security, Keys: &d.keys,
 		Seeds: d.seeds, Transport: d.host, Replace: d.replace, Logger: d.logger, RenewInterval: cmp.Or(d.renew, time.Hour)}
 }
 

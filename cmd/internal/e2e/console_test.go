@@ -20,6 +20,7 @@ func TestConsole(t *testing.T) {
 	part("loading", consoleLoadsStill)
 	part("findings", consoleShowsFindings)
 	part("unanswered", consoleWithoutAnswers)
+	part("sign-in", consoleSignsIn)
 	part("cluster", consoleOfCluster)
 }
 

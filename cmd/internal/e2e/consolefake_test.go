@@ -42,6 +42,7 @@ func troubled() *fakeNode {
 		}},
 		{Name: "PeerUnreachable", Severity: client.Warning, Subject: "n5,n8", Since: fakeAgo(2 * time.Hour), Summary: "n5 does not reach n8."},
 		{Name: "DataMoving", Severity: client.Planned, Since: fakeAgo(time.Minute), Summary: "n11 is joining."},
+		{Name: "Insecure", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Insecure: n2 requires neither TLS nor credentials."},
 		{Name: "VersionsDiffer", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Versions differ."},
 	}
 	return f
@@ -84,6 +85,8 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		answer(f.health())
 	case "/v1/history":
 		answer(client.History{Start: fakeAgo(time.Hour), StepSeconds: 10, Cluster: fakeTraffic(12_000), Nodes: map[string]client.Traffic{"n5": fakeTraffic(700)}})
+	case "/v1/session":
+		answer(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
 	case "/v1/events":
 		answer(client.Events{Events: []client.Event{
 			{At: fakeAgo(time.Minute), Kind: client.EventMember, Text: f.name(0) + " started."},
@@ -226,6 +229,7 @@ func consoleShowsFindings(b *browser) {
 	b.see("what it means", text(".finding", f.findings[0].Impact))
 	b.see("its age by the node's clock", text(".finding", "for 5 min"))
 	b.see("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
+	b.see("that it is insecure", `document.querySelector("#insecure").checkVisibility()`)
 	b.see("a runbook", text("#findings", "docs/runbooks/NodeDown.md"))
 	b.see("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
 		"starling status --watch --endpoint "+address+","+f.findings[1].Steps[1].Command))

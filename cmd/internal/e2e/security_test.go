@@ -1,0 +1,254 @@
+package e2e
+
+import (
+	"bytes"
+	"compress/gzip"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// shell runs an operator's command lines in a directory of their own, with starling on the path.
+type shell struct {
+	t   *testing.T
+	dir string
+	env []string
+}
+
+func newShell(t *testing.T) *shell {
+	bin, err := filepath.Abs(filepath.Join(root, "bin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &shell{t, t.TempDir(), []string{"PATH=" + bin + ":" + os.Getenv("PATH")}}
+}
+
+func (s *shell) command(line string) *exec.Cmd {
+	cmd := exec.Command("sh", "-ec", "umask 0; "+line)
+	cmd.Dir, cmd.Env = s.dir, s.env
+	return cmd
+}
+
+// want runs a line, and wants an exit code and some words in its output.
+func (s *shell) want(code int, line string, words ...string) {
+	s.t.Helper()
+	cmd := s.command(line)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() != code {
+		s.t.Fatalf("%s: %v, want exit code %d\n%s", line, err, code, out)
+	}
+	for _, w := range words {
+		if !bytes.Contains(out, []byte(w)) {
+			s.t.Errorf("%s does not say %q:\n%s", line, w, out)
+		}
+	}
+}
+
+// until repeats a line until it succeeds.
+func (s *shell) until(line string) {
+	s.t.Helper()
+	eventually(s.t, line, func() bool { return s.command(line+" || { sleep 0.2; exit 1; }").Run() == nil })
+}
+
+// start runs one program in the background, with its output in a file, until stop or the end of the test.
+func (s *shell) start(log, line string) (_ *os.Process, stop func()) {
+	s.t.Helper()
+	cmd := s.command("exec " + line + " >" + log + " 2>&1")
+	if err := cmd.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+	stop = func() {
+		_ = cmd.Process.Signal(syscall.SIGTERM) // it may have been stopped before
+		_ = cmd.Wait()
+	}
+	s.t.Cleanup(func() {
+		if stop(); s.t.Failed() {
+			s.t.Logf("%s:\n%s", log, tail([]byte(s.read(log)), 2000))
+		}
+	})
+	return cmd.Process, stop
+}
+
+func (s *shell) read(name string) string {
+	s.t.Helper()
+	text, err := os.ReadFile(filepath.Join(s.dir, name))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return string(text)
+}
+
+const password = "correct hörse battery"
+
+// secureNode starts a node with the users alice, an operator with a password, and shop, whose
+// token is in the file "token". The shell's commands are those of the admin.
+func secureNode(t *testing.T) (s *shell, addr string, node *os.Process, stop func()) {
+	base := freeBase(t) + 10
+	s, addr = newShell(t), fmt.Sprint("127.0.0.1:", base)
+	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr, "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
+		"STARLING_PARTITIONS=16", "STARLING_REPLICAS=1", "STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin")
+	s.want(0, "starling cert ca; starling cert node n1; mkdir data; touch data/older", "in 365 days")
+	node, stop = s.start("log", "starling serve --certs-dir certs/n1 --data-dir data --audit-log audit --log-level debug")
+	s.until("starling bucket create carts")
+	s.want(0, `starling user create alice; starling user grant alice operate; echo "$STARLING_PASSWORD" | starling user password alice
+		starling user create shop; starling user grant shop read,write,list carts/eu-; starling token create shop >token
+		starling put carts eu-1 apples; starling put carts us-1 pears`, "read,write,list carts/eu-", "shown only once")
+	return s, addr, node, stop
+}
+
+func TestAnOperatorOfASecureNode(t *testing.T) {
+	t.Parallel()
+	s, _, node, stop := secureNode(t)
+	s.want(2, "STARLING_CERTS_DIR= starling serve --http 192.0.2.1:4700", "starling cert ca", "--insecure")
+	s.want(2, "starling cert node n2 n3=10.0.0.256", "neither an IP address")
+	s.want(0, "test ! -e certs/n2")
+	s.want(6, "STARLING_CERTS_DIR= starling status", "--certs-dir")
+	s.want(2, "starling --token-file token --endpoint http://$STARLING_HTTP whoami", "plain HTTP")
+	s.want(6, "starling --token-file token get carts us-1", "do not cover")
+	s.want(0, "starling --token-file token export carts dump; starling --token-file token import carts dump; test $(wc -l <dump) = 1; cat dump", "eu-1")
+	s.want(0, "starling --user alice diag diag.tgz; STARLING_TOKEN=$(cat token) starling config show >settings")
+
+	s.want(0, "mv audit audit.1")
+	if err := node.Signal(syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	s.until("grep reopen audit")
+	s.want(6, "starling token revoke $(cat token); starling cert revoke admin; starling whoami", "was revoked.")
+	s.want(0, "starling user recover bob --data-dir data --timeout 1m >recovered; starling --token-file recovered user ls", "bob")
+	stop()
+	s.want(0, "cat audit", `"DELETE /v1/tokens/{id}"`, `"user recover"`, `"reason":"revoked"`)
+	s.want(1, "STARLING_CERTS_DIR= starling serve --data-dir data", "--security off")
+	s.want(1, "starling cert node n2; starling serve --certs-dir certs/n2 --data-dir data", "the certificate of n1")
+
+	unzipped, err := gzip.NewReader(strings.NewReader(s.read("diag.tgz")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	diag, err := io.ReadAll(unzipped)
+	if err != nil || !bytes.Contains(diag, []byte("starling_access_refusals_total")) || bytes.Contains(diag, []byte("carts")) {
+		t.Errorf("the operator's archive lacks the metrics, or names a bucket: %v", err)
+	}
+	written := map[string]string{"diag": string(diag), "log": s.read("log"), "audit": s.read("audit.1") + s.read("audit"), "settings": s.read("settings")}
+	for _, private := range []string{"data", "audit", "dump", "diag.tgz"} {
+		err := filepath.Walk(filepath.Join(s.dir, private), func(path string, info fs.FileInfo, err error) error {
+			if err == nil && info.Mode()&0o077 != 0 {
+				t.Errorf("%s has mode %v", path, info.Mode())
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	for name, text := range written {
+		for _, secret := range []string{password, s.read("token")[30:90], s.read("recovered")[30:90], s.read("certs/n1/tls.key")[95:150], "apples", "us-1"} {
+			if strings.Contains(text, secret) {
+				t.Errorf("%s has %q", name, secret)
+			}
+		}
+	}
+}
+
+// consoleSignsIn signs in with a password and with a token, and out by the button and by revocation.
+func consoleSignsIn(b *browser) {
+	s, addr, _, _ := secureNode(b.t)
+	b.call("Security.setIgnoreCertificateErrors", map[string]any{"ignore": true}, nil)
+	b.visit("https://" + addr)
+	b.fill("#user", "alice")
+	b.fill("#secret", "not her password")
+	b.click("#sign-in button")
+	b.see("that it is wrong", text(".refusal", "is wrong"))
+	b.inspect("sign-in")
+	b.fill("#secret", password)
+	b.click("#sign-in button")
+	b.see("the cluster", text(".ring .heart", "1 of 1"))
+	b.see("who she is, and nothing that a script could steal", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
+	b.inspect("signed-in")
+	b.click("#sign-out")
+
+	b.fill("#secret", strings.TrimSpace(s.read("token")))
+	b.click("#sign-in button")
+	b.fill("#bucket", "carts")
+	b.fill("#key", "eu-1")
+	b.click("#read")
+	b.see("the value", `document.querySelector("#value")?.value === "apples"`)
+	b.see("the one key that it may list", `document.querySelectorAll('.key-list a').length === 1`)
+	b.see("its copies", text("#explanation", "copies agree"))
+	b.inspect("keys-only")
+	s.want(0, "starling token revoke $(cat token)")
+	b.click("#read")
+	b.see("the form, and no value", text(".refusal", "revoked")+" && !document.querySelector('#value')")
+	b.wantQuiet("401", "certificate")
+}
+
+var network = flag.Bool("network", false, "run the test in network namespaces, which needs root, ip and tcpdump")
+
+// Five nodes and a client, each in a network namespace, on a bridge whose traffic is captured.
+// The insecure run shows that the search finds what there is to find.
+func TestNothingCanBeReadOnTheNetwork(t *testing.T) {
+	if !*network {
+		t.Skip("make test-network runs it")
+	}
+	for _, mode := range []string{"secure", "insecure"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t)
+			in := namespaces(s, mode, 6)
+			_, stopCapture := s.start("tcpdump.log", in(0)+"tcpdump -Z root --immediate-mode -B 65536 -U -i bridge0 -w capture")
+			s.until("grep listening tcpdump.log")
+
+			cli, security := in(6)+"starling --endpoint 10.47.0.1:4700 ", "--insecure --name n"
+			if mode == "secure" {
+				cli, security = cli+"--certs-dir certs/admin ", "--certs-dir certs/n"
+				s.want(0, "starling cert ca")
+				s.want(0, "starling cert node n1=10.47.0.1 n2=10.47.0.2 n3=10.47.0.3 n4=10.47.0.4 n5=10.47.0.5")
+			}
+			for i := 1; i <= 5; i++ {
+				s.start(fmt.Sprint("log", i), fmt.Sprintf("%sstarling serve %s%d --data-dir data%[3]d --http :4700 --rpc :4701 --gossip :4702 "+
+					"--join 10.47.0.1:4701,10.47.0.2:4701,10.47.0.3:4701,10.47.0.4:4701,10.47.0.5:4701", in(i), security, i))
+			}
+			s.until("test $(" + cli + "status | grep -c 'active  *yes') = 5")
+			s.want(0, cli+"put the-bucket the-key the-value --consistency all; "+cli+"ls the-bucket; "+cli+"hints ls; "+cli+"get the-bucket the-key", "the-value")
+			if mode == "insecure" {
+				s.want(0, cli+"status | grep Insecure; "+cli+"doctor | grep Insecure")
+			}
+			stopCapture()
+			s.want(0, "grep '^0 packets dropped by kernel' tcpdump.log")
+
+			data := []string{"the-bucket", "the-key", "the-value"}
+			for filter, words := range map[string][]string{"port 4700": data, "port 4701": data, "udp port 4702": {":4701"}, "tcp port 4702": {":4701"}} {
+				s.want(0, "tcpdump -Z root -r capture -w part "+filter)
+				part := s.read("part")
+				t.Logf("%s: %d bytes", filter, len(part))
+				for _, w := range words {
+					if len(part) < 1000 || strings.Contains(part, w) != (mode == "insecure") {
+						t.Errorf("%s: %q is %d times in %d bytes", filter, w, strings.Count(part, w), len(part))
+					}
+				}
+			}
+		})
+	}
+}
+
+// namespaces makes the hosts 10.47.0.1 to n, on a bridge in a namespace of its own, number 0.
+// It returns the words that run a command in one of them.
+func namespaces(s *shell, name string, n int) (in func(i int) string) {
+	space := func(i int) string { return fmt.Sprintf("starling-%d-%s-%d", os.Getpid(), name, i) }
+	for i := range n + 1 {
+		s.want(0, "ip netns add "+space(i))
+		s.t.Cleanup(func() { s.want(0, "ip netns delete "+space(i)) })
+	}
+	s.want(0, "ip -n "+space(0)+" link add bridge0 up type bridge")
+	for i := 1; i <= n; i++ {
+		s.want(0, fmt.Sprintf(`ip -n %[1]s link add port%[3]d up master bridge0 type veth peer name eth0 netns %[2]s
+			ip -n %[2]s address add 10.47.0.%[3]d/24 dev eth0; ip -n %[2]s link set eth0 up; ip -n %[2]s link set lo up`, space(0), space(i), i))
+	}
+	return func(i int) string { return "ip netns exec " + space(i) + " " }
+}

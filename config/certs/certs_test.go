@@ -1,0 +1,177 @@
+package certs
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func wantError(t *testing.T, err error, words string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), words) {
+		t.Errorf("got the error %v, want one with %q", err, words)
+	}
+}
+
+func newCA(t *testing.T) *Authority { return must(NewAuthority(t.TempDir(), 24*time.Hour)) }
+
+// make issues a certificate for an hour, and returns its directory.
+func (a *Authority) make(role Role, name string) string {
+	must(a.Issue(Request{Role: role, Name: name, Lifetime: time.Hour}))
+	return filepath.Join(a.dir, name)
+}
+
+func (s *Source) peerOf(dir string) *Peer {
+	return s.Peer(tls.ConnectionState{PeerCertificates: must(Read(filepath.Join(dir, CertFile)))})
+}
+
+func TestIssue(t *testing.T) {
+	ca := newCA(t)
+	cert := must(ca.Issue(Request{Role: Node, Name: "n1", Hosts: []string{"db.example.com", "10.0.0.1", "localhost"}, Lifetime: 48 * time.Hour}))
+	if got := Hosts(cert); !slices.Equal(got, []string{"db.example.com", "localhost", "10.0.0.1", "127.0.0.1", "::1"}) {
+		t.Errorf("hosts %q", got)
+	}
+	if cert.NotAfter.After(ca.cert.NotAfter) {
+		t.Errorf("the certificate ends at %v, after its CA at %v", cert.NotAfter, ca.cert.NotAfter)
+	}
+	for _, name := range []string{CAKeyFile, "n1", "n1/" + KeyFile} {
+		if mode := must(os.Stat(filepath.Join(ca.dir, name))).Mode(); mode&0o077 != 0 {
+			t.Errorf("%s has mode %v", name, mode)
+		}
+	}
+	if _, err := NewAuthority(ca.dir, time.Hour); !errors.Is(err, fs.ErrExist) {
+		t.Errorf("a second CA in one directory: %v", err)
+	}
+	for _, host := range []string{"", "10.0.0.256", "10.0.0.1:4700", "https://db", "0.0.0.0", "a..b", "db_1"} {
+		if (Request{Role: Node, Name: "n1", Hosts: []string{host}}).Check() == nil {
+			t.Errorf("the host %q is accepted", host)
+		}
+	}
+	for _, name := range []string{"", "..", "a/b", "a@b", CAKeyFile, strings.Repeat("n", 65)} {
+		if (Request{Role: Node, Name: name}).Check() == nil {
+			t.Errorf("the name %q is accepted", name)
+		}
+	}
+}
+
+func TestLoadRefuses(t *testing.T) {
+	ca := newCA(t)
+	replace := func(file, from string) string {
+		dir := newCA(t).make(Node, "n1")
+		check(os.Rename(filepath.Join(from, file), filepath.Join(dir, file)))
+		return dir
+	}
+	readable := ca.make(Node, "n1")
+	check(os.Chmod(filepath.Join(readable, KeyFile), 0o644))
+	for want, dir := range map[string]string{
+		"chmod 600": readable, "of the client alice": ca.make(Client, "alice"), "of the node n2": ca.make(Node, "n2"), "no such file": ca.dir,
+		"is not the key of": replace(KeyFile, ca.make(Node, "n3")), "unknown authority": replace(CAFile, ca.make(Node, "n4")),
+	} {
+		_, err := Load(Options{Dir: dir, Name: "n1"})
+		wantError(t, err, want)
+	}
+}
+
+// A mounted secret is a link for each file, into a link to a directory that is swapped.
+func TestReloadFollowsSymlinks(t *testing.T) {
+	mount, first, second := t.TempDir(), newCA(t).make(Node, "n1"), newCA(t).make(Node, "n1")
+	swap := func(to string) {
+		check(os.Symlink(to, filepath.Join(mount, "..next")))
+		check(os.Rename(filepath.Join(mount, "..next"), filepath.Join(mount, "..data")))
+	}
+	swap(first)
+	for _, name := range []string{CAFile, CertFile, KeyFile} {
+		check(os.Symlink(filepath.Join("..data", name), filepath.Join(mount, name)))
+	}
+	s := must(Load(Options{Dir: mount}))
+	if must(s.Reload()) {
+		t.Error("the same files count as changed")
+	}
+	swap(second)
+	want := s.peerOf(second).Fingerprint
+	if !must(s.Reload()) || Fingerprint(s.Certificate()) != want {
+		t.Error("the new files are not in use")
+	}
+	swap(newCA(t).make(Node, "n2"))
+	_, err := s.Reload()
+	if wantError(t, err, "this node's name is n1"); Fingerprint(s.Certificate()) != want {
+		t.Error("bad files have replaced good ones")
+	}
+}
+
+func TestPeersAreJudgedByTheCAsAndTheTimeOfNow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca := newCA(t)
+		s := must(Load(Options{Dir: ca.make(Node, "n1")}))
+		old := s.peerOf(ca.make(Client, "alice"))
+		check(ca.Rotate(24 * time.Hour))
+		ca = must(OpenAuthority(ca.dir))
+		renewed := s.peerOf(ca.make(Client, "alice"))
+		wantError(t, renewed.Verify(), "unknown authority")
+		must(s.Reload())
+		check(errors.Join(old.Verify(), renewed.Verify()))
+
+		wantError(t, ca.DropOld(), "n1: renew")
+		ca.make(Node, "n1")
+		check(ca.DropOld())
+		must(s.Reload())
+		wantError(t, old.Verify(), "unknown authority")
+		check(renewed.Verify())
+		time.Sleep(time.Hour + time.Second)
+		wantError(t, renewed.Verify(), "expired")
+	})
+}
+
+func TestAnotherCA(t *testing.T) {
+	authority := func(name string) *x509.Certificate {
+		template := newTemplate(name, time.Hour)
+		template.IsCA, template.KeyUsage = true, x509.KeyUsageCertSign
+		return template
+	}
+	root, rootKey, err := sign(authority("root"), nil, nil)
+	check(err)
+	middle, middleKey, err := sign(authority("issuing"), root, rootKey)
+	check(err)
+	both := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	issue := func(uses []x509.ExtKeyUsage, common string, hosts ...string) string {
+		dir, template := t.TempDir(), newTemplate(common, time.Hour)
+		template.DNSNames, template.ExtKeyUsage = hosts, uses
+		cert, key, err := sign(template, middle, middleKey)
+		check(errors.Join(err, writeKey(filepath.Join(dir, KeyFile), key), writeCerts(filepath.Join(dir, CertFile), cert, middle), writeCerts(filepath.Join(dir, CAFile), root)))
+		return dir
+	}
+	own, patterns := issue(both, "", "db.example.com", "db-1.example.com"), []string{"db-*.example.com"}
+	_, err = Load(Options{Dir: own})
+	wantError(t, err, "set node_names")
+	_, err = Load(Options{Dir: issue(both[:1], "db-1.example.com"), NodeNames: patterns})
+	wantError(t, err, "clientAuth")
+	s := must(Load(Options{Dir: own, NodeNames: patterns}))
+	if s.Name() != "db-1" {
+		t.Errorf("the node is called %q", s.Name())
+	}
+	for name, node := range map[string]bool{"db-2.example.com": true, "db-2": false, "db-2.x.example.com": false, "db-2.example.com.org": false} {
+		p := s.peerOf(issue(both, name))
+		if check(p.Verify()); p.IsNode("db-2") != node || (p.User() == name) == node || p.IsNode("db-1") || !p.Foreign() {
+			t.Errorf("%s stands for the nodes %q and the user %q", name, p.nodes, p.User())
+		}
+	}
+}

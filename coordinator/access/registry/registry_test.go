@@ -1,0 +1,223 @@
+package registry
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/store/version"
+)
+
+var (
+	now    = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	photos = client.ParseGrant("read photos")
+)
+
+func try(r *Registry, by version.Actor, at time.Time, edit func(*Change)) (*Registry, error) {
+	c := r.Change(by, at)
+	edit(c)
+	next, _, err := c.Done()
+	return next, err
+}
+
+func change(t *testing.T, r *Registry, by version.Actor, edit func(*Change)) *Registry {
+	t.Helper()
+	next, err := try(r, by, now, edit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return next
+}
+
+// join merges as nodes do, by sending only what differs.
+func join(a, b *Registry) *Registry { return a.Merge(b.Except(a.Hashes()), now) }
+
+func credential(id string) Credential {
+	return Credential{ID: id, Hash: "hash", Expires: now.Add(time.Hour)}
+}
+
+// history is the dumb twin of a registry: every operation that a node knows of, with all that
+// the operation's author knew.
+type history map[int]operation
+
+type operation struct {
+	name string
+	seen history
+}
+
+// survives reports whether the author of an operation knew all operations with these names.
+func (h history) survives(op operation, revocations ...string) bool {
+	for id, other := range h {
+		if _, seen := op.seen[id]; !seen && slices.Contains(revocations, other.name) {
+			return false
+		}
+	}
+	return true
+}
+
+func (h history) count(name string, revocations ...string) (n int) {
+	for _, op := range h {
+		if op.name == name && h.survives(op, revocations...) {
+			n++
+		}
+	}
+	return n
+}
+
+// Three nodes with wrong clocks make random changes, and merge at random.
+func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
+	granted := 0
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		nodes, twins := [3]*Registry{New(), New(), New()}, [3]history{{}, {}, {}}
+		for step := range 60 {
+			i, j := rng.IntN(3), rng.IntN(3)
+			name := strings.Fields("create create grant grant revoke token remove merge merge merge")[rng.IntN(10)]
+			edit := map[string]func(*Change){
+				"create": func(c *Change) { c.CreateUser("u") }, "remove": func(c *Change) { c.RemoveUser("u") },
+				"grant": func(c *Change) { c.Grant("u", photos) }, "revoke": func(c *Change) { c.Revoke("u", photos) },
+				"token": func(c *Change) { c.AddToken("u", credential(fmt.Sprint(step)), "") },
+			}[name]
+			if edit == nil {
+				nodes[i] = join(nodes[i], nodes[j])
+				maps.Copy(twins[i], twins[j])
+			} else if next, err := try(nodes[i], version.Actor(i), now.Add(-time.Duration(rng.Int64N(int64(time.Hour)))), edit); err == nil {
+				nodes[i], twins[i][step] = next, operation{name, maps.Clone(twins[i])}
+			}
+			// A revocation from a user that was removed is not about the next user of that name.
+			h := maps.Clone(twins[i])
+			maps.DeleteFunc(h, func(_ int, op operation) bool { return op.name == "revoke" && !twins[i].survives(op, "remove") })
+			r := nodes[i]
+			got := fmt.Sprint(r.Get(Key{User, "u"}).IsSet(), len(r.Grants("u")) > 0, len(r.Live(Token)))
+			if want := fmt.Sprint(h.count("create", "remove") > 0, h.count("grant", "remove", "revoke") > 0, h.count("token", "remove")); got != want {
+				t.Fatalf("seed %d, step %d, %s: user, grant and tokens are %s, want %s", seed, step, name, got, want)
+			}
+			granted += len(r.Grants("u"))
+			a, b, c := nodes[0], nodes[1], nodes[2]
+			if r.Merge(r.Except(nil), now) != r || join(a, b).Digest() != join(b, a).Digest() || join(join(a, b), c).Digest() != join(a, join(b, c)).Digest() {
+				t.Fatalf("seed %d, step %d: merge is not idempotent, commutative and associative", seed, step)
+			}
+		}
+	}
+	if granted == 0 {
+		t.Error("nothing was ever granted")
+	}
+}
+
+func TestSessionsEndWithWhatOpenedThem(t *testing.T) {
+	base := change(t, New(), 1, func(c *Change) {
+		c.CreateUser("u")
+		c.SetPassword("u", "one")
+		c.AddToken("u", credential("t"), "")
+	})
+	signedIn := change(t, base, 1, func(c *Change) {
+		c.AddSession(base.Password("u"), credential("p"))
+		c.AddSession(base.Get(Key{Token, "t"}), credential("t"))
+	})
+	for want, concurrently := range map[string]func(*Change){
+		"pt": func(c *Change) { c.Grant("u", photos) },
+		"t":  func(c *Change) { c.SetPassword("u", "two") },
+		"p":  func(c *Change) { c.End(Key{Token, "t"}) },
+		"":   func(c *Change) { c.RemoveUser("u"); c.CreateUser("u"); c.SetPassword("u", "one") },
+	} {
+		got := ""
+		for _, s := range join(signedIn, change(t, base, 2, concurrently)).Live(Session) {
+			got += s.Name
+		}
+		if got != want {
+			t.Errorf("the sessions %q are left, want %q", got, want)
+		}
+	}
+	if later := signedIn.Merge(nil, now.Add(keepExpired+time.Hour)); later.Len() != signedIn.Len()-3 {
+		t.Errorf("%d of %d records are left after a token and two sessions have long expired", later.Len(), signedIn.Len())
+	}
+}
+
+func TestConcurrentRotationsLeaveAKey(t *testing.T) {
+	base := change(t, New(), 1, func(c *Change) { c.AddGossipKey("old", "z") })
+	rotate := func(r *Registry, by version.Actor, secret string) *Registry {
+		var key Key
+		added := change(t, r, by, func(c *Change) { key = c.AddGossipKey(secret, secret) })
+		if added.GossipKeys()[0].Key == key {
+			t.Errorf("%s encrypts before the others have it", secret)
+		}
+		return change(t, added, by, func(c *Change) { c.UseGossipKey(key); c.RetireGossipKeys(key) })
+	}
+	both := join(rotate(base, 1, "b"), rotate(base, 2, "c"))
+	if keys := both.GossipKeys(); len(keys) != 2 || keys[0].Secret != "c" {
+		t.Errorf("keys %v", keys)
+	}
+	if keys := join(rotate(both, 1, "a"), base).GossipKeys(); len(keys) != 1 || keys[0].Secret != "a" {
+		t.Errorf("keys %v", keys)
+	}
+}
+
+func TestAFullRegistryTakesRevocations(t *testing.T) {
+	users := make([]Record, MaxMerged+1)
+	for i := range users {
+		users[i] = Record{Key: Key{User, fmt.Sprint(i)}, Value: Value{SetMS: 1}}
+	}
+	full := New().Merge(users, now)
+	if _, err := try(full, 1, now, func(c *Change) { c.CreateUser("more") }); full.Len() > MaxMerged || !errors.Is(err, ErrConflict) {
+		t.Errorf("one more than %d records: %v", full.Len(), err)
+	}
+	after := change(t, full, 1, func(c *Change) { c.RemoveUser("0"); c.RevokeCertificate(strings.Repeat("a", 64)) })
+	if sent := after.Except(full.Hashes()); len(sent) != 2 {
+		t.Errorf("%d records are sent for two changes", len(sent))
+	}
+}
+
+func TestRefusedChanges(t *testing.T) {
+	grant := func(text string) func(*Change) {
+		return func(c *Change) {
+			c.Grant(client.FirstAdmin, photos)
+			c.Grant(client.FirstAdmin, client.ParseGrant(text))
+		}
+	}
+	for want, edit := range map[string]func(*Change){
+		"no right": grant("rule b"), "needs a bucket": grant("read"), "whole cluster": grant("admin b"), "only at the end": grant("read a*b"), "ends in *": grant("read b/p*"),
+		"no user":          func(c *Change) { c.Grant("nobody", photos) },
+		"has no grant":     func(c *Change) { c.Revoke(client.FirstAdmin, photos) },
+		"without an admin": func(c *Change) { c.RemoveUser(client.FirstAdmin) },
+		"user's name":      func(c *Change) { c.CreateUser("a b") },
+		"no token":         func(c *Change) { c.End(Key{Token, "x"}) },
+		"may have 256": func(c *Change) {
+			for i := range maxGrants {
+				c.Grant(client.FirstAdmin, client.ParseGrant(fmt.Sprint("read b", i)))
+			}
+		},
+	} {
+		if _, err := try(New(), 1, now, edit); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestGrants(t *testing.T) {
+	var gs Grants
+	for _, text := range []string{"read b/p/", "write logs-*", "list b/c", "list b/a", "list */ab", "operate"} {
+		gs = append(gs, client.ParseGrant(text))
+	}
+	for ask, want := range map[string]bool{
+		"read b/p/1": true, "read b/p": false, "read bb/p/1": false, "write b/p/1": false, "write logs-1/k": true, "write logs/k": false,
+		"read logs-1/k": false, "operate": true, "admin": false,
+	} {
+		if g := client.ParseGrant(ask); gs.Allow(g.Right, g.Bucket, g.Prefix) != want {
+			t.Errorf("%s: want %v", ask, want)
+		}
+	}
+	for prefix, want := range map[string][]string{"": {"a", "c"}, "abc": {"abc"}, "b": nil} {
+		if got := gs.Narrow(client.RightList, "b", []string{prefix}); !slices.Equal(got, want) {
+			t.Errorf("of %q it may list %q, want %q", prefix, got, want)
+		}
+	}
+	if !gs[:2].Reveal("logs-1") || gs[:2].Reveal("c") || gs[5:].Reveal("b") {
+		t.Error("the wrong buckets are revealed")
+	}
+}
