@@ -1,8 +1,10 @@
 package ring
 
 import (
+	"bytes"
 	"encoding/binary"
 	"iter"
+	"math/bits"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -59,7 +61,7 @@ func (p Placement) Claim() Claim { return Claim{Partition: uint32(p.Partition), 
 type View struct {
 	ring       *Ring
 	epoch      uint64
-	settled    bitset // of partition × member
+	settled    []bitset // the partitions of each member
 	placements []Placement
 }
 
@@ -69,102 +71,82 @@ func NewView(r *Ring, settled func(id NodeID, p int) bool) *View { return NewVie
 // NewViewIn asks settled once for every member of r and every partition, and works all placements out. Views with
 // different epochs have different stamps everywhere: bumping the epoch makes replicas refuse what set out before.
 func NewViewIn(r *Ring, epoch uint64, settled func(id NodeID, p int) bool) *View {
-	v := emptyView(r, epoch)
-	// Room for the lists of all partitions, for the usual case of few outgoing nodes.
-	lists := make([]NodeID, 0, r.cfg.Partitions*(r.cfg.Replicas+1))
-	for p := range r.cfg.Partitions {
-		all, targets := v.ask(settled, p)
-		v.placements[p], lists = v.place(p, r.voters(all, targets), lists)
+	return NextView(nil, r, epoch, func(id NodeID) []byte {
+		b := make(bitset, (r.cfg.Partitions+7)/8)
+		for p := range r.cfg.Partitions {
+			if settled(id, p) {
+				b.set(p)
+			}
+		}
+		return b
+	})
+}
+
+// NextView is [NewViewIn] at the cost of what has changed since prev, which may be nil. If nothing has, it returns prev.
+//
+// settled returns the partitions of a member, one bit each, starting with the lowest bit of the first byte. Missing
+// bytes count as zero. The view keeps the slice, which must not be modified.
+func NextView(prev *View, r *Ring, epoch uint64, settled func(NodeID) []byte) *View {
+	q := r.cfg.Partitions
+	v := &View{ring: r, epoch: epoch, settled: make([]bitset, len(r.ids))}
+	for i, id := range r.ids {
+		v.settled[i] = settled(id)
+	}
+	var changed []bool // nil: all partitions
+	if prev != nil && prev.ring == r {
+		if changed = v.changedSince(prev); prev.epoch == epoch && !slices.Contains(changed, true) {
+			return prev
+		}
+	}
+	holders := make([]int, q)
+	for _, b := range v.settled {
+		for p := range b.below(q) {
+			holders[p]++
+		}
+	}
+	v.placements = make([]Placement, q)
+	for p := range q {
+		pl := &v.placements[p]
+		if changed == nil || changed[p] {
+			*pl = v.place(p, holders[p])
+		} else if *pl = prev.placements[p]; prev.epoch == epoch {
+			continue
+		}
+		pl.Stamp = stamp(epoch, pl.Owners, pl.Pending, pl.Outgoing)
 	}
 	return v
 }
 
-// Next is what NewViewIn would make. Where nothing differs from v it is v itself; and under the same ring and epoch
-// only the placements of partitions whose bits differ are worked out.
-func (v *View) Next(r *Ring, epoch uint64, settled func(id NodeID, p int) bool) *View {
-	if v.ring != r || v.epoch != epoch {
-		return NewViewIn(r, epoch, settled)
-	}
-	next, same := emptyView(r, epoch), true
-	copy(next.placements, v.placements)
-	for p := range r.cfg.Partitions {
-		all, targets := next.ask(settled, p)
-		if v.sameBits(next, p) {
-			continue
+// changedSince marks the partitions whose bits differ from those of another view of the same ring.
+func (v *View) changedSince(prev *View) []bool {
+	changed := make([]bool, v.ring.cfg.Partitions)
+	for i, now := range v.settled {
+		if was := prev.settled[i]; !bytes.Equal(now, was) {
+			for p := range changed {
+				changed[p] = changed[p] || now.get(p) != was.get(p)
+			}
 		}
-		// Lists of their own: they do not keep those of other partitions in memory.
-		next.placements[p], _ = next.place(p, r.voters(all, targets), nil)
-		same = false
 	}
-	if same {
-		return v
-	}
-	return next
+	return changed
 }
 
-func emptyView(r *Ring, epoch uint64) *View {
-	return &View{
-		ring:       r,
-		epoch:      epoch,
-		settled:    make(bitset, (r.cfg.Partitions*len(r.members)+63)/64),
-		placements: make([]Placement, r.cfg.Partitions),
-	}
-}
-
-// place works the placement of a partition out, from the bits and the number of voters. Its lists are appended to lists.
-func (v *View) place(p, voters int, lists []NodeID) (Placement, []NodeID) {
-	r, start := v.ring, len(lists)
-	row := r.row(p)
-	for _, i := range row {
-		if len(lists)-start < voters && v.isSettled(p, int(i)) {
-			lists = append(lists, r.ids[i])
-		}
-	}
-	owners := len(lists)
-	for place, i := range row {
-		if place < r.width && !v.isSettled(p, int(i)) {
-			lists = append(lists, r.ids[i])
-		}
-	}
-	pending, settled := len(lists), 0
-	for _, i := range row {
-		if !v.isSettled(p, int(i)) {
-			continue
-		}
-		if settled++; settled > voters {
-			lists = append(lists, r.ids[i])
-		}
-	}
-	// No list has room to append to.
-	pl := Placement{Partition: p, Owners: lists[start:owners:owners], Pending: lists[owners:pending:pending], Outgoing: lists[pending:len(lists):len(lists)]}
-	pl.Stamp = stamp(v.epoch, pl.Owners, pl.Pending, pl.Outgoing)
-	return pl, lists
-}
-
-// sameBits: the same members are settled in partition p.
-func (v *View) sameBits(o *View, p int) bool {
-	for i := range v.ring.members {
-		if v.isSettled(p, i) != o.isSettled(p, i) {
-			return false
-		}
-	}
-	return true
-}
-
-// ask notes who is settled in partition p, and counts all and the targets among them.
-func (v *View) ask(settled func(id NodeID, p int) bool, p int) (all, targets int) {
+// place works out the lists of a partition in which so many members are settled. They are nearly always among the first
+// of the order, so the size of the cluster does not matter.
+func (v *View) place(p, holders int) Placement {
 	r := v.ring
+	settled, pending := make([]NodeID, 0, holders), []NodeID{}
 	for place, i := range r.row(p) {
-		if !settled(r.ids[i], p) {
-			continue
-		}
-		v.settled.set(p*len(r.members) + int(i))
-		all++
-		if place < r.width {
-			targets++
+		if v.isSettled(p, int(i)) {
+			settled = append(settled, r.ids[i])
+		} else if place < r.width {
+			pending = append(pending, r.ids[i])
+		} else if len(settled) == holders {
+			break
 		}
 	}
-	return all, targets
+	owners := min(holders, r.voters(holders, r.width-len(pending)))
+	// No list has room to append to.
+	return Placement{Partition: p, Owners: settled[:owners:owners], Pending: slices.Clip(pending), Outgoing: settled[owners:]}
 }
 
 // voters is how many of the settled nodes own a partition at most. Owners that are to go where the ring has fewer than N
@@ -176,7 +158,7 @@ func (r *Ring) voters(settled, settledTargets int) int {
 	return max(r.width, min(settled, r.cfg.Replicas)-1)
 }
 
-func (v *View) isSettled(p, member int) bool { return v.settled.get(p*len(v.ring.members) + member) }
+func (v *View) isSettled(p, member int) bool { return v.settled[member].get(p) }
 
 // Ring is the ring of the view.
 func (v *View) Ring() *Ring { return v.ring }
@@ -283,7 +265,20 @@ func stamp(epoch uint64, lists ...[]NodeID) uint64 {
 }
 
 // bitset is a set of small integers.
-type bitset []uint64
+type bitset []byte
 
-func (b bitset) set(i int)      { b[i/64] |= 1 << (i % 64) }
-func (b bitset) get(i int) bool { return b[i/64]>>(i%64)&1 != 0 }
+func (b bitset) set(i int)      { b[i/8] |= 1 << (i % 8) }
+func (b bitset) get(i int) bool { return i/8 < len(b) && b[i/8]>>(i%8)&1 != 0 }
+
+// below walks the integers of the set that are less than end.
+func (b bitset) below(end int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for at, x := range b {
+			for ; x != 0; x &= x - 1 {
+				if i := 8*at + bits.TrailingZeros8(x); i >= end || !yield(i) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -261,6 +261,13 @@ func TestNextIsWhatANewViewWouldBe(t *testing.T) {
 	}
 	settled := func(id NodeID, p int) bool { return bits[id][p] }
 	v, epoch := NewView(r, settled), uint64(0)
+	next := func(prev *View, r *Ring) *View {
+		fresh := NewView(r, settled)
+		return NextView(prev, r, epoch, func(id NodeID) []byte {
+			i, _ := r.index(id)
+			return fresh.settled[i]
+		})
+	}
 	for step := range 300 {
 		for range rng.IntN(8) {
 			id, p := r.ids[rng.IntN(len(r.ids))], rng.IntN(64)
@@ -269,16 +276,16 @@ func TestNextIsWhatANewViewWouldBe(t *testing.T) {
 		if step%50 == 49 {
 			epoch++
 		}
-		want, to := NewViewIn(r, epoch, settled), v.Next(r, epoch, settled)
+		want, to := NewViewIn(r, epoch, settled), next(v, r)
 		if !reflect.DeepEqual(to, want) {
 			t.Fatalf("step %d: the next view is another one", step)
 		}
-		if to.Next(r, epoch, settled) != to {
+		if next(to, r) != to {
 			t.Fatalf("step %d: nothing changed, the view did", step)
 		}
 		v = to
 	}
-	if to := v.Next(other, epoch, settled); to.Ring() != other || !reflect.DeepEqual(to, NewViewIn(other, epoch, settled)) {
+	if to := next(v, other); to.Ring() != other || !reflect.DeepEqual(to, NewViewIn(other, epoch, settled)) {
 		t.Error("the view of another ring is not what it would be")
 	}
 }

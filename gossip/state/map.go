@@ -306,8 +306,14 @@ func list(members []Member) string {
 
 // Lost lists, ascending, the partitions that no member has settled: none of those that are left holds them completely.
 func (m Map) Lost() (partitions []int) {
+	held := make(Bits, (m.Settings.Partitions+7)/8)
+	for _, r := range m.Members {
+		for i := range min(len(held), len(r.Settled)) {
+			held[i] |= r.Settled[i]
+		}
+	}
 	for p := range int(m.Settings.Partitions) {
-		if !slices.ContainsFunc(m.Members, func(r Member) bool { return r.Settled.Get(p) }) {
+		if !held.Get(p) {
 			partitions = append(partitions, p)
 		}
 	}
@@ -409,15 +415,10 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 			return nil, err
 		}
 	}
-	settled := make(map[ring.NodeID]Bits, len(m.Members))
-	for _, member := range m.Members {
-		settled[member.ID] = member.Settled
-	}
-	isSettled := func(id ring.NodeID, p int) bool { return settled[id].Get(p) }
-	if prev != nil {
-		return prev.Next(r, m.Epoch(), isSettled), nil
-	}
-	return ring.NewViewIn(r, m.Epoch(), isSettled), nil
+	return ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) []byte {
+		i, _ := m.index(id)
+		return m.Members[i].Settled
+	}), nil
 }
 
 // SameRing says whether both maps place partitions alike, whatever their settled bits.
