@@ -47,7 +47,8 @@
 // A side that has read nothing for PingEvery sends a ping, and gives the
 // connection up when it has read nothing for DeadAfter, or when one write has
 // made no progress for that long. Any bytes count as reading, so a large frame
-// on a slow link is not taken for a dead peer.
+// on a slow link is not taken for a dead peer. Beyond 128 connections both times
+// grow in proportion: a large cluster would otherwise be kept busy by pings.
 //
 // The calling side is quicker while calls wait: then it pings when it has read
 // nothing for BusyPingEvery, and gives the connection up after BusyDeadAfter.

@@ -92,6 +92,7 @@ func (l *link) keepalive(owing func(heard bool) bool) {
 		// over by then: a caller that calls again and again would wake us
 		// every time.
 		w.busy = woken || w.busy && owing(w.owed == 0)
+		w.conns = l.opts.Metrics.connsClient.Load() + l.opts.Metrics.connsServer.Load()
 		timer.Reset(w.interval())
 	}
 }

@@ -16,8 +16,10 @@ type watch struct {
 	busyPingEvery, busyDeadAfter time.Duration
 
 	busy bool // the peer owes a sign of life: a call waits, or went unanswered
-	at   time.Time
-	seen sight
+	// conns is how many connections the node has.
+	conns int64
+	at    time.Time
+	seen  sight
 
 	silent  time.Duration // since something was read
 	owed    time.Duration // of that, while busy
@@ -47,8 +49,21 @@ func newWatch(o *Options, now time.Time) watch {
 	}
 }
 
-// interval is how long to wait before the next look.
+// watchedConns is how many idle connections a node looks after at full pace.
+const watchedConns = 128
+
+// interval is how long to wait before the next look. For idle connections time
+// passes more slowly the more there are, so that together they cost no more than
+// watchedConns do.
 func (w *watch) interval() time.Duration {
+	if w.busy || w.conns <= watchedConns {
+		return w.step()
+	}
+	return w.step() * time.Duration(w.conns) / watchedConns
+}
+
+// step is the most that one look counts for.
+func (w *watch) step() time.Duration {
 	if w.busy {
 		return w.busyPingEvery / 2
 	}
@@ -63,7 +78,7 @@ func (w *watch) look(now time.Time, s sight) verdict {
 		w.silent, w.owed, w.stalled = 0, 0, 0
 		return verdictFine
 	}
-	step := min(took, w.interval())
+	step := min(took, w.step())
 	w.count(step, last)
 	switch {
 	case w.silent >= w.deadAfter, w.stalled >= w.deadAfter, w.owed >= w.busyDeadAfter:

@@ -145,3 +145,13 @@ func TestWatchOfAWriteThatStandsStill(t *testing.T) {
 		tell(t, testWatch(t, c.busy), s, join(heard, []glance{{after: c.pace, reads: true, want: verdictDead}}))
 	}
 }
+
+func TestManyIdleConnectionsAreWatchedSlowly(t *testing.T) {
+	idle, busy := testWatch(t, false), testWatch(t, true)
+	idle.conns, busy.conns = 10*watchedConns, 10*watchedConns
+	if idle.interval() != 10*seldom || busy.interval() != often {
+		t.Fatalf("looks are %v apart when idle, and %v when busy", idle.interval(), busy.interval())
+	}
+	look := glance{after: 10 * seldom}
+	tell(t, idle, sight{}, []glance{look, look, look, {after: look.after, want: verdictPing}, look, look, look, {after: look.after, want: verdictDead}})
+}
