@@ -113,7 +113,7 @@ var fields = []field{
 	bind("replicas", "3", number[int](1, 7), func(c *Config) *int { return &c.Replicas },
 		"Copies of every key (N). Fixed when the cluster is created."),
 	bind("partitions", "1024", powerOfTwo(65536), func(c *Config) *int { return &c.Partitions },
-		"Number of partitions of the key space (Q), at least 12 per node. Fixed when the cluster is created."),
+		"Number of partitions of the key space (Q). Fixed when the cluster is created. Loads are even with 12 or more per node: 1024 suit up to 85 nodes, 4096 up to 341, 16384 up to the limit of 1024 nodes."),
 
 	bind("durability", "sync", choice("sync", "interval", "none"), func(c *Config) *string { return &c.Durability },
 		"When a replica acknowledges a write. sync: once it is on disk. interval: at once, and the log is synced periodically; a crash of the process or the machine loses up to one interval of acknowledged writes. none: at once; a crash of the process loses the last tens of KiB, one of the machine the last minutes."),

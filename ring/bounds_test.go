@@ -152,3 +152,39 @@ func TestSweep(t *testing.T) {
 		}
 	}
 }
+
+func TestPartitionsFor(t *testing.T) {
+	for members := 2; members <= MaxMembers; members++ {
+		q := PartitionsFor(members)
+		if enough, half := (Config{q, 1}).EvenUpTo(), (Config{q / 2, 1}).EvenUpTo(); enough < members || half >= members {
+			t.Fatalf("%d members: %d partitions serve %d, and half as many %d", members, q, enough, half)
+		}
+	}
+	if got := (Config{1024, 3}).EvenUpTo(); got != 85 {
+		t.Errorf("the defaults serve %d members, and the documentation says 85", got)
+	}
+}
+
+// BenchmarkLarge times the ring after a join, with the default number of partitions and with enough. It reports loads as
+// multiples of the fair share, and the copies that the joins move as a multiple of those that the newcomers get.
+func BenchmarkLarge(b *testing.B) {
+	for _, nodes := range []int{100, 300, 1000} {
+		for _, q := range []int{1024, PartitionsFor(nodes)} {
+			b.Run(fmt.Sprintf("nodes=%d/partitions=%d", nodes, q), func(b *testing.B) {
+				cfg, members := Config{q, 3}, equals(0, nodes)
+				before := mustNew(b, cfg, members)
+				moved, needed := 0, 0
+				b.ReportAllocs()
+				for set := 1; b.Loop(); set++ {
+					newcomer := equals(set, 1)[0]
+					after := mustNew(b, cfg, append(members, newcomer))
+					moved, needed = moved+gained(before, after), needed+after.Load(newcomer.ID)
+				}
+				highest, lowest := loads(before)
+				b.ReportMetric(highest, "highest")
+				b.ReportMetric(lowest, "lowest")
+				b.ReportMetric(float64(moved)/float64(needed), "moved")
+			})
+		}
+	}
+}

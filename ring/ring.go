@@ -46,6 +46,18 @@ func (c Config) Validate() error {
 	return nil
 }
 
+// partitionsPerMember is how many partitions a member needs for the bounds on its load to hold.
+const partitionsPerMember = 12
+
+// EvenUpTo is the number of members up to which loads are even and a join moves little more than it must. A ring takes
+// more, up to MaxMembers, but gets worse at both.
+func (c Config) EvenUpTo() int {
+	return min(max(c.Partitions/partitionsPerMember, c.Replicas), MaxMembers)
+}
+
+// PartitionsFor is the least number of partitions that keeps loads even on 1 to MaxMembers members, whatever N is.
+func PartitionsFor(members int) int { return 1 << bits.Len(uint(partitionsPerMember*members-1)) }
+
 // Member is one node as placement sees it.
 type Member struct {
 	ID NodeID

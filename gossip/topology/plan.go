@@ -406,7 +406,7 @@ func (p *planner) warnMembers() (w []string) {
 				label(successor), words.Count(e.PartitionsBefore, "partition"), label(dead)))
 		}
 	}
-	if q, n := p.config().Partitions, countPlaced(p.after); n > countPlaced(p.before) && q < 12*n {
+	if q, n := p.config().Partitions, countPlaced(p.after); n > countPlaced(p.before) && n > p.config().EvenUpTo() {
 		w = append(w, fmt.Sprintf("%d partitions are few for %s: loads will differ more than usual (12 partitions a member keep them even).",
 			q, words.Count(n, "member")))
 	}

@@ -13,6 +13,7 @@ import (
 	"starling/gossip"
 	"starling/gossip/rpc"
 	"starling/gossip/state"
+	"starling/ring"
 )
 
 // A node with an empty directory may be the first of a new cluster, or a member of
@@ -257,7 +258,11 @@ func (n *Node) create(self state.Member) (state.Map, error) {
 	m, err := state.NewCluster(s, self)
 	if err == nil {
 		n.created = time.Now()
-		n.log.Info("created a cluster", "settings", s.String())
+		n.log.Info("created a cluster", "settings", s.String(), "max_nodes", ring.MaxMembers)
+		if even := s.Ring().EvenUpTo(); even < ring.MaxMembers {
+			n.log.Info(fmt.Sprintf("%d partitions keep loads even on up to %d nodes, and cannot be changed later: for a cluster of twice that size, start over with --partitions %d",
+				s.Partitions, even, ring.PartitionsFor(min(2*even, ring.MaxMembers))))
+		}
 	}
 	return m, err
 }
