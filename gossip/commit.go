@@ -201,6 +201,9 @@ func (g *Gossip) merge(theirs state.Map) (m state.Map, changed bool, err error) 
 		return state.Map{}, false, err
 	}
 	cur := g.current.Load()
+	if cur.is(theirs) && g.began() {
+		return cur.Map, false, nil
+	}
 	merged, err := state.Merge(cur.Map, theirs)
 	if err != nil {
 		return state.Map{}, false, err
@@ -247,6 +250,14 @@ func (g *Gossip) vouch(by ring.NodeID, theirs state.Map) {
 	}
 }
 
+// needsVouch reports whether this node still waits for the peer to vouch for it.
+func (g *Gossip) needsVouch(id ring.NodeID) bool {
+	g.vouchMu.Lock()
+	defer g.vouchMu.Unlock()
+	done, elder := g.elders[id]
+	return elder && !done && !g.isVouched()
+}
+
 // isVouched says whether Vouched is closed.
 func (g *Gossip) isVouched() bool {
 	select {
@@ -275,7 +286,7 @@ func (g *Gossip) commit(m state.Map, here bool) error {
 	if err := g.opt.Save(m); err != nil {
 		return fmt.Errorf("gossip: save the cluster map: %w", err)
 	}
-	g.current.Store(&snapshot{m, m.Hash()})
+	g.current.Store(newSnapshot(m))
 	g.metrics.changes.Inc()
 	if here {
 		g.changedHere.Store(true)

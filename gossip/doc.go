@@ -12,6 +12,13 @@
 // A node comes to its first map by [NewCluster] or by [Join]; with a map, [New] makes the component and [Gossip.Run]
 // runs it.
 //
+// # Large clusters
+//
+// Beyond 16 records no hashes are announced, since each change would make every node tell every other. A change spreads
+// as a rumour instead (Demers et al., PODC 1987): whoever learns of it passes it on to a few peers. And maps travel
+// abridged ([state.Abridged]): equal ones cost a hash, others an outline and the records that differ. The receiver restores
+// the complete map before it merges, so all that is said here about maps holds for both ways.
+//
 // # Who founds a cluster
 //
 // Nodes that have one join list, themselves on it, and are all new, found one cluster together: see found.go. Everybody else

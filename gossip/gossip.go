@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,10 +51,31 @@ type Gossip struct {
 	looked    atomic.Bool // the members have been dialled since the start; see Down
 }
 
-// snapshot is a map and its hash.
+// snapshot is a map and its hashes.
 type snapshot struct {
 	state.Map
-	hash uint64
+	hash     uint64
+	outlined *state.Outlined
+	layout   func() uint64
+}
+
+func newSnapshot(m state.Map) *snapshot {
+	o := m.Outlined()
+	return &snapshot{Map: m, hash: o.Hash, outlined: o, layout: sync.OnceValue(m.LayoutHash)}
+}
+
+// is reports whether m is the snapshot's own map, which is what an abridged map expands to if it has no news. That takes
+// no time, however large the map. For an equal map in other memory it is false.
+func (s *snapshot) is(m state.Map) bool {
+	return len(m.Members) > 0 && len(s.Members) > 0 && &m.Members[0] == &s.Members[0] && reflect.DeepEqual(m, s.Map)
+}
+
+// hashOf is m.Hash().
+func (s *snapshot) hashOf(m state.Map) uint64 {
+	if s.is(m) {
+		return s.hash
+	}
+	return m.Hash()
 }
 
 // Close releases what New bound, if Run is never called.
@@ -69,6 +91,9 @@ func (g *Gossip) Map() state.Map { return g.current.Load().Map }
 
 // MapHash is the hash of Map, computed already.
 func (g *Gossip) MapHash() uint64 { return g.current.Load().hash }
+
+// LayoutHash is that of Map, computed once.
+func (g *Gossip) LayoutHash() uint64 { return g.current.Load().layout() }
 
 // Changes has a token after the map has changed; several changes may leave one. It is for one consumer, who then reads
 // Map.

@@ -2,12 +2,14 @@ package gossip
 
 import (
 	"context"
-	"math/rand/v2"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
+	"starling/gossip/state"
 	"starling/ring"
 )
 
@@ -21,11 +23,13 @@ const (
 	// The random pause before a map that was merged, not changed here, is passed on to peers that have not announced
 	// the same hash by then.
 	minSpreadPause, maxSpreadPause = 200 * time.Millisecond, 500 * time.Millisecond
+	// batchPause lets changes pile up in a large cluster, where acting on each means a walk through all peers.
+	batchPause = 200 * time.Millisecond
 	// farewellTimeout bounds telling others that this node removed itself.
 	farewellTimeout = 2 * time.Second
 )
 
-// spreadPeers is how many random peers a change of the map is given to. They announce its hash, and the rest ask.
+// spreadPeers is how many random peers a change of the map is given to. Each of them passes it on.
 const spreadPeers = 8
 
 // watch asks peers for their maps whose hash differs from this node's, and any that could vouch for it while none has;
@@ -38,16 +42,24 @@ func (g *Gossip) watch(ctx context.Context) {
 			return
 		case <-g.table.dirty:
 		}
-		now := *g.table.live.Load()
+		now := maps.Collect(g.table.each)
 		g.logLiveness(before, now)
-		before = now
+		isLarge := large(g.Map())
 		for id, p := range now {
-			switch _, elder := g.opt.Map.Member(id); {
-			case elder && !g.isVouched():
+			switch {
+			case g.needsVouch(id):
 				g.sync.ask(id, always, between(minDiffPause, maxDiffPause))
+			case isLarge:
+				// Its hash is out of date. If it was away, either side may have missed a change.
+				if before[id].Boot != p.Boot {
+					wake(g.toSpread)
+				}
 			case p.MapHash != g.MapHash():
 				g.sync.ask(id, ifDifferent, between(minDiffPause, maxDiffPause))
 			}
+		}
+		if before = now; isLarge {
+			pause(ctx, batchPause)
 		}
 	}
 }
@@ -84,25 +96,45 @@ func (g *Gossip) spread(ctx context.Context) {
 		case <-g.toSpread:
 		}
 		here := g.changedHere.Swap(false)
-		peers := g.table.all()
-		rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
-		for _, p := range peers[:min(len(peers), spreadPeers)] {
+		m, peers := g.Map(), g.table.sample(spreadPeers)
+		if next, ok := g.neighbour(m); ok {
+			peers = append(peers, next)
+		}
+		for _, p := range peers {
 			pause := time.Duration(0)
 			if !here {
 				pause = between(minSpreadPause, maxSpreadPause)
 			}
 			g.sync.ask(p.ID, ifDifferent, pause)
 		}
+		if large(m) {
+			pause(ctx, batchPause)
+		}
 	}
 }
 
-// announce puts the map's hash into memberlist's meta data whenever it changed.
+// neighbour is the next live member after this one, in the circle of their IDs. Random picks alone miss one node in
+// e^spreadPeers, which among a thousand is one in every third change; but everybody is somebody's neighbour.
+func (g *Gossip) neighbour(m state.Map) (Peer, bool) {
+	self := slices.IndexFunc(m.Members, func(r state.Member) bool { return r.ID == g.self.ID })
+	for i := range m.Members {
+		if p, ok := g.table.peer(m.Members[(self+1+i)%len(m.Members)].ID); ok {
+			return p, true
+		}
+	}
+	return Peer{}, false
+}
+
+// announce puts the hash of a small map into memberlist's meta data whenever it changed.
 func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-g.toAnnounce:
+		}
+		if large(g.Map()) {
+			return // for good: a map never loses a record
 		}
 		// UpdateNode queues the broadcast at once and then waits for it to go out; nothing here depends on that.
 		if err := ml.UpdateNode(time.Millisecond); err != nil {
@@ -117,8 +149,8 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 // exchangeAtRandom is the net below: whatever was missed is caught here.
 func (g *Gossip) exchangeAtRandom(ctx context.Context) {
 	for pause(ctx, jitter(g.opt.ExchangeInterval)) {
-		if peers := g.table.all(); len(peers) > 0 {
-			g.sync.ask(peers[rand.IntN(len(peers))].ID, always, 0)
+		for _, p := range g.table.sample(1) {
+			g.sync.ask(p.ID, always, 0)
 		}
 	}
 }
@@ -138,9 +170,7 @@ func (g *Gossip) farewell(ctx context.Context) {
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	peers := g.table.all()
-	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
-	for _, p := range peers[:min(len(peers), spreadPeers)] {
+	for _, p := range g.table.sample(spreadPeers) {
 		if p.MapHash == g.MapHash() {
 			continue
 		}

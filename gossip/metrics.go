@@ -89,7 +89,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		c.Collect(ch)
 	}
 	// A float64 holds 53 bits exactly.
-	ch <- prometheus.MustNewConstMetric(mapHashDesc, prometheus.GaugeValue, float64(m.g.Map().LayoutHash()>>11))
+	ch <- prometheus.MustNewConstMetric(mapHashDesc, prometheus.GaugeValue, float64(m.g.LayoutHash()>>11))
 	if ml := m.g.list.Load(); ml != nil {
 		ch <- prometheus.MustNewConstMetric(healthDesc, prometheus.GaugeValue, float64(ml.GetHealthScore()))
 	}

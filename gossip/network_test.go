@@ -7,9 +7,11 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"starling/gossip/rpc"
 	"starling/gossip/state"
 )
 
@@ -26,6 +28,7 @@ type network struct {
 	visits int               // exchanges asked for
 	mute   bool              // memberlist reaches nobody
 	nodes  []*node
+	sent   atomic.Int64 // bytes, by all hosts
 }
 
 // newNetwork is a network whose nodes are stopped when the test ends. It is then that memberlist's last goroutines need
@@ -132,6 +135,7 @@ func (h *host) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 }
 
 func (h *host) WriteTo(b []byte, addr string) (time.Time, error) {
+	h.net.sent.Add(int64(len(b)))
 	if p, err := h.peer(addr, true); err == nil {
 		from, _ := net.ResolveUDPAddr("udp", h.addr)
 		select {
@@ -155,11 +159,21 @@ func (h *host) DialTimeout(addr string, timeout time.Duration) (net.Conn, error)
 	}
 	mine, theirs := net.Pipe()
 	select {
-	case p.streams <- theirs:
-		return mine, nil
+	case p.streams <- countedConn{theirs, h.net}:
+		return countedConn{mine, h.net}, nil
 	default:
 		return nil, errUnreachable
 	}
+}
+
+type countedConn struct {
+	net.Conn
+	net *network
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	c.net.sent.Add(int64(len(b)))
+	return c.Conn.Write(b)
 }
 
 func (h *host) Shutdown() error {
@@ -181,8 +195,27 @@ type exchanger struct {
 }
 
 func (x exchanger) Exchange(ctx context.Context, addr string, mine state.Map) (state.Map, error) {
+	return call(ctx, x, addr, exchangeMethod, mine, (*Gossip).Merge)
+}
+
+func (x exchanger) Offer(ctx context.Context, addr string, o Offer) (Reply, error) {
+	return call(ctx, x, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) { return g.answer(ctx, o, mergeOf(g)) })
+}
+
+func mergeOf(g *Gossip) MergeFunc {
+	return func(_ context.Context, theirs state.Map) (state.Map, error) { return g.Merge(theirs) }
+}
+
+// carry takes a message through its encoding, and counts it with the header of its frame.
+func carry[T any](n *network, e rpc.Encoding[T], message T) (T, error) {
+	b := e.Append(nil, message)
+	n.sent.Add(int64(24 + len(b)))
+	return e.Decode(b)
+}
+
+func call[Q, A any](ctx context.Context, x exchanger, addr string, method *rpc.Method[Q, A], q Q, serve func(*Gossip, Q) (A, error)) (none A, _ error) {
 	if !pause(ctx, time.Millisecond) {
-		return state.Map{}, context.Cause(ctx)
+		return none, context.Cause(ctx)
 	}
 	x.net.mu.Lock()
 	g := x.net.rpc[addr]
@@ -192,15 +225,15 @@ func (x exchanger) Exchange(ctx context.Context, addr string, mine state.Map) (s
 	switch {
 	case cut:
 		<-ctx.Done()
-		return state.Map{}, context.Cause(ctx)
+		return none, context.Cause(ctx)
 	case g == nil:
-		return state.Map{}, errUnreachable
+		return none, errUnreachable
 	}
-	sent, err := state.Decode(mine.Append(nil))
+	sent, err := carry(x.net, method.Request, q)
 	if err != nil {
-		return state.Map{}, err
+		return none, err
 	}
-	m, err := g.Merge(sent)
+	a, err := serve(g, sent)
 	x.net.mu.Lock()
 	hold := x.net.hold[x.from]
 	x.net.mu.Unlock()
@@ -208,7 +241,7 @@ func (x exchanger) Exchange(ctx context.Context, addr string, mine state.Map) (s
 		hold()
 	}
 	if err != nil {
-		return state.Map{}, err
+		return none, err
 	}
-	return state.Decode(m.Append(nil))
+	return carry(x.net, method.Reply, a)
 }

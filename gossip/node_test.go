@@ -47,7 +47,7 @@ type node struct {
 
 var errCrashed = errors.New("crashed")
 
-func nodeID(n int) ring.NodeID { return ring.NodeID{0: byte(n), 15: 0xee} }
+func nodeID(n int) ring.NodeID { return ring.NodeID{0: byte(n), 1: byte(n >> 8), 15: 0xee} }
 
 func newNode(t *testing.T, net *network, n int) *node {
 	d := &node{t: t, net: net, self: state.Member{ID: nodeID(n), Name: fmt.Sprintf("n%d", n), Weight: 100}}
@@ -58,7 +58,7 @@ func newNode(t *testing.T, net *network, n int) *node {
 
 // move changes the address for the next start.
 func (d *node) move(n int) {
-	d.ip = fmt.Sprintf("10.0.0.%d", n)
+	d.ip = fmt.Sprintf("10.0.%d.%d", n/256, n%256)
 	d.self.HTTP, d.self.RPC, d.self.Gossip = d.ip+":4700", d.ip+":4701", d.ip+":4702"
 }
 
@@ -83,7 +83,7 @@ func (d *node) saved() state.Map {
 }
 
 func (d *node) options() Options {
-	return Options{Self: d.self, Map: d.saved(), Save: d.save, Exchanger: exchanger{d.net, d.ip},
+	return Options{Self: d.self, Map: d.saved(), Save: d.save, Exchanger: exchanger{d.net, d.ip}, Offer: exchanger{d.net, d.ip}.Offer,
 		Security: d.security, Keys: &d.keys,
 		Seeds: d.seeds, Transport: d.host, Replace: d.replace, Logger: d.logger, RenewInterval: cmp.Or(d.renew, time.Hour)}
 }
@@ -97,6 +97,15 @@ func (d *node) start() {
 }
 
 func (d *node) tryStart() error {
+	if err := d.boot(); err != nil {
+		return err
+	}
+	d.run()
+	return nil
+}
+
+// boot makes the component, and run runs it.
+func (d *node) boot() error {
 	d.self.Boot++
 	d.host = d.net.plug(d.self.Gossip)
 	g, err := New(d.options())
@@ -105,6 +114,11 @@ func (d *node) tryStart() error {
 		return err
 	}
 	d.g = g
+	return nil
+}
+
+func (d *node) run() {
+	g := d.g
 	d.net.serve(d.self.RPC, g)
 	var ctx context.Context
 	ctx, d.stop = context.WithCancel(context.Background())
@@ -113,7 +127,6 @@ func (d *node) tryStart() error {
 		defer close(d.done)
 		d.err = g.Run(ctx)
 	}()
-	return nil
 }
 
 // wait waits for Run to end by itself.

@@ -67,6 +67,8 @@ type Options struct {
 	Save func(state.Map) error
 	// Exchanger reaches the peers.
 	Exchanger Exchanger
+	// Offer reaches them with abridged maps. Without it, large maps are sent whole too.
+	Offer OfferFunc
 	// Seeds are the configured join addresses, as in JoinOptions. They are asked while no peer is alive, so that a
 	// cluster whose members have all moved finds itself again. Optional.
 	Seeds []string

@@ -1,11 +1,10 @@
 package gossip
 
 import (
-	"bytes"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,15 +25,13 @@ type table struct {
 	mu     sync.Mutex
 	byName map[string]Peer
 
-	live  atomic.Pointer[map[ring.NodeID]Peer] // the latest start of every live member, self excluded
-	dirty chan struct{}                        // capacity 1: live has changed
+	live  sync.Map      // of ring.NodeID to Peer, written under mu: the latest start of every live member, self excluded
+	dirty chan struct{} // capacity 1: live has changed
 }
 
 func newTable(self ring.NodeID, dropped prometheus.Counter, logger *slog.Logger) *table {
-	t := &table{self: self, dropped: dropped, logger: logger,
+	return &table{self: self, dropped: dropped, logger: logger,
 		byName: make(map[string]Peer), dirty: make(chan struct{}, 1)}
-	t.live.Store(&map[ring.NodeID]Peer{})
-	return t
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
@@ -47,10 +44,23 @@ func (t *table) NotifyUpdate(n *memberlist.Node) { t.heard(n.Name, n.Meta) }
 func (t *table) NotifyLeave(n *memberlist.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, ok := t.byName[n.Name]; ok {
-		delete(t.byName, n.Name)
-		t.publish()
+	gone, ok := t.byName[n.Name]
+	if !ok {
+		return
 	}
+	delete(t.byName, n.Name)
+	var latest Peer
+	for _, p := range t.byName {
+		if p.ID == gone.ID && p.Boot > latest.Boot {
+			latest = p
+		}
+	}
+	if latest.ID.IsZero() {
+		t.live.Delete(gone.ID)
+	} else {
+		t.live.Store(gone.ID, latest)
+	}
+	wake(t.dirty)
 }
 
 func (t *table) heard(name string, meta []byte) {
@@ -70,7 +80,7 @@ func (t *table) heard(name string, meta []byte) {
 		return
 	}
 	t.byName[name] = p
-	t.publish()
+	t.publish(p)
 }
 
 // learned records the map hash that a peer told by RPC, which is fresher than what memberlist carries.
@@ -83,36 +93,56 @@ func (t *table) learned(id ring.NodeID, hash uint64) {
 	}
 	p.MapHash = hash
 	t.byName[nodeName(p.ID, p.Boot)] = p
-	t.publish()
+	t.publish(p)
 }
 
-// publish makes live anew. The caller holds mu.
-func (t *table) publish() {
-	live := make(map[ring.NodeID]Peer, len(t.byName))
-	for _, p := range t.byName {
-		if old, ok := live[p.ID]; !ok || old.Boot < p.Boot {
-			live[p.ID] = p
-		}
+// publish makes a start of a peer the live one, unless a later one is. The caller holds mu.
+func (t *table) publish(p Peer) {
+	if old, _ := t.peer(p.ID); old.Boot <= p.Boot {
+		t.live.Store(p.ID, p)
 	}
-	t.live.Store(&live)
 	wake(t.dirty)
 }
 
 // peer is the live start of a member other than this node.
 func (t *table) peer(id ring.NodeID) (Peer, bool) {
-	p, ok := (*t.live.Load())[id]
+	v, _ := t.live.Load(id)
+	p, ok := v.(Peer)
 	return p, ok
 }
 
+// each walks the live peers in no particular order.
+func (t *table) each(yield func(ring.NodeID, Peer) bool) {
+	t.live.Range(func(id, p any) bool { return yield(id.(ring.NodeID), p.(Peer)) })
+}
+
+// empty reports whether no peer is alive.
+func (t *table) empty() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.byName) == 0
+}
+
 // all lists the live peers by ID.
-func (t *table) all() []Peer {
-	live := *t.live.Load()
-	list := make([]Peer, 0, len(live))
-	for _, p := range live {
+func (t *table) all() (list []Peer) {
+	for _, p := range t.each {
 		list = append(list, p)
 	}
-	slices.SortFunc(list, func(a, b Peer) int { return bytes.Compare(a.ID[:], b.ID[:]) })
+	slices.SortFunc(list, func(a, b Peer) int { return a.ID.Compare(b.ID) })
 	return list
+}
+
+// sample picks n live peers at random, or all if they are fewer.
+func (t *table) sample(n int) (picked []Peer) {
+	seen := 0
+	for _, p := range t.each {
+		if seen++; seen <= n {
+			picked = append(picked, p)
+		} else if i := rand.IntN(seen); i < n {
+			picked[i] = p
+		}
+	}
+	return picked
 }
 
 // wake leaves a token in a channel of capacity 1.

@@ -91,7 +91,7 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 			g.elders[r.ID] = false
 		}
 	}
-	g.current.Store(&snapshot{o.Map, o.Map.Hash()})
+	g.current.Store(newSnapshot(o.Map))
 	_, known := o.Map.Member(self.ID)
 	if m, err = g.begin(o.Map, !known); err != nil {
 		return nil, err

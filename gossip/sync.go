@@ -204,7 +204,7 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *flight, awaite
 	if err != nil {
 		return false, err
 	}
-	hash, after := theirs.Hash(), s.g.MapHash()
+	hash, after := s.g.current.Load().hashOf(theirs), s.g.MapHash()
 	s.g.table.learned(id, hash)
 	s.g.vouch(id, theirs)
 	return hash == after || before != after, nil
@@ -215,11 +215,8 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *flight, awaite
 func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
-	mine := g.Map()
-	if !g.began() {
-		mine = state.Map{Settings: mine.Settings}
-	}
-	theirs, err = g.opt.Exchanger.Exchange(ctx, addr, mine)
+	askOnly := !g.began()
+	theirs, err = courier{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().outlined, askOnly)
 	if err != nil {
 		if errors.Is(err, state.ErrForeignCluster) || errors.Is(err, state.ErrSettings) {
 			g.metrics.exchangeRefused.Inc()

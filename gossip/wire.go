@@ -32,8 +32,11 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 	}
 }
 
+// MergeFunc takes in the map of a peer and returns the merged one.
+type MergeFunc func(ctx context.Context, theirs state.Map) (state.Map, error)
+
 // HandleExchange has merge answer the exchanges that others begin.
-func HandleExchange(merge func(ctx context.Context, theirs state.Map) (state.Map, error)) rpc.Handler {
+func HandleExchange(merge MergeFunc) rpc.Handler {
 	return exchangeMethod.Handle(merge)
 }
 
@@ -48,10 +51,15 @@ func (w Wire) Exchange(ctx context.Context, addr string, mine state.Map) (state.
 // ExchangeWith is Exchange with one node. It fails where another answers.
 func (w Wire) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, mine state.Map) (state.Map, error) {
 	theirs, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, mine)
+	return theirs, foreign(err)
+}
+
+// foreign adds state.ErrForeignCluster to an error of the wire that means it.
+func foreign(err error) error {
 	if errors.Is(err, rpc.ErrWrongCluster) {
-		err = fmt.Errorf("%w: %w", state.ErrForeignCluster, err)
+		return fmt.Errorf("%w: %w", state.ErrForeignCluster, err)
 	}
-	return theirs, err
+	return err
 }
 
 func init() {

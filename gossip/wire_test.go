@@ -19,7 +19,10 @@ func exchanged() []rpctest.Message {
 		Zone: "z1", Weight: 100, State: state.Active, Boot: 1, Version: state.FirstVersion(1), Settled: state.FullBits(8),
 	}), exchangeMethod.Request)
 	exchange.NeverEmpty = true
-	return []rpctest.Message{exchange}
+	a := state.Abridged{Hash: 1, Outline: state.Outline{Members: []uint64{2, 3}, Buckets: 4}, Saved: []uint64{0, 5}, Rest: exchange.Full.(state.Map)}
+	offer, reply := rpctest.Of("offer", Offer{a, true}, offerMethod.Request), rpctest.Of("offer-reply", Reply{a, true}, offerMethod.Reply)
+	offer.NeverEmpty, reply.NeverEmpty = true, true
+	return []rpctest.Message{exchange, offer, reply}
 }
 
 func TestExchangeMessage(t *testing.T) {

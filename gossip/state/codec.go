@@ -48,19 +48,26 @@ const (
 
 // Append appends the map's encoding to dst.
 func (m Map) Append(dst []byte) []byte {
-	dst = append(dst, formatV1)
-	var scratch []byte
+	m.encode(func(part []byte) { dst = append(dst, part...) })
+	return dst
+}
+
+// encode hands the map's encoding to write in small parts, which write must not keep.
+func (m Map) encode(write func([]byte)) {
+	part := []byte{formatV1}
 	if !m.Settings.IsZero() {
-		dst = appendBytes(dst, mapSettings, m.Settings.append(scratch))
+		part = appendBytes(part, mapSettings, m.Settings.append(nil))
 	}
+	write(part)
+	var record []byte
 	for _, r := range m.Members {
-		scratch = r.append(scratch[:0])
-		dst = appendBytes(dst, mapMember, scratch)
+		record = r.append(record[:0])
+		part = appendBytes(part[:0], mapMember, record)
+		write(part)
 	}
 	if len(m.Buckets) > 0 {
-		dst = appendBytes(dst, mapBuckets, m.Buckets.Append(nil))
+		write(appendBytes(part[:0], mapBuckets, m.Buckets.Append(nil)))
 	}
-	return dst
 }
 
 func (s Settings) append(dst []byte) []byte {

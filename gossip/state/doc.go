@@ -34,4 +34,5 @@
 //  6. Everything that input can grow is bounded: see the Max constants.
 //  7. No two members have one slot in the ring, whoever replaced whom, and whichever maps met.
 //  8. What changes the members of a map leaves its buckets as they are, and buckets change neither ring nor view.
+//  9. An [Abridged] map expands to exactly the map that it was made of, or not at all.
 package state

@@ -219,7 +219,11 @@ func (m Map) Holder(name string, id ring.NodeID) (Member, bool) {
 }
 
 // Hash is the XXH64 of the map's encoding.
-func (m Map) Hash() uint64 { return xxhash.Sum64(m.Append(nil)) }
+func (m Map) Hash() uint64 {
+	d := xxhash.New()
+	m.encode(func(part []byte) { _, _ = d.Write(part) }) // which never fails
+	return d.Sum64()
+}
 
 // LayoutHash is a hash of what decides who owns which partition. Unlike [Map.Hash] it does not
 // change with purges, restarts or buckets, so on an ordinary day all members have the same.

@@ -1,0 +1,168 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/gossip/rpc"
+	"starling/gossip/rpc/rpctest"
+	"starling/gossip/state"
+)
+
+// grown boots the n members of a cluster in three zones that has been up for a while: all partitions are in their places,
+// and everybody knows of everybody's start. They do not run yet.
+func grown(t *testing.T, net *network, n, partitions int) (nodes []*node) {
+	t.Helper()
+	m := state.Map{Settings: testSettings()}
+	m.Settings.Partitions = uint32(partitions)
+	empty := m
+	for i := range n {
+		d := newNode(t, net, i+1)
+		d.self.Zone, d.self.State, d.disk = fmt.Sprint("zone", i%3), state.Active, empty
+		if err := d.boot(); err != nil {
+			t.Fatal(err)
+		}
+		nodes, m = append(nodes, d), m.With(d.g.Map().Members[0])
+	}
+	v, err := m.View()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, r := range m.Members {
+		m.Members[i].Settled = r.Settled.With(v.PendingFor(r.ID)...)
+	}
+	shared := newSnapshot(m)
+	for _, d := range nodes {
+		d.disk = m
+		d.g.current.Store(shared)
+	}
+	return nodes
+}
+
+func (d *node) mustRenew() {
+	d.t.Helper()
+	if err := d.g.renew(); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// An abridged exchange ends as one of whole maps would, whatever happens on the way.
+func TestAbridgedExchange(t *testing.T) {
+	for _, tc := range []struct {
+		name             string
+		differ, askOnly  bool
+		changes          int // of the peer's map: one after each of the first offers
+		refusal          error
+		offers, wholeMap int
+	}{
+		{name: "equal maps", offers: 1},
+		{name: "news on both sides", differ: true, offers: 2},
+		{name: "only asking", differ: true, askOnly: true, offers: 1},
+		{name: "the peer's map changes meanwhile", differ: true, changes: 1, offers: 3},
+		{name: "and never holds still", differ: true, changes: maxOffers, offers: maxOffers, wholeMap: 1},
+		{name: "an earlier release", differ: true, refusal: rpc.ErrMethod, offers: 1, wholeMap: 1},
+		{name: "only asking an earlier release", differ: true, askOnly: true, refusal: rpc.ErrMethod, offers: 1, wholeMap: 1},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes := grown(t, newNetwork(t), smallMap+1, 16)
+				a, b := nodes[0], nodes[1]
+				if tc.differ {
+					a.mustRenew()
+					b.mustRenew()
+				}
+				offers, wholeMap := 0, 0
+				c := courier{
+					whole: exchangeFunc(func(_ context.Context, _ string, m state.Map) (state.Map, error) {
+						wholeMap++
+						return b.g.Merge(m)
+					}),
+					offer: func(ctx context.Context, _ string, o Offer) (Reply, error) {
+						if offers++; tc.refusal != nil {
+							return Reply{}, tc.refusal
+						}
+						r, err := b.g.answer(ctx, o, mergeOf(b.g))
+						if offers <= tc.changes {
+							err = errors.Join(err, b.g.Advance(nodes[1+offers].self.ID, state.Leaving))
+						}
+						return r, err
+					},
+				}
+				theirs, err := c.exchange(t.Context(), "", a.g.Map().Outlined(), tc.askOnly)
+				if err != nil || theirs.Hash() != b.g.MapHash() {
+					t.Fatalf("the answer is not the peer's map: %v", err)
+				}
+				if merged, _ := state.Merge(a.g.Map(), theirs); (merged.Hash() == theirs.Hash()) == tc.askOnly {
+					t.Errorf("the peer has merged the map: %v", tc.askOnly)
+				}
+				if offers != tc.offers || wholeMap != tc.wholeMap {
+					t.Errorf("%d offers and %d whole maps, want %d and %d", offers, wholeMap, tc.offers, tc.wholeMap)
+				}
+			})
+		})
+	}
+}
+
+func TestFetchOverTheWire(t *testing.T) {
+	d := grown(t, &network{hosts: map[string]*host{}}, smallMap+1, 16)[0]
+	known := d.g.Map().Outlined()
+	d.mustRenew()
+	caller, _, addr := rpctest.Pair(t, d.g.HandleOffer(mergeOf(d.g)))
+	if got, err := (Wire{caller}).Fetch(t.Context(), addr, known); err != nil || got.Hash() != d.g.MapHash() {
+		t.Errorf("the answer is not the peer's map: %v", err)
+	}
+	caller.SetCluster([16]byte{0xc2})
+	if _, err := (Wire{caller}).Fetch(t.Context(), addr, known); !errors.Is(err, state.ErrForeignCluster) {
+		t.Errorf("a node of another cluster: %v", err)
+	}
+}
+
+// A cluster that announces no hashes spreads changes, takes in members and refuses older copies all the same.
+func TestRumours(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = smallMap + 4
+		net := newNetwork(t)
+		nodes := grown(t, net, n, 1024)
+		for _, d := range nodes {
+			d.g.opt.ExchangeInterval = time.Hour // rumours alone must do it
+			d.run()
+		}
+		eventually(t, 15*time.Second, "all alive", alive(nodes))
+		time.Sleep(3 * time.Second)
+
+		last, older, sent := nodes[n-1], nodes[0].saved(), net.sent.Load()
+		last.mustRenew()
+		eventually(t, 2*time.Second, "one map", agree(nodes, n))
+		time.Sleep(time.Second)
+		if each, whole := int(net.sent.Load()-sent)/n, len(older.Append(nil)); each > whole {
+			t.Errorf("a change cost each node %d bytes, and the whole map has %d", each, whole)
+		}
+
+		net.split(last.ip)
+		eventually(t, time.Minute, "nobody takes it for alive", func() bool {
+			return !slices.ContainsFunc(nodes[:n-1], func(d *node) bool { return d.g.Alive(last.self.ID) })
+		})
+		last.mustRenew()
+		nodes[0].mustRenew()
+		time.Sleep(2 * time.Second)
+		net.split()
+		eventually(t, 20*time.Second, "one map after the partition", agree(nodes, n))
+
+		newcomer := newNode(t, net, n+1)
+		newcomer.join(nodes[0].self.RPC)
+		eventually(t, 2*time.Second, "all know the newcomer", agree(append(nodes, newcomer), n+1))
+
+		last.crash()
+		last.start()
+		eventually(t, 2*time.Second, "the restart is vouched for", last.g.isVouched)
+		last.crash()
+		last.disk = older
+		last.start()
+		eventually(t, 2*time.Second, "the older copy stops", func() bool { return errors.Is(last.g.stopped(), ErrLostTime) })
+	})
+}

@@ -1,0 +1,106 @@
+//go:build unix
+
+package gossip
+
+import (
+	"flag"
+	"runtime"
+	"slices"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/ring"
+)
+
+var largeNodes = flag.Int("large", 0, "the number of nodes in TestLargeCluster, which is skipped without it")
+
+// TestLargeCluster measures this package and memberlist, without the rest of a node.
+func TestLargeCluster(t *testing.T) {
+	if *largeNodes == 0 {
+		t.Skip("a measurement: make sim-gossip")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		n, net := *largeNodes, newNetwork(t)
+		partitions := max(DefaultPartitions, ring.PartitionsFor(n))
+		nodes := grown(t, net, n, partitions)
+		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are those of one node", n, partitions, len(nodes[0].disk.Append(nil))/1000)
+
+		// measure logs how long it takes after do until each node knows, and the cost until the last echo of that.
+		measure := func(what string, do func(), knows func(*node) bool) (bytes int) {
+			start, cpu, sent := time.Now(), cpuTime(), net.sent.Load()
+			do()
+			waiting := slices.Clone(nodes)
+			eventually(t, 10*time.Minute, what, func() bool {
+				for len(waiting) > 0 && knows(waiting[0]) {
+					waiting = waiting[1:]
+				}
+				return len(waiting) == 0
+			})
+			took := time.Since(start)
+			time.Sleep(2 * time.Second)
+			bytes = int(net.sent.Load()-sent) / len(nodes)
+			t.Logf("%-20s %6.1f s %8.1f kB %7.1f ms of CPU", what, took.Seconds(), float64(bytes)/1e3, (cpuTime()-cpu).Seconds()*1e3/float64(len(nodes)))
+			return bytes
+		}
+		hasMapOf := func(source *node) func(*node) bool {
+			return func(d *node) bool { return d.g.MapHash() == source.g.MapHash() }
+		}
+		seesSurvivors := func(d *node) bool {
+			d.g.table.mu.Lock()
+			defer d.g.table.mu.Unlock()
+			return len(d.g.table.byName) == len(nodes)-1
+		}
+		// Machines without power refuse no connection, so they are cut off as well.
+		var dark []string
+		crash := func(dies func(*node) bool) {
+			for _, d := range nodes {
+				if dies(d) {
+					dark = append(dark, d.ip)
+					d.host.unplug()
+					d.stop()
+				}
+			}
+			net.split(dark...)
+			nodes = slices.DeleteFunc(nodes, dies)
+		}
+		defer crash(func(*node) bool { return true })
+
+		first := nodes[0]
+		measure("all start at once", func() {
+			for _, d := range nodes {
+				d.run()
+				time.Sleep(time.Second / time.Duration(n)) // so that their timers are not in step
+			}
+		}, seesSurvivors)
+		// memberlist goes on telling everybody about everybody for a while.
+		eventually(t, 10*time.Minute, "quiet", func() bool {
+			sent := net.sent.Load()
+			time.Sleep(5 * time.Second)
+			return net.sent.Load()-sent < int64(n)*10e3
+		})
+
+		// Some node renews its record once a minute.
+		if bytes := measure("an idle minute", func() { first.mustRenew(); time.Sleep(58 * time.Second) }, hasMapOf(first)); bytes > 60*20e3 {
+			t.Errorf("an idle node sends %d bytes a second, want 20,000 at most", bytes/60)
+		}
+		var mem runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&mem)
+		t.Logf("memory, without the settled bits, which these nodes share: %.1f MB", float64(mem.HeapAlloc+mem.StackInuse)/1e6/float64(n))
+
+		measure("a changed record", first.mustRenew, hasMapOf(first))
+		newcomer := newNode(t, net, n+1)
+		nodes = append(nodes, newcomer)
+		measure("a join", func() { newcomer.join(first.self.RPC) }, func(d *node) bool { return hasMapOf(newcomer)(d) && seesSurvivors(d) })
+		measure("a death", func() { crash(func(d *node) bool { return d == newcomer }) }, seesSurvivors)
+		measure("a zone of three lost", func() { crash(func(d *node) bool { return d.self.Zone == "zone2" }) }, seesSurvivors)
+	})
+}
+
+func cpuTime() time.Duration {
+	var u syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // fails only for wrong arguments
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}

@@ -1,0 +1,58 @@
+package state
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"starling/ring"
+)
+
+func TestAbridgedMapExpandsExactlyOrNotAtAll(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 9))
+	random := func() Map {
+		m := randomMap(r).With(member(200))
+		m.Buckets = randomBuckets(r)
+		return m
+	}
+	refused := 0
+	for range 500 {
+		receiver, stranger := random(), random()
+		sender := mustMerge(t, receiver, random())
+		a := sender.Outlined().Abridge(receiver.Outlined().Outline)
+		got, ok := receiver.Outlined().Expand(a)
+		if !ok {
+			t.Fatalf("%+v does not expand %+v", receiver, a)
+		}
+		wantEqual(t, "at the receiver", got, sender)
+		if got, ok := stranger.Outlined().Expand(a); ok {
+			wantEqual(t, "at another node", got, sender)
+		} else {
+			refused++
+		}
+	}
+	if refused == 0 {
+		t.Error("no map lacked a part")
+	}
+}
+
+func TestAbridgeSendsOnlyWhatChanged(t *testing.T) {
+	before := Map{Settings: settings(), Buckets: goldenBuckets().Buckets}.With(member(1)).With(member(2))
+	after := before.Witness(7, []ring.NodeID{id(1), id(2)}).With(member(3))
+	a := after.Outlined().Abridge(before.Outlined().Outline)
+	wantEqual(t, "the rest", a.Rest, Map{Settings: settings()}.With(member(3)))
+}
+
+func TestExpandRefusesWhatDecodeWould(t *testing.T) {
+	own := Map{Settings: settings()}.With(member(1)).With(member(2)).Outlined()
+	for name, members := range map[string][]Member{"unsorted": {member(2), member(1)}, "twice": {member(1), member(1)}} {
+		if _, ok := own.Expand(Map{Settings: settings(), Members: members}.Outlined().Abridge(own.Outline)); ok {
+			t.Errorf("%s: expanded", name)
+		}
+	}
+	a := own.Map.With(member(3)).Outlined().Abridge(own.Outline)
+	a.Saved = slices.Delete(a.Saved, 0, 1)
+	if _, ok := own.Expand(a); ok {
+		t.Error("lists of different lengths: expanded")
+	}
+}
