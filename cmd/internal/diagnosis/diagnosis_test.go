@@ -122,7 +122,7 @@ func (w *world) round(i int, view *ring.View) {
 		w.probe(i, to)
 	}
 	for _, witness := range others {
-		for _, disputed := range n.tracker.Disputed(id(witness)) {
+		for _, disputed := range n.tracker.Disputes()[id(witness)] {
 			if w.m.Members[disputed[0]-1].State != state.Removed && w.probe(witness, int(disputed[0])) {
 				w.hear(i, int(disputed[0]))
 			}

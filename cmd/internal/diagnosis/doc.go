@@ -2,7 +2,7 @@
 // doctor and safe-to-stop, the console and the alerts all show its findings, and judge
 // nothing themselves. It is pure: package observer is its shell.
 //
-// Every few seconds each node asks every other for its [Report]: facts about itself, and
+// Once in an [Interval] each node asks every other for its [Report]: facts about itself, and
 // about its links to the others. A [Tracker] keeps these and judges them. All nodes apply the
 // same rules to the same reports, so they give the same answer without a leader. The reports
 // also feed the tracker's traffic history and its list of events, which therefore outlive the
@@ -12,8 +12,8 @@
 //
 //   - Times come from a monotonic clock. Nodes send each other ages, not times, so a wrong
 //     wall clock distorts nothing.
-//   - Before [Tracker.Judge], every member was asked, and then asked again about what is
-//     [Tracker.Disputed].
+//   - Before [Tracker.Judge], every member was asked, and then asked again about the
+//     [Tracker.Disputes].
 //
 // # Guarantees
 //

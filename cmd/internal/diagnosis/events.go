@@ -15,9 +15,13 @@ const (
 	// eventsPerKind bounds each kind on its own, so that a script that makes a thousand
 	// buckets does not push last night's fault off the list.
 	eventsPerKind = 125
-	// MaxActions bounds the actions of a report. Each is reported for actionsFor.
+	// MaxActions bounds the actions of a report. Each is reported for actionsFor, which is
+	// longer than the Interval of the largest cluster.
 	MaxActions = 32
-	actionsFor = time.Minute
+	actionsFor = 2 * time.Minute
+	// maxInherited is the number of members up to which the history of each is handed on. It
+	// takes 10 kB for each. Beyond that only the history of the whole cluster is.
+	maxInherited = 100
 )
 
 type event struct {
@@ -171,7 +175,7 @@ type Past struct {
 
 // Past returns what another node can inherit.
 func (t *Tracker) Past(now time.Time) Past {
-	return Past{Now: now, History: t.History(now, now), Events: t.Events(now, now)}
+	return Past{Now: now, History: t.history.document(now, now, len(t.peers) <= maxInherited), Events: t.Events(now, now)}
 }
 
 // Elder returns the peer that answered in this round and has run the longest, if this node

@@ -20,14 +20,17 @@ type history struct {
 	// Step number open is being counted. Step 0 began at origin.
 	origin time.Time
 	open   int
+	// gap is how many steps may pass without a round. They repeat the step before them.
+	gap    int
 	counts map[string]*tally
 	series map[string]*series
 }
 
-// tally is what a node has reported during the open step, and the time that this covers.
+// tally is what a node has reported during a step, and the time that this covers.
 type tally struct {
 	traffic.Counts
 	span time.Duration
+	step int
 }
 
 // series is a ring of points, indexed by step.
@@ -60,23 +63,33 @@ func (h *history) add(now time.Time, name string, before, r *Report) {
 		before = new(Report)
 	}
 	span := r.Uptime - before.Uptime
-	if span > 2*step {
+	if span > time.Duration(2+h.gap)*step {
 		return // it is not known when these requests came
 	}
-	if h.counts[name] == nil {
-		h.counts[name] = new(tally)
+	if c := h.counts[name]; c == nil || c.step != h.open {
+		h.counts[name] = &tally{step: h.open}
 	}
 	served := r.Total.Traffic.Since(&before.Total.Traffic)
 	h.counts[name].Add(&served)
 	h.counts[name].span += span
 }
 
-// advance closes the open step if it is over.
+// advance closes the steps that are over.
 func (h *history) advance(now time.Time) {
 	current := int(now.Sub(h.origin) / step)
 	if current <= h.open {
 		return
 	}
+	for ; h.open < current && len(h.counts) > 0; h.open++ {
+		h.record()
+		maps.DeleteFunc(h.counts, func(_ string, c *tally) bool { return c.step+h.gap <= h.open })
+	}
+	h.open = current
+	maps.DeleteFunc(h.series, func(_ string, s *series) bool { return s.newest < current-steps })
+}
+
+// record makes the points of the open step.
+func (h *history) record() {
 	var all traffic.Counts
 	sum := point{step: h.open}
 	for name, c := range h.counts {
@@ -88,12 +101,7 @@ func (h *history) advance(now time.Time) {
 		all.Add(&c.Counts)
 		h.set(name, p.withLatencies(&c.Counts))
 	}
-	if len(h.counts) > 0 {
-		h.set("", sum.withLatencies(&all))
-	}
-	clear(h.counts)
-	h.open = current
-	maps.DeleteFunc(h.series, func(_ string, s *series) bool { return s.newest < current-steps })
+	h.set("", sum.withLatencies(&all))
 }
 
 func (p point) withLatencies(c *traffic.Counts) point {
@@ -115,7 +123,10 @@ func (h *history) set(name string, p point) {
 
 // History returns the traffic of the last hour. wall is now by this node's wall clock.
 func (t *Tracker) History(now, wall time.Time) client.History {
-	h := &t.history
+	return t.history.document(now, wall, true)
+}
+
+func (h *history) document(now, wall time.Time, withNodes bool) client.History {
 	h.advance(now)
 	first := h.open - steps
 	start := h.origin.Add(time.Duration(first) * step)
@@ -124,7 +135,7 @@ func (t *Tracker) History(now, wall time.Time) client.History {
 		Cluster: h.series[""].from(first), Nodes: map[string]client.Traffic{},
 	}
 	for name, s := range h.series {
-		if name != "" {
+		if withNodes && name != "" {
 			doc.Nodes[name] = s.from(first)
 		}
 	}

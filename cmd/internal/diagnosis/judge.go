@@ -65,6 +65,8 @@ type node struct {
 	// report is nil if there is no fresh one.
 	report  *Report
 	pending int
+	// complaints are the links to it that other reporters have trouble with.
+	complaints []Link
 }
 
 func (n *node) up() bool       { return n.link == Reached }
@@ -105,9 +107,9 @@ func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
 	for _, n := range j.nodes {
 		j.byID[n.ID] = n
 		p := t.peer(n.ID)
-		n.link = p.link(now).State
+		n.link = p.link(now, t.freshFor).State
 		// A slow or freezing node misses some rounds. Its findings must not come and go with that.
-		missed := now.Sub(p.heard) < freshFor && (n.link == Reached || !n.link.Ended() && p.report.freezing())
+		missed := now.Sub(p.heard) < t.freshFor && (n.link == Reached || !n.link.Ended() && p.report.freezing())
 		if p.current || missed {
 			n.link, n.report = Reached, p.report
 			j.reporters = append(j.reporters, n)
@@ -116,7 +118,11 @@ func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
 	}
 	for _, witness := range j.reporters {
 		for _, l := range witness.report.Links {
-			if n := j.byID[l.Peer]; n != nil && !n.up() {
+			switch n := j.byID[l.Peer]; {
+			case n == nil || n == witness:
+			case n.up():
+				n.complaints = append(n.complaints, l)
+			default:
 				n.link = max(n.link, l.State)
 			}
 		}
@@ -126,8 +132,12 @@ func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
 
 // all runs the checks. Each may look at what those before it have found.
 func (j *judge) all() {
-	for _, n := range j.nodes {
-		n.pending = len(j.View.PendingFor(n.ID))
+	for p := range j.View.Ring().Config().Partitions {
+		for _, id := range j.View.Placement(p).Pending {
+			if n := j.byID[id]; n != nil {
+				n.pending++
+			}
+		}
 	}
 	isolated := j.isolation()
 	if !isolated {

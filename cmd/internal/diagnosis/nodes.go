@@ -89,13 +89,16 @@ func (j *judge) standstill(n *node, r *Report) {
 // asSeenByOthers finds what a node that is up cannot know of itself.
 func (j *judge) asSeenByOthers(n *node) {
 	var delays []time.Duration
-	witnesses, crashes := 0, 0
-	for _, w := range j.reporters {
-		l := w.report.link(n.ID)
-		if w == n || l.State != Reached {
+	witnesses, crashes := len(j.reporters), 0
+	if n.report != nil {
+		witnesses--
+	}
+	for _, l := range n.complaints {
+		if l.State != Reached {
+			witnesses--
 			continue
 		}
-		witnesses, crashes = witnesses+1, max(crashes, l.Crashes)
+		crashes = max(crashes, l.Crashes)
 		if l.Delay > 0 {
 			delays = append(delays, l.Delay)
 		}
@@ -210,11 +213,19 @@ func (j *judge) clock(n *node, r *Report) {
 		do("Have NTP or chrony keep the machine's clock. To see whether one does, run there:", "timedatectl")
 }
 
+// linkHold is how long a link may look broken because a node has just come back, and others have
+// yet to dial it. Those that are not asked to look again do so in their own time.
+func linkHold(members int) time.Duration {
+	if members > maxWitnesses {
+		return 4*time.Second + 2*Recheck
+	}
+	return 4 * time.Second
+}
+
 // links finds trouble between nodes that are both up.
 func (j *judge) links() {
 	j.eachBroken(func(l Link) bool { return l.State != Reached }, func(at *node, subject, ends string) {
-		// The hold is for a node that has just come back, and that others have yet to dial.
-		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(4*time.Second).
+		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(linkHold(len(j.nodes))).
 			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Those with consistency=all and sloppy=false can fail.").
 			do("Check routes and firewalls between them, in both directions, for their RPC addresses. This tries the connections of one of them:", j.curl(at, "/v1/node/peers"))
 	})
@@ -232,7 +243,7 @@ func (j *judge) eachBroken(broken func(Link) bool, found func(at *node, subject,
 	cut := map[*node][]*node{}
 	for _, a := range j.reporters {
 		for _, l := range a.report.Links {
-			if b := j.byID[l.Peer]; broken(l) && sound(a) && sound(b) && !slices.Contains(cut[a], b) {
+			if b := j.byID[l.Peer]; broken(l) && sound(b) && sound(a) && !slices.Contains(cut[a], b) {
 				cut[a], cut[b] = append(cut[a], b), append(cut[b], a)
 			}
 		}

@@ -102,16 +102,6 @@ type Report struct {
 	Actions []Action
 }
 
-// link returns what the report says of a peer.
-func (r *Report) link(id ring.NodeID) Link {
-	for _, l := range r.Links {
-		if l.Peer == id {
-			return l
-		}
-	}
-	return Link{Peer: id}
-}
-
 // Link is how a peer looks from a node.
 type Link struct {
 	Peer  ring.NodeID

@@ -22,15 +22,27 @@ const (
 	crashWindow = 30 * time.Minute
 	// redialWithin is how long calls may still fail after a peer is back.
 	redialWithin = time.Second
-	// freshFor is how long a report or a request is a sign of life: longer than any round.
-	freshFor = 10 * time.Second
+	// maxWitnesses is how many peers are asked in one round to look at the same member again.
+	maxWitnesses = 16
 )
+
+// Recheck is the longest time between two rounds while a tracker is [Tracker.InDoubt].
+const Recheck = 9 * time.Second
+
+// Interval is the usual time between two rounds of a node with so many peers. Every member asks
+// every other, so beyond thirty they grow rarer: a node answers ten questions a second in a
+// cluster of any size.
+func Interval(peers int) time.Duration {
+	return max(3*time.Second, time.Duration(peers)*100*time.Millisecond)
+}
 
 // Tracker is what one node knows of its cluster's health, now and over time. Make it with
 // [NewTracker]. It is not safe for concurrent use.
 type Tracker struct {
 	self  ring.NodeID
 	peers map[ring.NodeID]*peer // this node included
+	// freshFor is how long a report or a request is a sign of life: longer than any round.
+	freshFor time.Duration
 
 	// samples are this node's own, a second or more apart. The first is the newest that is
 	// older than the window.
@@ -74,7 +86,15 @@ type peer struct {
 
 // NewTracker returns the tracker of a node that starts now.
 func NewTracker(self ring.NodeID, now time.Time) *Tracker {
-	return &Tracker{self: self, peers: map[ring.NodeID]*peer{}, samples: []Sample{{}}, history: newHistory(now)}
+	t := &Tracker{self: self, peers: map[ring.NodeID]*peer{}, samples: []Sample{{}}, history: newHistory(now)}
+	t.expect(Interval(0))
+	return t
+}
+
+// expect prepares for rounds that are so far apart.
+func (t *Tracker) expect(interval time.Duration) {
+	t.freshFor = max(interval, Recheck) + time.Second
+	t.history.gap = int((t.freshFor - 1) / step)
 }
 
 func (t *Tracker) peer(id ring.NodeID) *peer {
@@ -93,7 +113,7 @@ func (t *Tracker) Report(now time.Time, s Sample) Report {
 		ClockOffset: t.clockOffset(), Actions: t.recentActions(now),
 	}
 	for id, p := range t.peers {
-		if l := p.link(now); l != (Link{}) {
+		if l := p.link(now, t.freshFor); l != (Link{}) {
 			l.Peer = id
 			r.Links = append(r.Links, l)
 		}
@@ -149,7 +169,7 @@ func median(all []time.Duration) time.Duration {
 	return all[len(all)/2]
 }
 
-func (p *peer) link(now time.Time) (l Link) {
+func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
 	if l.State = p.state; l.State != Reached {
 		if p.lastCall.Sub(p.firstCall) > 2*redialWithin && now.Sub(p.lastCall) < freshFor {
 			l.State = max(l.State, Calling)
@@ -200,7 +220,7 @@ func (t *Tracker) Probed(id ring.NodeID, probe Probe) {
 func (t *Tracker) Gossiped(id ring.NodeID, answered bool) { t.peer(id).noGossip = !answered }
 
 // Link returns how a peer looks from this node.
-func (t *Tracker) Link(now time.Time, id ring.NodeID) Link { return t.peer(id).link(now) }
+func (t *Tracker) Link(now time.Time, id ring.NodeID) Link { return t.peer(id).link(now, t.freshFor) }
 
 // Heard takes in a report that was just made: this node's own, a peer's, or one that a peer
 // passed on. name is that of its node.
@@ -234,7 +254,7 @@ func (t *Tracker) Greeted(now time.Time, id ring.NodeID, boot uint64) (news bool
 	if p.runs(now, boot); p.state == Reached {
 		return false
 	}
-	if news = now.Sub(p.lastCall) >= freshFor; news {
+	if news = now.Sub(p.lastCall) >= t.freshFor; news {
 		p.firstCall = now
 	}
 	p.lastCall = now
@@ -249,20 +269,55 @@ func (p *peer) runs(now time.Time, boot uint64) {
 	}
 }
 
-// Disputed lists the members that either this node or the peer reaches, but not both. The
-// peer's view is some seconds old: only a fresh one tells a broken link from a node that
-// has just gone or come back.
-func (t *Tracker) Disputed(with ring.NodeID) (ids []ring.NodeID) {
-	witness := t.peer(with)
-	if witness.state != Reached || !witness.current {
-		return nil
-	}
+// Disputes lists, by peer, the members that either this node or the peer reaches, but not both.
+// The peer's view is some seconds old: only a fresh one tells a broken link from a node that
+// has just gone or come back. No member is listed for more than 16 peers, or every node would
+// have every other call it.
+func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
+	var unreached []ring.NodeID
 	for id, p := range t.peers {
-		if (p.state == Reached) != (witness.report.link(id).State == Reached) {
-			ids = append(ids, id)
+		if p.state != Reached {
+			unreached = append(unreached, id)
 		}
 	}
-	return ids
+	disputes, witnesses := map[ring.NodeID][]ring.NodeID{}, map[ring.NodeID]int{}
+	for with, witness := range t.peers {
+		if with == t.self || witness.state != Reached || !witness.current {
+			continue
+		}
+		disputed := map[ring.NodeID]bool{}
+		for _, id := range unreached {
+			disputed[id] = true
+		}
+		for _, l := range witness.report.Links {
+			if p := t.peers[l.Peer]; p != nil && l.State != Reached {
+				disputed[l.Peer] = p.state == Reached
+			}
+		}
+		for id, is := range disputed {
+			if is && witnesses[id] < maxWitnesses {
+				witnesses[id]++
+				disputes[with] = append(disputes[with], id)
+			}
+		}
+	}
+	return disputes
+}
+
+// InDoubt reports whether the last judgement should not stand for a whole [Interval]: the failure
+// detector contradicts it, or a link has looked broken for too short a time to tell.
+func (t *Tracker) InDoubt(now time.Time, alive func(ring.NodeID) bool) bool {
+	for id, p := range t.peers {
+		if id != t.self && alive(id) != (p.state == Reached) {
+			return true
+		}
+	}
+	for id, since := range t.onsets {
+		if id.name == peerUnreachable.Name && now.Sub(since) < linkHold(len(t.peers))+2*Recheck {
+			return true
+		}
+	}
+	return false
 }
 
 // Cluster is a node's view of its cluster.
@@ -281,6 +336,7 @@ func (t *Tracker) Judge(now, wall time.Time, name string, c Cluster) client.Heal
 		return id != t.self && (!ok || m.State == state.Removed)
 	})
 	j := newJudge(t, now, c)
+	t.expect(Interval(len(j.nodes) - 1))
 	if c.View == nil {
 		j.notJoined(name)
 	} else {

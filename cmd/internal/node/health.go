@@ -32,6 +32,7 @@ func (n *Node) assembleObserver() error {
 	n.observer = observer.New(observer.Options{
 		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
 		Cluster: n.observed, Sample: func() diagnosis.Sample { return n.sample(fixed) },
+		Settings: fixed.Settings, Alive: cluster{n}.Alive,
 		Gossips: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Reach(ctx, id)
 			return err == nil
@@ -55,7 +56,10 @@ func (n *Node) observed() diagnosis.Cluster {
 
 // sample adds to what never changes the state of every component, without waiting for any.
 func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
-	s.Uptime, s.Layout = time.Since(n.started), cluster{n}.Map().LayoutHash()
+	s.Uptime = time.Since(n.started)
+	if g := n.gossip.Load(); g != nil {
+		s.Layout = g.LayoutHash()
+	}
 
 	st := n.store.Stats()
 	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full

@@ -12,4 +12,6 @@
 //  1. [Observer.Health] judges reports that were asked for after it was called.
 //  2. One round runs at a time, and ten a second at most, however many callers wait.
 //  3. While all is well a round costs one small request to each member and one packet.
+//  4. Rounds grow rarer with the number of members. A member that dies or returns brings the
+//     next one forward.
 package observer

@@ -22,6 +22,9 @@ type question struct {
 	Boot uint64
 	// Check are members that the node is to ask for theirs first.
 	Check []ring.NodeID
+	// Settings is the hash of the asker's. A node that has the same leaves them out of its own
+	// report, of which they are the larger part.
+	Settings uint64
 }
 
 type answer struct {
@@ -52,6 +55,7 @@ func codeQuestion(c *rpc.Codec, q *question) {
 	c.ID(1, &q.From)
 	rpc.Number(c, 2, &q.Boot, anyNumber)
 	rpc.List(c, 3, &q.Check, ring.MaxMembers, codeID)
+	c.Fixed(4, &q.Settings)
 }
 
 // codeID is the first field of a message that is about a node.

@@ -31,7 +31,7 @@ func messages() []rpctest.Message {
 	last := rpctest.Of("farewell", farewell{Why: diagnosis.Stopped, Last: report}, farewellMethod.Request)
 	reply.NeverEmpty, last.NeverEmpty = true, true
 	return []rpctest.Message{
-		rpctest.Of("question", question{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}}, healthMethod.Request),
+		rpctest.Of("question", question{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}, Settings: 4}, healthMethod.Request),
 		reply,
 		last,
 	}

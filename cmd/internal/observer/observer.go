@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"starling/client"
 	"starling/cmd/internal/diagnosis"
 	"starling/gossip/rpc"
@@ -17,13 +19,9 @@ import (
 )
 
 const (
-	// Rounds are minInterval apart. Every member asks every other, so beyond thirty members
-	// they grow rarer; but each step of the history has one.
-	minInterval       = 3 * time.Second
-	intervalPerMember = 100 * time.Millisecond
-	maxInterval       = 9 * time.Second
-	// rest is the least time between two rounds that callers ask for.
-	rest = 100 * time.Millisecond
+	// maxRounds is how many rounds callers can ask for in one interval: ten a second in a small
+	// cluster.
+	maxRounds = 30
 	// askTimeout is longer than the wire takes to give up a silent peer. So a call that runs
 	// into it was to a peer that is alive, and slow.
 	askTimeout = 1500 * time.Millisecond
@@ -42,6 +40,10 @@ type Options struct {
 	// Cluster and Sample read this node's view of the cluster, and its own state.
 	Cluster func() diagnosis.Cluster
 	Sample  func() diagnosis.Sample
+	// Settings are those of every sample.
+	Settings string
+	// Alive is the failure detector's opinion of a member. It must not block.
+	Alive func(ring.NodeID) bool
 	// Gossips reports whether a member answers a packet of the failure detector.
 	Gossips func(context.Context, ring.NodeID) bool
 	// Now is the wall clock.
@@ -52,9 +54,10 @@ type Options struct {
 // Observer watches a cluster from one of its nodes. Make it with [New]; it is safe for
 // concurrent use.
 type Observer struct {
-	opts  Options
-	kick  chan struct{}
-	ended chan struct{} // closed when Run returns
+	opts     Options
+	settings uint64 // the hash of opts.Settings
+	kick     chan struct{}
+	ended    chan struct{} // closed when Run returns
 
 	mu      sync.Mutex
 	tracker *diagnosis.Tracker
@@ -65,26 +68,39 @@ type Observer struct {
 // New returns an observer, which does nothing before [Observer.Run].
 func New(o Options) *Observer {
 	return &Observer{
-		opts: o, tracker: diagnosis.NewTracker(o.Self, time.Now()),
+		opts: o, settings: xxhash.Sum64String(o.Settings), tracker: diagnosis.NewTracker(o.Self, time.Now()),
 		kick: make(chan struct{}, 1), ended: make(chan struct{}), next: make(chan struct{}),
 	}
 }
 
-// Run judges the cluster every few seconds, and when somebody asks, until ctx ends.
+// Run judges the cluster at intervals, and when somebody asks, until ctx ends.
 func (o *Observer) Run(ctx context.Context) error {
 	defer close(o.ended)
-	for turn := 0; ; turn++ {
-		c := o.opts.Cluster()
+	for turn := 0; ctx.Err() == nil; turn++ {
+		c, began := o.opts.Cluster(), time.Now()
 		peers := o.peers(c.Map)
-		due := time.After(min(max(minInterval, time.Duration(len(peers))*intervalPerMember), maxInterval))
-		rested := time.Now().Add(rest)
 		o.round(ctx, c, peers, turn)
+		o.rest(ctx, began, diagnosis.Interval(len(peers)))
+	}
+	return nil
+}
+
+// rest returns when the next round is due, or ctx has ended.
+func (o *Observer) rest(ctx context.Context, last time.Time, interval time.Duration) {
+	due := time.NewTimer(time.Until(last.Add(interval)))
+	defer due.Stop()
+	kick, recheck := o.kick, time.Tick(diagnosis.Recheck)
+	for doubt := false; !doubt; {
 		select {
 		case <-ctx.Done():
-			return nil
-		case <-due:
-		case <-o.kick:
-			time.Sleep(time.Until(rested))
+			return
+		case <-due.C:
+			return
+		case <-kick:
+			kick = nil
+			due.Reset(time.Until(last.Add(interval / maxRounds)))
+		case <-recheck:
+			o.track(func(t *diagnosis.Tracker, now time.Time) { doubt = t.InDoubt(now, o.opts.Alive) })
 		}
 	}
 }
@@ -206,7 +222,11 @@ func (o *Observer) ask(ctx context.Context, m state.Member) (diagnosis.Probe, *d
 
 // call goes by address, which a node may do before any member has answered it.
 func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID) (answer, error) {
-	return healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, question{From: o.opts.Self, Boot: o.opts.Boot, Check: check})
+	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, question{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings})
+	if a.Own.Settings == "" {
+		a.Own.Settings = o.opts.Settings
+	}
+	return a, err
 }
 
 // stateOf says what the outcome of a call tells about a link.
@@ -233,8 +253,9 @@ func (o *Observer) settleDisputes(ctx context.Context, m state.Map, peers []stat
 	var witnesses []state.Member
 	var disputed [][]ring.NodeID
 	o.track(func(t *diagnosis.Tracker, _ time.Time) {
+		disputes := t.Disputes()
 		for _, p := range peers {
-			if ids := t.Disputed(p.ID); len(ids) > 0 {
+			if ids := disputes[p.ID]; len(ids) > 0 {
 				witnesses, disputed = append(witnesses, p), append(disputed, ids)
 			}
 		}
@@ -288,8 +309,8 @@ func (o *Observer) log(before, after []client.Finding) {
 }
 
 // Health judges the cluster now. That takes milliseconds, and up to four seconds when a node
-// has just fallen silent. The error is that of ctx, or [rpc.ErrNotReady] once Run has ended.
-// The caller must not modify the result.
+// has just fallen silent; a round that has just run adds 3 ms for each member. The error is that
+// of ctx, or [rpc.ErrNotReady] once Run has ended. The caller must not modify the result.
 func (o *Observer) Health(ctx context.Context) (client.Health, error) {
 	o.mu.Lock()
 	done := o.next
@@ -362,6 +383,9 @@ func (o *Observer) handleHealth(ctx context.Context, q question) (a answer, _ er
 		}
 	}
 	a.Own, a.ClockMicros = o.report(), o.opts.Now().UnixMicro()
+	if q.Settings == o.settings {
+		a.Own.Settings = ""
+	}
 	return a, nil
 }
 
