@@ -104,6 +104,7 @@ type Coordinator struct {
 	metrics *metrics
 
 	peers       sync.Map      // ring.NodeID → *peer
+	suspects    sync.Map      // the IDs of peers that may need a ping; see pingDue
 	turn        atomic.Uint32 // rotates among equally good peers
 	hedges      hedges
 	draining    atomic.Bool

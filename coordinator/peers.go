@@ -124,6 +124,7 @@ func (c *Coordinator) breakerMoved(id ring.NodeID, before, after health.State, e
 	p.breaker.Set(float64(after))
 	if after == health.Open {
 		p.opened.Inc()
+		c.suspects.Store(id, nil)
 	}
 	level := slog.LevelDebug
 	if after == health.Open || after == health.Closed {
@@ -214,22 +215,39 @@ func (c *Coordinator) preferred(nodes []ring.NodeID, class health.Class) (order 
 	return order, usable
 }
 
+// checksPerBeat is how many members one beat checks, apart from the suspects.
+const checksPerBeat = 16
+
 // pingDue pings the members that breakers, or the failure detector, keep
-// requests from, so that they are used again without a request at stake.
-func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID) {
-	for _, id := range members {
-		if c.isPingDue(id) && c.tasks.start(1) {
-			go c.ping(ctx, id)
+// requests from, so that they are used again without a request at stake. It checks
+// the suspects at every beat and the others in turns, so that a beat costs the same
+// in a cluster of any size.
+func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID, beat int) {
+	for i := range min(len(members), checksPerBeat) {
+		c.checkPeer(ctx, members[(beat%len(members)*checksPerBeat+i)%len(members)])
+	}
+	for key := range c.suspects.Range {
+		if id := key.(ring.NodeID); !slices.Contains(members, id) || !c.checkPeer(ctx, id) {
+			c.suspects.Delete(id) // if its breaker has opened just now, its turn brings it back
 		}
 	}
 }
 
-func (c *Coordinator) isPingDue(id ring.NodeID) bool {
+// checkPeer pings a member if that is due, and reports whether it is a suspect.
+func (c *Coordinator) checkPeer(ctx context.Context, id ring.NodeID) (suspect bool) {
 	alive := c.opts.Membership.Alive(id)
 	p := c.peer(id)
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.health.ProbeDue(time.Now(), alive)
+	due := p.health.ProbeDue(time.Now(), alive)
+	suspect = !alive || p.health.Breaker() != health.Closed
+	p.mu.Unlock()
+	if suspect {
+		c.suspects.LoadOrStore(id, nil)
+	}
+	if due && c.tasks.start(1) {
+		go c.ping(ctx, id)
+	}
+	return suspect
 }
 
 func (c *Coordinator) ping(ctx context.Context, id ring.NodeID) {

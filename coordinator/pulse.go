@@ -98,7 +98,7 @@ func (c *Coordinator) pulseLoop(ctx context.Context) {
 	defer tick.Stop()
 	var view *ring.View
 	var others []ring.NodeID
-	for {
+	for beat := 0; ; beat++ {
 		if gap := c.pulse.beat(time.Now()); gap > 0 {
 			c.metrics.standstills.Inc()
 			c.opts.Logger.Warn("coordinator: the process stood still; puts that were waiting for it may be out of date", "duration", gap)
@@ -107,7 +107,7 @@ func (c *Coordinator) pulseLoop(ctx context.Context) {
 			view, others = v, c.Others()
 			c.forgetPeers(others)
 		}
-		c.pingDue(ctx, others)
+		c.pingDue(ctx, others, beat)
 		select {
 		case <-ctx.Done():
 			return

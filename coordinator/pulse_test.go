@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/coordinator/health"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
@@ -176,5 +177,26 @@ func TestAPutOutlivesItsCaller(t *testing.T) {
 			t.Errorf("error %v; of the caller %v", err, ctx.Err())
 		}
 		c.wantValues(c.ids[2], GetRequest{Key: "k", Consistency: all}, "v")
+	})
+}
+
+// Among many members, a dead one is noticed when its turn comes, and one with an open
+// breaker does not wait for its turn.
+func TestPingsInALargeCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const turns = 10
+		c := newCluster(t, 3, nil)
+		self, dead, back := c.nodes[c.ids[0]], nodeID(100), c.ids[1]
+		c.setFault(dead, refused)
+		self.replica.SetView(settledView(t, turns*checksPerBeat+1))
+		time.Sleep(turns*pulseEvery + pulseEvery/2)
+		if _, ok := self.suspects.Load(dead); !ok {
+			t.Error("the dead member was never checked")
+		}
+		_ = self.timed(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
+		time.Sleep(3 * pulseEvery)
+		if got := self.Peers()[0]; got.Node != back || got.Breaker != health.HalfOpen {
+			t.Errorf("it was not pinged: %+v", got)
+		}
 	})
 }
