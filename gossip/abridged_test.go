@@ -147,7 +147,6 @@ func TestRumours(t *testing.T) {
 		eventually(t, time.Minute, "nobody takes it for alive", func() bool {
 			return !slices.ContainsFunc(nodes[:n-1], func(d *node) bool { return d.g.Alive(last.self.ID) })
 		})
-		last.mustRenew()
 		nodes[0].mustRenew()
 		time.Sleep(2 * time.Second)
 		net.split()
