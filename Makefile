@@ -1,11 +1,12 @@
 # Starling. `make help` lists the targets. Works with GNU make 3.81 and a BSD
 # userland. Variables: FUZZTIME, SEED and SEEDS (of make sim), TESTFLAGS (more flags of go test),
-# BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots).
+# BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots), NODES (of make sim-large and sim-gossip).
 
 GO          ?= go
 FUZZTIME    ?= 30s
 SEED        ?= 1
 SEEDS       ?= 100
+NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -87,6 +88,15 @@ fuzz: ## every fuzz target in turn, each for FUZZTIME (30s)
 .PHONY: sim
 sim: ## search SEEDS (100) simulated clusters from SEED (1) on for lost and returned writes
 	$(GO) test ./cmd/internal/sim -run '^TestSearch$$' -count 1 -timeout 0 -v -seed $(SEED) -seeds $(SEEDS) $(TESTFLAGS)
+
+# On one thread, so that idle threads that spin do not count as CPU time of the nodes.
+.PHONY: sim-large sim-gossip bench-ring
+sim-large: ## NODES (100) whole nodes in virtual time: what one costs when idle, and when members change
+	$(GO) test ./cmd/internal/sim -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
+sim-gossip: ## gossip alone among NODES (100, up to 1000): how soon all know of a join, a death, a lost zone
+	$(GO) test ./gossip -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
+bench-ring: ## rings of 100, 300 and 1,000 members: balance, movement, and the time to place them
+	$(GO) test ./ring -run '^$$' -bench Large -benchtime 5x -cpu 1 $(TESTFLAGS)
 
 .PHONY: quiet-week
 quiet-week: ## a week of ordinary load and maintenance in virtual time: no node may find a fault

@@ -65,9 +65,9 @@ type member struct {
 
 // ip is that of node i. All are loopback addresses: there the first node makes a
 // cluster without being asked to.
-func ip(i int) string { return fmt.Sprintf("127.0.0.%d", i) }
+func ip(i int) string { return fmt.Sprintf("127.0.%d.%d", i/256, i%256) }
 
-const clientIP = "127.0.1.1"
+const clientIP = "127.1.0.1"
 
 // New starts nodes and waits until all of them are members. It must be called in a
 // bubble of [testing/synctest], and End at the end of it.

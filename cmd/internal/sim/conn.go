@@ -186,6 +186,7 @@ func (s *stream) write(b []byte) (wait func(), err error) {
 	}
 	s.sent = append(s.sent, segment{arrives, append([]byte(nil), b...)})
 	s.bytes += len(b)
+	s.net.count(b)
 	s.wake()
 	return nil, nil
 }

@@ -15,6 +15,7 @@
 //   - search_test.go: all of them together, for many seeds; report_test.go tells
 //     which dots and contexts led to what was found.
 //   - stories_test.go: what a search has found, told in a few steps.
+//   - large_test.go: what a whole node of a large cluster costs.
 //
 // # What is checked
 //

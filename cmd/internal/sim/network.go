@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,6 +26,8 @@ type network struct {
 	cuts  map[link]bool
 	// changed is closed, and another made, when a link or a host changes.
 	changed chan struct{}
+	// sent counts the bytes that all hosts have sent, and writes the packets and writes they took.
+	sent, writes atomic.Int64
 }
 
 // link is the way from one address to another; the way back is another link.
@@ -78,6 +81,11 @@ func (h *host) crash() {
 // delay is how long the next bytes take. The caller holds mu.
 func (n *network) delay() time.Duration {
 	return maxDelay/4 + time.Duration(n.rng.Int64N(int64(maxDelay*3/4)))
+}
+
+func (n *network) count(b []byte) {
+	n.sent.Add(int64(len(b)))
+	n.writes.Add(1)
 }
 
 // port is what a host listens on: for connections, and for packets where it is
@@ -225,6 +233,7 @@ func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
 	if g.host.dead || n.cuts[link{g.host.ip, ip}] {
 		return now, nil
 	}
+	n.count(b)
 	b = append([]byte(nil), b...)
 	time.AfterFunc(n.delay(), func() {
 		n.mu.Lock()
