@@ -30,6 +30,7 @@ type answer struct {
 	status int
 	header http.Header
 	body   []byte
+	closes bool // its connection has ended
 }
 
 // outcome is what one attempt came to: an answer that ends the call, or an
@@ -203,6 +204,12 @@ func (c *Client) judge(k *call, e *endpoint, a *answer) outcome {
 	}
 	out := outcome{err: p, maybe: k.write && *p.MaybeApplied}
 	switch a.status {
+	case http.StatusUnauthorized:
+		// The connection may be older than the certificate that the client has now.
+		if a.closes && c.opts.TLS != nil && c.authorization.Load() == nil && !k.redialled {
+			c.http.CloseIdleConnections()
+			k.redialled, out.again = true, true
+		}
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		out.again, out.pause = true, p.RetryAfter
 		// Nothing happened: another node may reach what this one does not.
@@ -243,7 +250,7 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*answer, error
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	a := &answer{status: resp.StatusCode, header: resp.Header}
+	a := &answer{status: resp.StatusCode, header: resp.Header, closes: resp.Close}
 	bound := c.opts.MaxAnswerBytes
 	if a.status >= 400 {
 		bound = maxProblemBytes

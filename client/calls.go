@@ -123,6 +123,8 @@ type call struct {
 	began   time.Duration // by [Client.now]: when the first attempt began that may have been applied; 0: none
 	timeout time.Duration // the server's deadline; 0: its own
 	until   time.Duration // by [Client.now]: no attempt begins after it; 0: no such bound
+
+	redialled bool // after its certificate was refused
 }
 
 // newCall checks the names and the numbers of a request.

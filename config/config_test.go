@@ -247,7 +247,7 @@ func TestBounds(t *testing.T) {
 		{"default_timeout", []string{"1ms", "30s"}, []string{"0s", "2", "1h1s", "-1s", "soon"}},
 		{"test_clock_offset", []string{"-24h", "87600h", "0s"}, []string{"1", "87601h"}},
 		{"trace_ratio", []string{"0", "1e-4", "1"}, []string{"-0.1", "2", "NaN", "1%"}},
-		{"trace_endpoint", []string{"http://c:4318", "https://c/otlp/v1/traces"}, []string{"c:4318", "http://", "grpc://c", "http://u:p@c", "http://c?token=t"}},
+		{"trace_endpoint", []string{"http://c:4318", "https://c/otlp/v1/traces"}, []string{"c:4318", "http://", "grpc://c"}},
 		{"log_level", []string{"debug", "error"}, []string{"INFO", "trace"}},
 		{"read_repair_enabled", []string{"true", "0"}, []string{"yes", "on"}},
 	} {

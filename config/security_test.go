@@ -36,3 +36,11 @@ func TestSecureUnlessSaidOtherwise(t *testing.T) {
 		}
 	}
 }
+
+func TestAURLWithASecretIsRefusedAndNotRepeated(t *testing.T) {
+	for _, url := range []string{"http://u:hunter2@c", "http://c?token=hunter2"} {
+		if _, err := Load(nil, []string{"STARLING_TRACE_ENDPOINT=" + url}); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", url, err)
+		}
+	}
+}

@@ -42,7 +42,7 @@ func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 	}
 	c.Delegate = delegate{g}
 	c.Events = g.table
-	c.Logger = log.New(logWriter{g.logger}, "", 0)
+	c.Logger = log.New(&logWriter{logger: g.logger}, "", 0)
 	if ip, port, err := resolve(ctx, g.self.Gossip); err == nil {
 		c.AdvertiseAddr = ip.String()
 		c.AdvertisePort, _ = strconv.Atoi(port) // bind has parsed it
@@ -92,7 +92,7 @@ func bind(o Options) (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: log.New(logWriter{o.Logger}, "", 0)}
+	c := &memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: log.New(&logWriter{logger: o.Logger}, "", 0)}
 	var nt *memberlist.NetTransport
 	for range bindTries {
 		if nt, err = memberlist.NewNetTransport(c); err == nil || port != 0 {
@@ -224,19 +224,35 @@ func (c *boundConn) Close() error {
 
 // logWriter turns memberlist's lines into log records. What memberlist calls an error is a peer not reached; it is not
 // for the operator to act on.
-type logWriter struct{ logger *slog.Logger }
+type logWriter struct {
+	logger *slog.Logger
+	// The lines since a time. A [log.Logger] makes one call at a time.
+	since time.Time
+	lines int
+}
+
+// linesPerMinute bounds the lines above level debug: every packet of a stranger causes one.
+const linesPerMinute = 60
 
 var memberlistLevels = map[string]slog.Level{
 	"[ERR]": slog.LevelInfo, "[WARN]": slog.LevelInfo, "[INFO]": slog.LevelDebug, "[DEBUG]": slog.LevelDebug,
 }
 
 // Write implements io.Writer; each call is one line.
-func (w logWriter) Write(line []byte) (int, error) {
+func (w *logWriter) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
 	level := slog.LevelInfo
 	if tag, rest, ok := strings.Cut(text, " "); ok {
 		if l, known := memberlistLevels[tag]; known {
 			level, text = l, strings.TrimPrefix(rest, "memberlist: ")
+		}
+	}
+	if time.Since(w.since) >= time.Minute {
+		w.since, w.lines = time.Now(), 0
+	}
+	if level > slog.LevelDebug {
+		if w.lines++; w.lines > linesPerMinute {
+			level = slog.LevelDebug
 		}
 	}
 	w.logger.Log(context.Background(), level, "memberlist: "+text)

@@ -118,7 +118,7 @@ func FuzzDecodeMeta(f *testing.F) {
 
 func TestLogLevels(t *testing.T) {
 	var log strings.Builder
-	w := logWriter{slog.New(slog.NewTextHandler(&log, nil))}
+	w := logWriter{logger: slog.New(slog.NewTextHandler(&log, nil))}
 	for _, line := range []string{"[DEBUG] memberlist: quiet\n", "[INFO] memberlist: quiet\n", "[ERR] memberlist: told\n", "odd\n"} {
 		if n, err := w.Write([]byte(line)); n != len(line) || err != nil {
 			t.Fatal(n, err)

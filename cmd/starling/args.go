@@ -67,6 +67,9 @@ func takesNext(cmd *cobra.Command, flag string) bool {
 func explainDash(_ *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
+		if name := unknown.GetSpecifiedName(); name == "token" || name == "password" {
+			return fmt.Errorf("%w; other users can see arguments, so use --token-file, $%s or $%s", err, tokenEnv, passwordEnv)
+		}
 		return fmt.Errorf("%w; if it is no flag, put the arguments behind \" -- \"", err)
 	}
 	return err

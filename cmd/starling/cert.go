@@ -95,7 +95,7 @@ func newCACommand(a *app, dir *string) *cobra.Command {
 
 To replace the CA while the cluster serves, take three steps. After each, copy the
 directories to all nodes and clients; nothing needs a restart but the clients,
-once, after the first.
+once, after the first. Before the third, give them three minutes to reconnect.
   1. starling cert ca --rotate      everybody trusts the old CA and the new one
   2. starling cert node --renew ... and cert client --renew ..., for all of them
   3. starling cert ca --drop-old    nobody trusts the old CA`,
@@ -195,6 +195,9 @@ func issuing(a *app, dir *string, role certs.Role, cmd *cobra.Command) *cobra.Co
 				return err
 			}
 		}
+		if *renew {
+			defer a.note("The old certificates stay valid until they expire, or until starling cert revoke --old NAME.")
+		}
 		defer a.note("Copy each directory to its machine, and name it there with --certs-dir.")
 		return a.printCerts(files...)
 	}
@@ -254,7 +257,7 @@ type certDoc struct {
 }
 
 func describeCert(file string, c *x509.Certificate) certDoc {
-	role := cmp.Or(strings.TrimPrefix(string(certs.RoleOf(c)), "starling "), "other")
+	role := cmp.Or(strings.TrimPrefix(string(certs.RoleOf(c)), "starling "), "-")
 	if c.IsCA {
 		role = "ca"
 	}
@@ -280,40 +283,78 @@ func (a *app) printCerts(files ...string) error {
 }
 
 func newCertRevokeCommand(a *app, dir *string) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "revoke NAME|FILE|FINGERPRINT",
-		Short: "Have the cluster refuse a certificate for good",
-		Long: `Have the cluster refuse a client's or a node's certificate, and every other one of
-the same key, on open connections too. This cannot be undone. NAME is a directory
-below --dir. Fingerprints are in the audit log, and in starling cert ls -o json.
+		Short: "Have the cluster refuse certificates for good",
+		Long: `Have the cluster refuse a client's or a node's certificates, on open connections
+too. This cannot be undone. NAME is a directory below --dir, and stands for its
+certificate and all that it has replaced. Fingerprints are in the audit log, and
+in starling cert ls -o json.
 
-A node also knows the gossip key: run starling cluster keys rotate afterwards.`,
-		Example: "  starling --certs-dir certs/admin cert revoke alice",
+To replace a certificate without a pause: renew it, deploy it, and revoke --old.`,
+		Example: "  starling cert revoke alice\n  starling cert revoke --old n2",
 		Args:    exactly("CERTIFICATE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			fingerprint, err := findFingerprint(*dir, args[0])
-			if err != nil {
-				return usageError{err}
-			}
-			return a.revoke(cmd.Context(), (*client.Client).RevokeCertificate, fingerprint, "revoked the certificate "+fingerprint)
-		},
+	}
+	old := cmd.Flags().Bool("old", false, "revoke only the certificates that NAME's present one has replaced")
+	yes := cmd.Flags().Bool("yes", false, "revoke a node's present certificate, which cuts it off")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args[0]) == 64 && strings.Trim(args[0], "0123456789abcdef") == "" {
+			return a.revokeCerts(cmd.Context(), args)
+		}
+		found, err := findCerts(*dir, args[0], *old)
+		if err != nil {
+			return usageError{err}
+		}
+		node := certs.RoleOf(found[0]) == certs.Node
+		if node && !*old && !*yes {
+			return usagef("this cuts %s off until it gets a new certificate: say --yes, or renew that first and revoke --old", found[0].Subject.CommonName)
+		}
+		var fingerprints []string
+		for _, c := range found {
+			fingerprints = append(fingerprints, certs.Fingerprint(c))
+		}
+		if err = a.revokeCerts(cmd.Context(), fingerprints); err == nil && node {
+			a.note(`A node knows the gossip key: run starling cluster keys rotate. See "A node that was taken over" in docs/security.md.`)
+		}
+		return err
+	}
+	return cmd
+}
+
+// findCerts returns the certificates that an argument of revoke stands for, at least one.
+func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
+	for _, sub := range []string{filepath.Join(dir, arg), arg} {
+		present, err := certs.Read(filepath.Join(sub, certs.CertFile))
+		if err != nil {
+			continue
+		}
+		found, err := certs.Replaced(sub)
+		if !onlyOld {
+			found = append(found, present[0])
+		} else if err == nil && len(found) == 0 {
+			err = fmt.Errorf("the certificate in %s has replaced none that is still valid", sub)
+		}
+		return found, err
+	}
+	switch chain, err := certs.Read(arg); {
+	case onlyOld:
+		return nil, fmt.Errorf("--old takes the name of a directory below %s, and %q is none", dir, arg)
+	case err != nil:
+		return nil, fmt.Errorf("%q is not a directory below %s, a certificate file, or a fingerprint of 64 hex digits", arg, dir)
+	case chain[0].IsCA:
+		return nil, fmt.Errorf("%s is a CA, which is not revoked but replaced: see starling cert ca --help", arg)
+	default:
+		return chain[:1], nil
 	}
 }
 
-func findFingerprint(dir, arg string) (string, error) {
-	if len(arg) == 64 && strings.Trim(arg, "0123456789abcdef") == "" {
-		return arg, nil
-	}
-	for _, file := range []string{arg, filepath.Join(dir, arg, certs.CertFile), filepath.Join(arg, certs.CertFile)} {
-		switch chain, err := certs.Read(file); {
-		case err != nil:
-		case chain[0].IsCA:
-			return "", fmt.Errorf("%s is a CA, which is not revoked but replaced: see starling cert ca --help", file)
-		default:
-			return certs.Fingerprint(chain[0]), nil
+func (a *app) revokeCerts(ctx context.Context, fingerprints []string) error {
+	for _, f := range fingerprints {
+		if err := a.revoke(ctx, (*client.Client).RevokeCertificate, f, "revoked the certificate "+f); err != nil {
+			return err
 		}
 	}
-	return "", fmt.Errorf("%q is not a certificate file, a directory below %s, or a fingerprint of 64 hex digits", arg, dir)
+	return nil
 }
 
 func newCertRevokedCommand(a *app) *cobra.Command {

@@ -258,6 +258,9 @@ func (a *app) printChange(done *client.Change) error {
 	if err := a.printLine(plain, "%s is %s", done.Node, done.State); err != nil {
 		return err
 	}
+	if a.secured() {
+		defer a.note("Once %s is gone, revoke its certificate (starling cert revoke) and rotate the gossip key (starling cluster keys rotate).", done.Node)
+	}
 	return a.printPlan(&done.Plan)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"starling/cmd/internal/node"
 	"starling/config"
 )
 
@@ -18,11 +19,14 @@ func newConfigCommand(a *app) *cobra.Command {
 	}
 	check := &cobra.Command{
 		Use:     "check",
-		Short:   "Check the settings and print every problem",
+		Short:   "Check the settings and certificates, and print every problem",
 		Example: "  starling config check --config /etc/starling.yaml",
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
+			if err == nil {
+				err = node.CheckSecurity(cfg)
+			}
 			if err != nil {
 				return usageError{err}
 			}

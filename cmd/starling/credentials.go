@@ -65,7 +65,7 @@ func (a *app) readCredentials() (o client.Options, err error) {
 	case isTerminal(a.in):
 		o.Password, err = a.prompt("Password of " + o.User)
 	default:
-		err = errors.New("--user needs a password: set $" + passwordEnv + ", or run this in a terminal")
+		err = errors.New("--user needs a password: set $" + passwordEnv + ", because standard input is not a terminal")
 	}
 	return o, err
 }
@@ -77,16 +77,18 @@ func exists(path string) bool {
 
 // authenticated adds the command's certificates and credentials to some options.
 func (a *app) authenticated(o client.Options) (client.Options, error) {
-	a.credentials.once.Do(func() { a.credentials.given, a.credentials.err = a.readCredentials() })
-	given, err := a.credentials.given, a.credentials.err
-	o.TLS, o.Token, o.User, o.Password = given.TLS, given.Token, given.User, given.Password
-	for _, e := range o.Endpoints {
-		if err == nil {
-			_, err = o.Endpoint(e)
+	if a.credentials == nil {
+		given, err := a.readCredentials()
+		if err != nil {
+			return o, usageError{err}
 		}
+		a.credentials = &given
 	}
-	if err != nil {
-		return o, usageError{err}
+	o.TLS, o.Token, o.User, o.Password = a.credentials.TLS, a.credentials.Token, a.credentials.User, a.credentials.Password
+	for _, e := range o.Endpoints {
+		if _, err := o.Endpoint(e); err != nil {
+			return o, usageError{err}
+		}
 	}
 	return o, nil
 }
@@ -102,10 +104,21 @@ func (a *app) newClient(o client.Options) (*client.Client, error) {
 
 // prompt reads a secret from the terminal without showing it.
 func (a *app) prompt(what string) (string, error) {
-	_, _ = fmt.Fprintf(a.err, "%s: ", printable(what))
-	defer a.note("")
-	secret, err := term.ReadPassword(int(a.in.(*os.File).Fd()))
-	return string(secret), err
+	// In raw mode Ctrl-C is a key and no signal, so the terminal is always restored.
+	fd := int(a.in.(*os.File).Fd())
+	before, err := term.MakeRaw(fd)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = term.Restore(fd, before) }() // it fails if the terminal has gone
+	secret, err := term.NewTerminal(struct {
+		io.Reader
+		io.Writer
+	}{a.in, a.err}, "").ReadPassword(printable(what) + ": ")
+	if err == io.EOF {
+		err = errors.New("no password was given")
+	}
+	return secret, err
 }
 
 // newPassword asks twice at a terminal, and otherwise reads the first line of standard input.

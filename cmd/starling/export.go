@@ -20,6 +20,7 @@ import (
 
 	"starling/client"
 	"starling/config/words"
+	"starling/coordinator/access/registry"
 )
 
 // exportPart is the file that an export is written to until it is whole. What the
@@ -119,6 +120,9 @@ func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, p
 		err = a.exportTo(ctx, bucket, o, f)
 	}
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		if info, statErr := os.Stat(part); statErr == nil && info.Size() == 0 {
+			err = errors.Join(err, os.Remove(part))
+		}
 		return err
 	}
 	if err := os.Rename(part, path); err != nil {
@@ -194,6 +198,9 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	if err == nil && out != a.out {
 		a.note("%s exported", words.Count(keys, "key"))
 	}
+	if err == nil && a.secured() {
+		a.notePartial(ctx, c, bucket, o.Prefix)
+	}
 	if several > 0 {
 		a.note("%s siblings: each is a line, the newest the last", words.Count(several, "key")+words.Form(several, " has", " have"))
 	}
@@ -201,6 +208,16 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		err = fmt.Errorf("%w; %s written, up to %q", err, words.Count(keys, "key")+words.Form(keys, " was", " were"), last)
 	}
 	return err
+}
+
+// notePartial warns if the caller's grants may have left keys out: an export is easily taken for a backup.
+func (a *app) notePartial(ctx context.Context, c *client.Client, bucket, prefix string) {
+	s, err := c.Session(ctx)
+	if err != nil {
+		a.note("whether your grants cover all these keys is not known: %s", message(err))
+	} else if grants := registry.Grants(s.Grants); !grants.Allow(client.RightList, bucket, prefix) || !grants.Allow(client.RightRead, bucket, prefix) {
+		a.note("this is only the part of %s that %s may list and read", bucket, s.User)
+	}
 }
 
 // writeRecords writes the lines of a key, without the values that were written before since, and counts them.

@@ -69,6 +69,8 @@ func loadImportState(path, bucket string, input io.ReaderAt) (importState, error
 		return s, fmt.Errorf("the state %s: %w", path, err)
 	case s.Version != importStateVersion || s.ID == "" || s.Offset < 0 || s.Lines < 0:
 		return s, fmt.Errorf("the state %s is of another version of this program", path)
+	case s.Bucket != bucket && s.Offset == 0: // it was refused before its first line
+		return newImportState(bucket), nil
 	case s.Bucket != bucket:
 		return s, usagef("the state %s is of an import into bucket %s; remove it to begin anew", path, s.Bucket)
 	}

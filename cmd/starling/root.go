@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -66,11 +65,7 @@ type app struct {
 	timeout      time.Duration
 	who          credentialFlags
 	// credentials are read when first needed, and once: that may prompt.
-	credentials struct {
-		once  sync.Once
-		given client.Options
-		err   error
-	}
+	credentials *client.Options
 	// began is set when a command's own code runs: errors before that are
 	// mistakes in the command line.
 	began bool

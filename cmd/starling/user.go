@@ -51,8 +51,8 @@ one may still cover the same keys.`,
 
 // notePending names the members that have not confirmed a change.
 func (a *app) notePending(s client.Spread) {
-	if n := len(s.Pending); n > 0 {
-		a.note("Not yet in force at %s, which did not confirm it. A member learns of it within seconds of reaching another.", words.List(s.Pending))
+	if len(s.Pending) > 0 {
+		a.note("Not yet in force at %s, which did not confirm it. A member that is down or cut off learns of it when it is back.", words.List(s.Pending))
 	}
 }
 
@@ -215,6 +215,7 @@ of a cluster whose certificates come from another CA.`,
 		if err != nil {
 			return err
 		}
+		defer a.note("%s stays an admin, with any credentials that it had before, until starling user revoke or remove.", token.User)
 		if !done {
 			defer a.note("The node has not taken it yet. The token works once the node runs with certificates; if it does already, see its log.")
 		}
@@ -259,7 +260,7 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "create USER",
 		Short:   "Make a token and print it, this once",
-		Example: "  starling token create prometheus --note 'scrapes all nodes' > token",
+		Example: "  (umask 077; starling token create prometheus --note 'scrapes all nodes' >token)",
 		Args:    exactly("USER"),
 	}
 	life := lifetimeFlag(cmd, 90*day)

@@ -199,6 +199,9 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 		return nil, err
 	}
 	dir := filepath.Join(a.dir, r.Name)
+	if err := keepReplaced(dir); err != nil {
+		return nil, err
+	}
 	if err := writeCerts(filepath.Join(dir, CAFile), a.trusted...); err != nil {
 		return nil, err
 	}
@@ -206,6 +209,28 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 		return nil, err
 	}
 	return cert, writeCerts(filepath.Join(dir, CertFile), cert)
+}
+
+// keepReplaced adds the certificate in dir, if any, to those that were replaced and have not expired.
+func keepReplaced(dir string) error {
+	current, err := Read(filepath.Join(dir, CertFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	earlier, earlierErr := Replaced(dir)
+	if err := errors.Join(err, earlierErr); err != nil {
+		return err
+	}
+	return writeCerts(filepath.Join(dir, ReplacedFile), append(earlier, current[0])...)
+}
+
+// Replaced returns the certificates that [Authority.Issue] has replaced in dir, and that have not expired.
+func Replaced(dir string) ([]*x509.Certificate, error) {
+	all, err := Read(filepath.Join(dir, ReplacedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return slices.DeleteFunc(all, func(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }), err
 }
 
 func newTemplate(name string, lifetime time.Duration) *x509.Certificate {

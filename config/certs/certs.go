@@ -16,6 +16,8 @@ const (
 	CAFile   = "ca.crt"
 	CertFile = "tls.crt"
 	KeyFile  = "tls.key"
+	// ReplacedFile has the certificates that tls.crt has replaced, so that they can still be revoked.
+	ReplacedFile = "replaced.crt"
 	// CAKeyFile is in the directory of an [Authority] only.
 	CAKeyFile = "ca.key"
 )

@@ -95,8 +95,11 @@ func (s *Source) Reload() (changed bool, err error) {
 	if err := errors.Join(caErr, certErr); err != nil {
 		return false, err
 	}
+	if bytes.Contains(key, []byte("ENCRYPTED")) {
+		return false, fmt.Errorf("%s has a passphrase: store it without one, as openssl pkey does", in(KeyFile))
+	}
 	if b.pair, err = tls.X509KeyPair(cert, key); err != nil {
-		return false, fmt.Errorf("%s is not the key of %s: %w", in(KeyFile), CertFile, err)
+		return false, fmt.Errorf("%s is not the key of the first certificate in %s: %w", in(KeyFile), CertFile, err)
 	}
 	b.roots, b.names = Pool(cas), s.nodeNames(chain[0])
 	if err := s.check(b, chain); err != nil {
@@ -112,13 +115,13 @@ func (s *Source) check(b *bundle, chain []*x509.Certificate) (err error) {
 	case RoleOf(leaf) == Client:
 		return fmt.Errorf("it is the certificate of the client %s; a node needs one from starling cert node", leaf.Subject.CommonName)
 	case len(b.names) == 0:
-		return fmt.Errorf("it is for %q, and none of these is a node's name: set node_names to patterns that match the names of all nodes and of nothing else", subjectNames(leaf))
+		return fmt.Errorf("it is for %q, and none of these is a node's name: set node_names to patterns that match the whole names of all nodes and of nothing else (* does not match a dot)", subjectNames(leaf))
 	case s.opts.Name != "" && !slices.Contains(b.names, s.opts.Name):
 		return fmt.Errorf("it is the certificate of the node %s, and this node's name is %s", b.names[0], s.opts.Name)
 	}
 	for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		if b.expires, err = verify(chain, b.roots, use); err != nil {
-			return fmt.Errorf("it must be valid now, for both serverAuth and clientAuth, and come from a CA in %s: %w", CAFile, err)
+			return fmt.Errorf("it must be valid now, for both serverAuth and clientAuth, and be followed by any intermediates up to a CA in %s: %w", CAFile, err)
 		}
 	}
 	return nil
@@ -138,7 +141,7 @@ func subjectNames(c *x509.Certificate) []string {
 	if c.Subject.CommonName == "" {
 		return c.DNSNames
 	}
-	return append([]string{c.Subject.CommonName}, c.DNSNames...)
+	return slices.Compact(append([]string{c.Subject.CommonName}, c.DNSNames...))
 }
 
 // nodeNames are the names of the nodes that a certificate may speak as: none unless it is a node's.

@@ -1,13 +1,14 @@
 package access
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,21 +31,30 @@ type Line struct {
 	// Subject is what an administrative action was about.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
-	// Count is the number of refusals that an omitted line stands for.
+	// Count is the number of lines that an omitted line stands for.
 	Count uint64 `json:"count,omitempty"`
 }
 
 // Stdout is the path that stands for standard output.
 const Stdout = "-"
 
-// maxTextBytes bounds each part of a line that a caller has a say in.
-const maxTextBytes = 8 << 10
+const (
+	// maxTextBytes bounds each part of a line that a caller has a say in, and maxSubjectBytes
+	// the subject of what was done.
+	maxTextBytes    = 256
+	maxSubjectBytes = 8 << 10
+	// writeWait is how long a request waits for its line.
+	writeWait = time.Second
+)
+
+var errBlocked = errors.New("a write does not return: nobody reads the log, or its disk hangs")
 
 // Audit writes the audit log. It is safe for concurrent use, and a nil Audit writes nothing.
 //
-// Anybody can cause a refusal, so in a flood these are counted instead of written. An
-// administrative action is always written. A log that cannot be written stops nothing, least of
-// all a revocation: the line goes to the node's log instead, and [Audit.Err] says so.
+// Anybody can cause a refusal, and any user a failed action, so in a flood these are counted
+// instead of written. What an admin or an operator has done is always written. A log that fails or
+// blocks stops nothing, least of all a revocation: the line goes to the node's log instead, and
+// [Audit.Err] says so.
 type Audit struct {
 	path, node        string
 	log               *slog.Logger
@@ -52,7 +62,7 @@ type Audit struct {
 	omitted           atomic.Uint64
 	failure           atomic.Pointer[error]
 
-	mu   sync.Mutex
+	turn chan struct{} // a lock for the rest, which can be waited for with a timeout
 	file *os.File
 	torn bool // the last write ended within a line
 }
@@ -63,7 +73,7 @@ func OpenAudit(path, node string, log *slog.Logger) (*Audit, error) {
 		return nil, nil
 	}
 	a := &Audit{
-		path: path, node: node, log: log, file: os.Stdout,
+		path: path, node: node, log: log, file: os.Stdout, turn: make(chan struct{}, 1),
 		bySource: newLimiter(1000, 100*time.Millisecond), overall: newLimiter(10000, 10*time.Millisecond),
 	}
 	return a, a.Reopen()
@@ -91,8 +101,13 @@ func (a *Audit) Close() error {
 }
 
 func (a *Audit) swap(next *os.File) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	select {
+	case a.turn <- struct{}{}:
+		defer func() { <-a.turn }()
+	case <-time.After(writeWait):
+		_ = next.Close() // nothing was written to it, and it may be nil
+		return fmt.Errorf("audit_log: %w", errBlocked)
+	}
 	old := a.file
 	if a.file = next; old == os.Stdout || old == nil {
 		return nil
@@ -118,56 +133,77 @@ func (a *Audit) refused(c *Caller, reason string) {
 	}
 }
 
-func (a *Audit) acted(c *Caller, subject, failure string) {
+func (a *Audit) acted(c *Caller, subject, failure string, always bool) {
 	switch {
 	case a == nil:
+	case !always && !a.bySource.take("action of "+cmp.Or(c.User, source(c.From))):
+		a.omitted.Add(1)
 	case failure == "":
 		a.write(c, Line{Outcome: "done", Subject: subject})
 	default:
-		a.write(c, Line{Outcome: "failed", Subject: subject, Reason: failure})
+		a.write(c, Line{Outcome: "failed", Subject: scrub(subject, maxTextBytes), Reason: failure})
 	}
 }
 
-// flush writes how many refusals were omitted since it was last called.
+// flush writes how many lines were omitted since it was last called.
 func (a *Audit) flush() {
 	if a == nil {
 		return
 	}
 	if n := a.omitted.Swap(0); n > 0 {
-		a.write(&Caller{}, Line{Outcome: "omitted", Reason: "too many refusals to list", Count: n})
+		a.write(&Caller{}, Line{Outcome: "omitted", Reason: "too many lines", Count: n})
 	}
 }
 
 func (a *Audit) write(c *Caller, l Line) {
 	l.Time, l.Node = client.Time{Time: time.Now()}, a.node
-	l.User, l.Method, l.From, l.Action, l.Subject, l.Reason = scrub(c.User), c.Method, c.From, scrub(c.Action), scrub(l.Subject), scrub(l.Reason)
-	switch {
-	case c.certificate != nil:
-		l.Credential = c.certificate.Fingerprint
-	case c.credential != nil && c.Method != ByPassword:
-		l.Credential = c.credential.Name
-	}
-	line, _ := json.Marshal(l) // strings and numbers cannot fail
-	text := string(line) + "\n"
-
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.torn {
-		text = "\n" + text
-	}
-	n, err := io.WriteString(a.file, text)
-	if n > 0 {
-		a.torn = text[n-1] != '\n'
-	}
+	l.User, l.Method, l.Credential, l.From = scrub(c.User, maxTextBytes), c.Method, c.Credential(), c.From
+	l.Action, l.Subject, l.Reason = scrub(c.Action, maxTextBytes), scrub(l.Subject, maxSubjectBytes), scrub(l.Reason, maxTextBytes)
+	var line strings.Builder
+	encoder := json.NewEncoder(&line)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(l) // strings and numbers cannot fail
+	err := a.append(line.String())
 	if a.failure.Store(&err); err != nil {
-		a.log.Error("the audit log cannot be written", "err", err, "line", string(line))
+		a.log.Error("the audit log cannot be written", "err", err, "line", strings.TrimSpace(line.String()))
+	}
+}
+
+// append writes a line. A write to a file cannot be interrupted, so one that blocks is left
+// behind with the turn, and until it returns no other line waits.
+func (a *Audit) append(line string) error {
+	if len(a.turn) > 0 && a.Err() == errBlocked {
+		return errBlocked
+	}
+	timeout, done := time.After(writeWait), make(chan error, 1)
+	select {
+	case a.turn <- struct{}{}:
+	case <-timeout:
+		return errBlocked
+	}
+	go func() {
+		if a.torn {
+			line = "\n" + line
+		}
+		n, err := io.WriteString(a.file, line)
+		if n > 0 {
+			a.torn = line[n-1] != '\n'
+		}
+		<-a.turn
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-timeout:
+		return errBlocked
 	}
 }
 
 // scrub bounds a text, and takes out any token that was pasted in the wrong place.
-func scrub(text string) string {
+func scrub(text string, limit int) string {
 	if strings.Contains(text, client.TokenPrefix) {
 		text = tokenShape.ReplaceAllString(text, "[token]")
 	}
-	return text[:min(len(text), maxTextBytes)]
+	return text[:min(len(text), limit)]
 }

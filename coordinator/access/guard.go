@@ -71,6 +71,7 @@ type Guard struct {
 	opts      Options
 	known     atomic.Pointer[registry.Registry]
 	open      atomic.Bool
+	accused   sync.Map // fingerprints; see AskWhoIsRevoked
 	passwords *passwords
 	refusals  *prometheus.CounterVec
 	anonymous prometheus.Counter
@@ -168,6 +169,17 @@ func (c *Caller) Expires() time.Time {
 	return time.UnixMilli(c.credential.ExpiresMS)
 }
 
+// Credential is the ID of the caller's token or session, or the fingerprint of its certificate.
+func (c *Caller) Credential() string {
+	switch {
+	case c.certificate != nil:
+		return c.certificate.Fingerprint
+	case c.credential != nil && c.Method != ByPassword:
+		return c.credential.Name
+	}
+	return ""
+}
+
 // Identify finds out who a caller is. After an error, which is a [*Refusal], the caller may do
 // nothing. While security is off, credentials are ignored.
 func (g *Guard) Identify(ctx context.Context, c *Caller, with Credentials) error {
@@ -214,7 +226,7 @@ func (g *Guard) standing(known *registry.Registry, c *Caller) *Refusal {
 	case c.credential == nil:
 		return wrong(c.Method)
 	case c.certificate != nil:
-		return certificateStanding(known, c)
+		return g.certificateStanding(known, c)
 	case !stillInForce(known, c.credential):
 		return unauthenticated("revoked", "The %s was revoked, or has been ended.", c.Method)
 	case c.credential.Expired(time.Now()):
@@ -229,12 +241,12 @@ func stillInForce(known *registry.Registry, was *registry.Record) bool {
 	return known.InForce(is) && is.Current() == was.Current()
 }
 
-func certificateStanding(known *registry.Registry, c *Caller) *Refusal {
+func (g *Guard) certificateStanding(known *registry.Registry, c *Caller) *Refusal {
 	cert, user := c.certificate, c.credential
 	switch err := cert.Verify(); {
 	case err != nil:
 		return unauthenticated(err.Error(), "The client was not accepted: %v.", err)
-	case Revoked(known, cert):
+	case g.Revoked(cert):
 		return unauthenticated("revoked", "The certificate of %s was revoked.", cert)
 	case user.Name == "":
 		return unauthenticated("not a user's certificate", "The certificate of %s is a node's, or has no common name. Use one from starling cert client, or a token.", cert)
@@ -250,8 +262,9 @@ func certificateStanding(known *registry.Registry, c *Caller) *Refusal {
 }
 
 // Revoked reports whether a client's or a node's certificate is.
-func Revoked(known *registry.Registry, cert *certs.Peer) bool {
-	return known.Has(registry.Key{Kind: registry.Certificate, Name: cert.Fingerprint})
+func (g *Guard) Revoked(cert *certs.Peer) bool {
+	_, accused := g.accused.Load(cert.Fingerprint)
+	return accused || g.Registry().Has(registry.Key{Kind: registry.Certificate, Name: cert.Fingerprint})
 }
 
 func unauthenticated(reason, format string, args ...any) *Refusal {
@@ -314,7 +327,13 @@ func (g *Guard) CheckBucket(c *Caller, bucket string) error {
 
 func (g *Guard) forbid(c *Caller, right client.Right, bucket string) error {
 	lacks := client.Grant{Right: right, Bucket: bucket}
-	return g.Refuse(c, &Refusal{ErrForbidden, fmt.Sprintf("The grants of %s do not cover this. An admin can allow it with: starling user grant %[1]s %s", c.User, lacks), "lacks " + lacks.String()})
+	detail := fmt.Sprintf("The grants of %s do not cover this. An admin can allow it with: starling user grant %[1]s %s", c.User, lacks)
+	if bucket != "" {
+		detail += "[/PREFIX]"
+	} else if right == client.RightAdmin {
+		detail = fmt.Sprintf("Only an admin may do this, and %s is none. If no admin is left, see starling user recover.", c.User)
+	}
+	return g.Refuse(c, &Refusal{ErrForbidden, detail, "lacks " + lacks.String()})
 }
 
 // Refuse counts and audits a refusal, and returns it. Doors call it for those of their own. A
@@ -337,4 +356,7 @@ func (g *Guard) RefusePeer(c Caller, peer *certs.Peer, why error) {
 }
 
 // Acted audits an administrative action: what it was about, and why it failed unless that is empty.
-func (g *Guard) Acted(c *Caller, subject, failure string) { g.opts.Audit.acted(c, subject, failure) }
+func (g *Guard) Acted(c *Caller, subject, failure string) {
+	trusted := g.Registry().Grants(c.User).Allow(client.RightOperate, "", "")
+	g.opts.Audit.acted(c, subject, failure, trusted && failure == "")
+}

@@ -308,6 +308,21 @@ func TestAuditLog(t *testing.T) {
 	})
 }
 
+func TestABlockedAuditLogStopsNothing(t *testing.T) {
+	t.Parallel()
+	audit := must(OpenAudit(Stdout, "n1", slog.New(slog.DiscardHandler)))
+	unread, pipe, err := os.Pipe()
+	audit.file = must(pipe, err)
+	defer audit.Close()
+	defer unread.Close()
+	for range 1000 { // more than a pipe holds
+		audit.acted(&Caller{}, strings.Repeat("x", 2000), "", true)
+	}
+	if audit.Err() != errBlocked {
+		t.Errorf("the log's error is %v", audit.Err())
+	}
+}
+
 func messages() []rpctest.Message {
 	records := []registry.Record{{
 		Key: registry.Key{Kind: registry.Token, Name: "id"}, Parent: registry.Key{Kind: registry.User, Name: "alice"}, Generation: 1, ExpiresMS: 2,

@@ -143,13 +143,19 @@ func (g *Guard) Handler() rpc.Handler {
 	})
 }
 
+// fetch asks a member for the records that this node lacks.
+func (g *Guard) fetch(ctx context.Context, from ring.NodeID) (exchange, error) {
+	theirs, err := exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{})
+	if known := g.Registry(); err == nil && theirs.Digest != known.Digest() {
+		return exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{Hashes: known.Hashes()})
+	}
+	return theirs, err
+}
+
 // pull learns all that a member knows.
 func (g *Guard) pull(ctx context.Context, from ring.NodeID) error {
 	began := time.Now()
-	theirs, err := exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{})
-	if known := g.Registry(); err == nil && theirs.Digest != known.Digest() {
-		theirs, err = exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{Hashes: known.Hashes()})
-	}
+	theirs, err := g.fetch(ctx, from)
 	if err != nil {
 		return err
 	}
@@ -213,6 +219,36 @@ func (g *Guard) heardFrom(member ring.NodeID, at time.Time) {
 	}
 }
 
+// AskWhoIsRevoked is for a node that starts, before it believes anything that a member says: one
+// of them may have been revoked meanwhile. It takes two seconds at most.
+//
+// What the members answer binds this process, but is neither saved nor passed on. So the worst
+// that a revoked node can do by lying is to keep this one out of the cluster.
+func (g *Guard) AskWhoIsRevoked(ctx context.Context) {
+	if g.opts.Certs == nil {
+		return
+	}
+	callAll(ctx, g.someMembers(), func(ctx context.Context, id ring.NodeID) error {
+		theirs, err := g.fetch(ctx, id)
+		for _, r := range theirs.Records {
+			if r.Kind == registry.Certificate {
+				g.accused.Store(r.Name, nil)
+			}
+		}
+		return err
+	})
+	g.commitMu.Lock()
+	defer g.commitMu.Unlock()
+	g.opts.Changed(g.Registry())
+}
+
+// someMembers are all others in a small cluster, and a random few in a large one.
+func (g *Guard) someMembers() []ring.NodeID {
+	members := g.opts.Members()
+	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	return members[:min(len(members), 2*witnesses)]
+}
+
 // Open catches up with the members, makes sure that there is a gossip key, and lets callers
 // authenticate. It takes two seconds at most, unless the node is a newcomer: that has nothing of
 // its own to go by, and tries until a member answers or ctx ends.
@@ -221,9 +257,10 @@ func (g *Guard) Open(ctx context.Context, newcomer bool) error {
 		return nil
 	}
 	for {
-		members := g.opts.Members()
-		rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
-		members = members[:min(len(members), 2*witnesses)]
+		if newcomer {
+			g.AskWhoIsRevoked(ctx)
+		}
+		members := g.someMembers()
 		if failed := callAll(ctx, members, g.pull); !newcomer || len(failed) < len(members) {
 			break
 		}

@@ -146,7 +146,9 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *access.Call
 		return s.turnAway(c, &kindUnauthenticated, "malformed Authorization header",
 			`There must be one header Authorization: "Bearer" and a token, or "Basic" and a user and password (RFC 7617).`)
 	}
-	return refused(guard.Identify(r.Context(), c, with))
+	err := guard.Identify(r.Context(), c, with)
+	s.identified(w, r, c.Method, err == nil)
+	return refused(err)
 }
 
 // credentials are those of a request. Without TLS it has none.

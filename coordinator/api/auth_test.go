@@ -337,7 +337,7 @@ func TestUsersAndSessions(t *testing.T) {
 	s.ask("PUT", "/v1/users/root/password", password, basic).want(403)
 	s.ask("PUT", alice+"/password", password, basic).want(200)
 	s.ask("PUT", key, "v", second).want(401)
-	s.wantRefusal("revoked")
+	s.wantRefusal("unknown session")
 }
 
 func TestCredentialsInTheWrongPlace(t *testing.T) {
@@ -402,4 +402,23 @@ func TestIdleTLSConnectionsMakeRoom(t *testing.T) {
 	if _, err := silent.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("the connection that was idle for longest: %v", err)
 	}
+}
+
+func TestStrangersWhoDoNotReadAreBounded(t *testing.T) {
+	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 1 })
+	stranger := s.http.Transport.(*http.Transport).Clone()
+	stranger.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 10} // less than the document
+	get := func() error {
+		resp, err := (&http.Client{Transport: stranger}).Get("https://" + s.addr + "/openapi.yaml")
+		if err == nil {
+			t.Cleanup(func() { resp.Body.Close() })
+		}
+		return err
+	}
+	s.server.strangerBytes.Add(maxStrangerBytes - streamBytes*3/2)
+	if first, second := get(), get(); first != nil || second == nil {
+		t.Errorf("with room for one request: %v, then %v", first, second)
+	}
+	// Its connection is busy, and makes room all the same.
+	s.ask("PUT", "/v1/buckets/b/keys/k", "v", s.user("writer", time.Hour, "write b")).want(204)
 }

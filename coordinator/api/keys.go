@@ -50,7 +50,7 @@ func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.
 func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q := &keyRequest{recorder: recorder{ResponseWriter: w}, r: r, op: o, start: time.Now(), label: labelNone}
-		defer drain(&q.recorder, r)
+		defer s.finish(&q.recorder, r)
 		defer func() {
 			if q.admitted {
 				s.admission.leave(q.reserved)
@@ -77,6 +77,9 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 			p = carryOut(q)
 		}
 		if p != nil {
+			if p.audited {
+				s.stranger(&q.recorder, r)
+			}
 			q.refuse(p)
 		}
 	}

@@ -28,7 +28,8 @@ info:
     repeated or malformed query parameters are refused, never ignored. Two
     answers come from the HTTP layer before any route is looked at and are
     plain text: 400 to what is no HTTP or no URL, such as a malformed
-    percent-escape, and 431 to a header of more than 1 MiB. An unknown path is
+    percent-escape, and 431 to a header of more than 1 MiB (128 KiB on a node with
+    a certificate). An unknown path is
     a 404 problem, a method that a path does not take a 405 problem with
     `Allow`. `OPTIONS` of any path, and of `*`, is answered 204 with `Allow`; that
     of `/` and `*` is a 503 problem while `/readyz` is one, as some load balancers
@@ -1465,7 +1466,7 @@ paths:
       summary: Exchange a password or a token for a session cookie.
       description: |
         The session lasts 12 hours at most, and ends with that password or token. Every
-        node accepts it. A user may sign in 256 times a week: it is meant for browsers.
+        node accepts it. A password or token opens 256 a week at most: it is meant for browsers.
       responses:
         '200': {$ref: '#/components/responses/Session'}
         '400': {$ref: '#/components/responses/BadRequest'}

@@ -68,8 +68,6 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		ErrorLog:          slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 		ConnContext:       withConn,
 		ConnState:         s.open.note,
-		// The frames that a stranger can make this node hold are as small as HTTP/2 allows.
-		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10},
 		// OPTIONS * is answered as that of any resource.
 		DisableGeneralOptionsHandler: true,
 	}
@@ -81,6 +79,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	go func() { stopped <- s.stopAfter(ctx, serving, srv, limited) }()
 	ln = limited
 	if s.opts.Guard.Certs() != nil {
+		srv.MaxHeaderBytes, srv.HTTP2 = maxSecureHeaderBytes, &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10}
 		secure := newTLSListener(limited)
 		var accepting sync.WaitGroup
 		accepting.Go(secure.run)
@@ -248,8 +247,12 @@ type servedConn struct {
 	begun atomic.Int64
 	// overLimit: it is beyond MaxConnections, and ends with its first answer.
 	overLimit bool
-	// certificate is the client's, if it has presented one.
+	// certificate is the client's, if it has presented one in the handshake at greeted.
 	certificate *certs.Peer
+	greeted     time.Time
+	// unproven: no caller was accepted on it yet, so it may be evicted even while it is active.
+	unproven atomic.Bool
+	active   bool
 	// multiplexed marks HTTP/2, where bytes that arrive need not be those of a request.
 	multiplexed bool
 	// counted is set once it is among the open connections.
@@ -372,8 +375,12 @@ func (o *openConns) note(nc net.Conn, state http.ConnState) {
 		}
 		c.place = o.idle.PushBack(c)
 	case http.StateActive:
-		o.leaveIdle(c)
+		if c.active = true; !c.unproven.Load() {
+			o.leaveIdle(c)
+		}
 	case http.StateIdle:
+		c.active = false
+		o.leaveIdle(c)
 		c.begun.Store(0)
 		c.moves.Add(1)
 		c.place = o.idle.PushBack(c)
@@ -392,7 +399,7 @@ func (o *openConns) closeQuiet(now time.Time) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for e := o.idle.Front(); e != nil; e = e.Next() {
-		if c := e.Value.(*servedConn); c.quiet(now) {
+		if c := e.Value.(*servedConn); !c.active && c.quiet(now) {
 			_ = c.Close() // whoever reads from it hears of that
 		}
 	}

@@ -69,6 +69,7 @@ func (l *tlsListener) run() {
 			continue
 		}
 		c := nc.(*servedConn)
+		c.unproven.Store(true)
 		l.server.open.note(c, http.StateNew)
 		greetings.Go(func() {
 			if conn, err := l.greet(c); err != nil || !l.offer(arrival{conn: conn}) {
@@ -109,7 +110,7 @@ func (l *tlsListener) greet(c *servedConn) (net.Conn, error) {
 		return nil, err
 	}
 	state := conn.ConnectionState()
-	c.certificate, c.multiplexed = guard.Certs().Peer(state), state.NegotiatedProtocol == "h2"
+	c.certificate, c.greeted, c.multiplexed = guard.Certs().Peer(state), time.Now(), state.NegotiatedProtocol == "h2"
 	c.begun.Store(0) // a handshake is not the beginning of a request
 	return conn, c.SetDeadline(time.Time{})
 }
@@ -123,4 +124,75 @@ func served(conn net.Conn) *servedConn {
 		conn = sniffed.Conn
 	}
 	return conn.(*servedConn)
+}
+
+// Bounds on what strangers can make a node hold. With HTTP/2 a few bytes expand to a large
+// header, which stays in memory for as long as the client does not take its answer.
+const (
+	// maxSecureHeaderBytes has room for the largest context, key and metadata together.
+	maxSecureHeaderBytes = 128 << 10
+	maxStreams           = 128
+	// maxStrangerBytes is for all their requests together, each counted as its header and streamBytes.
+	maxStrangerBytes = 32 << 20
+	streamBytes      = 32 << 10
+	strangerTimeout  = 10 * time.Second
+)
+
+// stranger bounds the time and the memory of an answer that needed no credentials, or refuses
+// them. Beyond the limit it resets the stream. [Server.finish] gives the memory back.
+func (s *Server) stranger(w *recorder, r *http.Request) {
+	if s.opts.Guard.Certs() == nil {
+		return
+	}
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(strangerTimeout)) // it fails if the client has gone
+	if r.ProtoMajor < 2 {
+		return // one request for each connection
+	}
+	size := int64(streamBytes + len(r.RequestURI))
+	for name, values := range r.Header {
+		for _, value := range values {
+			size += int64(len(name) + len(value) + 32) // RFC 9113, section 6.5.2
+		}
+	}
+	if s.strangerBytes.Add(size) > maxStrangerBytes {
+		s.strangerBytes.Add(-size)
+		w.status = http.StatusServiceUnavailable
+		w.aborted = true
+		panic(http.ErrAbortHandler)
+	}
+	w.held = size
+}
+
+// finish ends every request.
+func (s *Server) finish(w *recorder, r *http.Request) {
+	if !w.aborted {
+		drain(w, r)
+	}
+	if w.held > 0 {
+		_ = http.NewResponseController(w.ResponseWriter).Flush() // or net/http would wait for the client after this
+		s.strangerBytes.Add(-w.held)
+	}
+}
+
+// certificateAge is how long a connection that authenticates by certificate is kept. A client
+// presents a renewed certificate only when it connects again.
+const certificateAge = time.Minute
+
+// identified tells a request's connection whether its caller was accepted.
+func (s *Server) identified(w http.ResponseWriter, r *http.Request, by access.Method, accepted bool) {
+	c, ok := r.Context().Value(connKey{}).(*servedConn)
+	if !ok {
+		return
+	}
+	if by == access.ByCertificate && (!accepted || time.Since(c.greeted) > certificateAge) {
+		w.Header()["Connection"] = closeConnection
+	}
+	if accepted && c.unproven.Load() {
+		s.open.mu.Lock()
+		defer s.open.mu.Unlock()
+		c.unproven.Store(false)
+		if c.active {
+			s.open.leaveIdle(c)
+		}
+	}
 }

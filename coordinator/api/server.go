@@ -28,10 +28,11 @@ type Server struct {
 	// diagnoses has an element for each question to all members under way.
 	diagnoses chan struct{}
 	// listings has an element for each page of keys that is being gathered.
-	listings  chan struct{}
-	open      openConns
-	stopping  atomic.Bool // Serve's context has ended
-	keepAlive atomic.Bool // answers have no Connection: close, although the node is stopping
+	listings      chan struct{}
+	open          openConns
+	strangerBytes atomic.Int64 // see stranger
+	stopping      atomic.Bool  // Serve's context has ended
+	keepAlive     atomic.Bool  // answers have no Connection: close, although the node is stopping
 }
 
 // New makes a server and registers its metrics.
@@ -136,7 +137,7 @@ func (s *Server) administer(who rule, h adminHandler, check func(query string) *
 	return func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		rec := &recorder{ResponseWriter: w}
-		defer drain(rec, r)
+		defer s.finish(rec, r)
 		defer func() { s.metrics.observe(opAdmin, labelNone, rec.status, time.Since(start), r.Header) }()
 		defer func() {
 			if v := recover(); v != nil {
@@ -146,6 +147,9 @@ func (s *Server) administer(who rule, h adminHandler, check func(query string) *
 		s.askToClose(w, r)
 		r = withVisit(r)
 		p := s.authorize(w, r, who)
+		if who.public || p != nil {
+			s.stranger(rec, r)
+		}
 		if p == nil {
 			p = check(r.URL.RawQuery)
 		}
@@ -172,6 +176,9 @@ func answerFresh(w http.ResponseWriter, doc any) *problem {
 type recorder struct {
 	http.ResponseWriter
 	status int
+	// held and aborted are set by [Server.stranger].
+	held    int64
+	aborted bool
 }
 
 func (w *recorder) WriteHeader(status int) {

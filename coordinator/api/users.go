@@ -172,8 +172,11 @@ func (s *Server) setPassword(w http.ResponseWriter, r *http.Request) *problem {
 		}
 	}
 	var password string
-	if _, p := readFields(w, r, map[string]any{"password": &password}); p != nil || len(password) < access.MinPassword || len(password) > access.MaxPassword {
-		return badBody(fmt.Sprintf(`A password has %d to %d bytes, and is sent as {"password": "..."}.`, access.MinPassword, access.MaxPassword))
+	if _, p := readFields(w, r, map[string]any{"password": &password}); p != nil {
+		return badBody(`The body must be {"password": "..."}.`) // p may quote it
+	}
+	if len(password) < access.MinPassword || len(password) > access.MaxPassword {
+		return badBody(fmt.Sprintf("A password has %d to %d bytes.", access.MinPassword, access.MaxPassword))
 	}
 	hash, err := guard.HashPassword(r.Context(), password)
 	if err != nil {
@@ -270,6 +273,9 @@ func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *prob
 	fingerprint := pathParam(r, "fingerprint")
 	if fingerprint == certs.Fingerprint(s.opts.Guard.Certs().Certificate()) {
 		return &problem{kind: &kindPrecondition, detail: "This is the certificate of the node that you are asking. Give it a new one first or, to cut it off, ask another node. Nothing changed."}
+	}
+	if fingerprint == visitOf(r).Credential() {
+		return &problem{kind: &kindPrecondition, detail: "This is the certificate that you are using, so you would lock yourself out. Renew it, then revoke the old one. Nothing changed."}
 	}
 	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
 }

@@ -144,6 +144,15 @@ groups:
         annotations:
           summary: "More than 1 % of the requests fail"
           runbook_url: docs/runbooks/RequestErrors.md
+      - alert: CertificateRefused
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="CertificateRefused",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} is out of the cluster because of a certificate"
+          runbook_url: docs/runbooks/CertificateRefused.md
       - alert: DataDirectoryOutdated
         expr: |-
           max by (cluster, subject) (starling_finding{finding="DataDirectoryOutdated",severity!="note"})

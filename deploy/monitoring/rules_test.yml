@@ -242,6 +242,37 @@ tests:
       - eval_time: 3m
         alertname: RequestErrors
         exp_alerts: []
+  - name: CertificateRefused fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateRefused",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateRefused",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CertificateRefused
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 is out of the cluster because of a certificate"
+              runbook_url: docs/runbooks/CertificateRefused.md
+  - name: CertificateRefused is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateRefused",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateRefused",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CertificateRefused
+        exp_alerts: []
   - name: DataDirectoryOutdated fires
     interval: 1m
     input_series:

@@ -30,6 +30,9 @@ var (
 	ErrWrongNode = fmt.Errorf("%w", ErrUnreachable)
 	// ErrWrongCluster: the peer belongs to another cluster. The error names both.
 	ErrWrongCluster = wire.ErrWrongCluster
+	// ErrRefused: this node does not accept the peer's certificate. ErrRejected: the peer does
+	// not accept this node's. Both come with ErrUnreachable.
+	ErrRefused, ErrRejected = wire.ErrRefused, wire.ErrRejected
 )
 
 // WrongClusterError is the type of every [ErrWrongCluster].

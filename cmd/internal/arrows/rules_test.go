@@ -62,7 +62,7 @@ var rules = map[string]rule{
 
 	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/certs", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
-	"cmd/starling":      {may: []string{"cmd/internal/*", "config", "config/certs", "config/words", "client"}},
+	"cmd/starling":      {may: []string{"cmd/internal/*", "coordinator/access/registry", "config", "config/certs", "config/words", "client"}},
 
 	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
 	"cmd/internal/observer":               {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},

@@ -23,6 +23,12 @@ func (j *judge) notJoined(name string) {
 // isolation finds that this node hears nothing from anybody. It cannot tell then whether the
 // others are down, and does not claim so.
 func (j *judge) isolation() bool {
+	if by := names(j.nodes, func(n *node) bool { return n.link == Rejecting }); len(by) > 0 && len(names(j.nodes, (*node).up)) == 1 {
+		j.find(nodeIsolated, j.selfName(), "%s reaches no other member: its certificate is refused by %s.", j.selfName(), words.List(by)).
+			means("Requests at quorum that are sent to it fail, and it learns of no revocation.").
+			do("Their audit logs say why. If it is revoked or has expired, give the node a new one:", "starling cert node --renew "+words.Shell(j.selfName()))
+		return true
+	}
 	silent := names(j.nodes, func(n *node) bool { return n.link == Silent })
 	self := j.byID[j.self]
 	if self == nil || len(silent) < 2 || len(names(j.nodes, (*node).up)) > 1 {

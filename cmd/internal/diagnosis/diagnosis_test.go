@@ -252,6 +252,8 @@ var situations = []struct {
 	}},
 	{"short-lived certificate", soon, "", func(_ *world, n *machine) { n.CertificateLeft, n.CertificateLife = 8*time.Hour, 24*time.Hour }},
 	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) { n.CertificateError = "tls.key is not the key of tls.crt" }},
+	{"revoked", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Untrusted }},
+	{"lacks the new CA", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Rejecting }},
 	{"audit log", soon, "AuditFailing n3", func(_ *world, n *machine) { n.AuditError = "no space left on device" }},
 	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
 	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},

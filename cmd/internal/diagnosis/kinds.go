@@ -30,7 +30,7 @@ func (k *Kind) Runbook() string {
 // before their symptoms.
 var Kinds = []*Kind{
 	nodeIsolated, partitionsWithoutQuorum, writesRefused, hintsRefused, requestErrors,
-	dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
+	certificateRefused, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
 	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
@@ -91,6 +91,7 @@ var (
 // Security.
 var (
 	certificateExpiring = &Kind{"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute}
+	certificateRefused  = &Kind{"CertificateRefused", client.Warning, "SUBJECT is out of the cluster because of a certificate", time.Minute}
 	certificateUnusable = &Kind{"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute}
 	auditFailing        = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}
 	insecure            = &Kind{Name: "Insecure", Severity: client.Note}

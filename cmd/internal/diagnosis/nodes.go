@@ -46,6 +46,13 @@ func (j *judge) absence(n *node) {
 		} else {
 			f.do("If the disk is lost, restart that node as its replacement. Add its other settings to this:", j.replaceCommand(n))
 		}
+	case Untrusted:
+		f = j.find(certificateRefused, n.Name, "%s is running, but its certificate is refused: it is revoked, has expired, or is from another CA.", n.Name).
+			do("If the machine is still to be trusted, give it a new one. No restart is needed.", "starling cert node --renew "+words.Shell(n.Name)).
+			do("If not, shut it down and remove it, and then rotate the gossip key:", "starling cluster remove "+words.Shell(n.Name))
+	case Rejecting:
+		f = j.find(certificateRefused, n.Name, "%s is running, but does not accept the certificate of %s.", n.Name, j.selfName()).
+			do(fmt.Sprintf("The audit log of %s says why. Compare the two nodes' ca.crt, clocks, and settings security and node_names.", n.Name), "")
 	case Refused:
 		f = j.find(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
 			do("Start it again. Its log says why it ended, unless it was killed, as for lack of memory. Then watch it return:", "starling status --watch")

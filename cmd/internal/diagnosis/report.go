@@ -120,18 +120,20 @@ type LinkState uint8
 
 // The states of a link.
 const (
-	Reached  LinkState = iota
-	Silent             // nothing comes back
-	Refused            // nothing listens at its address
-	Calling            // it cannot be reached, but its own requests keep coming
-	Starting           // it answers that it is not ready
-	Stopped            // it announced that it was stopping
-	Outdated           // it announced that its data directory is an older copy
-	Usurped            // another node answers at its address
+	Reached   LinkState = iota
+	Silent              // nothing comes back
+	Refused             // nothing listens at its address
+	Calling             // it cannot be reached, but its own requests keep coming
+	Starting            // it answers that it is not ready
+	Stopped             // it announced that it was stopping
+	Outdated            // it announced that its data directory is an older copy
+	Usurped             // another node answers at its address
+	Rejecting           // it does not accept this node's certificate
+	Untrusted           // its certificate is not accepted
 )
 
 // Ended reports whether the peer's process is known not to run.
-func (s LinkState) Ended() bool { return s == Refused || s >= Stopped }
+func (s LinkState) Ended() bool { return s == Refused || s >= Stopped && s <= Usurped }
 
 // Onset says how long a finding has lasted.
 type Onset struct {

@@ -54,6 +54,11 @@ func (j *judge) certificate(n *node, r *Report) {
 	}
 }
 
+func (j *judge) selfName() string {
+	self, _ := j.Map.Member(j.self)
+	return self.Name
+}
+
 // own returns a setting of the node that judges.
 func (j *judge) own(setting string) string {
 	if n := j.byID[j.self]; n != nil && n.report != nil {

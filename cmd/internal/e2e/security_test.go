@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -13,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"starling/client"
 )
 
 // shell runs an operator's command lines in a directory of their own, with starling on the path.
@@ -105,22 +108,28 @@ func secureNode(t *testing.T) (s *shell, addr string, node *os.Process, stop fun
 
 func TestAnOperatorOfASecureNode(t *testing.T) {
 	t.Parallel()
-	s, _, node, stop := secureNode(t)
+	s, addr, node, stop := secureNode(t)
 	s.want(2, "STARLING_CERTS_DIR= starling serve --http 192.0.2.1:4700", "starling cert ca", "--insecure")
 	s.want(2, "starling cert node n2 n3=10.0.0.256", "neither an IP address")
 	s.want(0, "test ! -e certs/n2")
 	s.want(6, "STARLING_CERTS_DIR= starling status", "--certs-dir")
 	s.want(2, "starling --token-file token --endpoint http://$STARLING_HTTP whoami", "plain HTTP")
 	s.want(6, "starling --token-file token get carts us-1", "do not cover")
-	s.want(0, "starling --token-file token export carts dump; starling --token-file token import carts dump; test $(wc -l <dump) = 1; cat dump", "eu-1")
+	s.want(0, "starling --token-file token export carts dump; starling --token-file token import carts dump; test $(wc -l <dump) = 1; cat dump", "eu-1", "only the part")
 	s.want(0, "starling --user alice diag diag.tgz; STARLING_TOKEN=$(cat token) starling config show >settings")
+
+	renewedClientGoesOn(s, addr)
 
 	s.want(0, "mv audit audit.1")
 	if err := node.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
 	s.until("grep reopen audit")
-	s.want(6, "starling token revoke $(cat token); starling cert revoke admin; starling whoami", "was revoked.")
+	s.want(5, "starling token revoke $(cat token); starling cert revoke admin", "lock yourself out")
+	s.want(0, "cp -r certs/admin stolen; starling cert client --renew admin; starling cert client --renew admin; starling cert revoke --old admin; starling whoami")
+	s.want(6, "starling --certs-dir stolen whoami", "was revoked.")
+	s.want(2, "starling cert revoke n1", "--yes")
+	s.want(2, "starling config check", "of the client admin")
 	s.want(0, "starling user recover bob --data-dir data --timeout 1m >recovered; starling --token-file recovered user ls", "bob")
 	stop()
 	s.want(0, "cat audit", `"DELETE /v1/tokens/{id}"`, `"user recover"`, `"reason":"revoked"`)
@@ -156,6 +165,23 @@ func TestAnOperatorOfASecureNode(t *testing.T) {
 	}
 }
 
+// renewedClientGoesOn has a Go client keep its connection while its certificate is renewed and the old one revoked.
+func renewedClientGoesOn(s *shell, addr string) {
+	s.want(0, "starling cert client shop")
+	config, err := client.LoadTLS(filepath.Join(s.dir, "certs", "shop"))
+	c, newErr := client.New(client.Options{Endpoints: []string{addr}, TLS: config, DisableRing: true})
+	if err := errors.Join(err, newErr); err != nil {
+		s.t.Fatal(err)
+	}
+	defer c.Close()
+	for range 2 {
+		if _, err := c.Session(s.t.Context()); err != nil {
+			s.t.Error(err)
+		}
+		s.want(0, "starling cert client --renew shop; starling cert revoke --old shop")
+	}
+}
+
 // consoleSignsIn signs in with a password and with a token, and out by the button and by revocation.
 func consoleSignsIn(b *browser) {
 	s, addr, _, _ := secureNode(b.t)
@@ -184,7 +210,7 @@ func consoleSignsIn(b *browser) {
 	b.inspect("keys-only")
 	s.want(0, "starling token revoke $(cat token)")
 	b.click("#read")
-	b.see("the form, and no value", text(".refusal", "revoked")+" && !document.querySelector('#value')")
+	b.see("the form, and no value", text(".refusal", "has ended")+" && !document.querySelector('#value')")
 	b.wantQuiet("401", "certificate")
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/cmd/internal/diagnosis"
+	"starling/config"
 	"starling/config/certs"
 	"starling/coordinator/access"
 	"starling/coordinator/access/registry"
@@ -32,6 +34,11 @@ const (
 	settleTime = 5 * time.Second
 )
 
+// CheckSecurity says why a node would refuse to start for its exposure or its certificate files.
+func CheckSecurity(cfg config.Config) error {
+	return (&Node{cfg: cfg, log: slog.New(slog.DiscardHandler)}).loadCerts()
+}
+
 // loadCerts reads the node's certificate, which decides its name unless a setting does.
 func (n *Node) loadCerts() (err error) {
 	cfg := &n.cfg
@@ -43,7 +50,7 @@ func (n *Node) loadCerts() (err error) {
 		o.Name = cfg.Name
 	}
 	if n.certs, err = certs.Load(o); err != nil {
-		return fmt.Errorf("node: certs_dir must hold a node's ca.crt, tls.crt and tls.key, as starling cert node writes them: %w", err)
+		return fmt.Errorf("node: certs_dir must hold a node's ca.crt, tls.crt and tls.key: %w", err)
 	}
 	cfg.Name = n.certs.Name()
 	cert := n.certs.Certificate()
@@ -56,7 +63,7 @@ func (n *Node) loadCerts() (err error) {
 	}
 	hosts := slices.DeleteFunc(certs.Hosts(cert), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, port)) })
 	if cfg.IsSet("advertise_http") || len(hosts) == 0 {
-		return fmt.Errorf("node: clients are told to reach this node at %s, but its certificate is only for %q: get one for that host too, or set advertise_http to one of these",
+		return fmt.Errorf("node: clients are told to reach this node at %s, which is not among its certificate's subject alternative names, %q: get a certificate that has it, or set advertise_http to one that it has",
 			host, certs.Hosts(cert))
 	}
 	cfg.AdvertiseHTTP = net.JoinHostPort(hosts[0], port)
@@ -120,7 +127,7 @@ func (n *Node) obey(known *registry.Registry) {
 // admitPeer binds certificates to members: only that of a member's name speaks as the member.
 // An ID that the map does not know is a node that is joining.
 func (n *Node) admitPeer(peer *certs.Peer, id [16]byte) error {
-	if access.Revoked(n.guard.Registry(), peer) {
+	if n.guard.Revoked(peer) {
 		return fmt.Errorf("the certificate of %s was revoked", peer)
 	}
 	if m, known := n.knownMap().Member(id); known && !peer.IsNode(m.Name) {
@@ -131,6 +138,20 @@ func (n *Node) admitPeer(peer *certs.Peer, id [16]byte) error {
 
 func (n *Node) refusedPeer(from net.Addr, peer *certs.Peer, why error) {
 	n.guard.RefusePeer(access.Caller{From: from.String(), Action: "connect to the node port"}, peer, why)
+}
+
+// rejected reports whether members refuse this node, and none accepts it. Unlike a partition
+// that does not heal by itself, so clients had better go elsewhere.
+func (n *Node) rejected() (by bool) {
+	for _, id := range n.otherMembers() {
+		switch n.observer.Link(id).State {
+		case diagnosis.Reached:
+			return false
+		case diagnosis.Rejecting:
+			by = true
+		}
+	}
+	return by
 }
 
 // checkName refuses a start after which this node's name in the map would not be that of its
@@ -236,7 +257,7 @@ func (r recovery) apply(c *registry.Change) {
 // certificates.
 func Recover(ctx context.Context, dataDir, user string) (token *client.Token, done bool, err error) {
 	if _, err := os.Stat(filepath.Join(dataDir, "LOCK")); err != nil {
-		return nil, false, fmt.Errorf("node: %s must be the data directory of a node, and you its owner: %w", dataDir, err)
+		return nil, false, fmt.Errorf("node: --data-dir must be the data directory of a node, and you its owner: %w", err)
 	}
 	secret, kept := access.NewSecret(recoveryLifetime)
 	token = &client.Token{ID: kept.ID, User: user, Secret: secret, Created: client.Time{Time: time.Now()}, Expires: client.Time{Time: kept.Expires}}

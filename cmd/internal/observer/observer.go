@@ -235,6 +235,10 @@ func stateOf(err error) diagnosis.LinkState {
 	switch {
 	case errors.Is(err, rpc.ErrWrongNode), errors.Is(err, rpc.ErrWrongCluster):
 		return diagnosis.Usurped
+	case errors.Is(err, rpc.ErrRefused):
+		return diagnosis.Untrusted
+	case errors.Is(err, rpc.ErrRejected):
+		return diagnosis.Rejecting
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return diagnosis.Refused
 	case errors.Is(err, rpc.ErrUnreachable):

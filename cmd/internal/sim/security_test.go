@@ -187,6 +187,10 @@ func TestRotationsUnderLoad(t *testing.T) {
 		step(func() { c.renew(2) })
 		step(func() { must(c.admin(1).RevokeCertificate(ctx, old)) })
 
+		if log := string(must(os.ReadFile(c.audit))); strings.Contains(log, "refused") {
+			t.Errorf("a connection has outlived its certificate:\n%s", log)
+		}
+
 		before := must(c.admin(3).GossipKeys(ctx)).Keys[0].ID
 		step(func() { must(c.admin(2).RotateGossipKey(ctx)) })
 		if keys := must(c.admin(3).GossipKeys(ctx)).Keys; len(keys) != 1 || keys[0].ID == before {
@@ -224,9 +228,9 @@ func TestMembersThatWereAwayCatchUp(t *testing.T) {
 		c.net.cut(link{ip(3), ip(1)}, link{ip(1), ip(3)}, link{ip(3), ip(2)}, link{ip(2), ip(3)})
 		must(admin.RotateGossipKey(ctx))
 		must(admin.RemoveUser(ctx, "app"))
-		later := c.token(3).Secret // which does not know of that
-		time.Sleep(15 * time.Second)
-		if apart, together := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds, must(admin.Session(ctx)).AgeSeconds; apart < 15 || together > 3 {
+		later := c.token(3).Secret  // which does not know of that
+		time.Sleep(2 * time.Minute) // by which time each side holds the other for dead
+		if apart, together := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds, must(admin.Session(ctx)).AgeSeconds; apart < 120 || together > 3 {
 			t.Errorf("the node that is cut off says that its knowledge is %d s old, and another %d s", apart, together)
 		}
 		c.net.heal()
@@ -247,6 +251,30 @@ func TestMembersThatWereAwayCatchUp(t *testing.T) {
 		c.Kill(3)
 		c.Start(3, append(c.at(3, certs.Require), "STARLING_REPLACE=n3")...)
 		c.await("the new n3 gossips", func() error { return c.connected(third, 3) })
+	})
+}
+
+func TestARevokedNodeIsOut(t *testing.T) {
+	withCA(t, certs.Require, func(t *testing.T, c *closed) {
+		ctx, admin := t.Context(), c.admin(1)
+		c.Stop(2)
+		must(admin.RevokeCertificate(ctx, certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
+		planted := c.token(3).Secret
+		c.Start(2, c.at(2, certs.Require)...) // which has not heard of the revocation
+		time.Sleep(10 * time.Second)
+		if got := status(c.client(c.ca.Dir, planted, 1).Session(ctx)); got != 401 {
+			t.Errorf("a token that the revoked node has made gets %d at another", got)
+		}
+		for _, i := range []int{1, 3} {
+			if f := must(c.admin(i).Health(ctx)).Findings[0]; f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is refused") {
+				t.Errorf("n%d finds: %s", i, f.Summary)
+			}
+		}
+		if c.members[3].node.Ready() == nil {
+			t.Error("the revoked node is ready")
+		}
+		c.renew(3)
+		c.await("it is back with a new certificate", c.members[3].node.Ready)
 	})
 }
 

@@ -38,7 +38,7 @@ func fail(kind error, format string, args ...any) error {
 const (
 	maxGrants    = 256 // each request walks them
 	maxNoteBytes = 128
-	// maxSessions bounds those that are remembered, so that signing in cannot fill the registry.
+	// maxSessions bounds those of one password or token, so that signing in cannot fill the registry.
 	maxSessions = 256
 )
 
@@ -199,9 +199,9 @@ func (c *Change) AddToken(user string, token Credential, note string) {
 // AddSession opens a session that ends when the password or token does, at the latest. parent
 // is that record as it was when it was verified.
 func (c *Change) AddSession(parent Record, session Credential) {
-	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return c.before.Owner(r) != parent.Parent.Name })
+	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return r.Parent != parent.Key })
 	if len(others) >= maxSessions {
-		c.refuse(ErrConflict, "%s has signed in %d times within a week, which is the limit: programs should send a token instead", parent.Parent.Name, maxSessions)
+		c.refuse(ErrConflict, "%s has signed in %d times within a week with this password or token, which is the limit: use a new one", parent.Parent.Name, maxSessions)
 	}
 	r := c.under(parent, Key{Session, session.ID})
 	if r.ExpiresMS = session.Expires.UnixMilli(); parent.ExpiresMS != 0 {
@@ -213,7 +213,7 @@ func (c *Change) AddSession(parent Record, session Credential) {
 // End revokes a token or a session.
 func (c *Change) End(key Key) {
 	if !c.before.Has(key) {
-		c.refuse(ErrNotFound, "there is no token with this ID: starling token ls lists them")
+		c.refuse(ErrNotFound, "this node knows no token with this ID: starling token ls lists them, and one that was made across a partition ends with its user")
 	}
 	c.revoke(c.get(key))
 }

@@ -178,10 +178,9 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 	return next
 }
 
-// orphaned reports whether a record belongs to a generation of a user that has ended. Sessions
-// wait for their expiry instead: their parents may be forgotten, and users never are.
+// orphaned reports whether a record belongs to a generation of its parent that has ended.
 func (r *Registry) orphaned(record Record) bool {
-	return record.Parent.Kind == User && record.Generation < r.Get(record.Parent).Current()
+	return record.Generation < r.Get(record.Parent).Current()
 }
 
 // Get returns a record; of an unknown one only the Key is set.

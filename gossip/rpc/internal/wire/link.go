@@ -153,6 +153,10 @@ func (l *link) prefaces(dialled bool, secure func() error) error {
 	}
 	var err error
 	if l.peer, err = ReadPreface(l.stream); err != nil {
+		// In TLS 1.3 the caller's handshake is over before the other end has judged its certificate.
+		if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+			return fmt.Errorf("%w: %w", ErrRejected, err)
+		}
 		return err
 	}
 	if err := l.vet(); err != nil {

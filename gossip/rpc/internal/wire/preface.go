@@ -3,7 +3,6 @@ package wire
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -98,9 +97,9 @@ func checkMagic(b []byte) error {
 	case string(b) == magic:
 		return nil
 	case string(b) == magicNeedsTLS:
-		return errors.New("wire: the peer requires TLS: give this node a certificate (certs_dir), with security set to prefer or require")
+		return fmt.Errorf("%w, for it requires TLS: give this node a certificate (certs_dir), with security set to prefer or require", ErrRejected)
 	case string(b) == magicRefused:
-		return errors.New("wire: the peer refuses this node's certificate, which is revoked or is another member's: its audit log says which")
+		return fmt.Errorf("%w's certificate, which is revoked or is another member's: its audit log says which", ErrRejected)
 	case bytes.HasPrefix(b, []byte("\x16\x03")):
 		return errNoTLS
 	case bytes.HasPrefix(b, []byte("HTTP/")):

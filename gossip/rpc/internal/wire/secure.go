@@ -13,6 +13,9 @@ import (
 // ErrRefused is why a peer may not talk to this node: it has not proven who it is.
 var ErrRefused = errors.New("wire: peer is not authenticated")
 
+// ErrRejected is the other side of ErrRefused: the peer does not accept this node.
+var ErrRejected = errors.New("wire: the peer refuses this node")
+
 // phaseOutTime is how long a connection that was taken out of the pool still accepts calls:
 // somebody may have got it a moment before.
 const phaseOutTime = time.Second
@@ -93,8 +96,8 @@ func (s *Server) Review() {
 			continue
 		}
 		if err := c.vet(); err != nil {
-			s.opts.Refused(c.nc.RemoteAddr(), c.cert, err)
 			c.fail(err)
+			s.opts.Refused(c.nc.RemoteAddr(), c.cert, err)
 		}
 	}
 }

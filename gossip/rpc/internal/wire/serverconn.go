@@ -7,6 +7,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"starling/config/certs"
 )
 
 // serverConn is the answering end of a connection.
@@ -39,8 +41,8 @@ func (c *serverConn) serve(ctx context.Context) {
 			c.opts.Refused(c.nc.RemoteAddr(), c.cert, err)
 			return
 		}
-		level := log.Warn
-		if errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMistaken) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
+		level, stranger := log.Warn, c.cert == nil && c.opts.Certs.Level() == certs.Require
+		if stranger || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMistaken) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
 			level = log.Debug // a port check, Mistaken has heard of it, or we are stopping
 		}
 		level("rpc: connection refused", "error", err)
