@@ -124,7 +124,7 @@ var fields = []field{
 	bind("max_siblings", "100", number[int](1, 1000), func(c *Config) *int { return &c.MaxSiblings },
 		"Maximum siblings of one key. A put that would exceed it is refused with 409."),
 	bind("cache_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.CacheBytes },
-		"Memory for the store's blocks and memtables. At least half of it is for blocks."),
+		"Memory for the store's caches and memtables. At least half of it is for the caches."),
 	bind("free_floor_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.FreeFloorBytes },
 		"Free disk space below which new values are refused with 507. Deletes are accepted down to a quarter of it, or 64MiB if that is less."),
 

@@ -145,11 +145,11 @@ func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
 	slices.Sort(held)
 	held = slices.Compact(held)
 	for _, n := range held {
-		s.stripes[n].mu.Lock()
+		s.stripes[n].lockRows()
 	}
 	return func() {
 		for _, n := range held {
-			s.stripes[n].mu.Unlock()
+			s.stripes[n].unlockRows()
 		}
 	}
 }

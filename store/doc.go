@@ -111,6 +111,9 @@
 //     are all that have returned.
 //  13. The writes of hints to a partition are counted in the same way, so before
 //     DropHint can take a hint away.
+//  14. A stripe's row cache answers what the engine would, or nothing. It is silent
+//     from before a commit that changes data rows until it has been told of the
+//     result, and it takes a row from a reader only if no commit overlapped the read.
 //
 // # An actor and a purged key
 //

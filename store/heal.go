@@ -81,11 +81,11 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 // lockAll takes the locks of all keys. It returns what gives them back.
 func (s *Store) lockAll() (unlock func()) {
 	for i := range s.stripes {
-		s.stripes[i].mu.Lock()
+		s.stripes[i].lockRows()
 	}
 	return func() {
 		for i := range s.stripes {
-			s.stripes[i].mu.Unlock()
+			s.stripes[i].unlockRows()
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -153,7 +154,7 @@ func foreign(actor version.Actor, seq uint64, value string) object.Object {
 	}
 }
 
-// checkPartition checks invariants 2, 11 and 12: the leaves of a partition, and
+// checkPartition checks invariants 2, 11, 12 and 14: the leaves of a partition, and
 // its root, are the sums over its objects, its index rows name its keys, and its
 // candidates and counts are those of its objects. It returns the objects.
 func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]object.Object {
@@ -166,6 +167,9 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 			t.Fatal(err)
 		}
 		objects[e.Ref] = e.Object
+		if got := mustGet(t, s, e.Ref); !bytes.Equal(got.Append(nil), e.Object.Append(nil)) {
+			t.Errorf("%v: Get returns %+v, but the row holds %+v", e.Ref, got, e.Object)
+		}
 		leaf := leafOf(nameHash(appendDataKey(nil, e.Ref)))
 		want[leaf] = want[leaf].Plus(merkle.Node{Sum: e.Object.Hash(e.Ref.Bucket, e.Ref.Key), Keys: 1})
 		keys[leaf] = append(keys[leaf], e.Ref)

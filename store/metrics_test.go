@@ -70,7 +70,7 @@ func TestMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustGet(t, s, testRef(1, "k"))
-	mustGet(t, s, testRef(1, "k"))
+	mustGet(t, s, testRef(2, "k")) // another row of the same block
 	s.counts.stallBegins()
 	s.space.note(ErrDiskFull)
 	now := scrape(t, r)

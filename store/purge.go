@@ -47,7 +47,7 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (gone bool, wait func() error
 	change := countData(b, r, object.Object{})
 	_ = b.Delete(r.key, nil) // fails for indexed batches alone
 	s.actors.purged(r.key, ref.Partition, r.old.Vector)
-	s.states.of(ref.Partition).begin()
+	s.announce(r)
 	seq := s.applyLazily(b)
 	s.applied(r, seq, change)
 	s.garbage.add(ref.Partition, int64(r.old.size))

@@ -37,7 +37,8 @@ func (s *Store) checkRef(ref object.Ref, hash uint64) error {
 type stored struct {
 	object.Object           // values share memory with the engine until close
 	size          int       // of the row's value; 0: there is no row
-	closer        io.Closer // nil if there is no row
+	value         []byte    // of the row, if it is in the engine's memory
+	closer        io.Closer // nil if nothing is in the engine's memory
 }
 
 // close gives the engine its memory back.
@@ -69,7 +70,29 @@ func (s *Store) load(key []byte) (stored, error) {
 	if err != nil {
 		return stored{}, errors.Join(err, it.Close())
 	}
-	return stored{o, len(b), it}, nil
+	return stored{o, len(b), b, it}, nil
+}
+
+// loadData is load for a data row, which may be cached. hash is that of its name.
+func (s *Store) loadData(key []byte, hash uint64) (o stored, gen generation, err error) {
+	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
+	if value != nil {
+		o.size = len(value)
+		o.Object, err = decode(value)
+	} else {
+		o, err = s.load(key)
+	}
+	return o, gen, s.lost(partitionOf(key), err)
+}
+
+// detach closes o and returns its object, with values that are not the engine's.
+func (o *stored) detach() (object.Object, error) {
+	if o.closer != nil {
+		for i := range o.Siblings {
+			o.Siblings[i].Value = cloneValue(o.Siblings[i].Value)
+		}
+	}
+	return o.Object, o.close()
 }
 
 // read reads the object under a row's key, with values of its own. found tells
@@ -79,10 +102,8 @@ func (s *Store) read(key []byte) (o object.Object, found bool, err error) {
 	if err != nil {
 		return object.Object{}, false, err
 	}
-	for i := range r.Siblings {
-		r.Siblings[i].Value = cloneValue(r.Siblings[i].Value)
-	}
-	return r.Object, r.size > 0, r.close()
+	o, err = r.detach()
+	return o, r.size > 0, err
 }
 
 // decode reads an object out of a row's value.
@@ -96,7 +117,7 @@ func decode(b []byte) (object.Object, error) {
 
 // Get reads the object of a key; that of a key never heard of is the zero
 // object. Rows that cannot be read are [ErrCorrupt] or another error, never an
-// absent object.
+// absent object. The values may be shared with other readers and must not be changed.
 func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if !s.gate.enter() {
 		return object.Object{}, ErrClosed
@@ -105,11 +126,19 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	r := rows.Get().(*row)
 	defer rows.Put(r)
 	r.key = appendDataKey(r.key[:0], ref)
-	if err := s.checkRef(ref, nameHash(r.key)); err != nil {
+	hash := nameHash(r.key)
+	if err := s.checkRef(ref, hash); err != nil {
 		return object.Object{}, err
 	}
-	o, _, err := s.read(r.key)
-	return o, s.lost(ref.Partition, err)
+	o, gen, err := s.loadData(r.key, hash)
+	if err != nil {
+		return object.Object{}, err
+	}
+	if o.value != nil {
+		cache := &s.stripes[hash%stripeCount].cache
+		cache.fill(hash, cache.copyOf(r.key, o.value), gen)
+	}
+	return o.detach()
 }
 
 // Scan ranges over the objects of a partition in the order of bucket, then

@@ -87,6 +87,9 @@ func Open(o Options) (*Store, error) {
 		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
 		held: make(map[uint32]tenancy), hinted: make(map[uint64]version.Dot), purgeServer: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
+	for i := range s.stripes {
+		s.stripes[i].cache.limit = int(o.CacheBytes / rowCacheShare / stripeCount)
+	}
 	if err := s.lockDir(); err != nil {
 		cancel()
 		return nil, err
@@ -392,7 +395,7 @@ const engineFormat = pebble.FormatTableFormatV6
 func (s *Store) engineOptions() *pebble.Options {
 	compactions := newScheduler()
 	o := &pebble.Options{
-		Cache:                       pebble.NewCache(s.opts.CacheBytes),
+		Cache:                       pebble.NewCache(s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare),
 		FS:                          s.opts.FS,
 		Lock:                        s.dir,
 		FormatMajorVersion:          engineFormat,

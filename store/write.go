@@ -20,8 +20,20 @@ const stripeCount = 1024
 type stripe struct {
 	mu sync.Mutex
 	// last is the engine's sequence number of the last commit under mu.
-	last uint64
-	_    [48]byte // a cache line of its own
+	last  uint64
+	cache rowCache
+	_     [8]byte // a cache line of its own
+}
+
+// lockRows locks the stripe for a change to any of its rows.
+func (s *stripe) lockRows() {
+	s.mu.Lock()
+	s.cache.begin()
+}
+
+func (s *stripe) unlockRows() {
+	s.cache.endAll()
+	s.mu.Unlock()
 }
 
 // row is a data row or a hint row under its key's lock, with the object that
@@ -33,6 +45,7 @@ type row struct {
 	hash   uint64            // of the name
 	stripe *stripe
 	old    stored
+	next   cachedRow // for the cache, once the batch is applied
 }
 
 // hint reports whether r is a hint row.
@@ -69,11 +82,12 @@ func (s *Store) lockRow(r *row, hash uint64) (*row, error) {
 	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
 	err := s.checkRef(r.ref, hash)
-	if err == nil {
+	switch {
+	case err != nil:
+	case r.hint():
 		r.old, err = s.load(r.key)
-		if !r.hint() {
-			err = s.lost(r.ref.Partition, err)
-		}
+	default:
+		r.old, _, err = s.loadData(r.key, hash)
 	}
 	if err != nil {
 		s.release(r)
@@ -100,6 +114,9 @@ func (r *row) free() {
 // own is o with every value that it has from the stored object copied out of
 // the engine's memory.
 func (r *row) own(o object.Object) object.Object {
+	if r.old.closer == nil {
+		return o
+	}
 	old := r.old.Siblings
 	for i := range o.Siblings {
 		sib := &o.Siblings[i]
@@ -342,8 +359,19 @@ func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, 
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
 	filled(op, next.Append(op.Value[:0]), size)
-	s.states.of(r.ref.Partition).begin()
+	if !r.hint() && r.old.size > 0 { // keys that are written only once must not displace others
+		r.next = r.stripe.cache.copyOf(r.key, op.Value)
+	}
+	s.announce(r)
 	return b, size, change, nil
+}
+
+// announce precedes the commit of a batch that changes a row; applied must follow it.
+func (s *Store) announce(r *row) {
+	s.states.of(r.ref.Partition).begin()
+	if !r.hint() {
+		r.stripe.cache.begin()
+	}
 }
 
 // applied takes note that the batch which changes a row, announced to its
@@ -356,6 +384,8 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 	hintWrites := uint64(0)
 	if r.hint() {
 		hintWrites = 1
+	} else {
+		r.stripe.cache.end(r.hash, r.next)
 	}
 	s.states.of(r.ref.Partition).end(change, hintWrites)
 }

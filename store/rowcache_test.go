@@ -1,0 +1,121 @@
+package store
+
+import (
+	"bytes"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// Every order of a reader's get (g) and fill (f) and a writer's begin (b) and end (e).
+func TestRowCacheTakesNoRowThatMayHaveChanged(t *testing.T) {
+	k := []byte("k")
+	for steps, cached := range map[string]bool{
+		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false, "gbef": false, "bgf": false, "bgfe": false, "bgef": false,
+	} {
+		c := rowCache{limit: 1 << 10}
+		var gen generation
+		for _, step := range steps {
+			switch step {
+			case 'g':
+				_, gen = c.get(1, k)
+			case 'f':
+				c.fill(1, c.copyOf(k, []byte("v")), gen)
+			case 'b':
+				c.begin()
+			case 'e':
+				c.end(1, cachedRow{})
+			}
+		}
+		if v, _ := c.get(1, k); (v != nil) != cached {
+			t.Errorf("after %s the cache has %q", steps, v)
+		}
+		if v, _ := c.get(1, []byte("other")); v != nil {
+			t.Errorf("after %s another key with the same hash has %q", steps, v)
+		}
+	}
+}
+
+func TestRowCacheIsBounded(t *testing.T) {
+	c := rowCache{limit: 4 << 10}
+	for i := range 2000 {
+		c.fill(uint64(i%50), c.copyOf([]byte("k"), make([]byte, i*37%5000)), 0)
+		held := 0
+		for _, r := range c.rows {
+			held += r.cost()
+		}
+		if held != c.bytes || held > c.limit {
+			t.Fatalf("it holds %d bytes and counts %d; the limit is %d", held, c.bytes, c.limit)
+		}
+	}
+}
+
+func TestEveryChangeReachesTheRowCache(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	carryOn := func(int) error { return nil }
+	var ref object.Ref
+	var old object.Object
+	put := func(size int) error {
+		_, err := s.Put(ref, old.Vector, object.Sibling{Value: make([]byte, size)})
+		return err
+	}
+	for name, change := range map[string]func() error{
+		"put":            func() error { return put(1) },
+		"large put":      func() error { return put(64 << 10) },
+		"merge":          func() error { _, err := s.Merge(ref, foreign(8, 1, "x")); return err },
+		"prune":          func() error { _, _, err := s.Prune(ref, version.Vector{{Actor: 7, Seq: 1}}); return err },
+		"purge":          func() error { _, _, err := s.Purge(ref, old.Hash(ref.Bucket, ref.Key)); return err },
+		"expiry":         func() error { return s.DropExpired(2000, carryOn) },
+		"drop bucket":    func() error { return s.DropBucket(ref.Partition, ref.Bucket, carryOn) },
+		"drop partition": func() error { return s.DropPartition(ref.Partition) },
+	} {
+		ref = testRef(1, name)
+		seen := mustMerge(t, s, ref, foreign(7, 1, "first")).Object.Vector
+		if _, err := s.Put(ref, seen, object.Sibling{Value: []byte(strings.Repeat("v", 200)), ExpiresMS: 1000}); err != nil {
+			t.Fatal(err)
+		}
+		old = mustGet(t, s, ref)
+		if again := mustGet(t, s, ref); &again.Siblings[0].Value[0] != &old.Siblings[0].Value[0] {
+			t.Fatalf("%s: the row is not cached", name)
+		}
+		if err := change(); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		want, _, err := s.read(appendDataKey(nil, ref))
+		if err != nil || bytes.Equal(want.Append(nil), old.Append(nil)) {
+			t.Fatalf("%s did not change the row: %v", name, err)
+		}
+		if got := mustGet(t, s, ref); !bytes.Equal(got.Append(nil), want.Append(nil)) {
+			t.Errorf("after %s Get returns %+v, but the row holds %+v", name, got, want)
+		}
+	}
+}
+
+// Anti-entropy reads the engine first and then calls Get, which must not be behind it.
+func TestGetIsNeverBehindTheEngine(t *testing.T) {
+	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	var done atomic.Bool
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer done.Store(true)
+	readers.Go(func() {
+		for !done.Load() {
+			before, _, _ := s.read(appendDataKey(nil, ref))
+			if got, err := s.Get(ref); err != nil || got.Vector.Max(7) < before.Vector.Max(7) {
+				t.Errorf("Get returns %v, %v after the engine had %v", got.Vector, err, before.Vector)
+				return
+			}
+		}
+	})
+	for seq := range uint64(1000) {
+		if _, err := s.Merge(ref, foreign(7, seq+1, "v")); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
