@@ -328,5 +328,5 @@ func (s *Store) visitRange(start, end []byte, visit func(key, value []byte) erro
 	if err == nil {
 		err = visitAll(it, visit)
 	}
-	return wrap("reading rows beside a damaged part", err)
+	return wrap("reading a range of rows", err)
 }

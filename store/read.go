@@ -73,14 +73,18 @@ func (s *Store) load(key []byte) (stored, error) {
 	return stored{o, len(b), b, it}, nil
 }
 
-// loadData is load for a data row, which may be cached. hash is that of its name.
+// loadData is load for a data row, which may be cached or known to be absent.
+// hash is that of its name.
 func (s *Store) loadData(key []byte, hash uint64) (o stored, gen generation, err error) {
 	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
-	if value != nil {
+	switch {
+	case value != nil:
 		o.size = len(value)
 		o.Object, err = decode(value)
-	} else {
-		o, err = s.load(key)
+	case gen.changing() || !s.filter.excludes(hash): // the filter hears of a key after its commit
+		if o, err = s.load(key); o.size == 0 && !gen.changing() {
+			s.filter.missed()
+		}
 	}
 	return o, gen, s.lost(partitionOf(key), err)
 }

@@ -44,6 +44,7 @@ type Store struct {
 
 	gate    *gate
 	stripes [stripeCount]stripe
+	filter  *keyFilter
 	actors  actors
 	recent  *recent
 	hints   *hints
@@ -80,7 +81,7 @@ func Open(o Options) (*Store, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Store{
-		opts: o, log: o.Logger, gate: newGate(), cancel: cancel,
+		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
 	s.actors = actors{
@@ -133,6 +134,7 @@ func (s *Store) start(ctx context.Context) error {
 	s.tasks.Go(s.space.run)
 	s.tasks.Go(func() { s.reclaim(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
+	s.tasks.Go(func() { s.keepFilter(ctx) })
 	if s.opts.Durability == Interval {
 		s.tasks.Go(func() { s.syncEvery(ctx) })
 	}
@@ -395,7 +397,7 @@ const engineFormat = pebble.FormatTableFormatV6
 func (s *Store) engineOptions() *pebble.Options {
 	compactions := newScheduler()
 	o := &pebble.Options{
-		Cache:                       pebble.NewCache(s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare),
+		Cache:                       pebble.NewCache(s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare - s.opts.CacheBytes/filterShare),
 		FS:                          s.opts.FS,
 		Lock:                        s.dir,
 		FormatMajorVersion:          engineFormat,

@@ -385,6 +385,9 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 	if r.hint() {
 		hintWrites = 1
 	} else {
+		if r.old.size == 0 {
+			s.filter.add(r.hash)
+		}
 		r.stripe.cache.end(r.hash, r.next)
 	}
 	s.states.of(r.ref.Partition).end(change, hintWrites)
