@@ -104,6 +104,8 @@ type Config struct {
 	TraceEndpoint string
 	TraceRatio    float64
 
+	// HugePages asks the kernel to back the heap with huge pages.
+	HugePages bool
 	// ProfilesEnabled serves profiles of the process under /debug/pprof/.
 	ProfilesEnabled bool
 	LogLevel        slog.Level

@@ -125,6 +125,8 @@ var fields = []field{
 		"Maximum siblings of one key. A put that would exceed it is refused with 409."),
 	bind("cache_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.CacheBytes },
 		"Memory for the store's caches and memtables. At least half of it is for the caches."),
+	bind("huge_pages", "true", boolean(), func(c *Config) *bool { return &c.HugePages },
+		"Whether to ask Linux for transparent huge pages, which make requests cheaper. Ignored if GOMEMLIMIT is set."),
 	bind("free_floor_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.FreeFloorBytes },
 		"Free disk space below which new values are refused with 507. Deletes are accepted down to a quarter of it, or 64MiB if that is less."),
 

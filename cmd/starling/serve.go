@@ -62,6 +62,12 @@ func serve(ctx context.Context, cfg config.Config, logs io.Writer) error {
 	if len(cfg.Ignored) > 0 {
 		log.Warn("variables that are no settings are ignored", "names", cfg.Ignored)
 	}
+	if cfg.HugePages {
+		// The collector lets the heap grow to twice what is in use.
+		if err := useHugePages(2*cfg.CacheBytes + 128<<20); err != nil {
+			log.Debug("not asking for huge pages", "reason", err)
+		}
+	}
 	n, err := node.New(node.Options{Config: cfg, Version: version(), Logger: log})
 	if err != nil {
 		return err

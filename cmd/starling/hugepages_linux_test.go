@@ -1,0 +1,18 @@
+package main
+
+import (
+	"math"
+	"runtime/debug"
+	"testing"
+)
+
+// A cache that is larger than the machine must not keep a node from starting.
+func TestHugePagesAreNotAskedForBeyondLimits(t *testing.T) {
+	if useHugePages(math.MaxInt/4) == nil && math.MaxInt > math.MaxInt32 {
+		t.Error("exabytes were mapped")
+	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(1 << 40))
+	if useHugePages(4<<20) == nil {
+		t.Error("huge pages were asked for under a memory limit")
+	}
+}
