@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/cmd/internal/node"
+	"starling/cmd/internal/socket"
 	"starling/config"
 )
 
@@ -68,7 +69,8 @@ func serve(ctx context.Context, cfg config.Config, logs io.Writer) error {
 			log.Debug("not asking for huge pages", "reason", err)
 		}
 	}
-	n, err := node.New(node.Options{Config: cfg, Version: version(), Logger: log})
+	machine := node.Machine{Listen: socket.Listen, Dial: socket.Dial}
+	n, err := node.New(node.Options{Config: cfg, Machine: machine, Version: version(), Logger: log})
 	if err != nil {
 		return err
 	}

@@ -54,6 +54,7 @@ var rules = map[string]rule{
 	"client":         {},
 
 	"cmd/internal/arrows": {},
+	"cmd/internal/socket": {},
 	"cmd/internal/e2e":    {},
 	"cmd/internal/load":   {may: []string{"client"}},
 	// They do what users of a cluster do.
