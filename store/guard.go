@@ -1,6 +1,8 @@
 package store
 
 import (
+	"bufio"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -16,6 +18,8 @@ const (
 	// engine asks for a whole memtable's worth at once, which an idle store would
 	// keep for nothing.
 	logStep = 1 << 20
+	// logBufferBytes is the most that is kept back of a log file between two syncs.
+	logBufferBytes = 32 << 10
 	// fullTries is how often a write that the engine cannot do without is tried on a full
 	// disk while the store opens or closes. Between two it waits twice for spacePause.
 	fullTries = 50
@@ -108,7 +112,7 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		}
 		return f, err
 	case isLog:
-		return &guardedLog{File: neededFile{f, g}, fs: g}, nil
+		return newBufferedLog(&guardedLog{File: neededFile{f, g}, fs: g}), nil
 	}
 	return neededFile{f, g}, nil
 }
@@ -280,6 +284,37 @@ func (f *guardedLog) SyncTo(length int64) (bool, error) {
 	f.fs.fail("syncing", err)
 	return full, err
 }
+
+// bufferedLog is a log file that is written when it is synced. The engine writes each
+// commit as it arrives, even while it holds the sync back for others to share.
+type bufferedLog struct {
+	vfs.File
+	buf *bufio.Writer
+}
+
+func newBufferedLog(f vfs.File) bufferedLog {
+	return bufferedLog{f, bufio.NewWriterSize(f, logBufferBytes)}
+}
+
+// Write implements vfs.File.
+func (f bufferedLog) Write(p []byte) (int, error) { return f.buf.Write(p) }
+
+// Sync implements vfs.File.
+func (f bufferedLog) Sync() error { return errors.Join(f.buf.Flush(), f.File.Sync()) }
+
+// SyncData implements vfs.File.
+func (f bufferedLog) SyncData() error { return errors.Join(f.buf.Flush(), f.File.SyncData()) }
+
+// SyncTo implements vfs.File.
+func (f bufferedLog) SyncTo(length int64) (bool, error) {
+	if err := f.buf.Flush(); err != nil {
+		return false, err
+	}
+	return f.File.SyncTo(length)
+}
+
+// Close implements vfs.File.
+func (f bufferedLog) Close() error { return errors.Join(f.buf.Flush(), f.File.Close()) }
 
 // guardedDir is the directory of the log files.
 type guardedDir struct {
