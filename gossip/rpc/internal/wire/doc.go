@@ -68,6 +68,6 @@
 // # Coalescing
 //
 // Most of the cost of a small call is in the system calls. A frame is queued;
-// the first to queue starts a flusher, which yields the processor once, so
+// the first to queue starts a flusher, which yields the processor first, so
 // that others can queue theirs, and then writes all that is there in one call.
 package wire

@@ -19,6 +19,9 @@ const (
 	// controlSlackBytes is what pings, cancels and refusals may queue beyond
 	// the bound for messages.
 	controlSlackBytes = 1 << 20
+	// flushYields is how often a flusher yields before it writes: a request passes
+	// through several goroutines on its way here. make bench-versus compares values.
+	flushYields = 4
 	// keptFrames is the longest queue whose slice is kept.
 	keptFrames = 4 << 10
 )
@@ -143,11 +146,14 @@ func (w *writer) progress() (writes, flushers uint64, flushing bool) {
 	return w.writes.Load(), w.flushers, w.flushing
 }
 
-// flush writes until the queue is empty. It yields once first: those that are
-// about to queue a frame then share the write.
+// flush writes until the queue is empty.
 func (w *writer) flush() {
 	defer w.wg.Done()
-	runtime.Gosched()
+	// Goroutines that are about to queue a frame go first, and share the write. With
+	// nothing else to run, a yield returns at once.
+	for range flushYields {
+		runtime.Gosched()
+	}
 	var done []*Buffer
 	doneBytes := 0
 	for {
