@@ -52,8 +52,8 @@ type get struct {
 	session version.Vector
 	nodes   []ring.NodeID
 	core    *quorum.Get
-	events  chan getEvent
-	local   object.Object // this node's copy, with its hash where it has one
+	events  chan *getEvent // with room for every node; few are asked, as a rule
+	local   object.Object  // this node's copy, with its hash where it has one
 	have    uint64
 	causes  []ReplicaError
 	late    bool  // a node could not answer before the deadline
@@ -87,7 +87,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", cfg.R)
 	g.core = quorum.NewGet(cfg)
-	g.events = make(chan getEvent, len(pl.Owners)+maxFallbacks+1)
+	g.events = make(chan *getEvent, len(pl.Owners)+maxFallbacks+1)
 	timeout := g.run(ctx)
 	if g.gone != nil {
 		return GetResult{}, g.gone
@@ -218,13 +218,13 @@ func (g *get) askMore(ctx context.Context) {
 			if err == nil && !o.Absent() {
 				g.local, g.have = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
-			g.report(getEvent{i, o, err})
+			g.report(&getEvent{i, o, err})
 			continue
 		}
 		req := ReadRequest{Ref: g.ref, Stamp: g.pl.Stamp, Have: g.have, Hints: hints}
 		if !g.c.tasks.start(1) {
 			endSpan(span, rpc.ErrNotReady)
-			g.report(getEvent{node: i, err: rpc.ErrNotReady})
+			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
 			continue
 		}
 		to, local := g.nodes[i], g.local // the list of nodes may grow meanwhile
@@ -256,7 +256,7 @@ func (g *get) startRead(i int) (span *trace.Span) {
 }
 
 // read asks one peer; local is the copy that req.Have is the hash of.
-func (g *get) read(ctx context.Context, node int, to ring.NodeID, req ReadRequest, local object.Object) getEvent {
+func (g *get) read(ctx context.Context, node int, to ring.NodeID, req ReadRequest, local object.Object) *getEvent {
 	var reply ReadReply
 	err := g.c.placed(ctx, to, opRead, req.Ref, req.Stamp, func() (err error) {
 		reply, err = g.c.sendRead(ctx, to, req)
@@ -265,10 +265,10 @@ func (g *get) read(ctx context.Context, node int, to ring.NodeID, req ReadReques
 	if err == nil && reply.Same {
 		reply.Object = local
 	}
-	return getEvent{node, reply.Object, err}
+	return &getEvent{node, reply.Object, err}
 }
 
-func (g *get) report(e getEvent) {
+func (g *get) report(e *getEvent) {
 	if e.err == nil {
 		g.core.Reply(e.node, e.copy)
 		return

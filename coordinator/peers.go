@@ -64,9 +64,9 @@ func (c *Coordinator) forgetPeers(members []ring.NodeID) {
 
 // outcomeOf says what an error of a call tells about the peer.
 func outcomeOf(ctx context.Context, err error) health.Outcome {
-	var q *QuorumError
+	_, others := errors.AsType[*QuorumError](err)
 	switch {
-	case err == nil, errors.As(err, &q): // other nodes failed the peer
+	case err == nil, others: // other nodes failed the peer
 		return health.OK
 	case ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
 		return health.Expired

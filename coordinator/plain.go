@@ -222,8 +222,7 @@ func (c *Coordinator) settled(ctx context.Context, req PutRequest) PutRequest {
 // localFault says whether a replica cannot write for a reason of its own: its disk
 // is full or damaged. Another owner can.
 func localFault(err error) bool {
-	var q *QuorumError
-	if err == nil || errors.As(err, &q) {
+	if _, others := errors.AsType[*QuorumError](err); err == nil || others {
 		return false
 	}
 	for _, e := range append(sameEverywhere, replica.ErrStaleRing, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, rpc.ErrUnknown, context.DeadlineExceeded, context.Canceled) {

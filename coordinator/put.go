@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"starling/coordinator/quorum"
@@ -48,6 +49,8 @@ type put struct {
 	self       int // the replica that this node is, or stands in for
 	asFallback bool
 	span       *trace.Span // of the request; set by run
+
+	begun, ended atomic.Int32 // tasks, one for each replica
 
 	replicas  []ring.NodeID
 	up        []bool        // by replica: usable when the put began
@@ -98,10 +101,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 		return PutResult{}, err
 	}
 	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
-	for i := range p.replicas {
-		p.span.Hold()
-		p.c.tasks.spawn(func() { p.replica(ctx, i, written) })
-	}
+	p.send(ctx, written)
 	timeout := p.collect(ctx)
 	if p.gone != nil {
 		return PutResult{}, p.gone
@@ -112,6 +112,23 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 			MaybeApplied: true, Timeout: timeout, Causes: p.causes}
 	}
 	return p.result(written), nil
+}
+
+// send starts a task for each replica. They go on after the client was answered, until
+// the deadline of ctx.
+func (p *put) send(ctx context.Context, w object.Written) {
+	deadline, _ := ctx.Deadline()
+	copies, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	task := func() {
+		p.replica(copies, int(p.begun.Add(1))-1, w)
+		if int(p.ended.Add(1)) == len(p.replicas) {
+			cancel()
+		}
+	}
+	for range p.replicas {
+		p.span.Hold()
+		p.c.tasks.spawn(task)
+	}
 }
 
 // mint writes this node's copy, unless the put may have been waiting for too
@@ -213,10 +230,6 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 			return
 		}
 	}
-	// The answer to the client must not end the copies still on their way.
-	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
-	defer cancel()
 	if p.up[i] {
 		reply, err := p.c.replicate(ctx, id, ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Alone: p.req.Plain})
 		switch {
