@@ -21,8 +21,20 @@ import (
 type bench struct {
 	*lab.Cluster
 	report
-	home string
-	base int // of the nodes' ports
+	home   string
+	base   int      // of the nodes' ports
+	others []*bench // more clusters, which end with this one
+	// contexts has the latest one of each key that fill wrote, by bucket.
+	contexts map[string][][]byte
+}
+
+// another makes a place for one more cluster of three nodes.
+func (b *bench) another() *bench {
+	n := len(b.others) + 1
+	other := &bench{home: filepath.Join(b.home, fmt.Sprint("other", n)), base: b.base + 30*n}
+	other.Cluster = &lab.Cluster{Script: b.Script, Env: []string{"STARLING_HOME=" + other.home, fmt.Sprint("STARLING_PORT_BASE=", other.base)}}
+	b.others = append(b.others, other)
+	return other
 }
 
 // up starts n nodes with these settings, which go before those of the environment.

@@ -2,7 +2,9 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -12,11 +14,12 @@ import (
 )
 
 // compare has "starling bench compare" measure three nodes that sync every write beside a
-// bare net/http echo server, and print the ratios.
+// bare net/http echo server, and print the ratios. Then it measures what requests cost.
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 	more := f.String("flags", "", "flags of starling bench compare, in one text: \"--rounds 3 --records 1000\"")
+	r := defineRounds(f, 5)
 	return func(ctx context.Context) error {
-		if err := b.up(ctx, 3, "STARLING_DURABILITY=sync"); err != nil {
+		if err := r.ready(ctx, standard(opUpdate), b); err != nil {
 			return err
 		}
 		const binary, valueBytes = "bin/starling", "1024"
@@ -41,6 +44,32 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
 		measure.Stdout, measure.Stderr = os.Stdout, os.Stderr
 		measure.Cancel = func() error { return measure.Process.Signal(syscall.SIGTERM) }
-		return measure.Run()
+		return errors.Join(measure.Run(), b.costs(ctx, r))
 	}
+}
+
+// tailGoal bounds the 99th percentile of the latency at half load, in medians.
+const tailGoal = 5
+
+// costs measures each operation at full load, and at fixed shares of that rate.
+func (b *bench) costs(ctx context.Context, r *rounds) error {
+	b.row("\tLOAD\t%s", turnHeadings)
+	for _, op := range operations {
+		var full float64
+		for _, percent := range []float64{100, 75, 50, 25} {
+			t := standard(op)
+			t.rate = full * percent / 100
+			turns, err := r.inTurns(ctx, contender{b, t})
+			if err != nil {
+				return err
+			}
+			m := medianOf(turns[0])
+			full = cmp.Or(full, m.perSecond)
+			b.row("%s\t%.0f %%\t%v", op, percent, m)
+			if percent == 50 && m.p99 >= tailGoal*m.p50 {
+				b.miss("%s at half load: p99 is %.1f times p50, wanted less than %d", op, m.p99/m.p50, tailGoal)
+			}
+		}
+	}
+	return nil
 }

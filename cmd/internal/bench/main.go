@@ -30,7 +30,10 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
-	{"compare", "three nodes beside a bare echo server", compare},
+	{"compare", "three nodes beside a bare echo server; the cost of a request, and its latency at fixed rates", compare},
+	{"versus", "this tree and other commits, in turns", versus},
+	{"layers", "CPU time and allocations of a request, layer by layer", layers},
+	{"scale", "more keys, more connections, larger values", scale},
 	{"faults", "what clients of the other nodes notice while one node of five fails", faults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "how replicas become equal after a node was away, and at what cost", converge},
@@ -89,6 +92,10 @@ func (b *bench) run(ctx context.Context, measure func(context.Context) error) (e
 	}
 	defer func() {
 		_, downErr := b.Call(context.WithoutCancel(ctx), nil, "down")
+		for _, other := range b.others {
+			_, otherErr := other.Call(context.WithoutCancel(ctx), nil, "down")
+			downErr = errors.Join(downErr, otherErr)
+		}
 		if logs := os.Getenv("KEEP_LOGS"); logs != "" && err != nil {
 			downErr = errors.Join(downErr, b.keepLogs(logs))
 		}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"bufio"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A server that stalls must not lower the number of requests that count as slow.
+func TestScheduleCountsTheWaitBehindASlowRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		plan := schedule{start: time.Now(), length: time.Second, rate: 100}
+		time.Sleep(500 * time.Millisecond)
+		sent, late := 0, 0
+		for from, ok := plan.next(); ok; from, ok = plan.next() {
+			if sent++; time.Since(from) > 0 {
+				late++
+			}
+		}
+		if sent != 100 || late != 50 {
+			t.Errorf("%d requests, %d of them late; want 100 and 50", sent, late)
+		}
+	})
+}
+
+func TestCallerCountsOnlySuccesses(t *testing.T) {
+	const good = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\nEtag: x\r\n\r\n\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n"
+	for _, bad := range []string{"", "HTTP/1.1 300 Multiple Choices\r\n\r\n", "HTTP/1.1 503 Service Unavailable\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nab"} {
+		c := caller{in: bufio.NewReader(strings.NewReader(good + bad))}
+		if first, second, third := c.answer(nil), c.answer(nil), c.answer(nil); first != nil || second != nil || third == nil {
+			t.Errorf("two answers, then %q: %v, %v, %v", bad, first, second, third)
+		}
+	}
+}
+
+func TestSamplesCountForTheInnermostLayer(t *testing.T) {
+	const traces = `Type: samples
+-----------+----
+     bytes:  16
+         7   runtime.mallocgc
+             starling/store.(*Store).Get (inline)
+             starling/coordinator.(*Coordinator).read
+-----------+----
+         2   runtime.schedule
+-----------+----
+`
+	if got := byLayer(traces); !maps.Equal(got, map[string]float64{"store": 7, "runtime": 2}) {
+		t.Error(got)
+	}
+}
