@@ -3,8 +3,6 @@ package store
 import (
 	"bytes"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -100,22 +98,22 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 // Anti-entropy reads the engine first and then calls Get, which must not be behind it.
 func TestGetIsNeverBehindTheEngine(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
-	var done atomic.Bool
-	var readers sync.WaitGroup
-	defer readers.Wait()
-	defer done.Store(true)
-	readers.Go(func() {
-		for !done.Load() {
-			before, _, _ := s.read(appendDataKey(nil, ref))
-			if got, err := s.Get(ref); err != nil || got.Vector.Max(7) < before.Vector.Max(7) {
-				t.Errorf("Get returns %v, %v after the engine had %v", got.Vector, err, before.Vector)
-				return
-			}
-		}
-	})
-	for seq := range uint64(1000) {
-		if _, err := s.Merge(ref, foreign(7, seq+1, "v")); err != nil {
+	if err := s.buildFilter(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for i, value := range []string{"unknown to the filter", "unknown to the cache"} {
+		mustGet(t, s, ref)
+		r, err := s.lock(ref)
+		if err != nil {
 			t.Fatal(err)
 		}
+		if b, _, change, err := s.prepare(r, foreign(7, uint64(i+1), value)); err != nil {
+			t.Error(err)
+		} else {
+			seq := s.applyLazily(b)
+			wantValues(t, mustGet(t, s, ref), value)
+			s.applied(r, seq, change)
+		}
+		s.release(r)
 	}
 }
