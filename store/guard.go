@@ -20,6 +20,8 @@ const (
 	logStep = 1 << 20
 	// logBufferBytes is the most that is kept back of a log file between two syncs.
 	logBufferBytes = 32 << 10
+	// tableBufferBytes is how much of a table is written at a time.
+	tableBufferBytes = 128 << 10
 	// fullTries is how often a write that the engine cannot do without is tried on a full
 	// disk while the store opens or closes. Between two it waits twice for spacePause.
 	fullTries = 50
@@ -61,7 +63,7 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		if err != nil {
 			return nil, err
 		}
-		return &compactedTable{File: f, fs: g}, nil
+		return buffered(&compactedTable{File: f, fs: g}, tableBufferBytes), nil
 	}
 	return g.begin(name, "creating", func() (vfs.File, error) { return g.FS.Create(name, c) })
 }
@@ -92,7 +94,10 @@ func (g *guardedFS) OpenDir(name string) (vfs.File, error) {
 // begin opens a file to be written.
 func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f vfs.File, err error) {
 	if strings.HasSuffix(name, ".sst") {
-		return open()
+		if f, err = open(); err != nil {
+			return nil, err
+		}
+		return buffered(f, tableBufferBytes), nil
 	}
 	number, isLog := g.logNumber(name)
 	err = g.onceThereIsSpace(func() error {
@@ -112,7 +117,7 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		}
 		return f, err
 	case isLog:
-		return newBufferedLog(&guardedLog{File: neededFile{f, g}, fs: g}), nil
+		return buffered(&guardedLog{File: neededFile{f, g}, fs: g}, logBufferBytes), nil
 	}
 	return neededFile{f, g}, nil
 }
@@ -285,28 +290,28 @@ func (f *guardedLog) SyncTo(length int64) (bool, error) {
 	return full, err
 }
 
-// bufferedLog is a log file that is written when it is synced. The engine writes each
-// commit as it arrives, even while it holds the sync back for others to share.
-type bufferedLog struct {
+// bufferedFile gathers writes until it is full or synced. The engine writes each block of a
+// table by itself, and each commit to the log, even while it holds the sync back for others.
+type bufferedFile struct {
 	vfs.File
 	buf *bufio.Writer
 }
 
-func newBufferedLog(f vfs.File) bufferedLog {
-	return bufferedLog{f, bufio.NewWriterSize(f, logBufferBytes)}
+func buffered(f vfs.File, size int) bufferedFile {
+	return bufferedFile{f, bufio.NewWriterSize(f, size)}
 }
 
 // Write implements vfs.File.
-func (f bufferedLog) Write(p []byte) (int, error) { return f.buf.Write(p) }
+func (f bufferedFile) Write(p []byte) (int, error) { return f.buf.Write(p) }
 
 // Sync implements vfs.File.
-func (f bufferedLog) Sync() error { return errors.Join(f.buf.Flush(), f.File.Sync()) }
+func (f bufferedFile) Sync() error { return errors.Join(f.buf.Flush(), f.File.Sync()) }
 
 // SyncData implements vfs.File.
-func (f bufferedLog) SyncData() error { return errors.Join(f.buf.Flush(), f.File.SyncData()) }
+func (f bufferedFile) SyncData() error { return errors.Join(f.buf.Flush(), f.File.SyncData()) }
 
 // SyncTo implements vfs.File.
-func (f bufferedLog) SyncTo(length int64) (bool, error) {
+func (f bufferedFile) SyncTo(length int64) (bool, error) {
 	if err := f.buf.Flush(); err != nil {
 		return false, err
 	}
@@ -314,7 +319,7 @@ func (f bufferedLog) SyncTo(length int64) (bool, error) {
 }
 
 // Close implements vfs.File.
-func (f bufferedLog) Close() error { return errors.Join(f.buf.Flush(), f.File.Close()) }
+func (f bufferedFile) Close() error { return errors.Join(f.buf.Flush(), f.File.Close()) }
 
 // guardedDir is the directory of the log files.
 type guardedDir struct {
