@@ -10,6 +10,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
+	"starling/store/bucket/cell"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -62,6 +63,7 @@ func init() {
 	})
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
 		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: resolve.ErrUnfit, 24: resolve.ErrFuture, 25: resolve.ErrRange,
+		36: cell.ErrWrongKind, 37: cell.ErrNotInteger, 38: cell.ErrOverflow,
 	})
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
 	rpc.SendAs(rpc.ErrInvalid, store.ErrInvalid)
@@ -145,6 +147,23 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 		trace.CodeParent(c, &q.Trace)
 		c.Close(in)
 	}
+	rpc.Pointer(c, 22, &p.Edit, codeEdit)
+}
+
+func codeEdit(c *rpc.Codec, e *cell.Edit) {
+	rpc.Number(c, 1, &e.Verb, uint64(cell.Remove))
+	rpc.Number(c, 2, &e.Kind, uint64(cell.Hash))
+	rpc.Number(c, 3, &e.If, math.MaxUint8)
+	c.Signed(4, &e.ExpiresMS)
+	c.Flag(5, &e.KeepExpiry)
+	c.Flag(6, &e.Fetch)
+	c.Bytes(7, &e.Value, math.MaxInt)
+	c.Text(8, &e.Name, math.MaxInt)
+	c.Signed(9, &e.Delta)
+	rpc.List(c, 10, &e.Fields, cell.MaxFields, func(c *rpc.Codec, f *cell.Field) {
+		c.Text(1, &f.Name, math.MaxInt)
+		c.Bytes(2, &f.Value, math.MaxInt)
+	})
 }
 
 func codeConsistency(c *rpc.Codec, x *Consistency) {
@@ -173,6 +192,9 @@ func codePutResult(c *rpc.Codec, a *PutResult) {
 		c.Close(in)
 	}
 	c.Signed(9, &a.Count)
+	c.Signed(10, &a.Edited.N)
+	c.Flag(11, &a.Edited.Existed)
+	c.Bytes(12, &a.Edited.Old, math.MaxInt)
 }
 
 // A batch is many reads, copies or forwarded puts at once, each like a single one, but

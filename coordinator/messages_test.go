@@ -17,6 +17,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/gossip/rpc/rpctest"
 	"starling/ring"
+	"starling/store/bucket/cell"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -66,6 +67,21 @@ func tracedForward() ForwardRequest {
 	q := testForward()
 	q.Trace = trace.Parent{Trace: trace.ID{1, 15: 2}, Span: 3, Sampled: true, Keep: true}
 	return q
+}
+
+func editForward() ForwardRequest {
+	q := tracedForward()
+	q.Put.Edit = &cell.Edit{
+		Verb: cell.Remove, Kind: cell.Hash, If: cell.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
+		Value: []byte("v"), Name: "n", Delta: -1, Fields: []cell.Field{{Name: "f", Value: []byte("w")}},
+	}
+	return q
+}
+
+func editResult() PutResult {
+	a := testResult(nodeB, nodeA)
+	a.Edited = cell.Result{N: -2, Existed: true, Old: []byte("old")}
+	return a
 }
 
 func testResult(holders ...ring.NodeID) PutResult {
@@ -167,8 +183,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-hint", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}, replicateMethod.Request),
-		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
-		rpctest.Of("forward-reply-count", testResult(nodeB, nodeA), forwardMethod.Reply),
+		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
+		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},
@@ -182,13 +198,13 @@ func messages() []rpctest.Message {
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, Stamp: 2, Have: 3, Hints: true}},
 			readBatchMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
-		rpctest.Of("forward-batch-traced", []ForwardRequest{tracedForward(), tracedForward()}, forwardBatchMethod.Request),
+		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers", []Answer[ReadReply]{
 			{Value: ReadReply{Object: testObject, Same: true}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
 		rpctest.Of("replicate-answers", []Answer[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Beside: testObject}}}, replicateBatchMethod.Reply),
-		rpctest.Of("forward-answers", []Answer[PutResult]{
-			{Value: testResult(nodeB, nodeA)}, {Err: rpctest.Remote(testQuorumError())},
+		rpctest.Of("forward-answers-edit", []Answer[PutResult]{
+			{Value: editResult()}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
 	}
 }
@@ -196,6 +212,12 @@ func messages() []rpctest.Message {
 // earlier are messages without the fields that were added later.
 func earlier() []rpctest.Message {
 	return rpctest.Before(
+		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
+		rpctest.Of("forward-reply-count", testResult(nodeB, nodeA), forwardMethod.Reply),
+		rpctest.Of("forward-batch-traced", []ForwardRequest{tracedForward(), tracedForward()}, forwardBatchMethod.Request),
+		rpctest.Of("forward-answers", []Answer[PutResult]{
+			{Value: testResult(nodeB, nodeA)}, {Err: rpctest.Remote(testQuorumError())},
+		}, forwardBatchMethod.Reply),
 		rpctest.Of("read-request", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60}, readMethod.Request),
 		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject}, replicateMethod.Request),
 		rpctest.Of("forward-request-increment", testForward(), forwardMethod.Request),
@@ -219,7 +241,7 @@ func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 
 // What a put and a get send is appended without an allocation.
 func TestAppendingDoesNotAllocate(t *testing.T) {
-	hot := []string{"read-request-hints", "read-reply", "replicate-request-hint", "forward-request-increment", "forward-reply-count"}
+	hot := []string{"read-request-hints", "read-reply", "replicate-request-hint", "forward-request-increment", "forward-reply-edit"}
 	for _, m := range messages() {
 		if !slices.Contains(hot, m.Name) {
 			continue

@@ -48,6 +48,7 @@ type put struct {
 	core       *quorum.Put
 	self       int // the replica that this node is, or stands in for
 	asFallback bool
+	ranked     bool        // replicas are to say whether they hold a cell that outranks it
 	span       *trace.Span // of the request; set by run
 
 	begun, ended atomic.Int32 // tasks, one for each replica
@@ -231,7 +232,7 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 		}
 	}
 	if p.up[i] {
-		reply, err := p.c.replicate(ctx, id, ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Alone: p.req.Plain})
+		reply, err := p.c.replicate(ctx, id, ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Alone: p.req.Plain || p.ranked})
 		switch {
 		case err == nil:
 			p.events <- putEvent{replica: i, kind: putAcked, beside: reply.Beside}

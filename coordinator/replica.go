@@ -7,6 +7,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/bucket/cell"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -59,7 +60,13 @@ func (c *Coordinator) HandleReplicate(_ context.Context, req ReplicateRequest) (
 
 // replicated waits for a copy to be durable, and answers whoever sent it.
 func (c *Coordinator) replicated(req ReplicateRequest, w object.Written) (reply ReplicateReply, err error) {
-	if req.Alone && besides(req.Object, w.Object, c.nowMS()) {
+	switch {
+	case !req.Alone:
+	case c.holdsCells(req.Ref.Bucket):
+		if cell.Outranked(req.Object, w.Object) {
+			reply.Beside = w.Object
+		}
+	case besides(req.Object, w.Object, c.nowMS()):
 		reply.Beside = w.Object.Bare()
 	}
 	return reply, durable(w)

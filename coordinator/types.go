@@ -9,6 +9,7 @@ import (
 	"starling/coordinator/health"
 	"starling/coordinator/trace"
 	"starling/ring"
+	"starling/store/bucket/cell"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -110,6 +111,9 @@ type PutRequest struct {
 	// that may have been applied, the error says so, and nobody tries again.
 	Increment bool
 	Delta     int64
+	// Edit, unless nil, changes a key of a bucket with conflicts=redis; only Bucket, Key
+	// and Consistency count beside it. An owner must be up. See cell.go.
+	Edit *cell.Edit
 }
 
 // PutResult says what became of a write that was done.
@@ -129,6 +133,8 @@ type PutResult struct {
 	// Count is what an increment brought the counter to at the coordinating
 	// replica.
 	Count int64
+	// Edited is the answer to an edit. If that had nothing to do, all else may be zero.
+	Edited cell.Result
 }
 
 // Receipt is the outcome of a write at one replica.
@@ -200,6 +206,7 @@ type ReplicateRequest struct {
 type ReplicateReply struct {
 	// Beside is the replica's object without the values, where it was asked for
 	// and has values that the object which was sent does not replace. Else zero.
+	// A cell comes with its values, which hold its stamps.
 	Beside object.Object
 }
 

@@ -329,7 +329,7 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 	}
 	mode, err := bucket.ParseMode(text)
 	if err != nil {
-		return errors.New("allowed are siblings, lww, max, min, union, json-merge and counter")
+		return errors.New("allowed are siblings, lww, max, min, union, json-merge, counter and redis")
 	}
 	p.Mode = mode
 	return nil

@@ -153,7 +153,7 @@ func TestPropertiesAreChecked(t *testing.T) {
 
 // Values keep their form for as long as a bucket is not dropped.
 func TestConflictsOfADeclaredBucket(t *testing.T) {
-	modes := []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter"}
+	modes := []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis"}
 	plain := map[string]bool{"siblings": true, "lww": true}
 	f, _ := serveBuckets(t)
 	for i, from := range modes {

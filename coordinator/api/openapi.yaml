@@ -12,6 +12,7 @@ info:
     `conflicts`: to show the newest (`lww`), or to make one value of all, the
     largest or smallest number (`max`, `min`), the union of arrays (`union`), the
     merge of objects (`json-merge`), or the sum of increments (`counter`).
+    A bucket with `redis` holds the keys of the Redis protocol.
 
     **The context.** Every answer about a key bears an `X-Starling-Context`
     that stands for what the caller has now seen. Pass it back with the next
@@ -2096,7 +2097,7 @@ components:
       description: |
         What the caller takes the bucket's `conflicts` for. Where the bucket has
         another one the answer is 400, and nothing is done.
-      schema: {type: string, enum: [siblings, lww, max, min, union, json-merge, counter]}
+      schema: {type: string, enum: [siblings, lww, max, min, union, json-merge, counter, redis]}
     sessionContext:
       name: X-Starling-Context
       in: header
@@ -3290,7 +3291,7 @@ components:
       properties:
         conflicts:
           type: [string, 'null']
-          enum: [siblings, lww, max, min, union, json-merge, counter, null]
+          enum: [siblings, lww, max, min, union, json-merge, counter, redis, null]
           default: siblings
           description: |
             What becomes of concurrent writes of one key: all are kept for a

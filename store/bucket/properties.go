@@ -16,7 +16,8 @@ type Mode uint8
 
 // The modes. Siblings keeps all values until a writer resolves them; LWW shows
 // the newest; the others merge: the largest or smallest number, the union of
-// JSON arrays, the merge of JSON objects, the sum of increments.
+// JSON arrays, the merge of JSON objects, the sum of increments. Redis holds
+// the strings, counters, sets and hashes of the Redis protocol.
 const (
 	Siblings Mode = iota
 	LWW
@@ -25,10 +26,11 @@ const (
 	Union
 	JSONMerge
 	Counter
+	Redis
 	numModes
 )
 
-var modeNames = [numModes]string{"siblings", "lww", "max", "min", "union", "json-merge", "counter"}
+var modeNames = [numModes]string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis"}
 
 // String is the mode's name in the API.
 func (m Mode) String() string {
@@ -45,7 +47,7 @@ func ParseMode(s string) (Mode, error) {
 			return Mode(m), nil
 		}
 	}
-	return 0, fmt.Errorf("%w: conflicts %q: siblings, lww, max, min, union, json-merge or counter", ErrInvalid, s)
+	return 0, fmt.Errorf("%w: conflicts %q: siblings, lww, max, min, union, json-merge, counter or redis", ErrInvalid, s)
 }
 
 // Bounds of [Properties].

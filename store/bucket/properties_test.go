@@ -8,7 +8,7 @@ import (
 )
 
 func TestModes(t *testing.T) {
-	names := "siblings lww max min union json-merge counter"
+	names := "siblings lww max min union json-merge counter redis"
 	for m, name := range strings.Fields(names) {
 		got, err := ParseMode(name)
 		if err != nil || got != Mode(m) || got.String() != name {
@@ -18,12 +18,12 @@ func TestModes(t *testing.T) {
 	if len(strings.Fields(names)) != int(numModes) {
 		t.Errorf("%d modes", numModes)
 	}
-	for _, bad := range []string{"", "LWW", "mode(7)"} {
+	for _, bad := range []string{"", "LWW", "mode(8)"} {
 		if m, err := ParseMode(bad); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%q: %v, %v", bad, m, err)
 		}
 	}
-	if got := numModes.String(); got != "mode(7)" {
+	if got := numModes.String(); got != "mode(8)" {
 		t.Errorf("an unknown mode is %s", got)
 	}
 }
@@ -39,7 +39,7 @@ func TestPropertiesValidate(t *testing.T) {
 		{Properties{Level: "two"}, ""},
 		{Properties{Level: "three"}, ""},
 		{Properties{Level: "quorum"}, ""},
-		{Properties{Mode: numModes}, "conflicts mode(7)"},
+		{Properties{Mode: numModes}, "conflicts mode(8)"},
 		{Properties{Level: "any"}, `consistency "any": one,`},
 		{Properties{R: MaxReplicas + 1}, "r 256, w 0: at most 255"},
 		{Properties{W: MaxReplicas + 1}, "r 0, w 256: at most 255"},

@@ -20,7 +20,8 @@ var rules = map[string]rule{
 	"store/version":        {pure: true},
 	"store/object":         {pure: true, may: []string{"store/version"}},
 	"store/bucket":         {pure: true},
-	"store/bucket/resolve": {pure: true, may: []string{"store/bucket", "store/object", "store/version"}},
+	"store/bucket/cell":    {pure: true, may: []string{"store/object", "store/version"}},
+	"store/bucket/resolve": {pure: true, may: []string{"store/bucket", "store/bucket/cell", "store/object", "store/version"}},
 	"gossip/state":         {pure: true, may: []string{"ring", "store/bucket"}},
 	"gossip/topology":      {pure: true, may: []string{"config/words", "ring", "gossip/state", "store/bucket"}},
 	"coordinator/quorum":   {pure: true, may: []string{"store/object", "store/version"}},
@@ -34,7 +35,7 @@ var rules = map[string]rule{
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
 	"gossip":           {may: []string{"config/certs", "ring", "gossip/rpc", "gossip/state", "store/bucket"}},
-	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
+	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/cell", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 

@@ -21,6 +21,7 @@
 //     them; those that it covers it replaces, so a value can be corrected. What is
 //     folded lives as long as the longest-lived part of it.
 //   - counter: the sum of increments, below. A delete resets it.
+//   - redis: see package cell, which has rules of its own. A put is a SET.
 //
 // What is merged expires as a whole. A part that has expired is read on while another
 // lives that was there with it, or was there with a third that was (partsOf). So while

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/store/bucket"
+	"starling/store/bucket/cell"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -51,6 +52,8 @@ func Read(m bucket.Mode, o object.Object, nowMS int64) View {
 		return readNewest(o, nowMS)
 	case m == bucket.Counter:
 		return readCount(o, nowMS)
+	case m == bucket.Redis:
+		return readCell(o, nowMS)
 	case folds(m):
 		return readFold(m, o, nowMS)
 	}
@@ -81,6 +84,8 @@ func Put(m bucket.Mode, o object.Object, c version.Vector, s object.Sibling, now
 	switch {
 	case m == bucket.LWW:
 		return putNewest(o, c, s, nowMS)
+	case m == bucket.Redis:
+		return superseding(o, c, nil), cell.Replace(o, s, nowMS), nil
 	case s.Tombstone:
 		return c, s, nil
 	case m == bucket.Counter:

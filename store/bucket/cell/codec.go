@@ -1,0 +1,139 @@
+package cell
+
+import (
+	"encoding/binary"
+
+	"starling/store/version"
+)
+
+// encodedType marks a sibling whose value is an encoded cell, and ends in the version of the
+// format. No client can store it, since a content type has no control characters.
+const encodedType = "\x00cell1"
+
+// encode writes a cell. Numbers are zigzag varints, and lists and bytes follow their length:
+//
+//	cell   floor:stamp, lives
+//	life   born:stamp, kind, expiresMS, expirySet:stamp, seen:dots, entries
+//	entry  name, written:stamp, then 0 and the value, or 1 and the sum
+//	stamp  ms, dot
+//	dot    actor (8 bytes, big-endian), sequence
+func (c cell) encode() []byte {
+	b := appendInt(appendStamp(nil, c.floor), len(c.lives))
+	for _, l := range c.lives {
+		b = appendInt(appendStamp(b, l.born), l.kind)
+		b = appendStamp(appendInt(b, l.expiresMS), l.expirySet)
+		b = appendInt(b, len(l.seen))
+		for _, d := range l.seen {
+			b = appendDot(b, d)
+		}
+		b = appendInt(b, len(l.entries))
+		for _, e := range l.entries {
+			b = appendStamp(appendBytes(b, e.name), e.written)
+			if e.counts {
+				b = appendInt(appendInt(b, 1), e.sum)
+			} else {
+				b = appendBytes(appendInt(b, 0), e.value)
+			}
+		}
+	}
+	return b
+}
+
+func appendInt[T int | int64 | uint64 | Kind](b []byte, n T) []byte {
+	return binary.AppendVarint(b, int64(n))
+}
+
+func appendBytes[T string | []byte](b []byte, s T) []byte { return append(appendInt(b, len(s)), s...) }
+
+func appendStamp(b []byte, s stamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
+
+func appendDot(b []byte, d version.Dot) []byte {
+	return appendInt(binary.BigEndian.AppendUint64(b, uint64(d.Actor)), d.Seq)
+}
+
+// The shortest encodings, which bound what a length can make the decoder allocate.
+const (
+	minDotBytes   = 8 + 1
+	minEntryBytes = minDotBytes + 4
+	minLifeBytes  = 2*minDotBytes + 6
+)
+
+// decode is the inverse of encode. Values share their memory with b.
+func decode(b []byte) (c cell, ok bool) {
+	d := decoder{rest: b}
+	c.floor = d.stamp()
+	c.lives = list(&d, minLifeBytes, d.life, byBirth)
+	return c, !d.failed && len(d.rest) == 0
+}
+
+// decoder returns zeros once it has failed.
+type decoder struct {
+	rest   []byte
+	failed bool
+}
+
+func (d *decoder) require(ok bool) bool {
+	if !ok {
+		d.rest, d.failed = nil, true
+	}
+	return ok
+}
+
+// list reads items that must be in strictly ascending order.
+func list[T any](d *decoder, minBytes int, item func() T, compare func(a, b T) int) []T {
+	items := make([]T, d.length(minBytes))
+	for i := range items {
+		items[i] = item()
+		d.require(i == 0 || compare(items[i-1], items[i]) < 0)
+	}
+	return items
+}
+
+func (d *decoder) life() life {
+	l := life{born: d.stamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.stamp()}
+	d.require(String <= l.kind && l.kind <= Hash)
+	l.seen = list(d, minDotBytes, d.dot, version.Dot.Compare)
+	l.entries = list(d, minEntryBytes, d.entry, byField)
+	return l
+}
+
+func (d *decoder) entry() entry {
+	e := entry{name: string(d.bytes()), written: d.stamp(), counts: d.int() != 0}
+	if e.counts {
+		e.sum = d.int()
+	} else {
+		e.value = d.bytes()
+	}
+	return e
+}
+
+func (d *decoder) stamp() stamp { return stamp{d.int(), d.dot()} }
+
+func (d *decoder) dot() version.Dot {
+	if !d.require(len(d.rest) >= minDotBytes) {
+		return version.Dot{}
+	}
+	return version.Dot{Actor: version.Actor(binary.BigEndian.Uint64(d.take(8))), Seq: uint64(d.int())}
+}
+
+func (d *decoder) bytes() []byte { return d.take(d.length(1)) }
+
+func (d *decoder) length(minBytes int) int {
+	if n := d.int(); d.require(0 <= n && n <= int64(len(d.rest)/minBytes)) {
+		return int(n)
+	}
+	return 0
+}
+
+func (d *decoder) int() int64 {
+	x, n := binary.Varint(d.rest)
+	if d.require(n > 0) {
+		d.take(n)
+	}
+	return x
+}
+
+func (d *decoder) take(n int) (b []byte) {
+	b, d.rest = d.rest[:n:n], d.rest[n:]
+	return b
+}

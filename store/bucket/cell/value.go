@@ -1,0 +1,115 @@
+package cell
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"starling/store/object"
+)
+
+// Kind is the type of a key's value.
+type Kind uint8
+
+// The kinds. A counter is a string of digits. The numbers are stored.
+const (
+	None Kind = iota
+	String
+	Set
+	Hash
+)
+
+// String is the name that the TYPE command answers.
+func (k Kind) String() string { return [...]string{"none", "string", "set", "hash"}[k] }
+
+// Field is a field of a hash or, without a value, a member of a set.
+type Field struct {
+	Name  string
+	Value []byte
+}
+
+// Value is what a reader sees of a key. The zero Value is an absent key.
+type Value struct {
+	Kind Kind
+	// Bytes is a string's content.
+	Bytes []byte
+	// Fields are those of a set or hash, at least one, sorted by name.
+	Fields []Field
+	// ModifiedMS is when the newest part was written, and ExpiresMS when the key
+	// expires (0: never), both in Unix milliseconds.
+	ModifiedMS, ExpiresMS int64
+}
+
+// Field looks up a field of a hash or a member of a set.
+func (v Value) Field(name string) (value []byte, ok bool) {
+	i, ok := slices.BinarySearchFunc(v.Fields, name, func(f Field, name string) int { return cmp.Compare(f.Name, name) })
+	if !ok {
+		return nil, false
+	}
+	return v.Fields[i].Value, true
+}
+
+// Read is the value of o at nowMS, Unix milliseconds. It shares memory with o.
+func Read(o object.Object, nowMS int64) Value {
+	if s := plain(o); s != nil && !s.Expired(nowMS) {
+		return Value{Kind: String, Bytes: s.Value, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
+	}
+	return of(o).read(nowMS)
+}
+
+func (c cell) read(nowMS int64) (v Value) {
+	var entries []entry
+	for _, l := range slices.Backward(c.lives) {
+		switch {
+		case len(l.entries) == 0 || l.expired(nowMS):
+		case v.Kind == None:
+			v.Kind, v.ExpiresMS, entries = l.kind, l.expiresMS, l.entries
+		case v.Kind == l.kind:
+			v.ExpiresMS, entries = later(v.ExpiresMS, l.expiresMS), slices.Concat(entries, l.entries)
+			slices.SortFunc(entries, byField)
+		}
+	}
+	v.Fields = slices.Grow(v.Fields, len(entries))
+	first := 0
+	for i, e := range entries {
+		v.ModifiedMS = max(v.ModifiedMS, e.written.ms)
+		if i+1 == len(entries) || entries[i+1].name != e.name {
+			v.Fields = append(v.Fields, Field{e.name, valueOf(entries[first : i+1])})
+			first = i + 1
+		}
+	}
+	if v.Kind == String {
+		v.Bytes, v.Fields = v.Fields[0].Value, nil
+	}
+	return v
+}
+
+var zero = []byte("0")
+
+// valueOf is the newest value among the entries of a field, plus all increments if it is a
+// number. Sums wrap around, so one actor's may overflow as long as the total does not.
+func valueOf(entries []entry) []byte {
+	value, sum := zero, int64(0)
+	for _, e := range entries {
+		if sum += e.sum; !e.counts {
+			value = e.value
+		}
+	}
+	if sum != 0 {
+		if n, ok := ParseInt(value); ok {
+			return strconv.AppendInt(nil, n+sum, 10)
+		}
+	}
+	return value
+}
+
+// ParseInt reads a 64-bit integer as strictly as Redis does: no spaces, plus sign or
+// leading zeros.
+func ParseInt(b []byte) (n int64, ok bool) {
+	var canonical [len("-9223372036854775808")]byte
+	if len(b) > len(canonical) {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(string(b), 10, 64)
+	return n, err == nil && string(strconv.AppendInt(canonical[:0], n, 10)) == string(b)
+}
