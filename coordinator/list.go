@@ -54,6 +54,8 @@ type ListRequest struct {
 	// Bucket is the name under which its objects are stored. The keys are those
 	// that begin with Prefix and are greater than After, in byte order.
 	Bucket, Prefix, After string
+	// From and To, unless To is 0, keep the listing to the partitions From to To-1.
+	From, To int
 	// Limit is the most keys that are wanted, 1 to [MaxListLimit].
 	Limit int
 	// Consistency says by its level, R or PR how many owners of each partition
@@ -205,7 +207,7 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 func (l *Lister) untilPlaced(ctx context.Context, p *pageOf) error {
 	for try := 1; ; try++ {
 		before := l.c.replica.Changes()
-		g, err := l.gather(ctx, p.scan(), p.req.Consistency)
+		g, err := l.gather(ctx, p.scan(), p.req)
 		if err == nil {
 			p.add(g, l.c.nowMS())
 			return nil

@@ -26,13 +26,14 @@ const listSlowAfter = time.Second
 // all partitions, so that the first ones are asked for nearly all that they own
 // and few nodes are asked at all.
 type gathering struct {
-	l     *Lister
-	req   ScanRequest // for all partitions together
-	cons  Consistency
-	rank  map[ring.NodeID]int
-	parts []listPart // by number
-	under []*listCall
-	ended chan *listCall
+	l      *Lister
+	req    ScanRequest // for all partitions together
+	cons   Consistency
+	rank   map[ring.NodeID]int
+	parts  []listPart // by number
+	wanted int        // how many of them are listed
+	under  []*listCall
+	ended  chan *listCall
 	// rows are what the nodes answered; done and upTo how far all of them went.
 	rows   []object.Entry
 	done   bool
@@ -70,7 +71,7 @@ type listCall struct {
 }
 
 // gather does one round.
-func (l *Lister) gather(ctx context.Context, req ScanRequest, cons Consistency) (*gathering, error) {
+func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*gathering, error) {
 	v := l.c.replica.View()
 	if v == nil {
 		return nil, rpc.ErrNotReady
@@ -78,10 +79,13 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, cons Consistency) 
 	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
 		return nil, err
 	}
-	g := &gathering{l: l, req: req, cons: cons, done: true, ended: make(chan *listCall), rank: l.c.ranking(v)}
+	g := &gathering{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.ranking(v)}
 	g.parts = make([]listPart, v.Ring().Config().Partitions)
 	for i := range g.parts {
-		g.parts[i] = g.part(v.Placement(i))
+		if of.To == 0 || of.From <= i && i < of.To { // the others need no answer
+			g.parts[i] = g.part(v.Placement(i))
+			g.wanted++
+		}
 	}
 	return g, g.run(ctx)
 }
@@ -224,7 +228,7 @@ func (g *gathering) start(ctx context.Context, call *listCall) {
 // share is what one node is asked of a request for all partitions: its part of
 // the keys, somewhat more than it would have on average, and of the bounds.
 func (g *gathering) share(call *listCall) ScanRequest {
-	part := float64(len(call.claims)) / float64(len(g.parts))
+	part := float64(len(call.claims)) / float64(g.wanted)
 	req := g.req
 	req.Claims = call.claims
 	mean := part * float64(g.req.Limit)
