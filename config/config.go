@@ -26,6 +26,10 @@ type Config struct {
 	// HTTP, RPC and Gossip are the host:port pairs to listen on. Port 0 asks
 	// for any free port.
 	HTTP, RPC, Gossip string
+	// Redis is where the Redis protocol is served; empty: nowhere. RedisDatabases
+	// names the bucket of each of its databases.
+	Redis          string
+	RedisDatabases []string
 	// AdvertiseHTTP, AdvertiseRPC and AdvertiseGossip are the host:port pairs
 	// that others use. The host is never empty or unspecified. Port 0 stands
 	// for the port that was bound.

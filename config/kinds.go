@@ -43,6 +43,24 @@ func label(mayBeEmpty bool) kind[string] {
 	}
 }
 
+// bucketNames is a list in which positions matter, so none may be empty.
+func bucketNames() kind[[]string] {
+	return kind[[]string]{
+		label: "bucket,…", allowed: "one or more names of buckets, separated by commas",
+		format: func(v []string) string { return strings.Join(v, ",") },
+		parse: func(s string) (names []string, ok bool) {
+			for part := range strings.SplitSeq(s, ",") {
+				name, ok := label(false).parse(strings.TrimSpace(part))
+				if !ok {
+					return nil, false
+				}
+				names = append(names, name)
+			}
+			return names, true
+		},
+	}
+}
+
 func isLabelRune(r rune) bool {
 	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("._-", r)
 }

@@ -112,7 +112,11 @@ func (c *Config) cross(bad map[string]bool) Problems {
 type listener struct{ name, addr string }
 
 func (c *Config) listeners() []listener {
-	return []listener{{"http", c.HTTP}, {"rpc", c.RPC}, {"gossip", c.Gossip}}
+	all := []listener{{"http", c.HTTP}, {"rpc", c.RPC}, {"gossip", c.Gossip}}
+	if c.Redis != "" {
+		all = append(all, listener{"redis", c.Redis})
+	}
+	return all
 }
 
 // problem is about a value that was read well but must not be.

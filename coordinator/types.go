@@ -9,6 +9,7 @@ import (
 	"starling/coordinator/health"
 	"starling/coordinator/trace"
 	"starling/ring"
+	"starling/store/bucket"
 	"starling/store/bucket/cell"
 	"starling/store/object"
 	"starling/store/version"
@@ -59,6 +60,25 @@ type Consistency struct {
 	PR, PW int
 	// Strict forbids fallbacks (sloppy=false).
 	Strict bool
+}
+
+// In is c with a bucket's defaults, unless it names a level of its own.
+func (c Consistency) In(p bucket.Properties) Consistency {
+	if c.Level != LevelDefault {
+		return c
+	}
+	if c.R == 0 {
+		c.R = int(p.R)
+	}
+	if c.W == 0 {
+		c.W = int(p.W)
+	}
+	if p.Level != "" {
+		if level, err := ParseLevel(p.Level); err == nil {
+			c.Level = level
+		}
+	}
+	return c
 }
 
 // GetRequest is a read of one key.

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"starling/coordinator/traffic"
 )
 
 // admission bounds the key requests that are served at once, and the bytes of
@@ -71,6 +73,36 @@ func (a *admission) overdraw(n int64) bool {
 			return true
 		}
 	}
+}
+
+// Enter admits a request of another protocol, unless MaxInflight is reached. If it does,
+// [Server.Leave] must follow.
+func (s *Server) Enter() bool {
+	ok := s.admission.enter()
+	if !ok {
+		s.metrics.refuse(refusedRequests)
+	}
+	return ok
+}
+
+// Leave ends a request of another protocol, and adds it to the node's traffic.
+func (s *Server) Leave(r traffic.Request) {
+	s.admission.leave(0)
+	s.metrics.count(r)
+}
+
+// Hold takes n of MaxInflightBytes for another protocol, unless none are free. A negative n
+// gives them back.
+func (s *Server) Hold(n int64) bool {
+	if n < 0 {
+		s.admission.bytes.Add(n)
+		return true
+	}
+	ok := s.admission.overdraw(n)
+	if !ok {
+		s.metrics.refuse(refusedBytes)
+	}
+	return ok
 }
 
 // Pressure says how busy the node is with key requests: 0 idle, 1 as busy as

@@ -451,22 +451,7 @@ func (b *inBucket) unfit(value []byte) *problem {
 // consistency is what the request asks for, and where it names no level and no
 // number, what its bucket has.
 func (q *keyRequest) consistency() coordinator.Consistency {
-	c, p := q.params.consistency, &q.record.Properties
-	if c.Level != coordinator.LevelDefault {
-		return c
-	}
-	if c.R == 0 {
-		c.R = int(p.R)
-	}
-	if c.W == 0 {
-		c.W = int(p.W)
-	}
-	if p.Level != "" {
-		if level, err := coordinator.ParseLevel(p.Level); err == nil {
-			c.Level = level
-		}
-	}
-	return c
+	return q.params.consistency.In(q.record.Properties)
 }
 
 // expiresMS is when a value that is put now goes by its own time, or else by the

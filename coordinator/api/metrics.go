@@ -180,20 +180,17 @@ func (m *metrics) expectFailures() {
 }
 
 // count adds a request to the traffic.
-func (m *metrics) count(o op, status int, took time.Duration) {
-	switch {
-	case o == opAdmin:
-		return
-	case o.write():
+func (m *metrics) count(r traffic.Request) {
+	if r.Write {
 		m.traffic[traffic.Writes].Add(1)
-	default:
+	} else {
 		m.traffic[traffic.Reads].Add(1)
 	}
-	if status >= http.StatusInternalServerError {
+	if r.Failed {
 		m.traffic[traffic.Failed].Add(1)
 	}
-	if o != opBatch && o != opList {
-		m.traffic[traffic.Bucket(took)].Add(1)
+	if !r.Bulk {
+		m.traffic[traffic.Bucket(r.Took)].Add(1)
 	}
 }
 
@@ -225,7 +222,9 @@ func (m *metrics) observe(o op, label, status int, took time.Duration, h http.He
 		handle.Store(c)
 	}
 	(*c).Inc()
-	m.count(o, status, took)
+	if o != opAdmin {
+		m.count(traffic.Request{Write: o.write(), Bulk: o == opBatch || o == opList, Failed: status >= http.StatusInternalServerError, Took: took})
+	}
 	if p := trace.ParseParent(h["Traceparent"]); p.Span != 0 {
 		m.durations[o].ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": p.Trace.String()})
 		return

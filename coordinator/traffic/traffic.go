@@ -79,3 +79,13 @@ func sum(counts []uint64) (total uint64) {
 	}
 	return total
 }
+
+// Request is what is counted of one request.
+type Request struct {
+	Write bool
+	// Bulk: it is about many keys, so its latency is not counted.
+	Bulk bool
+	// Failed: through no fault of the client's.
+	Failed bool
+	Took   time.Duration
+}

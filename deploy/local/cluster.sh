@@ -39,6 +39,9 @@ Node I serves HTTP on base + 10*I, RPC one above, gossip two above; base is
 repository, or in STARLING_HOME. Other STARLING_ settings in the environment
 reach the nodes that this call starts.
 
+With REDIS=1 in the environment nodes also serve the Redis protocol, at
+base + 10*I + 3.
+
 With MONITORING=1 in the environment up also starts Prometheus on the nodes, at
 base + 99, with the rules of deploy/monitoring, if it is installed.
 TEXT
@@ -183,7 +186,7 @@ port_owner() { # PORT
 }
 
 # ports prints those of a node: HTTP, RPC, gossip.
-ports() { printf '%s\n' $((base + 10 * $1)) $((base + 10 * $1 + 1)) $((base + 10 * $1 + 2)); } # I
+ports() { printf '%s\n' $((base + 10 * $1)) $((base + 10 * $1 + 1)) $((base + 10 * $1 + 2)) ${REDIS:+$((base + 10 * $1 + 3))}; } # I
 
 # await_free_ports waits a little for the ports of a node that has ended: its
 # process can have no command line any more while its sockets are still open.
@@ -251,6 +254,7 @@ launch() { # I MEMBER...
     set -m      # and Ctrl-C, by a process group of its own
     "$binary" serve --name "n$i" \
       --http "127.0.0.1:$((base + 10 * i))" --rpc "127.0.0.1:$((base + 10 * i + 1))" --gossip "127.0.0.1:$((base + 10 * i + 2))" \
+      ${REDIS:+--redis "127.0.0.1:$((base + 10 * i + 3))"} \
       ${join:+--join "$join"} ${replaces:+--replace "$replaces"} --data-dir "$dir/data" </dev/null >>"$dir/log" 2>&1 &
     printf '%s\n' $! >"$dir/pid.new"
   )

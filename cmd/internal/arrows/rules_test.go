@@ -41,6 +41,8 @@ var rules = map[string]rule{
 
 	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
 
+	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
+
 	"coordinator/api/console": {},
 	"coordinator/trace":       {may: []string{"gossip/rpc", "ring"}},
 	"gossip/rpc/workers":      {},

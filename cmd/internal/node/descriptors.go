@@ -13,13 +13,18 @@ func connectionLimit(wanted int, descriptors uint64) int {
 	return int(max(1, min(uint64(wanted), room)))
 }
 
-// clientConnections is the connectionLimit of this node, and says what it is.
+// clientConnections is the connectionLimit of each protocol that this node serves, and says
+// what it is.
 func (n *Node) clientConnections() int {
 	wanted, descriptors := n.cfg.MaxConnections, descriptorLimit()
-	limit := connectionLimit(wanted, descriptors)
+	protocols := 1
+	if n.cfg.Redis != "" {
+		protocols++
+	}
+	limit := max(1, connectionLimit(protocols*wanted, descriptors)/protocols)
 	if limit < wanted {
 		n.log.Warn("the limit of file descriptors leaves room for fewer client connections than max_connections; raise it (ulimit -n, LimitNOFILE)",
-			"connections", limit, "max_connections", wanted, "descriptors", descriptors, "wanted_descriptors", wanted+keptDescriptors)
+			"connections", limit, "max_connections", wanted, "descriptors", descriptors, "wanted_descriptors", protocols*wanted+keptDescriptors)
 	} else {
 		n.log.Info("client connections are bounded", "connections", limit, "descriptors", descriptors)
 	}

@@ -1,0 +1,34 @@
+package node
+
+import (
+	"context"
+	"sync"
+
+	"starling/coordinator/resp"
+)
+
+// assembleRedis makes the server of the Redis protocol. It is made even if it does not
+// listen, so that all nodes expose the same metrics.
+func (n *Node) assembleRedis(connections int) (err error) {
+	n.redis, err = resp.New(resp.Options{
+		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Guard: n.guard,
+		Databases: n.cfg.RedisDatabases, Version: n.version,
+		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
+		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
+		Now: clock(n.cfg.TestClockOffset), Logger: n.log, Metrics: n.registry,
+	})
+	return err
+}
+
+// serveClients serves both protocols until ctx ends and their last requests are answered.
+func (n *Node) serveClients(ctx context.Context) error {
+	var redis sync.WaitGroup
+	defer redis.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if ln := n.listeners["redis"]; ln != nil {
+		n.log.Info("serving the Redis protocol", "address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
+		redis.Go(func() { n.redis.Serve(ctx, ln) })
+	}
+	return n.api.Serve(ctx, n.listeners["http"])
+}

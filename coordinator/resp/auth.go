@@ -1,0 +1,189 @@
+package resp
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"starling/client"
+	"starling/config/certs"
+	"starling/coordinator/access"
+)
+
+// A stranger is a client that has not authenticated, or whose credential is no longer good.
+const (
+	// strangerTime is how long it may stay connected.
+	strangerTime = 10 * time.Second
+	// strangerBytes bounds its commands, so that they take nothing of the node's budget.
+	strangerBytes = freeBytes
+)
+
+// identity is who is at the other end of a connection.
+type identity struct {
+	caller      access.Caller
+	encrypted   bool
+	certificate *certs.Peer
+	sentAuth    bool      // from then on the certificate does not count
+	evictAt     time.Time // zero unless it is a stranger
+}
+
+// greet completes the TLS handshake if the client begins one, and reports whether to go on.
+func (c *conn) greet() bool {
+	guard, raw := c.opts.Guard, c.socket.Conn
+	if guard.Certs() == nil {
+		return true
+	}
+	c.caller = access.Caller{From: raw.RemoteAddr().String(), Action: "connect to the Redis port"}
+	required := guard.Certs().Level() == certs.Require
+	if required {
+		c.evictAt = time.Now().Add(strangerTime)
+	}
+	_ = raw.SetDeadline(c.evictAt) // if this fails, so does the read
+	sniffed, err := certs.Sniff(raw)
+	if err != nil {
+		return false
+	}
+	if c.socket.Conn = sniffed; !sniffed.TLS {
+		if required {
+			c.out.error(c.refusePlain())
+		}
+		return !required
+	}
+	secure := tls.Server(sniffed, c.tls)
+	if err := secure.Handshake(); err != nil {
+		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) { // else the client went away
+			guard.RefusePeer(c.caller, nil, err)
+		}
+		return false
+	}
+	c.socket.Conn, c.encrypted = secure, true
+	if c.certificate = guard.Certs().Peer(secure.ConnectionState()); c.certificate != nil {
+		_ = c.authenticate() // now, since its first command may be large; that gets any refusal
+	}
+	return true
+}
+
+// refusePlain ends a connection that needed TLS.
+func (c *conn) refusePlain() error {
+	c.closing = true
+	return denied(c.opts.Guard.Refuse(&c.caller, &access.Refusal{
+		Kind: access.ErrUnauthenticated, Reason: "no TLS",
+		Detail: "This needs TLS: use rediss:// or --tls. Replace any password or token that was sent without it.",
+	}))
+}
+
+// auth is AUTH [user] secret.
+func auth(c *conn, args [][]byte) error {
+	user := []byte("default")
+	if len(args) == 2 {
+		user = args[0]
+	}
+	return c.okUnless(c.signIn(user, args[len(args)-1]))
+}
+
+// signIn takes a password, or a token under any user name. Whatever the outcome, the
+// connection has lost its earlier identity.
+func (c *conn) signIn(user, secret []byte) error {
+	if c.opts.Guard.Certs() != nil && !c.encrypted {
+		return c.refusePlain()
+	}
+	with := access.Credentials{User: string(user), Password: string(secret)}
+	if access.FindToken(with.Password) != "" {
+		with = access.Credentials{Token: with.Password}
+	}
+	c.sentAuth = true
+	err := c.opts.Guard.Identify(c.ctx, &c.caller, with)
+	if c.trust(err == nil); errors.Is(err, access.ErrUnauthenticated) {
+		return reject("WRONGPASS %v", err)
+	}
+	return denied(err)
+}
+
+// authenticate checks that the client's credential is good now.
+func (c *conn) authenticate() (err error) {
+	if c.sentAuth {
+		_, err = c.opts.Guard.Grants(&c.caller)
+	} else {
+		err = c.opts.Guard.Identify(c.ctx, &c.caller, access.Credentials{Certificate: c.certificate})
+	}
+	c.trust(err == nil)
+	return denied(err)
+}
+
+func (c *conn) trust(good bool) {
+	if good {
+		c.evictAt = time.Time{}
+	} else if !c.stranger() {
+		c.evictAt = time.Now().Add(strangerTime)
+	}
+}
+
+func (c *conn) stranger() bool { return !c.evictAt.IsZero() }
+
+// authorize refuses the current command unless the caller may do all that the table declares.
+func (c *conn) authorize(args [][]byte) error {
+	needs, bucket := c.cmd.rightsFor(args), c.opts.Databases[c.selected]
+	switch c.cmd.on {
+	case listedKeys:
+		_, err := c.listable(bucket, "")
+		return err
+	case oneDatabase, allDatabases:
+		from, to := c.databases()
+		for _, bucket := range c.opts.Databases[from:to] {
+			if err := c.require(needs, bucket, ""); err != nil { // no grant on a prefix covers ""
+				return err
+			}
+		}
+	}
+	for key := range c.cmd.keys(args) {
+		if err := c.require(needs, bucket, string(key)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rightsFor adds the one right that depends on an option: SET … GET reads.
+func (cmd *command) rightsFor(args [][]byte) rights {
+	if cmd.name == "set" && slices.ContainsFunc(args[2:], func(arg []byte) bool { return keyword(arg) == "GET" }) {
+		return cmd.does | reads
+	}
+	return cmd.does
+}
+
+// grantable has the name of each bit of [rights].
+var grantable = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList}
+
+func (c *conn) require(needs rights, bucket, key string) error {
+	for bit, right := range grantable {
+		if needs&(1<<bit) == 0 {
+			continue
+		}
+		if err := c.opts.Guard.Check(&c.caller, right, bucket, key); err != nil {
+			return denied(err)
+		}
+	}
+	return nil
+}
+
+// listable narrows a prefix to the parts that the caller may list now.
+func (c *conn) listable(bucket, prefix string) ([]string, error) {
+	parts, err := c.opts.Guard.Listable(&c.caller, bucket, prefix, false)
+	return parts, denied(err)
+}
+
+// denied is the reply to a refusal of the guard's, or nil.
+func denied(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, access.ErrForbidden):
+		return reject("NOPERM %v", err)
+	case errors.Is(err, access.ErrUnauthenticated):
+		return reject("NOAUTH %v", err)
+	}
+	return reject("TRYAGAIN %v", err)
+}

@@ -1,0 +1,165 @@
+package resp
+
+import (
+	"context"
+	"crypto/rand"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/coordinator"
+	"starling/store/bucket"
+	"starling/store/bucket/cell"
+	"starling/store/object"
+)
+
+// database is a bucket as one command sees it. Its methods' errors are replies.
+type database struct {
+	c            *conn
+	name, stored string
+	properties   bucket.Properties
+	consistency  coordinator.Consistency
+	partitions   int
+	deadline     time.Time
+}
+
+func (c *conn) database(number int) (database, error) {
+	view := c.opts.Cluster.View()
+	if view == nil {
+		return database{}, tryAgain("this node has not joined its cluster yet")
+	}
+	name := c.opts.Databases[number]
+	r := c.opts.Cluster.Map().Buckets.Find(name)
+	if r.Properties.Mode != bucket.Redis {
+		return database{}, reject("NODB database %d is the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis", number, name)
+	}
+	return database{
+		c: c, name: name, stored: r.Stored(), properties: r.Properties, consistency: coordinator.Consistency{}.In(r.Properties),
+		partitions: view.Ring().Config().Partitions, deadline: time.Now().Add(c.opts.Timeout),
+	}, nil
+}
+
+func (c *conn) nowMS() int64 { return c.opts.Now().UnixMilli() }
+
+// defaultExpiry is that of a key which is written now without one of its own.
+func (db *database) defaultExpiry() int64 {
+	if db.properties.TTL == 0 {
+		return 0
+	}
+	return db.c.nowMS() + db.properties.TTL.Milliseconds()
+}
+
+// fits refuses a value that is too large for the node or the bucket.
+func (db *database) fits(value []byte) error {
+	limit := db.c.opts.MaxValueBytes
+	if own := int(db.properties.MaxValueBytes); own > 0 {
+		limit = min(limit, own)
+	}
+	if len(value) > limit {
+		return reject("ERR the value has %d bytes; max_value_bytes allows %d", len(value), limit)
+	}
+	return nil
+}
+
+// peek reads a key whose content the command does not keep.
+func (db *database) peek(key []byte) (cell.Value, error) {
+	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
+	defer cancel()
+	res, err := db.c.opts.KV.Get(ctx, coordinator.GetRequest{Bucket: db.stored, Key: string(key), Consistency: db.consistency})
+	if err != nil {
+		return cell.Value{}, db.c.failed(err, false)
+	}
+	return cell.Read(res.Object, db.c.nowMS()), nil
+}
+
+// get reads a key that must be absent or of the given kind.
+func (db *database) get(key []byte, kind cell.Kind) (cell.Value, error) {
+	v, err := db.peek(key)
+	if err != nil || v.Kind == cell.None {
+		return v, err
+	}
+	if v.Kind != kind {
+		return cell.Value{}, errWrongType
+	}
+	size := len(v.Bytes)
+	for _, f := range v.Fields {
+		size += len(f.Name) + len(f.Value) + argBytes
+	}
+	return v, db.c.hold(size)
+}
+
+// replace writes a string or a tombstone, whatever the key holds.
+func (db *database) replace(key []byte, s object.Sibling) error {
+	_, _ = rand.Read(s.Op[:]) // it never fails
+	_, err := db.put(key, coordinator.PutRequest{Sibling: s})
+	return err
+}
+
+func (db *database) edit(key []byte, e cell.Edit) (cell.Result, error) {
+	return db.put(key, coordinator.PutRequest{Edit: &e})
+}
+
+// impatient is the context of a caller who has left. A put runs to its deadline regardless,
+// but it fails instead of waiting out a standstill. That is what we want, since nobody
+// watches meanwhile whether the client is still there; see [conn.abandoned].
+var impatient = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+func (db *database) put(key []byte, req coordinator.PutRequest) (cell.Result, error) {
+	ctx, cancel := context.WithDeadline(impatient, db.deadline)
+	defer cancel()
+	req.Bucket, req.Key, req.Consistency = db.stored, string(key), db.consistency
+	res, err := db.c.opts.KV.Put(ctx, req)
+	if err != nil {
+		return cell.Result{}, db.c.failed(err, true)
+	}
+	return res.Edited, nil
+}
+
+// failed turns an error of the coordinator into a reply.
+func (c *conn) failed(err error, write bool) error {
+	c.opts.Logger.Debug("resp: command failed", "command", c.cmd.name, "err", err)
+	return failureOf(err, write)
+}
+
+// fanOut is how many keys of one command are worked on at once.
+const fanOut = 32
+
+// each calls do for 0 to n-1, concurrently, and stops at the first error.
+func (c *conn) each(n int, do func(i int) error) error {
+	if n == 1 {
+		return do(0)
+	}
+	var next atomic.Int64
+	var wrote atomic.Bool
+	var workers errgroup.Group
+	for range min(n, fanOut) {
+		workers.Go(func() error {
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				err := do(i)
+				if err == nil || outcomeOf(err) == uncertain {
+					wrote.Store(c.cmd.writes())
+				}
+				if err != nil {
+					next.Store(int64(n))
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	err := workers.Wait()
+	return partly(err, wrote.Load())
+}
+
+// partly keeps an error from claiming that nothing was written, if other keys were.
+func partly(err error, wrote bool) error {
+	if err == nil || !wrote || outcomeOf(err) == uncertain {
+		return err
+	}
+	return maybeApplied("it failed for some of the keys (" + err.Error() + ")")
+}

@@ -1,0 +1,127 @@
+package resp
+
+import (
+	"slices"
+
+	"starling/store/bucket/cell"
+)
+
+// byName is SADD, SREM and HDEL, whose arguments are names of fields.
+func byName(verb cell.Verb, kind cell.Kind) handler {
+	return func(c *conn, args [][]byte) error {
+		e := cell.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry()}
+		for _, name := range args[1:] {
+			e.Fields = append(e.Fields, cell.Field{Name: string(name)})
+		}
+		return c.edit(args[0], e)
+	}
+}
+
+// hset is HSET and HMSET, which differ in their reply.
+func hset(c *conn, args [][]byte) error {
+	if len(args)%2 == 0 {
+		return wrongArity(c.cmd.name)
+	}
+	e := cell.Edit{Verb: cell.Add, Kind: cell.Hash, ExpiresMS: c.db.defaultExpiry()}
+	for pair := range slices.Chunk(args[1:], 2) {
+		if err := c.db.fits(pair[1]); err != nil {
+			return err
+		}
+		e.Fields = append(e.Fields, cell.Field{Name: string(pair[0]), Value: pair[1]})
+	}
+	if c.cmd.name == "hset" {
+		return c.edit(args[0], e)
+	}
+	_, err := c.db.edit(args[0], e)
+	return c.okUnless(err)
+}
+
+func hincrby(c *conn, args [][]byte) error {
+	by, ok := cell.ParseInt(args[2])
+	if !ok {
+		return errNotInteger
+	}
+	return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry()})
+}
+
+// forEach turns the view of one field into that of a list of them.
+func forEach(show view) view {
+	return func(out writer, v cell.Value, names [][]byte) {
+		out.array(len(names))
+		for name := range slices.Chunk(names, 1) {
+			show(out, v, name)
+		}
+	}
+}
+
+func countFields(out writer, v cell.Value, _ [][]byte) { out.int(int64(len(v.Fields))) }
+
+func hget(out writer, v cell.Value, args [][]byte) { out.bulkOrNull(v.Field(string(args[0]))) }
+
+func hasField(out writer, v cell.Value, args [][]byte) {
+	_, ok := v.Field(string(args[0]))
+	out.bool(ok)
+}
+
+func hstrlen(out writer, v cell.Value, args [][]byte) {
+	value, _ := v.Field(string(args[0]))
+	out.int(int64(len(value)))
+}
+
+func smembers(out writer, v cell.Value, _ [][]byte) {
+	out.set(len(v.Fields))
+	for _, f := range v.Fields {
+		out.text(f.Name)
+	}
+}
+
+func hkeys(out writer, v cell.Value, _ [][]byte) {
+	out.array(len(v.Fields))
+	for _, f := range v.Fields {
+		out.text(f.Name)
+	}
+}
+
+func hvals(out writer, v cell.Value, _ [][]byte) {
+	out.array(len(v.Fields))
+	for _, f := range v.Fields {
+		out.bulk(f.Value)
+	}
+}
+
+func hgetall(out writer, v cell.Value, _ [][]byte) {
+	out.pairs(len(v.Fields))
+	for _, f := range v.Fields {
+		out.text(f.Name)
+		out.bulk(f.Value)
+	}
+}
+
+// scanFields is SSCAN and HSCAN. A key is read whole, so the first page is the last.
+func scanFields(kind cell.Kind) handler {
+	return func(c *conn, args [][]byte) error {
+		_, f, err := parseScan(args[1:])
+		if err != nil {
+			return err
+		}
+		if f.kind != "" {
+			return errSyntax
+		}
+		v, err := c.db.get(args[0], kind)
+		if err != nil {
+			return err
+		}
+		var found []string
+		for _, field := range v.Fields {
+			switch {
+			case !f.pattern.matches(field.Name):
+			case kind == cell.Hash:
+				found = append(found, field.Name, string(field.Value))
+			default:
+				found = append(found, field.Name)
+			}
+		}
+		c.replyPage(0, found)
+		return nil
+	}
+}

@@ -1,0 +1,135 @@
+package resp
+
+import (
+	"math"
+	"sync/atomic"
+
+	"starling/store/bucket/cell"
+)
+
+func del(c *conn, keys [][]byte) error {
+	return c.count(keys, func(key []byte) (bool, error) {
+		res, err := c.db.edit(key, cell.Edit{Verb: cell.Delete})
+		return res.Existed, err
+	})
+}
+
+func exists(c *conn, keys [][]byte) error {
+	return c.count(keys, func(key []byte) (bool, error) {
+		v, err := c.db.peek(key)
+		return v.Kind != cell.None, err
+	})
+}
+
+// count replies with the number of keys for which do returns true.
+func (c *conn) count(keys [][]byte, do func(key []byte) (bool, error)) error {
+	var n atomic.Int64
+	err := c.each(len(keys), func(i int) error {
+		counts, err := do(keys[i])
+		if counts {
+			n.Add(1)
+		}
+		return err
+	})
+	if err == nil {
+		c.out.int(n.Load())
+	}
+	return err
+}
+
+func typeOf(c *conn, args [][]byte) error {
+	v, err := c.db.peek(args[0])
+	if err == nil {
+		c.out.status(v.Kind.String())
+	}
+	return err
+}
+
+// timeForm is a way to write an expiry.
+type timeForm struct {
+	unitMS   int64
+	relative bool // to now, not to 1970
+}
+
+var (
+	inSeconds, inMillis = timeForm{1000, true}, timeForm{1, true}
+	atSeconds, atMillis = timeForm{1000, false}, timeForm{1, false}
+
+	timeOptions = map[string]timeForm{"EX": inSeconds, "PX": inMillis, "EXAT": atSeconds, "PXAT": atMillis}
+)
+
+func (f timeForm) originMS(nowMS int64) int64 {
+	if f.relative {
+		return nowMS
+	}
+	return 0
+}
+
+// longAgoMS stands for every expiry that has passed, so that slower clocks agree that it has.
+const longAgoMS = 1
+
+// expiry converts an argument, which must not be below least, to Unix milliseconds.
+func (c *conn) expiry(f timeForm, arg []byte, least int64) (int64, error) {
+	n, ok := cell.ParseInt(arg)
+	if !ok {
+		return 0, errNotInteger
+	}
+	nowMS := c.nowMS()
+	if n < least || n > (math.MaxInt64-f.originMS(nowMS))/f.unitMS {
+		return 0, reject("ERR invalid expire time in '%s' command", c.cmd.name)
+	}
+	if ms := f.originMS(nowMS) + n*f.unitMS; ms > nowMS {
+		return ms, nil
+	}
+	return longAgoMS, nil
+}
+
+func (c *conn) positiveExpiry(f timeForm, arg []byte) (int64, error) { return c.expiry(f, arg, 1) }
+
+var expireOptions = map[string]cell.Condition{"NX": cell.IfPersistent, "XX": cell.IfExpiring, "GT": cell.IfLater, "LT": cell.IfEarlier}
+
+// expire is EXPIRE key n [NX | XX | GT | LT] and its relatives.
+func expire(f timeForm) handler {
+	return func(c *conn, args [][]byte) (err error) {
+		e := cell.Edit{Verb: cell.Expire}
+		for _, arg := range args[2:] {
+			condition, ok := expireOptions[keyword(arg)]
+			if !ok {
+				return reject("ERR Unsupported option %.64s", arg)
+			}
+			e.If |= condition
+		}
+		switch {
+		case e.If&cell.IfPersistent != 0 && e.If != cell.IfPersistent:
+			return reject("ERR NX and XX, GT or LT options at the same time are not compatible")
+		case e.If&cell.IfLater != 0 && e.If&cell.IfEarlier != 0:
+			return reject("ERR GT and LT options at the same time are not compatible")
+		}
+		if e.ExpiresMS, err = c.expiry(f, args[1], math.MinInt64/f.unitMS); err != nil {
+			return err
+		}
+		return c.edit(args[0], e)
+	}
+}
+
+func persist(c *conn, args [][]byte) error {
+	return c.edit(args[0], cell.Edit{Verb: cell.Expire, If: cell.IfExpiring})
+}
+
+// ttl is TTL and its relatives.
+func ttl(f timeForm) handler {
+	return func(c *conn, args [][]byte) error {
+		switch v, err := c.db.peek(args[0]); {
+		case err != nil:
+			return err
+		case v.Kind == cell.None:
+			c.out.int(-2)
+		case v.ExpiresMS == 0:
+			c.out.int(-1)
+		default:
+			ms := max(0, v.ExpiresMS-f.originMS(c.nowMS()))
+			c.out.int(ms/f.unitMS + ms%f.unitMS*2/f.unitMS) // rounded, without overflow
+		}
+		return nil
+	}
+}

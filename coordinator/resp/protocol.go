@@ -1,0 +1,215 @@
+package resp
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"starling/store/bucket/cell"
+)
+
+const (
+	// bufferBytes is the size of a connection's two buffers, and so the longest inline command.
+	bufferBytes = 16 << 10
+	// maxLength is the largest count or length that is not taken for garbage, as in Redis.
+	maxLength = 512 << 20
+	// argBytes is what an argument costs besides its content.
+	argBytes = 32
+)
+
+// protocolError is input after which the start of the next command cannot be found.
+type protocolError string
+
+func (e protocolError) Error() string { return "ERR Protocol error: " + string(e) }
+
+// reader reads commands.
+type reader struct {
+	*bufio.Reader
+	// reserve is asked before n bytes are allocated for a command's i-th argument.
+	reserve func(i, n int) error
+}
+
+// command appends the next command's name and arguments to args; an empty command has none.
+// Each has memory of its own, since replicas are still sent a value after its SET is answered.
+// If reserve fails, the rest of the command is skipped and that error returned.
+func (r reader) command(args [][]byte) ([][]byte, error) {
+	line, err := r.line()
+	if err != nil {
+		return nil, err
+	}
+	if len(line) == 0 || line[0] != '*' {
+		return splitInline(args, string(line))
+	}
+	count, ok := cell.ParseInt(line[1:])
+	if !ok || count > maxLength {
+		return nil, protocolError("invalid multibulk length")
+	}
+	var refused error
+	for i := range int(count) {
+		n, err := r.bulkLength()
+		if err != nil {
+			return nil, err
+		}
+		if refused == nil {
+			refused = r.reserve(i, n+argBytes)
+		}
+		if refused == nil {
+			args = append(args, make([]byte, n))
+			_, err = io.ReadFull(r.Reader, args[len(args)-1])
+		} else {
+			_, err = r.Discard(n)
+		}
+		if err == nil {
+			line, err = r.line()
+		}
+		switch {
+		case err != nil:
+			return nil, err
+		case len(line) > 0:
+			return nil, protocolError("an argument is longer than announced")
+		}
+	}
+	return args, refused
+}
+
+func (r reader) bulkLength() (int, error) {
+	line, err := r.line()
+	if err != nil {
+		return 0, err
+	}
+	if len(line) == 0 || line[0] != '$' {
+		return 0, protocolError(fmt.Sprintf("expected '$', got '%.1s'", line))
+	}
+	n, ok := cell.ParseInt(line[1:])
+	if !ok || n < 0 || n > maxLength {
+		return 0, protocolError("invalid bulk length")
+	}
+	return int(n), nil
+}
+
+// line returns the next line without its end. It is valid until the next read.
+func (r reader) line() ([]byte, error) {
+	line, err := r.ReadSlice('\n')
+	switch {
+	case errors.Is(err, bufio.ErrBufferFull):
+		return nil, protocolError("too big inline request")
+	case err != nil:
+		return nil, err
+	}
+	return bytes.TrimSuffix(line[:len(line)-1], []byte("\r")), nil
+}
+
+// splitInline splits a command as people and health checks type it: words, "strings with
+// escapes" and 'literal strings'.
+func splitInline(args [][]byte, line string) ([][]byte, error) {
+	// A web page can make a browser post to this port, with commands in the body.
+	if strings.HasSuffix(line, " HTTP/1.1") || strings.HasSuffix(line, " HTTP/1.0") {
+		return nil, protocolError("this port speaks the Redis protocol, not HTTP")
+	}
+	for {
+		if line = strings.TrimLeft(line, " "); line == "" {
+			return args, nil
+		}
+		word, rest, ok := cutWord(line)
+		if !ok || rest != "" && rest[0] != ' ' {
+			return nil, protocolError("unbalanced quotes in request")
+		}
+		args, line = append(args, []byte(word)), rest
+	}
+}
+
+func cutWord(line string) (word, rest string, ok bool) {
+	switch line[0] {
+	case '\'':
+		return strings.Cut(line[1:], "'")
+	case '"':
+		quoted, _ := strconv.QuotedPrefix(line) // if there is none, Unquote fails
+		word, err := strconv.Unquote(quoted)
+		return word, line[len(quoted):], err == nil
+	}
+	word, _, _ = strings.Cut(line, " ")
+	return word, line[len(word):], true
+}
+
+// writer writes replies. The buffer keeps the first error, and Flush returns it.
+type writer struct {
+	*bufio.Writer
+	resp3 bool
+}
+
+func (w writer) line(kind byte, text string) {
+	_, _ = w.Write(append(append(append(w.AvailableBuffer(), kind), text...), "\r\n"...))
+}
+
+func (w writer) number(kind byte, n int64) {
+	_, _ = w.Write(append(strconv.AppendInt(append(w.AvailableBuffer(), kind), n, 10), "\r\n"...))
+}
+
+// oneLine keeps input that an error quotes from passing for a second reply.
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
+
+func (w writer) error(err error)    { w.line('-', oneLine.Replace(err.Error())) }
+func (w writer) status(text string) { w.line('+', text) }
+func (w writer) ok()                { w.status("OK") }
+func (w writer) int(n int64)        { w.number(':', n) }
+func (w writer) array(n int)        { w.number('*', int64(n)) }
+func (w writer) text(s string)      { w.bulk([]byte(s)) }
+
+func (w writer) bool(b bool) {
+	if b {
+		w.int(1)
+	} else {
+		w.int(0)
+	}
+}
+
+func (w writer) bulk(b []byte) {
+	w.number('$', int64(len(b)))
+	_, _ = w.Write(b)
+	_, _ = w.WriteString("\r\n")
+}
+
+func (w writer) bulkOrNull(b []byte, present bool) {
+	if present {
+		w.bulk(b)
+	} else {
+		w.null()
+	}
+}
+
+func (w writer) texts(list []string) {
+	w.array(len(list))
+	for _, s := range list {
+		w.text(s)
+	}
+}
+
+func (w writer) null() {
+	if w.resp3 {
+		w.line('_', "")
+	} else {
+		w.number('$', -1)
+	}
+}
+
+// set begins a set of n members.
+func (w writer) set(n int) {
+	if w.resp3 {
+		w.number('~', int64(n))
+	} else {
+		w.array(n)
+	}
+}
+
+// pairs begins a map of n names, each followed by its value.
+func (w writer) pairs(n int) {
+	if w.resp3 {
+		w.number('%', int64(n))
+	} else {
+		w.array(2 * n)
+	}
+}

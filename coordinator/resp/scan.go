@@ -1,0 +1,238 @@
+package resp
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"starling/coordinator"
+	"starling/ring"
+	"starling/store/bucket/cell"
+	"starling/store/object"
+)
+
+// filter selects keys.
+type filter struct {
+	pattern glob
+	kind    string // as TYPE names it; "": any
+}
+
+// parseScan reads cursor [MATCH pattern] [COUNT n] [TYPE kind]. COUNT is a hint, and ignored.
+func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
+	if cursor, err = strconv.ParseUint(string(args[0]), 10, 64); err != nil {
+		return 0, f, errCursor
+	}
+	if len(args)%2 == 0 {
+		return 0, f, errSyntax
+	}
+	f.pattern = "*"
+	for pair := range slices.Chunk(args[1:], 2) {
+		switch keyword(pair[0]) {
+		case "MATCH":
+			f.pattern, err = parseGlob(pair[1])
+		case "TYPE":
+			f.kind = strings.ToLower(keyword(pair[1]))
+		case "COUNT":
+			if n, ok := cell.ParseInt(pair[1]); !ok || n < 1 {
+				err = errNotInteger
+			}
+		default:
+			err = errSyntax
+		}
+		if err != nil {
+			return 0, f, err
+		}
+	}
+	return cursor, f, nil
+}
+
+// A cursor must be a number, and may come back through any node, so it can neither hold a key
+// nor refer to memory. Instead each SCAN returns whole partitions. Its cursor is the next
+// partition plus cursorBase times the number of partitions that are expected to fill a page.
+const cursorBase = ring.MaxPartitions
+
+func scan(c *conn, args [][]byte) error {
+	cursor, f, err := parseScan(args)
+	if err != nil {
+		return err
+	}
+	total := c.db.partitions
+	from, width := int(cursor%cursorBase), int(min(cursor/cursorBase, cursorBase))
+	if cursor == 0 {
+		width = total
+	}
+	if from >= total || width == 0 {
+		return errCursor
+	}
+	parts, err := c.listable(c.db.name, f.pattern.prefix())
+	if err != nil {
+		return err
+	}
+	for ; ; width = max(1, width/4) {
+		pages := len(parts) // each part ends a page
+		if width == 1 {
+			pages = many
+		}
+		to := min(from+width, total)
+		switch found, err := c.db.collect(coordinator.ListRequest{From: from, To: to}, f, pages); {
+		case errors.Is(err, errMorePages):
+			continue
+		case err != nil:
+			return err
+		case to == total:
+			c.replyPage(0, found)
+		default:
+			c.replyPage(uint64(to)+uint64(width)*cursorBase, found)
+		}
+		return nil
+	}
+}
+
+func (c *conn) replyPage(cursor uint64, found []string) {
+	c.out.array(2)
+	c.out.text(strconv.FormatUint(cursor, 10))
+	c.out.texts(found)
+}
+
+func keys(c *conn, args [][]byte) error {
+	pattern, err := parseGlob(args[0])
+	if err != nil {
+		return err
+	}
+	found, err := c.db.collect(coordinator.ListRequest{}, filter{pattern: pattern}, many)
+	if err == nil {
+		c.out.texts(found)
+	}
+	return err
+}
+
+func dbsize(c *conn, _ [][]byte) error {
+	n := 0
+	err := c.db.walk(coordinator.ListRequest{}, func(page coordinator.ListPage) error {
+		defer c.release()
+		found, err := c.db.pick(nil, page.Entries, filter{pattern: "*"})
+		n += len(found)
+		return err
+	})
+	if err == nil {
+		c.out.int(int64(n))
+	}
+	return err
+}
+
+// flush is FLUSHDB and FLUSHALL. It deletes key by key: dropping a bucket is for administrators.
+func flush(c *conn, args [][]byte) error {
+	if len(args) > 0 && keyword(args[0]) != "SYNC" && keyword(args[0]) != "ASYNC" {
+		return errSyntax
+	}
+	wrote := false
+	for number, end := c.databases(); number < end; number++ {
+		db, err := c.database(number)
+		if err != nil {
+			return partly(err, wrote)
+		}
+		err = db.walk(coordinator.ListRequest{}, func(page coordinator.ListPage) error {
+			if err := c.authorize(args); err != nil { // it may have been revoked since
+				return err
+			}
+			wrote = wrote || len(page.Entries) > 0
+			return c.each(len(page.Entries), func(i int) error {
+				return db.replace([]byte(page.Entries[i].Ref.Key), object.Sibling{Tombstone: true})
+			})
+		})
+		if err != nil {
+			return partly(err, wrote)
+		}
+	}
+	c.out.ok()
+	return nil
+}
+
+// pageBytes is what a page counts for in the node's budget while it is gathered.
+const pageBytes = 512 << 10
+
+// list reads a page of the keys that the caller may list. Each page, with the work on it,
+// has a deadline of its own.
+func (db *database) list(req coordinator.ListRequest) (page coordinator.ListPage, err error) {
+	parts, err := db.c.listable(db.name, req.Prefix)
+	if err != nil {
+		return page, err
+	}
+	opts := &db.c.opts
+	if !opts.Admission.Hold(pageBytes) {
+		return page, errNoBytes
+	}
+	defer opts.Admission.Hold(-pageBytes)
+	db.deadline = time.Now().Add(opts.Timeout)
+	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
+	defer cancel()
+	req.Bucket, req.Consistency, req.Limit = db.stored, db.consistency, coordinator.MaxListLimit
+	if page, err = coordinator.ListWithin(ctx, opts.Lists.List, parts, req); err != nil {
+		return page, db.c.failed(err, false)
+	}
+	return page, nil
+}
+
+// walk visits all pages of a listing.
+func (db *database) walk(req coordinator.ListRequest, visit func(coordinator.ListPage) error) error {
+	for {
+		page, err := db.list(req)
+		if err != nil {
+			return err
+		}
+		if err := visit(page); err != nil || !page.More {
+			return err
+		}
+		req.After = page.Next
+	}
+}
+
+// maxListedBytes keeps one KEYS from using up the node's budget.
+const maxListedBytes = 64 << 20
+
+var errMorePages = errors.New("resp: the listing has more pages than wanted")
+
+// collect returns all keys of a listing that pass a filter, provided it ends within so many pages.
+func (db *database) collect(req coordinator.ListRequest, f filter, pages int) (found []string, err error) {
+	req.Prefix = f.pattern.prefix()
+	err = db.walk(req, func(page coordinator.ListPage) (err error) {
+		switch pages--; {
+		case pages == 0 && page.More:
+			return errMorePages
+		case db.c.used.Load() > maxListedBytes:
+			return reject("ERR the keys take more than %d bytes: use SCAN, or a narrower pattern", maxListedBytes)
+		}
+		found, err = db.pick(found, page.Entries, f)
+		return err
+	})
+	return found, err
+}
+
+// pick appends to found the keys of a page that pass a filter.
+func (db *database) pick(found []string, entries []object.Entry, f filter) ([]string, error) {
+	passes := make([]bool, len(entries))
+	err := db.c.each(len(entries), func(i int) error {
+		e := &entries[i]
+		if !f.pattern.matches(e.Ref.Key) {
+			return nil
+		}
+		// Listings come without values, which alone tell the kind, and what siblings add up to.
+		if f.kind != "" || len(e.Object.Siblings) > 1 {
+			v, err := db.peek([]byte(e.Ref.Key))
+			if err != nil || v.Kind == cell.None || f.kind != "" && f.kind != v.Kind.String() {
+				return err
+			}
+		}
+		passes[i] = true
+		return db.c.hold(len(e.Ref.Key) + argBytes)
+	})
+	for i := range entries {
+		if passes[i] {
+			found = append(found, entries[i].Ref.Key)
+		}
+	}
+	return found, err
+}

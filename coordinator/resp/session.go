@@ -1,0 +1,156 @@
+package resp
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"starling/store/bucket/cell"
+)
+
+// redisVersion is the release whose commands we follow. Libraries choose commands by it.
+const redisVersion = "7.0.0"
+
+// hello is HELLO [version [AUTH user password] [SETNAME name]].
+func hello(c *conn, args [][]byte) (err error) {
+	protocol := int64(2)
+	if c.out.resp3 {
+		protocol = 3
+	}
+	if len(args) > 0 {
+		if protocol, _ = cell.ParseInt(args[0]); protocol != 2 && protocol != 3 {
+			return reject("NOPROTO unsupported protocol version: 2 and 3 are spoken here")
+		}
+		args = args[1:]
+	}
+	for len(args) > 0 && err == nil {
+		switch option := keyword(args[0]); {
+		case option == "AUTH" && len(args) >= 3:
+			err, args = c.signIn(args[1], args[2]), args[3:]
+		case option == "SETNAME" && len(args) >= 2:
+			err, args = c.setName(args[1]), args[2:]
+		default:
+			err = errSyntax
+		}
+	}
+	if err == nil {
+		err = c.authenticate()
+	}
+	if err != nil {
+		return err
+	}
+	c.out.resp3 = protocol == 3
+	c.out.pairs(7)
+	for _, s := range []string{"server", "starling", "version", redisVersion, "proto"} {
+		c.out.text(s)
+	}
+	c.out.int(protocol)
+	c.out.text("id")
+	c.out.int(c.id)
+	for _, s := range []string{"mode", "standalone", "role", "master", "modules"} {
+		c.out.text(s)
+	}
+	c.out.array(0)
+	return nil
+}
+
+func selectDatabase(c *conn, args [][]byte) error {
+	n, ok := cell.ParseInt(args[0])
+	if count := len(c.opts.Databases); !ok || n < 0 || n >= int64(count) {
+		return reject("ERR DB index is out of range: the setting redis_databases names buckets for 0 to %d", count-1)
+	}
+	c.selected = int(n)
+	c.out.ok()
+	return nil
+}
+
+// ping is PING and ECHO.
+func ping(c *conn, args [][]byte) error {
+	if len(args) == 0 {
+		c.out.status("PONG")
+	} else {
+		c.out.bulk(args[0])
+	}
+	return nil
+}
+
+func quit(c *conn, _ [][]byte) error {
+	c.closing = true
+	c.out.ok()
+	return nil
+}
+
+func serverTime(c *conn, _ [][]byte) error {
+	now := c.opts.Now()
+	c.out.texts([]string{strconv.FormatInt(now.Unix(), 10), strconv.Itoa(now.Nanosecond() / 1000)})
+	return nil
+}
+
+// info says what clients look for before they use a server. The node's state is for
+// operators, who have other ways to it.
+func info(c *conn, args [][]byte) error {
+	var sections []string
+	for _, s := range []struct{ name, lines string }{
+		{"Server", "redis_version:" + redisVersion + "\r\nredis_mode:standalone\r\nstarling_version:" + c.opts.Version},
+		{"Persistence", "loading:0"},
+		{"Replication", "role:master\r\nconnected_slaves:0"},
+		{"Cluster", "cluster_enabled:0"},
+	} {
+		wanted := func(arg []byte) bool {
+			return slices.Contains([]string{strings.ToUpper(s.name), "DEFAULT", "ALL", "EVERYTHING"}, keyword(arg))
+		}
+		if len(args) == 0 || slices.ContainsFunc(args, wanted) {
+			sections = append(sections, fmt.Sprintf("# %s\r\n%s\r\n", s.name, s.lines))
+		}
+	}
+	c.out.text(strings.Join(sections, "\r\n"))
+	return nil
+}
+
+func clientCommand(c *conn, args [][]byte) error {
+	switch sub := keyword(args[0]); {
+	case sub == "ID" && len(args) == 1:
+		c.out.int(c.id)
+	case sub == "GETNAME" && len(args) == 1:
+		c.out.bulkOrNull([]byte(c.name), c.name != "")
+	case sub == "SETNAME" && len(args) == 2:
+		return c.okUnless(c.setName(args[1]))
+	case sub == "SETINFO" && len(args) == 3:
+		c.out.ok()
+	case sub == "TRACKING":
+		return unsupported("CLIENT TRACKING", "a node does not see all writes, so it cannot invalidate a client's cache; turn client-side caching off")
+	default:
+		return reject("ERR unknown subcommand or wrong number of arguments for '%s': CLIENT takes ID, GETNAME, SETNAME and SETINFO", sub)
+	}
+	return nil
+}
+
+const maxNameBytes = 256
+
+func (c *conn) setName(name []byte) error {
+	if len(name) > maxNameBytes || bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return reject("ERR a client's name has at most %d printable ASCII characters, and no spaces", maxNameBytes)
+	}
+	c.name = string(name)
+	return nil
+}
+
+// endMulti is EXEC and DISCARD.
+func endMulti(c *conn, _ [][]byte) error {
+	if !c.inMulti {
+		return reject("ERR %s without MULTI", strings.ToUpper(c.cmd.name))
+	}
+	c.inMulti = false
+	if c.cmd.name == "exec" {
+		return reject("EXECABORT nothing since MULTI was carried out: %s", noTransactions)
+	}
+	c.out.ok()
+	return nil
+}
+
+// noCluster answers in the words by which clients know to send every key to this node.
+func noCluster(*conn, [][]byte) error {
+	return reject("ERR This instance has cluster support disabled")
+}

@@ -1,0 +1,149 @@
+package resp
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+
+	"starling/store/bucket/cell"
+	"starling/store/object"
+)
+
+func get(out writer, v cell.Value, _ [][]byte)    { out.bulkOrNull(v.Bytes, v.Kind == cell.String) }
+func strlen(out writer, v cell.Value, _ [][]byte) { out.int(int64(len(v.Bytes))) }
+
+func mget(c *conn, keys [][]byte) error {
+	values := make([]cell.Value, len(keys))
+	err := c.each(len(keys), func(i int) (err error) {
+		if values[i], err = c.db.get(keys[i], cell.String); errors.Is(err, errWrongType) {
+			return nil // MGET shows it as absent
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	c.out.array(len(values))
+	for _, v := range values {
+		get(c.out, v, nil)
+	}
+	return nil
+}
+
+// set is SET key value [XX] [GET] [KEEPTTL | EX n | PX n | EXAT n | PXAT n].
+func set(c *conn, args [][]byte) (err error) {
+	e := cell.Edit{Verb: cell.Assign, Value: args[1]}
+	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
+		option, timed := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
+		switch form, isTime := timeOptions[option]; {
+		case option == "NX":
+			return unsupported("SET NX", noLocks)
+		case option == "XX":
+			e.If = cell.IfExists
+		case option == "GET":
+			e.Fetch, e.Kind = true, cell.String
+		case option == "KEEPTTL" && !timed:
+			e.KeepExpiry = true
+		case isTime && !timed && len(rest) > 1:
+			rest = rest[1:]
+			if e.ExpiresMS, err = c.positiveExpiry(form, rest[0]); err != nil {
+				return err
+			}
+		default:
+			return errSyntax
+		}
+	}
+	return c.assign(args[0], e)
+}
+
+func setex(form timeForm) handler {
+	return func(c *conn, args [][]byte) error {
+		ms, err := c.positiveExpiry(form, args[1])
+		if err != nil {
+			return err
+		}
+		return c.assign(args[0], cell.Edit{Verb: cell.Assign, Value: args[2], ExpiresMS: ms})
+	}
+}
+
+func getset(c *conn, args [][]byte) error {
+	return c.assign(args[0], cell.Edit{Verb: cell.Assign, Kind: cell.String, Value: args[1], Fetch: true})
+}
+
+// assign carries out any form of SET: as a put, which is cheaper, unless it depends on what
+// the key holds.
+func (c *conn) assign(key []byte, e cell.Edit) error {
+	if err := c.db.fits(e.Value); err != nil {
+		return err
+	}
+	e.ExpiresMS = cmp.Or(e.ExpiresMS, c.db.defaultExpiry())
+	switch {
+	case e.Fetch:
+		return c.edit(key, e)
+	case e.If == 0 && !e.KeepExpiry:
+		return c.okUnless(c.db.replace(key, object.Sibling{Value: e.Value, ExpiresMS: e.ExpiresMS}))
+	}
+	res, err := c.db.edit(key, e)
+	if err == nil && res.N == 0 {
+		c.out.null()
+		return nil
+	}
+	return c.okUnless(err)
+}
+
+func mset(c *conn, args [][]byte) error {
+	last := make(map[string][][]byte, len(args)/2) // a key may be given twice
+	for pair := range slices.Chunk(args, 2) {
+		if err := c.db.fits(pair[1]); err != nil {
+			return err
+		}
+		last[string(pair[0])] = pair
+	}
+	pairs := slices.Collect(maps.Values(last))
+	return c.okUnless(c.each(len(pairs), func(i int) error {
+		return c.db.replace(pairs[i][0], object.Sibling{Value: pairs[i][1], ExpiresMS: c.db.defaultExpiry()})
+	}))
+}
+
+func getdel(c *conn, args [][]byte) error {
+	return c.edit(args[0], cell.Edit{Verb: cell.Delete, Kind: cell.String, Fetch: true})
+}
+
+// getex is GETEX key [PERSIST | EX n | PX n | EXAT n | PXAT n].
+func getex(c *conn, args [][]byte) (err error) {
+	if len(args) == 1 {
+		return reading(cell.String, get)(c, args)
+	}
+	e := cell.Edit{Verb: cell.Expire, Kind: cell.String, Fetch: true}
+	option := keyword(args[1])
+	switch form, isTime := timeOptions[option]; {
+	case option == "PERSIST" && len(args) == 2:
+		e.If = cell.IfExpiring
+	case isTime && len(args) == 3:
+		if e.ExpiresMS, err = c.positiveExpiry(form, args[2]); err != nil {
+			return err
+		}
+	default:
+		return errSyntax
+	}
+	return c.edit(args[0], e)
+}
+
+// incr is INCR and INCRBY or, with the sign -1, DECR and DECRBY.
+func incr(sign int64) handler {
+	return func(c *conn, args [][]byte) error {
+		by, ok := int64(1), true
+		if len(args) > 1 {
+			by, ok = cell.ParseInt(args[1])
+		}
+		switch {
+		case !ok:
+			return errNotInteger
+		case sign < 0 && by == math.MinInt64:
+			return errOverflow
+		}
+		return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: sign * by, ExpiresMS: c.db.defaultExpiry()})
+	}
+}
