@@ -65,6 +65,8 @@ func newBenchCommand(a *app) *cobra.Command {
 	var b benchFlags
 	var name string
 	var duration time.Duration
+	var rate uint32
+	var redis []string
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure a cluster with a YCSB workload",
@@ -77,10 +79,19 @@ latencies (microseconds):
   d  95 % reads of what is new, 5 % inserts
   f  half reads, half read-modify-writes, zipfian
 
+The workloads get and put do only that, on uniformly chosen records.
+
 Missing records are written first. The connections are spread evenly over the
-endpoints. It is a closed loop: the latencies are those at the throughput shown.`,
+endpoints. Without --rate it is a closed loop: the latencies are those at the
+throughput shown. With --rate operations fall due on a fixed schedule, and the
+time that one waits for a free connection counts as latency.
+
+With --redis the same load goes to any server of the Redis protocol, as GET and
+SET of keys that begin with "bench:". Replies are counted under the HTTP status
+of the same meaning.`,
 		Example: `  starling bench --workload b --duration 30s
-  starling bench --connections 64 --value-bytes 4096 --consistency one -o json`,
+  starling bench --connections 64 --value-bytes 4096 --consistency one -o json
+  starling bench --redis 127.0.0.1:4713,127.0.0.1:4723 --workload put --rate 2000`,
 		Args: exactly(),
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -98,6 +109,12 @@ endpoints. It is a closed loop: the latencies are those at the throughput shown.
 		if err != nil {
 			return err
 		}
+		if len(redis) > 0 {
+			if cmd.Flags().Changed("bucket") || cmd.Flags().Changed("consistency") {
+				return usagef("--bucket and --consistency are for HTTP: with --redis, the database and its bucket decide")
+			}
+			target.Name, target.Endpoints, target.Redis = "redis", redis, true
+		}
 		l, err := load.New(load.Options{
 			Target: target, Connections: b.connections, Records: b.records, ValueBytes: b.valueBytes, Seed: b.seed,
 		})
@@ -112,7 +129,7 @@ endpoints. It is a closed loop: the latencies are those at the throughput shown.
 			return err
 		}
 		r, err := l.Run(ctx, load.Phase{
-			Workload: workload, WarmUp: b.warmUp, Duration: duration, Progress: bar.part("workload " + workload.Name),
+			Workload: workload, WarmUp: b.warmUp, Duration: duration, Rate: float64(rate), Progress: bar.part("workload " + workload.Name),
 		})
 		bar.clear()
 		if err != nil && r.Ops == 0 {
@@ -126,10 +143,12 @@ endpoints. It is a closed loop: the latencies are those at the throughput shown.
 		}
 		return err
 	}
-	cmd.Flags().StringVar(&name, "workload", "a", "YCSB `workload`: a, b, c, d or f")
+	cmd.Flags().StringVar(&name, "workload", "a", "YCSB `workload`: a, b, c, d or f; or get or put")
+	cmd.Flags().Uint32Var(&rate, "rate", 0, "`operations` a second, in an open loop (default: as many as are answered)")
+	cmd.Flags().StringSliceVar(&redis, "redis", nil, "use the Redis protocol at these `addresses`: host:port, or redis[s]://host:port/database")
 	cmd.Flags().DurationVar(&duration, "duration", 10*time.Second, "time measured")
 	b.add(cmd, 2*time.Second)
-	complete(cmd, "workload", "a", "b", "c", "d", "f")
+	complete(cmd, "workload", "a", "b", "c", "d", "f", "get", "put")
 	cmd.AddCommand(newCompareCommand(a))
 	return cmd
 }
@@ -141,6 +160,11 @@ func (a *app) printBench(r *load.Result) error {
 	if err := a.printLine(bold, "workload %s: %s, %s of %s, %.1f s: %.0f ops/s", r.Workload,
 		words.Count(r.Connections, "connection"), words.Count(r.Records, "record"), words.Count(r.ValueBytes, "byte"), r.DurationSeconds, r.OpsPerSecond); err != nil {
 		return err
+	}
+	if r.Unsent > 0 {
+		if err := a.printLine(red, "the rate is too high: %d operations were never sent, and are not in the latencies", r.Unsent); err != nil {
+			return err
+		}
 	}
 	t := newTable("OPERATION", "OPS/S", "OPS", "ERRORS", "P50", "P90", "P99", "P99.9", "MAX")
 	for _, name := range sortedKeys(r.Operations) {

@@ -25,6 +25,9 @@ type Target struct {
 	Query string
 	// Access has the TLS configuration and the credentials, if any; its other fields are not used.
 	Access starling.Options
+	// Redis: the endpoints speak the Redis protocol, and are "host:port" or
+	// "redis://host:port/database". Bucket and Query are not used.
+	Redis bool
 }
 
 const headerContext = "X-Starling-Context"
@@ -33,6 +36,7 @@ const headerContext = "X-Starling-Context"
 // and reuses its two requests, so that what is measured is the server.
 type conn struct {
 	transport *http.Transport
+	redis     *redisLink // in place of transport, unless nil
 	endpoints []url.URL
 	header    http.Header // of every request
 	at        int         // index of the endpoint in use
@@ -69,7 +73,11 @@ type reply struct {
 }
 
 func newConn(o *Options, first int, id string) (*conn, error) {
-	prefix := "/v1/buckets/" + o.Target.Bucket + "/keys/user"
+	prefix, parse := "/v1/buckets/"+o.Target.Bucket+"/keys/user", o.Target.Access.Endpoint
+	var redis *redisLink
+	if o.Target.Redis {
+		prefix, parse, redis = "bench:user", o.Target.redisEndpoint, &redisLink{opts: o}
+	}
 	c := &conn{
 		transport: &http.Transport{
 			DialContext:           (&net.Dialer{Timeout: o.Timeout}).DialContext,
@@ -78,14 +86,14 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 			DisableCompression:    true,
 			ResponseHeaderTimeout: o.Timeout,
 		},
-		records: o.Records, prefix: prefix, fresh: prefix + "-" + id + "-",
+		redis: redis, records: o.Records, prefix: prefix, fresh: prefix + "-" + id + "-",
 	}
 	c.header = http.Header{}
 	if value := o.Target.Access.Authorization(); value != "" {
 		c.header.Set("Authorization", value)
 	}
 	for _, s := range o.Target.Endpoints {
-		u, err := o.Target.Access.Endpoint(s)
+		u, err := parse(s)
 		if err != nil {
 			return nil, err
 		}
@@ -105,6 +113,7 @@ func (c *conn) begin(ctx context.Context) {
 // renew makes the reused parts anew, where the transport may still be reading
 // the old ones.
 func (c *conn) renew() {
+	c.redis.close()
 	c.url, c.body = new(url.URL), new(bodyReader)
 	c.body.closed.Store(true)
 	request := func(method string) *http.Request {
@@ -133,6 +142,9 @@ func (c *conn) use(record int) {
 
 func (c *conn) doGet(record int) (reply, error) {
 	c.use(record)
+	if c.redis != nil {
+		return c.doRedis("GET", string(c.name))
+	}
 	return c.do(c.get)
 }
 
@@ -141,6 +153,9 @@ func (c *conn) doPut(record int, value []byte, token string) (reply, error) {
 		c.renew() // the last put was answered before it was read
 	}
 	c.use(record)
+	if c.redis != nil {
+		return c.doRedis("SET", string(c.name), string(value))
+	}
 	if token == "" {
 		delete(c.put.Header, headerContext)
 	} else {

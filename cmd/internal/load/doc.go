@@ -1,4 +1,4 @@
-// Package load drives a key-value server with HTTP requests and measures what
+// Package load drives a key-value server over HTTP or the Redis protocol and measures what
 // it answers: the engine of "starling bench" and of cmd/internal/bench.
 //
 // The same program drives a Starling cluster and a bare echo server: a
@@ -15,6 +15,10 @@
 // knows the ring. Warm-up is driven and not counted. What starts within the
 // measured time counts, and the time runs until the last of it is answered, so
 // that a stall at the end is not lost.
+//
+// With a [Phase.Rate] the loop is open: operations fall due on a fixed schedule, and one
+// that finds no free connection is timed from when it was due. A stall then shows in all
+// the operations that it held up, not just in one for each connection.
 //
 // Workloads are those of YCSB (Cooper et al., 2010) that need get and put
 // alone: A, B, C, D and F, with its zipfian, scrambled over the key space, and

@@ -125,6 +125,7 @@ func New(o Options) (*Load, error) {
 func (l *Load) Close() {
 	for _, c := range l.conns {
 		c.transport.CloseIdleConnections()
+		c.redis.close()
 	}
 }
 
@@ -265,6 +266,9 @@ type Phase struct {
 	WarmUp time.Duration
 	// Duration is how long operations are begun and counted. Required.
 	Duration time.Duration
+	// Rate, unless 0, is how many operations fall due each second, whatever became of those
+	// before. The time that one waits for a free connection is part of its latency.
+	Rate float64
 	// Progress, if not nil, is called a few times a second.
 	Progress func(Progress)
 }
@@ -274,6 +278,10 @@ type run struct {
 	load       *Load
 	workload   *Workload
 	from, till time.Time // operations begun in this time count
+	start      time.Time
+	rate       float64
+	taken      atomic.Int64 // operations of the schedule, if there is a rate
+	unsent     atomic.Int64
 	ops, errs  atomic.Int64
 	firstError sync.Once
 	errText    string
@@ -292,12 +300,12 @@ type worker struct {
 // Run drives a workload for a time. When ctx ends early it answers what was
 // measured until then, with the context's error.
 func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
-	if p.Duration <= 0 || p.WarmUp < 0 {
-		return Result{}, errors.New("load: the duration must be positive and the warm-up not negative")
+	if p.Duration <= 0 || p.WarmUp < 0 || p.Rate < 0 {
+		return Result{}, errors.New("load: the duration must be positive, and the warm-up and the rate not negative")
 	}
 	l.runs++
 	start := time.Now()
-	r := &run{load: l, workload: &p.Workload, from: start.Add(p.WarmUp), till: start.Add(p.WarmUp + p.Duration)}
+	r := &run{load: l, workload: &p.Workload, start: start, rate: p.Rate, from: start.Add(p.WarmUp), till: start.Add(p.WarmUp + p.Duration)}
 	zipf := l.zipfian(p.Workload.Distribution)
 	workers := make([]*worker, len(l.conns))
 	for i, c := range l.conns {
@@ -337,8 +345,8 @@ func (w *worker) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		pause(ctx, w.conn.failures)
 		op := w.run.workload.choose(w.rng.Float64())
-		begun := time.Now()
-		if !begun.Before(w.run.till) {
+		begun, ok := w.run.next(ctx)
+		if !ok {
 			return
 		}
 		r, err := w.operate(op)
@@ -346,6 +354,32 @@ func (w *worker) work(ctx context.Context) {
 			return // the end of the run, not the server's doing
 		}
 		w.count(op, r, err, begun, time.Now())
+	}
+}
+
+// next waits until another operation is due, and returns the time from which its latency counts.
+func (r *run) next(ctx context.Context) (begun time.Time, ok bool) {
+	now := time.Now()
+	if r.rate == 0 {
+		return now, now.Before(r.till)
+	}
+	for {
+		due := r.start.Add(time.Duration(float64(r.taken.Add(1)-1) * float64(time.Second) / r.rate))
+		switch {
+		case !due.Before(r.till):
+			return due, false
+		case due.After(now):
+			// The connection is free in time, so a late timer is our delay and not the server's.
+			select {
+			case <-time.After(due.Sub(now)):
+			case <-ctx.Done():
+			}
+			return time.Now(), ctx.Err() == nil
+		case now.Sub(r.till) < r.load.opts.Timeout:
+			return due, true
+		case !due.Before(r.from):
+			r.unsent.Add(1)
+		}
 	}
 }
 
@@ -407,6 +441,7 @@ func (r *run) result(workers []*worker) Result {
 		Target: o.Target.Name, Workload: r.workload.Name,
 		Connections: o.Connections, Records: o.Records, ValueBytes: o.ValueBytes,
 		Operations: make(map[string]OpResult), FirstError: r.errText,
+		Rate: r.rate, Unsent: r.unsent.Load(),
 	}
 	var last time.Time
 	var sums [opCount]*tally

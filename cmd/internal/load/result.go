@@ -21,6 +21,10 @@ type Result struct {
 	Ops          int64   `json:"ops"`
 	OpsPerSecond float64 `json:"ops_per_second"`
 	Errors       int64   `json:"errors"`
+	// Rate is the operations a second that were asked for; 0 in a closed loop. Unsent of
+	// them still waited for a connection one timeout after the end, and are in no latency.
+	Rate   float64 `json:"rate,omitempty"`
+	Unsent int64   `json:"unsent,omitempty"`
 	// Operations is by the name of the operation.
 	Operations map[string]OpResult `json:"operations"`
 	// FirstError is the text of a failure of the transport, if there was one.

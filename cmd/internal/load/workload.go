@@ -62,14 +62,14 @@ var (
 	Puts = Workload{"put", [opCount]float64{Update: 1}, Uniform}
 )
 
-// ParseWorkload gives a YCSB workload by its letter.
+// ParseWorkload gives a YCSB workload by its letter, or [Gets] or [Puts] by its name.
 func ParseWorkload(s string) (Workload, error) {
-	for _, w := range workloads {
+	for _, w := range append([]Workload{Gets, Puts}, workloads...) {
 		if strings.EqualFold(w.Name, s) {
 			return w, nil
 		}
 	}
-	return Workload{}, fmt.Errorf("load: there is no workload %q: a, b, c, d and f are known (e scans, which a key-value store has not)", s)
+	return Workload{}, fmt.Errorf("load: there is no workload %q: get, put, a, b, c, d and f are known (e scans, which a key-value store has not)", s)
 }
 
 // choose maps u, uniform in [0, 1), to an operation.

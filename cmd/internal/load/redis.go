@@ -1,0 +1,172 @@
+package load
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// RedisConn is a minimal RESP2 client. Unlike the usual libraries it neither pools, pipelines
+// nor retries, any of which would falsify a measurement.
+type RedisConn struct {
+	net.Conn
+	in  *bufio.Reader
+	out []byte
+}
+
+// RedisError is an error reply.
+type RedisError string
+
+// Error implements error.
+func (e RedisError) Error() string { return string(e) }
+
+// NewRedisConn speaks over an open connection.
+func NewRedisConn(c net.Conn) *RedisConn { return &RedisConn{Conn: c, in: bufio.NewReader(c)} }
+
+// Do sends a command and returns its reply: nil, a string (numbers too), or a []any of these.
+// After any error but a [RedisError] the connection is useless.
+func (c *RedisConn) Do(args ...string) (any, error) {
+	c.out = fmt.Appendf(c.out[:0], "*%d\r\n", len(args))
+	for _, arg := range args {
+		c.out = fmt.Appendf(c.out, "$%d\r\n%s\r\n", len(arg), arg)
+	}
+	if _, err := c.Write(c.out); err != nil {
+		return nil, err
+	}
+	return c.reply()
+}
+
+func (c *RedisConn) reply() (any, error) {
+	line, err := c.in.ReadSlice('\n')
+	if err != nil {
+		return nil, err
+	}
+	kind, text := line[0], strings.TrimSuffix(string(line[1:]), "\r\n")
+	switch kind {
+	case '+', ':':
+		return text, nil
+	case '-':
+		return nil, RedisError(text)
+	}
+	n, err := strconv.Atoi(text)
+	switch {
+	case err != nil || n > maxValueBytes || kind != '$' && kind != '*':
+		return nil, fmt.Errorf("load: %.40q is not a Redis reply", line)
+	case n < 0:
+		return nil, nil
+	case kind == '$':
+		b := make([]byte, n+len("\r\n"))
+		_, err := io.ReadFull(c.in, b)
+		return string(b[:n]), err
+	}
+	items := []any{}
+	for range n {
+		item, err := c.reply()
+		if err != nil {
+			return nil, err
+		}
+		items = append(items, item)
+	}
+	return items, nil
+}
+
+// redisEndpoint reads [redis:// | rediss://]host:port[/database].
+func (t *Target) redisEndpoint(s string) (*url.URL, error) {
+	scheme := "redis"
+	if t.Access.TLS != nil || t.Access.Authorization() != "" {
+		scheme = "rediss"
+	}
+	if !strings.Contains(s, "://") {
+		s = scheme + "://" + s
+	}
+	u, err := url.Parse(s)
+	if err != nil || u.Scheme != scheme && u.Scheme != "rediss" || u.Port() == "" || u.User != nil {
+		return nil, errors.New("load: a Redis endpoint is host:port, rediss://host:port/database or, if no certificates or credentials are set, redis://host:port/database")
+	}
+	return u, nil
+}
+
+// redisLink is the part of a conn that speaks the Redis protocol.
+type redisLink struct {
+	opts *Options
+	conn *RedisConn // nil until it is needed
+}
+
+func (l *redisLink) dial(ctx context.Context, to *url.URL) error {
+	access, plain := l.opts.Target.Access, &net.Dialer{Timeout: l.opts.Timeout}
+	dial := plain.DialContext
+	if to.Scheme == "rediss" {
+		dial = (&tls.Dialer{NetDialer: plain, Config: access.TLS}).DialContext
+	}
+	nc, err := dial(ctx, "tcp", to.Host)
+	if err != nil {
+		return err
+	}
+	l.conn = NewRedisConn(nc)
+	if secret := cmp.Or(access.Token, access.Password); secret != "" {
+		_, err = l.send(ctx, "AUTH", cmp.Or(access.User, "default"), secret)
+	}
+	if database := strings.Trim(to.Path, "/"); database != "" && err == nil {
+		_, err = l.send(ctx, "SELECT", database)
+	}
+	return err
+}
+
+func (l *redisLink) send(ctx context.Context, args ...string) (any, error) {
+	conn := l.conn
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if err := conn.SetDeadline(time.Now().Add(l.opts.Timeout)); err != nil {
+		return nil, err
+	}
+	return conn.Do(args...)
+}
+
+// do sends a command, and gives its reply the HTTP status of the same meaning.
+func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply, error) {
+	if l.conn == nil {
+		if err := l.dial(ctx, to); err != nil {
+			return reply{}, err
+		}
+	}
+	answer, err := l.send(ctx, args...)
+	refusal, _ := errors.AsType[RedisError](err)
+	value, found := answer.(string)
+	switch word, _, _ := strings.Cut(string(refusal), " "); {
+	case word == "TRYAGAIN" || word == "UNCERTAIN":
+		return reply{status: http.StatusServiceUnavailable}, nil
+	case err != nil:
+		return reply{}, err
+	case !found:
+		return reply{status: http.StatusNotFound}, nil
+	}
+	return reply{status: http.StatusOK, bytes: int64(len(value))}, nil
+}
+
+// close may be called on a nil link.
+func (l *redisLink) close() {
+	if l != nil && l.conn != nil {
+		_ = l.conn.Close() // nothing is under way
+		l.conn = nil
+	}
+}
+
+// doRedis sends a command about the record in use.
+func (c *conn) doRedis(args ...string) (reply, error) {
+	r, err := c.redis.do(c.ctx, &c.endpoints[c.at], args...)
+	if err != nil {
+		c.fail()
+	} else {
+		c.failures = 0
+	}
+	return r, err
+}
