@@ -110,6 +110,13 @@ test-network: ## five secure nodes in network namespaces: tcpdump must see no ke
 test-prometheus3: ## the rules and panels in the engine of Prometheus 3, with both kinds of histograms
 	cd cmd/internal/monitoring/prometheus3 && $(GO) test ./...
 
+.PHONY: redis-suite redis-faults
+redis-suite: ## Redis's own tests against three nodes; REDIS_SOURCE is the unpacked source of Redis 7.0
+	$(GO) test ./cmd/internal/e2e -run '^TestRedisSuite$$' -count 1 -timeout 1h -v $(TESTFLAGS) \
+		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
+redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes are killed and paused
+	$(GO) test ./cmd/internal/e2e -run '^TestRedis(Incr|Apps)$$' -count 1 -v $(TESTFLAGS) -redis-faults
+
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
 MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-faults bench-grow bench-import bench-list bench-converge soak quiet-day

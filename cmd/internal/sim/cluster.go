@@ -47,6 +47,7 @@ type Cluster struct {
 	net     *network
 	members []*member // by number, from 1
 	size    atomic.Int32
+	desk    *host // the client's machine
 	http    *http.Client
 	events  []string       // faults, for a report
 	faults  atomic.Int64   // how often one has begun or ended
@@ -73,11 +74,11 @@ const clientIP = "127.1.0.1"
 // bubble of [testing/synctest], and End at the end of it.
 func New(t *testing.T, o Options) *Cluster {
 	c := &Cluster{t: t, o: o, net: newNetwork(o.Seed), members: make([]*member, 1)}
-	desk := c.net.host(clientIP)
+	c.desk = c.net.host(clientIP)
 	c.http = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 64,
 		DisableCompression:  true,
-		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return desk.dial(ctx, addr) },
+		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return c.desk.dial(ctx, addr) },
 	}}
 	for range o.Nodes {
 		c.Join()
@@ -92,6 +93,11 @@ func (c *Cluster) Client() *http.Client { return c.http }
 
 // URL is the address of node i, from 1 on.
 func (c *Cluster) URL(i int) string { return "http://" + net.JoinHostPort(ip(i), "4700") }
+
+// DialRedis connects to the Redis port of node i.
+func (c *Cluster) DialRedis(i int) (net.Conn, error) {
+	return c.desk.dial(c.t.Context(), net.JoinHostPort(ip(i), "6379"))
+}
 
 // Start starts node i on what is on its disk, and waits until it is ready.
 func (c *Cluster) Start(i int, settings ...string) {
@@ -135,7 +141,7 @@ func (c *Cluster) start(i int, disk *vfs.MemFS, settings ...string) {
 	}
 	cfg, err := config.Load(nil, slices.Concat(common, []string{
 		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"), "STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
-		"STARLING_JOIN=" + strings.Join(others, ","),
+		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(others, ","),
 	}, c.o.Settings, settings))
 	if err != nil {
 		c.t.Fatal(err)
