@@ -6,19 +6,10 @@ import (
 	"io"
 	"net"
 	"slices"
-	"time"
 
 	"starling/client"
 	"starling/config/certs"
 	"starling/coordinator/access"
-)
-
-// A stranger is a client that has not authenticated, or whose credential is no longer good.
-const (
-	// strangerTime is how long it may stay connected.
-	strangerTime = 10 * time.Second
-	// strangerBytes bounds its commands, so that they take nothing of the node's budget.
-	strangerBytes = freeBytes
 )
 
 // identity is who is at the other end of a connection.
@@ -26,8 +17,8 @@ type identity struct {
 	caller      access.Caller
 	encrypted   bool
 	certificate *certs.Peer
-	sentAuth    bool      // from then on the certificate does not count
-	evictAt     time.Time // zero unless it is a stranger
+	sentAuth    bool   // from then on the certificate does not count
+	leaveLobby  func() // nil unless it is a stranger
 }
 
 // greet completes the TLS handshake if the client begins one, and reports whether to go on.
@@ -38,10 +29,7 @@ func (c *conn) greet() bool {
 	}
 	c.caller = access.Caller{From: raw.RemoteAddr().String(), Action: "connect to the Redis port"}
 	required := guard.Certs().Level() == certs.Require
-	if required {
-		c.evictAt = time.Now().Add(strangerTime)
-	}
-	_ = raw.SetDeadline(c.evictAt) // if this fails, so does the read
+	c.trust(!required)
 	sniffed, err := certs.Sniff(raw)
 	if err != nil {
 		return false
@@ -113,15 +101,18 @@ func (c *conn) authenticate() (err error) {
 	return denied(err)
 }
 
+// trust moves the connection out of the lobby, or into it.
 func (c *conn) trust(good bool) {
-	if good {
-		c.evictAt = time.Time{}
-	} else if !c.stranger() {
-		c.evictAt = time.Now().Add(strangerTime)
+	switch {
+	case good && c.stranger():
+		c.leaveLobby()
+		c.leaveLobby = nil
+	case !good && !c.stranger():
+		c.leaveLobby = c.lobby.enter(c.hangUp)
 	}
 }
 
-func (c *conn) stranger() bool { return !c.evictAt.IsZero() }
+func (c *conn) stranger() bool { return c.leaveLobby != nil }
 
 // authorize refuses the current command unless the caller may do all that the table declares.
 func (c *conn) authorize(args [][]byte) error {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/client"
@@ -41,7 +42,7 @@ func inSecured(t *testing.T, level certs.Level, test func(s *secured)) {
 			Alive: func(ring.NodeID) bool { return true }, Changed: func(*registry.Registry) {},
 		})
 		must(t, err)
-		o.Guard = s.guard
+		o.Guard, o.MaxConnections = s.guard, 8
 	}, func(w *world) {
 		defer audit.Close()
 		s.world = w
@@ -194,6 +195,23 @@ func TestAStrangerGetsNothing(t *testing.T) {
 		if s.calls > 0 || !s.audited("no TLS") || !s.audited("no credentials") {
 			s.t.Errorf("%d calls, or a refusal was not audited", s.calls)
 		}
+	})
+}
+
+func TestStrangersMakeRoom(t *testing.T) {
+	inSecured(t, certs.Require, func(s *secured) {
+		early := s.as("early")
+		for range 20 {
+			s.dial()
+			synctest.Wait()
+		}
+		s.as("late").talk("PING => +PONG")
+		early.talk("PING => +PONG")
+
+		deaf := s.dialTLS(s.ca.Client(""))
+		deaf.send("PING\r\n")
+		time.Sleep(strangerTime + time.Second)
+		deaf.expect("a reply that was not read", "closed")
 	})
 }
 

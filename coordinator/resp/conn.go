@@ -36,6 +36,7 @@ const (
 type conn struct {
 	*Server
 	ctx    context.Context // ends when the connection is cut
+	hangUp func()          // any goroutine may call it
 	socket *socket
 	in     reader
 	out    writer
@@ -55,6 +56,7 @@ type conn struct {
 
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 	c := &conn{Server: s, ctx: ctx, id: s.lastID.Add(1), socket: &socket{Conn: nc}}
+	c.hangUp = func() { _ = nc.Close() }
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
 	c.out = writer{Writer: bufio.NewWriterSize(c.socket, bufferBytes)}
 	c.socket.flush = c.out.Flush
@@ -63,17 +65,16 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 
 // serve answers commands until the client leaves or accepting ends.
 func (c *conn) serve(accepting context.Context) {
-	raw := c.socket.Conn
-	hangUp := func() { _ = raw.Close() }
-	defer hangUp()
-	defer context.AfterFunc(c.ctx, hangUp)()
+	defer c.hangUp()
+	defer c.trust(true) // which frees its place in the lobby
+	defer context.AfterFunc(c.ctx, c.hangUp)()
 	defer func() {
 		if v := recover(); v != nil {
 			c.opts.Logger.Error("resp: panic while serving", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 		}
 	}()
 	defer c.out.Flush()
-	greeted := context.AfterFunc(accepting, hangUp)
+	greeted := context.AfterFunc(accepting, c.hangUp)
 	if ok := c.greet(); !greeted() || !ok {
 		return
 	}
@@ -97,13 +98,11 @@ func (c *conn) flushDue() bool {
 
 // await waits for the first byte of a command.
 func (c *conn) await() bool {
-	c.socket.readBy = c.evictAt
+	c.socket.readBy = time.Time{}
 	c.socket.idle.Store(true)
 	_, err := c.in.Peek(1)
 	c.socket.idle.Store(false)
-	if !c.stranger() {
-		c.socket.readBy = time.Now().Add(transferTimeout)
-	}
+	c.socket.readBy = time.Now().Add(transferTimeout)
 	return err == nil
 }
 

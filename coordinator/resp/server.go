@@ -103,6 +103,7 @@ type Server struct {
 	opts    Options
 	tls     *tls.Config // nil while security is off
 	metrics *metrics
+	lobby   lobby
 	open    atomic.Int64 // connections
 	lastID  atomic.Int64 // of a connection
 }
@@ -158,7 +159,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 
 // admit counts a new connection, or turns it away in the words that clients know.
 func (s *Server) admit(nc net.Conn) bool {
-	if s.open.Load() < int64(s.opts.MaxConnections) {
+	if s.open.Load() < int64(s.opts.MaxConnections) || s.lobby.evictBeyond(0) {
 		s.open.Add(1)
 		return true
 	}
