@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	starling "starling/client"
 )
 
 // Bounds of Options.
@@ -146,7 +148,8 @@ const fillAttempts = 10
 // Fill makes sure that every record exists with a value of the wanted size,
 // and learns the contexts. It reads each record and writes it where that is
 // needed, so it may be repeated. A record that is refused with 503 or 504 is tried
-// at each endpoint in turn for Options.Timeout. progress may be nil.
+// at each endpoint in turn for Options.Timeout. A refusal of the credentials ends it at
+// once, with a [*starling.Problem]. progress may be nil.
 func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -179,6 +182,12 @@ func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) er
 	var retryUntil time.Time // set by the first refusal that may pass
 	for attempt := 1; ; attempt++ {
 		r, err := l.fillOnce(c, record, rng)
+		if r.status == http.StatusUnauthorized || r.status == http.StatusForbidden {
+			err = &starling.Problem{Status: r.status, Detail: "This needs credentials that may read and write the bucket " + l.opts.Target.Bucket + "."}
+		}
+		if errors.As(err, new(*starling.Problem)) {
+			return fmt.Errorf("load: filling %s: %w", l.opts.Target.Name, err)
+		}
 		if err == nil {
 			if good(r.status) {
 				l.learn(record, r)

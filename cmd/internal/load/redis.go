@@ -11,9 +11,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	starling "starling/client"
 )
 
 // RedisConn is a minimal RESP2 client. Unlike the usual libraries it neither pools, pipelines
@@ -128,7 +131,18 @@ func (l *redisLink) send(ctx context.Context, args ...string) (any, error) {
 	if err := conn.SetDeadline(time.Now().Add(l.opts.Timeout)); err != nil {
 		return nil, err
 	}
-	return conn.Do(args...)
+	answer, err := conn.Do(args...)
+	if slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, firstWord(err)) {
+		err = &starling.Problem{Status: http.StatusForbidden, Detail: err.Error()}
+	}
+	return answer, err
+}
+
+// firstWord is that of an error reply, and empty for other errors.
+func firstWord(err error) string {
+	refusal, _ := errors.AsType[RedisError](err)
+	word, _, _ := strings.Cut(string(refusal), " ")
+	return word
 }
 
 // do sends a command, and gives its reply the HTTP status of the same meaning.
@@ -139,9 +153,8 @@ func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply,
 		}
 	}
 	answer, err := l.send(ctx, args...)
-	refusal, _ := errors.AsType[RedisError](err)
 	value, found := answer.(string)
-	switch word, _, _ := strings.Cut(string(refusal), " "); {
+	switch word := firstWord(err); {
 	case word == "TRYAGAIN" || word == "UNCERTAIN":
 		return reply{status: http.StatusServiceUnavailable}, nil
 	case err != nil:
