@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -56,7 +59,7 @@ func TestRedis(t *testing.T) {
 	})
 }
 
-func TestBenchOverRedis(t *testing.T) {
+func TestRedisWithTheCommandLine(t *testing.T) {
 	t.Parallel()
 	c := upWithRedis(t, 1, "STARLING_REDIS_DATABASES=undeclared,redis")
 	l, err := load.New(load.Options{Target: load.Target{Redis: true, Endpoints: []string{c.redisAddress(1) + "/1"}}, Records: 5, ValueBytes: 7})
@@ -67,6 +70,30 @@ func TestBenchOverRedis(t *testing.T) {
 	if err != nil || r.Ops != 20 || r.Errors != 0 {
 		t.Errorf("%+v, %v; want 20 operations", r, err)
 	}
+
+	conn := c.dialRedis(1)
+	defer conn.Close()
+	do := func(command string) string { return fmt.Sprint(conn.Do(strings.Fields(command)...)) }
+	for command := range strings.SplitSeq("SELECT 1,SADD s a b,HSET h \xff \xfe n 1,EXPIRE h 1000,SET j [1]", ",") {
+		do(command)
+	}
+	file := filepath.Join(t.TempDir(), "export")
+	starling := func(args ...string) []byte {
+		out, err := exec.Command(filepath.Join(root, "bin", "starling"), append(args, "--endpoint", c.url(1, ""))...).Output()
+		noError(t, err)
+		return out
+	}
+	noError(t, os.WriteFile(file, starling("export", "redis"), 0o600))
+	if got := do("DEL s h j"); got != "3<nil>" {
+		t.Fatal(got)
+	}
+	starling("import", "redis", file)
+	for command, want := range map[string]string{"SADD s b c": "1", "HGET h \xff": "\xfe", "HINCRBY h n 1": "2", "PERSIST h": "1", "GET j": "[1]"} {
+		if got := do(command); got != want+"<nil>" {
+			t.Errorf("%q after export and import: %q, want %q", command, got, want)
+		}
+	}
+	c.do(422, "PUT", 1, "/v1/buckets/redis/keys/s", "[1]", "Content-Type", "application/vnd.starling.set+json")
 }
 
 func bothProtocolsShareKeys(t *testing.T, c *cluster) {

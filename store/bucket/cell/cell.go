@@ -87,6 +87,12 @@ func ofSibling(s *object.Sibling) cell {
 		if c, ok := decode(s.Value); ok {
 			return c
 		}
+	case isDocument(s.ContentType):
+		if kind, fields, ok := parseDocument(s.ContentType, s.Value); ok {
+			l := life{born: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
+			l.add(fields, at)
+			return cell{floor: at, lives: []life{l}}
+		}
 	}
 	return cell{floor: at, lives: []life{{
 		born: at, kind: String, expiresMS: s.ExpiresMS, expirySet: at,
@@ -155,10 +161,12 @@ func joinLives(a, b life) life {
 // plain returns the sibling of an object that holds the value of one SET and nothing else,
 // as most do; otherwise nil.
 func plain(o object.Object) *object.Sibling {
-	if len(o.Siblings) != 1 || o.Siblings[0].Tombstone || o.Siblings[0].ContentType == encodedType {
-		return nil
+	if len(o.Siblings) == 1 {
+		if s := &o.Siblings[0]; !s.Tombstone && s.ContentType != encodedType && !isDocument(s.ContentType) {
+			return s
+		}
 	}
-	return &o.Siblings[0]
+	return nil
 }
 
 func newest(o object.Object) stamp {
@@ -168,7 +176,7 @@ func newest(o object.Object) stamp {
 	return of(o).newest()
 }
 
-// Replace stamps s, a string or a tombstone that has its dot, so that it replaces all of o.
+// Replace stamps s, a value or a tombstone that has its dot, so that it replaces all of o.
 // nowMS is in Unix milliseconds.
 func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
 	s.ModifiedMS = newest(o).next(s.Dot, nowMS).ms

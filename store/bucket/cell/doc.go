@@ -44,5 +44,6 @@
 // # Format
 //
 // A SET is stored as an ordinary sibling and a DEL as a tombstone, so neither they nor a GET
-// encode or copy anything. Other edits store the encoding of codec.go.
+// encode or copy anything. Other edits store the encoding of codec.go. A whole set or hash
+// that is put over HTTP stays as it came (document.go) until it is edited.
 package cell

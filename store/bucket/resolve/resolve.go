@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -85,7 +84,7 @@ func Put(m bucket.Mode, o object.Object, c version.Vector, s object.Sibling, now
 	case m == bucket.LWW:
 		return putNewest(o, c, s, nowMS)
 	case m == bucket.Redis:
-		return superseding(o, c, nil), cell.Replace(o, s, nowMS), nil
+		return putCell(o, c, s, nowMS)
 	case s.Tombstone:
 		return c, s, nil
 	case m == bucket.Counter:
