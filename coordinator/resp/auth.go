@@ -49,7 +49,8 @@ func (c *conn) greet() bool {
 	}
 	c.socket.Conn, c.encrypted = secure, true
 	if c.certificate = guard.Certs().Peer(secure.ConnectionState()); c.certificate != nil {
-		_ = c.authenticate() // now, since its first command may be large; that gets any refusal
+		// Its first command may be large. If the certificate is refused, that may still be AUTH.
+		c.trust(guard.Identify(c.ctx, &c.caller, access.Credentials{Certificate: c.certificate}) == nil)
 	}
 	return true
 }
@@ -96,6 +97,8 @@ func (c *conn) authenticate() (err error) {
 		_, err = c.opts.Guard.Grants(&c.caller)
 	} else {
 		err = c.opts.Guard.Identify(c.ctx, &c.caller, access.Credentials{Certificate: c.certificate})
+		// Only a new connection can bring a renewed certificate.
+		c.closing = c.certificate != nil && errors.Is(err, access.ErrUnauthenticated)
 	}
 	c.trust(err == nil)
 	return denied(err)

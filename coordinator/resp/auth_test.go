@@ -237,7 +237,9 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 		s.change(func(c *registry.Change) { c.Revoke("alice", client.Grant{Right: client.RightRead, Bucket: "zero"}) })
 		all("GET k => -NOPERM…")
 		s.change(func(c *registry.Change) { c.RemoveUser("alice") })
-		all("GET k => -NOAUTH…\n11s\nPING => closed")
+		all("GET k => -NOAUTH…")
+		byCertificate.talk("PING => closed")
+		all("11s\nPING => closed")
 		s.as("bob", "read zero").talk("61m\nGET k => -NOAUTH The token expired…")
 		if s.audited(token) || s.audited(password) {
 			s.t.Error("a secret is in the audit log")
