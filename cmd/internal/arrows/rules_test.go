@@ -62,7 +62,7 @@ var rules = map[string]rule{
 	"cmd/internal/load":   {may: []string{"client"}},
 	// They do what users of a cluster do.
 	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/load"}},
-	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load"}},
+	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load", "ring", "store", "store/object", "store/version"}},
 
 	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/certs", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},

@@ -34,6 +34,7 @@ var scenarios = []scenario{
 	{"versus", "this tree and other commits, in turns", versus},
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more keys, more connections, larger values", scale},
+	{"redis", "redis-benchmark beside HTTP, and beside three stores without a network", redis},
 	{"faults", "what clients of the other nodes notice while one node of five fails", faults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "how replicas become equal after a node was away, and at what cost", converge},
