@@ -119,13 +119,14 @@ redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes a
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
-MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-faults bench-grow bench-import bench-list bench-converge soak quiet-day
+MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-faults bench-grow bench-import bench-list bench-converge soak quiet-day
 .PHONY: $(MEASUREMENTS)
 bench: ## measure against a bare net/http echo server on this machine; CPU time of a request, latency at fixed rates
 bench-versus: ## this tree and another commit in turns: BENCHFLAGS='-with COMMIT' (HEAD)
 bench-layers: ## CPU time and allocations of a put and a get, layer by layer
 bench-scale: ## from 10 thousand to 5 million keys, 1 to 1,024 connections, 16 B to 1 MiB; needs 25 GB of disk
 bench-redis: ## redis-benchmark, HTTP of a commit (BENCHFLAGS='-with COMMIT') and the stores alone, in turns
+bench-tls: ## a cluster with TLS on all paths and a token on each request, and a plain one, in turns
 bench-faults: ## make each fault of one node of five, at a third of what they can do; print what clients saw
 soak: ## an hour of mixed load while nodes come and go, then delete everything; print what it took
 quiet-day: ## two hours of ordinary load, restarts, joins and leaves under Prometheus: no alert may fire

@@ -21,6 +21,7 @@ import (
 type bench struct {
 	*lab.Cluster
 	report
+	access client.Options // TLS and the token of a secure cluster
 	home   string
 	base   int      // of the nodes' ports
 	others []*bench // more clusters, which end with this one
@@ -127,7 +128,7 @@ func (b *bench) read(ctx context.Context, down int) (reading, error) {
 			continue
 		}
 		var err error
-		if all[i], err = lab.Scrape(ctx, b.Endpoints[i]); err != nil {
+		if all[i], err = b.scrape(ctx, b.Endpoints[i]); err != nil {
 			return nil, err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	crand "crypto/rand"
+	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -53,7 +54,7 @@ func (t traffic) values() func() []byte {
 
 // fill writes the keys of t that are not there yet.
 func (b *bench) fill(ctx context.Context, t traffic) error {
-	c, err := client.New(client.Options{Endpoints: b.Endpoints, Timeout: time.Minute})
+	c, err := b.dial()
 	if err != nil {
 		return err
 	}
@@ -113,8 +114,13 @@ func (t turn) String() string {
 // drive sends traffic for a time. Any request that does not succeed is an error.
 func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, error) {
 	callers, value := make([]*caller, t.connections), t.values()
+	dial, head := new(net.Dialer).DialContext, " HTTP/1.1\r\nHost: bench\r\n"
+	if b.access.TLS != nil {
+		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext, head+"Authorization: "+b.access.Authorization()+"\r\n"
+	}
 	for i := range callers {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", strings.TrimPrefix(b.Endpoints[i%len(b.Endpoints)], "http://"))
+		_, addr, _ := strings.Cut(b.Endpoints[i%len(b.Endpoints)], "://")
+		conn, err := dial(ctx, "tcp", addr)
 		if err != nil {
 			return turn{}, err
 		}
@@ -122,7 +128,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 		first, end := i*t.keys/t.connections, (i+1)*t.keys/t.connections
 		callers[i] = &caller{
 			traffic: t, conn: conn, in: bufio.NewReader(conn), value: value, path: "/v1/buckets/" + t.bucket() + "/keys/",
-			first: first, contexts: b.contexts[t.bucket()][first:end],
+			head: head, first: first, contexts: b.contexts[t.bucket()][first:end],
 		}
 	}
 	before, err := b.read(ctx, 0)
@@ -185,6 +191,7 @@ type caller struct {
 	in    *bufio.Reader
 	out   []byte
 	path  string
+	head  string // what follows the key in every request
 	value func() []byte
 	// Each caller has a range of keys to itself, so that no siblings arise.
 	first    int
@@ -205,16 +212,15 @@ func (c *caller) run(ctx context.Context, plan *schedule) (latencies []time.Dura
 }
 
 func (c *caller) call() error {
-	const protocol = " HTTP/1.1\r\nHost: bench\r\n"
 	var seen *[]byte
 	switch i := rand.IntN(len(c.contexts)); c.op {
 	case opGet:
-		c.out = fmt.Appendf(c.out[:0], "GET %s%d"+protocol+"\r\n", c.path, c.first+i)
+		c.out = fmt.Appendf(c.out[:0], "GET %s%d%s\r\n", c.path, c.first+i, c.head)
 	case opUpdate:
 		seen = &c.contexts[i]
-		c.out = fmt.Appendf(c.out[:0], "PUT %s%d"+protocol+"X-Starling-Context: %s\r\n", c.path, c.first+i, *seen)
+		c.out = fmt.Appendf(c.out[:0], "PUT %s%d%sX-Starling-Context: %s\r\n", c.path, c.first+i, c.head, *seen)
 	case opInsert:
-		c.out = fmt.Appendf(c.out[:0], "PUT %s%d"+protocol, c.path, rand.Uint64())
+		c.out = fmt.Appendf(c.out[:0], "PUT %s%d%s", c.path, rand.Uint64(), c.head)
 	}
 	if c.op != opGet {
 		c.out = append(fmt.Appendf(c.out, "Content-Length: %d\r\n\r\n", c.valueBytes), c.value()...)

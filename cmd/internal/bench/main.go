@@ -35,6 +35,7 @@ var scenarios = []scenario{
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more keys, more connections, larger values", scale},
 	{"redis", "redis-benchmark beside HTTP, and beside three stores without a network", redis},
+	{"tls", "a secure cluster and a plain one, in turns", tlsCost},
 	{"faults", "what clients of the other nodes notice while one node of five fails", faults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "how replicas become equal after a node was away, and at what cost", converge},

@@ -91,7 +91,7 @@ func (r *report) print(w io.Writer, ended bool) error {
 		return errGoals
 	}
 	if ended {
-		fmt.Fprintln(w, "every goal was reached")
+		fmt.Fprintln(w, "no goal that this scenario checks was missed")
 	}
 	return nil
 }

@@ -123,10 +123,11 @@ func Scrape(ctx context.Context, endpoint string) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parseMetrics(string(text))
+	return ParseMetrics(string(text))
 }
 
-func parseMetrics(text string) (Metrics, error) {
+// ParseMetrics reads the text of /metrics.
+func ParseMetrics(text string) (Metrics, error) {
 	m := make(Metrics)
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)

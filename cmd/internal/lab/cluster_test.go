@@ -7,7 +7,7 @@ import (
 
 func TestMetrics(t *testing.T) {
 	const text = "# HELP a_total What.\na_total{x=\"1 2\",y=\"1\"} 4.5\na_total{x=\"3\",y=\"1\"} 1.5e+01\na_total_more 100\nb{le=\"+Inf\"} 7\nc 3\n"
-	m, err := parseMetrics(text)
+	m, err := ParseMetrics(text)
 	if err != nil || len(m) != 5 {
 		t.Fatalf("%v, %v", m, err)
 	}
@@ -22,7 +22,7 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	for _, broken := range []string{"a_total x", "a_total"} {
-		if m, err := parseMetrics(broken); err == nil {
+		if m, err := ParseMetrics(broken); err == nil {
 			t.Errorf("%q is %v", broken, m)
 		}
 	}
