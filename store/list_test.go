@@ -135,3 +135,11 @@ func BenchmarkListSeek(b *testing.B) {
 		}
 	}
 }
+
+func TestBehindABinaryPrefix(t *testing.T) {
+	for prefix, want := range map[string]string{"a": "b", "a\xff\xff": "b", "a\x80": "a\x81", "a\uFFFD": "a\xef\xbf\xbe"} {
+		if got := string(behindPrefix([]byte(prefix))); got != want {
+			t.Errorf("behind %q is %q, want %q", prefix, got, want)
+		}
+	}
+}

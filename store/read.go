@@ -371,7 +371,10 @@ func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 // behindPrefix is the least name that is greater than all that begin with
 // prefix, which has a byte that is not 0xff.
 func behindPrefix(prefix []byte) []byte {
-	end := bytes.Clone(bytes.TrimRight(prefix, "\xff"))
+	end := bytes.Clone(prefix)
+	for end[len(end)-1] == 0xff { // bytes.TrimRight would take any byte that is not UTF-8 for this one
+		end = end[:len(end)-1]
+	}
 	end[len(end)-1]++
 	return end
 }
