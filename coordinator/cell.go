@@ -17,6 +17,8 @@ import (
 //
 // A put does not depend on what the key holds, so any owner stamps it without asking. The
 // replicas answer whether they hold a later stamp, and only then is it stamped again.
+// So one that races with another put may take effect twice before it is acknowledged. A
+// repeated put keeps its first stamp, or it would undo all that was written since.
 //
 // An edit does depend on it, so its owner first merges the copies of R replicas. All edits
 // of a key go to the first of its owners that is up. Merging does not need that, but answers

@@ -60,6 +60,18 @@ func TestAPutOfACellWinsDespiteASlowClock(t *testing.T) {
 	}
 }
 
+func TestARepeatedPutOfACellUndoesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		owners, old := c.owners("k"), putReq("k", "old", Consistency{})
+		c.putWithout(owners[2], old)
+		c.putWithout(owners[0], editReq(cell.Edit{Verb: cell.Delete}), owners[2])
+		c.putWithout(owners[0], editReq(incrementCell), owners[2])
+		c.mustPut(owners[2], old)
+		c.wantCell(owners[0], "1")
+	})
+}
+
 func TestAPutOfACellTakesOneRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)

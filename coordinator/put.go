@@ -101,7 +101,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
 	}
-	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
+	p.req.Plain, p.ranked = p.req.Plain && written.Changed, p.ranked && written.Changed // a repetition replaces nothing
 	p.send(ctx, written)
 	timeout := p.collect(ctx)
 	if p.gone != nil {

@@ -70,7 +70,7 @@ func (c *conn) serve(accepting context.Context) {
 	defer context.AfterFunc(c.ctx, c.hangUp)()
 	defer func() {
 		if v := recover(); v != nil {
-			c.opts.Logger.Error("resp: panic while serving", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			c.reportPanic(v)
 		}
 	}()
 	defer c.out.Flush()
@@ -87,6 +87,10 @@ func (c *conn) serve(accepting context.Context) {
 			return
 		}
 	}
+}
+
+func (c *conn) reportPanic(v any) {
+	c.opts.Logger.Error("resp: panic while serving", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }
 
 // flushDue reports whether replies have waited long enough for the rest of their pipeline.
@@ -202,6 +206,11 @@ func (c *conn) reserve(i, n int) error {
 	if c.stranger() && c.used.Load()+int64(n) > strangerBytes {
 		c.closing = true
 		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", strangerBytes)
+	}
+	if used := c.used.Load(); used <= freeBytes && used+int64(n) > freeBytes { // the budget is for those who have business here
+		if err := c.opts.Guard.CheckBucket(&c.caller, c.opts.Databases[max(c.selected, 0)]); err != nil {
+			return denied(err)
+		}
 	}
 	if i >= maxArgs || c.used.Load()+int64(n) > maxCommandBytes {
 		return reject("ERR a command may have at most %d arguments and %d bytes", maxArgs, maxCommandBytes)

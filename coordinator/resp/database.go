@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/coordinator"
+	"starling/gossip/rpc"
 	"starling/store/bucket"
 	"starling/store/bucket/cell"
 	"starling/store/object"
@@ -138,7 +139,13 @@ func (c *conn) each(n int, do func(i int) error) error {
 	var wrote atomic.Bool
 	var workers errgroup.Group
 	for range min(n, fanOut) {
-		workers.Go(func() error {
+		workers.Go(func() (err error) {
+			defer func() {
+				if v := recover(); v != nil {
+					c.reportPanic(v)
+					err = failureOf(rpc.ErrUnknown, c.cmd.writes())
+				}
+			}()
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 				err := do(i)
 				if err == nil || outcomeOf(err) == uncertain {

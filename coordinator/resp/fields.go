@@ -97,6 +97,9 @@ func hgetall(out writer, v cell.Value, _ [][]byte) {
 	}
 }
 
+// maxMatchSteps bounds the work of one MATCH on the fields of a key to a fraction of a second.
+const maxMatchSteps = 64 << 20
+
 // scanFields is SSCAN and HSCAN. A key is read whole, so the first page is the last.
 func scanFields(kind cell.Kind) handler {
 	return func(c *conn, args [][]byte) error {
@@ -112,8 +115,11 @@ func scanFields(kind cell.Kind) handler {
 			return err
 		}
 		var found []string
+		steps := 0
 		for _, field := range v.Fields {
-			switch {
+			switch steps += len(f.pattern) * len(field.Name); {
+			case steps > maxMatchSteps:
+				return reject("ERR the pattern is too long for so large a key: use a shorter one")
 			case !f.pattern.matches(field.Name):
 			case kind == cell.Hash:
 				found = append(found, field.Name, string(field.Value))

@@ -128,6 +128,11 @@ func flush(c *conn, args [][]byte) error {
 	if len(args) > 0 && keyword(args[0]) != "SYNC" && keyword(args[0]) != "ASYNC" {
 		return errSyntax
 	}
+	for number, end := c.databases(); number < end; number++ { // before any is touched
+		if _, err := c.database(number); err != nil {
+			return err
+		}
+	}
 	wrote := false
 	for number, end := c.databases(); number < end; number++ {
 		db, err := c.database(number)

@@ -17,7 +17,7 @@ func TestReport(t *testing.T) {
 	r.figure("keys", "%d", 3)
 	r.judged(true, "reached", "< 3", "%d", 2)
 	var b strings.Builder
-	if err := r.print(&b, true); err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "every goal") {
+	if err := r.print(&b, true); err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
 		t.Errorf("all goals reached: %v\n%s", err, b.String())
 	}
 	b.Reset()

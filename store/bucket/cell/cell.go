@@ -87,12 +87,6 @@ func ofSibling(s *object.Sibling) cell {
 		if c, ok := decode(s.Value); ok {
 			return c
 		}
-	case isDocument(s.ContentType):
-		if kind, fields, ok := parseDocument(s.ContentType, s.Value); ok {
-			l := life{born: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
-			l.add(fields, at)
-			return cell{floor: at, lives: []life{l}}
-		}
 	}
 	return cell{floor: at, lives: []life{{
 		born: at, kind: String, expiresMS: s.ExpiresMS, expirySet: at,
@@ -162,7 +156,7 @@ func joinLives(a, b life) life {
 // as most do; otherwise nil.
 func plain(o object.Object) *object.Sibling {
 	if len(o.Siblings) == 1 {
-		if s := &o.Siblings[0]; !s.Tombstone && s.ContentType != encodedType && !isDocument(s.ContentType) {
+		if s := &o.Siblings[0]; !s.Tombstone && s.ContentType != encodedType {
 			return s
 		}
 	}
@@ -177,12 +171,24 @@ func newest(o object.Object) stamp {
 }
 
 // Replace stamps s, a value or a tombstone that has its dot, so that it replaces all of o.
-// nowMS is in Unix milliseconds.
+// A document that passes [Check] becomes its set or hash. nowMS is in Unix milliseconds.
 func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
-	s.ModifiedMS = newest(o).next(s.Dot, nowMS).ms
+	at := newest(o).next(s.Dot, nowMS)
+	s.ModifiedMS = at.ms
+	if kind, fields, ok := parseDocument(s.ContentType, s.Value); ok {
+		l := life{born: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
+		l.add(fields, at)
+		s.ContentType, s.Value = encodedType, cell{floor: at, lives: []life{l}}.encode()
+	}
 	return s
 }
 
 // Outranked reports whether a replica that has merged the outcome of a [Replace] holds
-// something with a later stamp, which therefore was not replaced.
-func Outranked(sent, merged object.Object) bool { return newest(merged).compare(newest(sent)) > 0 }
+// something with a later stamp, which therefore was not replaced. A SET or DEL that had seen
+// that outcome does not count: it came after it, and must not be undone.
+func Outranked(sent, merged object.Object) bool {
+	if newest(merged).compare(newest(sent)) <= 0 {
+		return false
+	}
+	return len(merged.Siblings) > 1 || of(merged).floor.dot != merged.Siblings[0].Dot
+}

@@ -310,3 +310,39 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+// A put that a delete has already consumed must not be stamped again.
+func TestOnlyWhatDidNotSeeAPutOutranksIt(t *testing.T) {
+	write := func(o object.Object, actor version.Actor, s object.Sibling) object.Object {
+		s.Dot = version.Dot{Actor: actor, Seq: 1}
+		next, err := o.Update(o.Vector, Replace(o, s, int64(actor)), object.Limits{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return next
+	}
+	sent := write(object.Object{}, 1, object.Sibling{Value: []byte("v")})
+	after, unaware := write(sent, 2, object.Sibling{Tombstone: true}), write(object.Object{}, 3, object.Sibling{Tombstone: true})
+	if Outranked(sent, object.Merge(after, sent)) || !Outranked(sent, object.Merge(unaware, sent)) {
+		t.Error("a delete outranks a put exactly if it had not seen it")
+	}
+}
+
+func TestFieldsAreBounded(t *testing.T) {
+	members := make([]string, MaxFields+1)
+	for i := range members {
+		members[i] = strconv.Itoa(i)
+	}
+	for _, bad := range []string{string(marshal(members)), `[null]`, "[\"\xff\"]", `["a"] 1`} {
+		if Check(setType, []byte(bad)) == nil {
+			t.Errorf("%.20q is accepted", bad)
+		}
+	}
+	full := Replace(object.Object{}, object.Sibling{Dot: version.Dot{Actor: 1, Seq: 1}, ContentType: setType, Value: marshal(members[1:])}, 1)
+	for name, want := range map[string]error{"0": object.ErrTooLarge, "1": nil} {
+		add := Edit{Verb: Add, Kind: Set, Fields: []Field{{Name: name}}}
+		if _, _, err := add.Apply(object.Object{Siblings: []object.Sibling{full}}, version.Dot{Actor: 1, Seq: 2}, 2); !errors.Is(err, want) {
+			t.Errorf("adding %s to a full set: %v, want %v", name, err, want)
+		}
+	}
+}

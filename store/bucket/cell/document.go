@@ -1,6 +1,7 @@
 package cell
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -33,15 +34,22 @@ func (v Value) Document() (contentType string, body []byte) {
 		for i, f := range v.Fields {
 			members[i] = text([]byte(f.Name))
 		}
-		body, _ = json.Marshal(members) // strings always encode
-		return setType + suffix, body
+		return setType + suffix, marshal(members)
 	}
 	fields := make(map[string]string, len(v.Fields))
 	for _, f := range v.Fields {
 		fields[text([]byte(f.Name))] = text(f.Value)
 	}
-	body, _ = json.Marshal(fields)
-	return hashType + suffix, body
+	return hashType + suffix, marshal(fields)
+}
+
+// marshal is [json.Marshal] without its escapes for HTML, which make one byte six.
+func marshal(v any) []byte {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	_ = e.Encode(v) // strings always encode
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }
 
 // Check says what is wrong with a value whose content type announces a set or a hash.
@@ -50,8 +58,8 @@ func Check(contentType string, body []byte) error {
 		return nil
 	}
 	if _, _, ok := parseDocument(contentType, body); !ok {
-		return fmt.Errorf("%s takes a JSON array of strings and %s a JSON object of strings, neither empty; only %q may follow the type",
-			setType, hashType, inBase64)
+		return fmt.Errorf("%s takes a JSON array of strings and %s a JSON object of strings, in UTF-8 and with 1 to %d members; only %q may follow the type",
+			setType, hashType, MaxFields, inBase64)
 	}
 	return nil
 }
@@ -61,29 +69,31 @@ func isDocument(contentType string) bool { return strings.HasPrefix(contentType,
 // parseDocument is the inverse of [Value.Document] for sets and hashes.
 func parseDocument(contentType string, body []byte) (kind Kind, fields map[string][]byte, ok bool) {
 	contentType, encoded := strings.CutSuffix(contentType, inBase64)
-	texts := map[string]string{}
-	switch contentType {
-	case setType:
-		var members []string
-		kind, ok = Set, json.Unmarshal(body, &members) == nil
-		for _, m := range members {
-			texts[m] = ""
-		}
-	case hashType:
-		kind, ok = Hash, json.Unmarshal(body, &texts) == nil
+	kind, opens := Set, json.Delim('[')
+	if contentType == hashType {
+		kind, opens = Hash, '{'
+	} else if contentType != setType {
+		return None, nil, false
 	}
-	decoded := func(s string) []byte {
-		if !encoded {
-			return []byte(s)
+	d := json.NewDecoder(bytes.NewReader(body))
+	first, _ := d.Token()
+	ok = first == opens && utf8.Valid(body) && json.Valid(body)
+	next := func() []byte {
+		token, _ := d.Token() // the text is valid
+		text, isString := token.(string)
+		if ok = ok && isString; !encoded {
+			return []byte(text)
 		}
-		b, err := base64.StdEncoding.DecodeString(s)
+		b, err := base64.StdEncoding.DecodeString(text)
 		ok = ok && err == nil
 		return b
 	}
-	fields = make(map[string][]byte, len(texts))
-	for name, value := range texts {
-		fields[string(decoded(name))] = decoded(value)
+	fields = map[string][]byte{}
+	for ok && d.More() && len(fields) < MaxFields {
+		name := string(next())
+		if fields[name] = nil; kind == Hash {
+			fields[name] = next()
+		}
 	}
-	// Of two spellings of one name, replicas might keep different ones.
-	return kind, fields, ok && len(fields) > 0 && len(fields) == len(texts)
+	return kind, fields, ok && len(fields) > 0 && !d.More()
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 
@@ -45,7 +46,8 @@ const (
 	IfEarlier              // it is earlier
 )
 
-// MaxFields bounds the fields of one edit.
+// MaxFields bounds the fields of a set or hash, and so the memory that reading one takes. Only
+// a merge of concurrent additions exceeds it.
 const MaxFields = 1 << 16
 
 // Edit is a change that depends on what a key holds.
@@ -131,6 +133,9 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 		if res.N = int64(c.remove(e.byName())); res.N == 0 {
 			return s, res, ErrUnchanged
 		}
+	}
+	if len(old.Fields)+len(e.Fields) >= MaxFields && len(c.read(nowMS).Fields) > max(MaxFields, len(old.Fields)) {
+		return s, res, fmt.Errorf("%w: a set or hash has %d fields at most", object.ErrTooLarge, MaxFields)
 	}
 	return c.sibling(dot, nowMS), res, nil
 }

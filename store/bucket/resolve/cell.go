@@ -14,7 +14,9 @@ func readCell(o object.Object, nowMS int64) View {
 	if v.Kind == cell.None {
 		return View{}
 	}
-	s := object.Sibling{Dot: o.Siblings[0].Dot, ModifiedMS: v.ModifiedMS, ExpiresMS: v.ExpiresMS}
+	// Redis clients may set any expiry. HTTP shows one that an import can set again.
+	const longestMS = 3649 * 24 * 60 * 60 * 1000
+	s := object.Sibling{Dot: o.Siblings[0].Dot, ModifiedMS: v.ModifiedMS, ExpiresMS: min(v.ExpiresMS, nowMS+longestMS)}
 	s.ContentType, s.Value = v.Document()
 	return View{Live: []object.Sibling{s}}
 }
