@@ -55,11 +55,11 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		b.row("\tPER SECOND\tCPU µs\tREDIS PROTOCOL OVER IT (QUARTILES)\t")
-		return errors.Join(b.compareWays(r.count, []way{
+		return errors.Join(b.compareWays(r, []way{
 			{"SET", func() (turn, error) { return b.redisBenchmark(ctx, "set", puts, puts.keys) }},
 			{"HTTP put of " + *with, func() (turn, error) { return other.drive(ctx, puts, r.length) }},
 			{"three stores alone", func() (turn, error) { return writeStores(ctx, stores, puts, puts.keys) }},
-		}), b.compareWays(r.count, []way{
+		}), b.compareWays(r, []way{
 			{"GET", func() (turn, error) { return b.redisBenchmark(ctx, "get", gets, 3*gets.keys) }},
 			{"HTTP get of " + *with, func() (turn, error) { return other.drive(ctx, gets, r.length) }},
 		}))
@@ -73,17 +73,10 @@ type way struct {
 }
 
 // compareWays measures in turns, and reports how the first compares with each.
-func (b *bench) compareWays(rounds int, ways []way) error {
-	turns := make([][]turn, len(ways))
-	for round := range max(1, rounds) {
-		for k := range ways {
-			i := (round + k) % len(ways)
-			t, err := ways[i].measure()
-			if err != nil {
-				return fmt.Errorf("%s: %w", ways[i].name, err)
-			}
-			turns[i] = append(turns[i], t)
-		}
+func (b *bench) compareWays(r *rounds, ways []way) error {
+	turns, err := r.alternate(len(ways), func(i int) (turn, error) { return ways[i].measure() })
+	if err != nil {
+		return err
 	}
 	for i, w := range ways {
 		m, cpu, ratio := medianOf(turns[i]), "", ""

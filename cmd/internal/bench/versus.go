@@ -54,17 +54,22 @@ type contender struct {
 	traffic
 }
 
-// inTurns measures the contenders one after the other, again and again, so that whatever
-// else the machine does affects all alike. It returns the turns of each.
+// inTurns drives the contenders alternately, and returns the turns of each.
 func (r *rounds) inTurns(ctx context.Context, all ...contender) ([][]turn, error) {
+	return r.alternate(len(all), func(i int) (turn, error) { return all[i].drive(ctx, all[i].traffic, r.length) })
+}
+
+// alternate takes n measurements one after the other, again and again, so that whatever
+// else the machine does affects all alike.
+func (r *rounds) alternate(n int, measure func(i int) (turn, error)) ([][]turn, error) {
 	if r.count < 1 {
 		return nil, errors.New("-rounds must be at least 1")
 	}
-	turns := make([][]turn, len(all))
+	turns := make([][]turn, n)
 	for round := range r.count {
-		for k := range all {
-			i := (round + k) % len(all)
-			t, err := all[i].drive(ctx, all[i].traffic, r.length)
+		for k := range n {
+			i := (round + k) % n
+			t, err := measure(i)
 			if err != nil {
 				return nil, err
 			}

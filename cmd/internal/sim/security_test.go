@@ -233,6 +233,14 @@ func TestMembersThatWereAwayCatchUp(t *testing.T) {
 		if apart, together := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds, must(admin.Session(ctx)).AgeSeconds; apart < 120 || together > 3 {
 			t.Errorf("the node that is cut off says that its knowledge is %d s old, and another %d s", apart, together)
 		}
+		transport := c.http.Transport.(*http.Transport).Clone()
+		transport.TLSClientConfig = c.ca.Client("")
+		for i, stale := range map[int]bool{1: false, 3: true} {
+			resp := must((&http.Client{Transport: transport}).Head("https://" + net.JoinHostPort(ip(i), "4700") + "/v1/ring"))
+			if age := resp.Header.Get("X-Starling-Access-Age"); (age != "") != stale {
+				t.Errorf("n%d answers with the age %q", i, age)
+			}
+		}
 		c.net.heal()
 		time.Sleep(5 * time.Second)
 		for i := 1; i <= 3; i++ {
