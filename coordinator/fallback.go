@@ -123,6 +123,9 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	span := p.span.Start("write")
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Stamp, o)
+	for try := 1; try < maxTries && errors.Is(err, replica.ErrStaleRing); try++ {
+		w, err = p.c.hintAnew(p.replicas[i], p.ref)
+	}
 	if err == nil {
 		err = durable(w)
 	}
@@ -140,6 +143,24 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	}
 	p.c.metrics.hintsLost.Inc()
 	p.events <- putEvent{replica: i, kind: putHintless, cause: ReplicaError{p.c.self, err}}
+}
+
+// hintAnew keeps a hint for a replica that missed a put whose stamp is no longer in force.
+// The object of the put may not travel under the new stamp, because a purge may have come
+// in between. So the hint is what this node holds now, read after the stamp.
+func (c *Coordinator) hintAnew(target ring.NodeID, ref object.Ref) (object.Written, error) {
+	pl, err := c.replica.Placement(ref.Partition)
+	if err != nil {
+		return object.Written{}, err
+	}
+	o, err := c.read(ref, pl, true)
+	if err != nil {
+		return object.Written{}, err
+	}
+	if o.Absent() { // purged, or in an old copy, which the owners get before it is dropped
+		return object.Written{}, replica.StaleRing(ref.Partition)
+	}
+	return c.replica.MergeHint(target, ref, pl.Stamp, o)
 }
 
 // takeHint keeps an object for another replica.

@@ -181,6 +181,27 @@ func TestALateFailureLeavesAHint(t *testing.T) {
 	})
 }
 
+// The hint is owed even if the placement of the put is no longer in force by then.
+func TestALateFailureLeavesAHintUnderANewStamp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5)
+		c.credulous.Store(true)
+		owners := c.owners("k")
+		c.setFault(owners[1], hung)
+		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
+		r := c.latest.Ring()
+		c.latest = ring.NewViewIn(r, 1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+		for _, id := range c.ids {
+			c.nodes[id].replica.SetView(c.latest)
+		}
+		time.Sleep(3 * time.Second) // the request's deadline of 2 s passes
+		c.setFault(owners[1], healthy)
+		c.untilUsable(owners[0])
+		c.deliverAll()
+		c.wantValues(owners[1], GetRequest{Key: "k", Consistency: one}, "v")
+	})
+}
+
 func TestWithoutRoomForHintsPutsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)

@@ -177,13 +177,17 @@ func Await(ctx context.Context, d time.Duration) error {
 // Until tries again and again until there is no error. At the end of ctx it gives the last
 // one.
 func Until(ctx context.Context, every time.Duration, try func(context.Context) error) error {
+	var last error
 	for {
 		err := try(ctx)
 		if err == nil {
 			return nil
 		}
+		if last == nil || ctx.Err() == nil { // a try that was cut short says nothing of the cause
+			last = err
+		}
 		if end := Await(ctx, every); end != nil {
-			return fmt.Errorf("%w: %w", end, err)
+			return fmt.Errorf("%w: %w", end, last)
 		}
 	}
 }

@@ -129,11 +129,14 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 	}
 	ended := time.Now()
 	err = settle(ctx, settlesWithin, func(ctx context.Context) error {
-		r.Check, err = clients.Verify(ctx)
-		if err == nil && len(r.Check.Findings) > 0 {
+		check, err := clients.Verify(ctx)
+		if err != nil {
+			return err
+		}
+		if r.Check = check; len(check.Findings) > 0 {
 			return errLacking
 		}
-		return err
+		return nil
 	})
 	r.Settled = time.Since(ended)
 	r.Missed = r.judge()
