@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,7 +125,10 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Stamp, o)
 	for try := 1; try < maxTries && errors.Is(err, replica.ErrStaleRing); try++ {
-		w, err = p.c.hintAnew(p.replicas[i], p.ref)
+		var req ReplicateRequest
+		if req, err = p.anew(); err == nil {
+			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.Stamp, req.Object)
+		}
 	}
 	if err == nil {
 		err = durable(w)
@@ -145,22 +149,27 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	p.events <- putEvent{replica: i, kind: putHintless, cause: ReplicaError{p.c.self, err}}
 }
 
-// hintAnew keeps a hint for a replica that missed a put whose stamp is no longer in force.
-// The object of the put may not travel under the new stamp, because a purge may have come
-// in between. So the hint is what this node holds now, read after the stamp.
-func (c *Coordinator) hintAnew(target ring.NodeID, ref object.Ref) (object.Written, error) {
-	pl, err := c.replica.Placement(ref.Partition)
-	if err != nil {
-		return object.Written{}, err
-	}
-	o, err := c.read(ref, pl, true)
-	if err != nil {
-		return object.Written{}, err
-	}
+// anew is what a replica is owed that missed a put whose stamp is no longer in force. The
+// object of the put may not travel under the new stamp, because a purge may have come in
+// between. So it is what this node holds now, read after that stamp.
+func (p *put) anew() (ReplicateRequest, error) {
+	pl := p.c.replica.View().Placement(p.pl.Partition)
+	o, err := p.c.read(p.ref, pl, true)
 	if o.Absent() { // purged, or in an old copy, which the owners get before it is dropped
-		return object.Written{}, replica.StaleRing(ref.Partition)
+		err = cmp.Or(err, replica.StaleRing(p.ref.Partition))
 	}
-	return c.replica.MergeHint(target, ref, pl.Stamp, o)
+	return ReplicateRequest{Ref: p.ref, Stamp: pl.Stamp, Object: o}, err
+}
+
+// resend serves replica i, which refused the stamp of the put. That is no vote, but it saves
+// a hint whenever a purge bumps the epoch.
+func (p *put) resend(ctx context.Context, i int, o object.Object) {
+	if req, err := p.anew(); err == nil && req.Stamp != p.pl.Stamp {
+		if _, err := p.c.replicate(ctx, p.replicas[i], req); err == nil {
+			return
+		}
+	}
+	p.keepHint(i, o, ReplicaError{})
 }
 
 // takeHint keeps an object for another replica.

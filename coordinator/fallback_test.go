@@ -189,17 +189,36 @@ func TestALateFailureLeavesAHintUnderANewStamp(t *testing.T) {
 		owners := c.owners("k")
 		c.setFault(owners[1], hung)
 		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
-		r := c.latest.Ring()
-		c.latest = ring.NewViewIn(r, 1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
-		for _, id := range c.ids {
-			c.nodes[id].replica.SetView(c.latest)
-		}
+		c.bumpEpoch()
 		time.Sleep(3 * time.Second) // the request's deadline of 2 s passes
 		c.setFault(owners[1], healthy)
 		c.untilUsable(owners[0])
 		c.deliverAll()
 		c.wantValues(owners[1], GetRequest{Key: "k", Consistency: one}, "v")
 	})
+}
+
+func TestACopyThatMeetsANewStampIsSentAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5)
+		c.credulous.Store(true)
+		owners := c.owners("k")
+		c.setFault(owners[1], delayed)
+		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
+		synctest.Wait()
+		c.bumpEpoch()
+		close(c.letGo)
+		synctest.Wait()
+		c.wantValues(owners[1], GetRequest{Key: "k", Consistency: one}, "v")
+	})
+}
+
+func (c *cluster) bumpEpoch() {
+	r := c.latest.Ring()
+	c.latest = ring.NewViewIn(r, c.latest.Epoch()+1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+	for _, id := range c.ids {
+		c.nodes[id].replica.SetView(c.latest)
+	}
 }
 
 func TestWithoutRoomForHintsPutsAreRefused(t *testing.T) {

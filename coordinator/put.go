@@ -239,7 +239,7 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 			return
 		case errors.Is(err, replica.ErrStaleRing):
 			p.events <- putEvent{replica: i, kind: putExcused, cause: ReplicaError{id, err}}
-			p.keepHint(i, w.Object, ReplicaError{})
+			p.resend(ctx, i, w.Object)
 			return
 		case errors.Is(err, replica.ErrGone):
 			p.events <- putEvent{replica: i, kind: putGone, cause: ReplicaError{id, err}}
