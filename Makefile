@@ -1,11 +1,11 @@
 # Starling. `make help` lists the targets. Works with GNU make 3.81 and a BSD
-# userland. Variables: FUZZTIME, SEED and SEEDS (of make sim), TESTFLAGS (more flags of go test),
+# userland. Variables: FUZZTIME, SEED, SEEDS, LAYER, CANARY and SIMFLAGS (of make sim), TESTFLAGS (more flags of go test),
 # BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots), NODES (of make sim-large and sim-gossip).
 
 GO          ?= go
 FUZZTIME    ?= 30s
-SEED        ?= 1
-SEEDS       ?= 100
+SEEDS       ?= 0
+LAYER       ?= nodes
 NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
@@ -26,7 +26,8 @@ build: ## bin/starling, one static binary
 # watches their code in the tests of the packages that use them.
 SEQUENTIAL := ring store/version store/object store/bucket store/bucket/cell store/bucket/resolve store/merkle \
 	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace coordinator/traffic \
-	antientropy/purge coordinator/access/registry config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows
+	antientropy/purge coordinator/access/registry config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows \
+	cmd/internal/sim/oracle
 
 # The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
 # stories in virtual time take many times as long with it: make race-stories runs those.
@@ -85,9 +86,14 @@ fuzz: ## every fuzz target in turn, each for FUZZTIME (30s)
 			CGO_ENABLED=0 $(GO) test "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
 		done
 
-.PHONY: sim
-sim: ## search SEEDS (100) simulated clusters from SEED (1) on for lost and returned writes
-	$(GO) test ./cmd/internal/sim -run '^TestSearch$$' -count 1 -timeout 0 -v -seed $(SEED) -seeds $(SEEDS) $(TESTFLAGS)
+# docs/simulation.md says more; SIMFLAGS=-help lists the flags.
+SEARCH = $(GO) run ./cmd/internal/sim/search $(SIMFLAGS)
+.PHONY: sim sim-month
+sim: ## search 5,000 seeds of the cores and 100 of whole nodes, and hunt the canaries; SEED=7 or SEED=FILE replays one
+	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -canary '$(CANARY)'
+sim-month: ## a simulated month of an idle cluster and one of a busy one: nothing may grow; over an hour
+	@$(SEARCH) -month idle
+	@$(SEARCH) -month busy
 
 # On one thread, so that idle threads that spin do not count as CPU time of the nodes.
 .PHONY: sim-large sim-gossip bench-ring

@@ -68,6 +68,12 @@ var rules = map[string]rule{
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
 	"cmd/starling":      {may: []string{"cmd/internal/*", "coordinator/access/registry", "config", "config/certs", "config/words", "client"}},
 
+	// The oracle stands outside of what it judges.
+	"cmd/internal/sim/oracle":   {pure: true},
+	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
+	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
+	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/object", "store/version"}},
+
 	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
 	"cmd/internal/observer":               {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},
 	"cmd/internal/monitoring/prometheus3": {}, // a module of its own

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +13,7 @@ import (
 
 // ownSettings are those that differ from node to node, or that matter only when a cluster is
 // created. All others should be the same everywhere.
-var ownSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "advertise_http", "advertise_rpc", "advertise_gossip",
+var ownSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
 	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "audit_log", "log_level", "log_format"}
 
 // assembleObserver makes the component that judges the cluster's health.
@@ -37,7 +36,7 @@ func (n *Node) assembleObserver() error {
 			_, err := n.gossip.Load().Reach(ctx, id)
 			return err == nil
 		},
-		Now: clock(n.cfg.TestClockOffset), Logger: n.log,
+		Now: n.now, Logger: n.log,
 	})
 	return n.registry.Register(n.observer)
 }
@@ -78,8 +77,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.Total.Traffic = n.api.Traffic()
 	s.Total.Freezes, s.Total.Frozen = n.coord.Frozen()
 	s.Connections, s.ConnectionLimit = n.api.Connections()
-	s.DescriptorLimit = int(min(descriptorLimit(), math.MaxInt32))
-	s.Descriptors = openDescriptors(s.DescriptorLimit)
+	s.Descriptors, s.DescriptorLimit = n.machine.Descriptors()
 
 	progress := n.bootstrapper.Progress()
 	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.Settled)

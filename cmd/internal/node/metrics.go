@@ -90,7 +90,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	n := c.n
 	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
 	gauge(readyDesc, truth(n.Ready() == nil))
-	gauge(clockDesc, float64(clock(n.cfg.TestClockOffset)().UnixMicro())/1e6)
+	gauge(clockDesc, float64(n.now().UnixMicro())/1e6)
 	g, view := n.gossip.Load(), n.copies.View()
 	if g == nil || view == nil {
 		return

@@ -15,7 +15,7 @@ func (n *Node) assembleRedis(connections int) (err error) {
 		Databases: n.cfg.RedisDatabases, Version: n.version,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
 		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
-		Now: clock(n.cfg.TestClockOffset), Logger: n.log, Metrics: n.registry,
+		Now: n.now, Logger: n.log, Metrics: n.registry,
 	})
 	return err
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/client"
 	"starling/cmd/internal/node"
 	"starling/config"
 )
@@ -39,30 +40,62 @@ type Options struct {
 	Log func(node int) *slog.Logger
 }
 
-// Cluster is some nodes on a network of their own, and a client's machine. Clients
-// run beside the goroutine that changes the members, and know their number alone.
+// Cluster is some nodes on a network of their own, and a client's machine.
 type Cluster struct {
 	t       *testing.T
 	o       Options
 	net     *network
-	members []*member // by number, from 1
-	size    atomic.Int32
 	desk    *host // the client's machine
 	http    *http.Client
-	events  []string       // faults, for a report
-	faults  atomic.Int64   // how often one has begun or ended
 	crashed sync.WaitGroup // nodes of hosts that crashed
+
+	mu      sync.Mutex // guards members where several goroutines start nodes
+	members []*member  // by number, from 1
+}
+
+// machine is what is wrong with a node's hardware. It outlasts the node.
+type machine struct {
+	clock    atomic.Int64 // nanoseconds ahead
+	slowDisk atomic.Int64 // faults
 }
 
 // member is one life of a node.
 type member struct {
-	host *host
-	disk *vfs.MemFS
-	node *node.Node
-	stop context.CancelFunc
-	done chan struct{} // closed when the node's Run returned err
-	err  error
+	*machine
+	host    *host
+	disk    *vfs.MemFS
+	drive   *drive // disk, as the node sees it
+	process process
+	node    *node.Node
+	stop    context.CancelFunc
+	done    chan struct{} // closed when the node's Run returned err
+	err     error
 }
+
+func (c *Cluster) member(i int) *member {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.members[i]
+}
+
+func (c *Cluster) size() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.members) - 1
+}
+
+// ended reports whether the node's Run has returned.
+func (m *member) ended() bool {
+	select {
+	case <-m.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// descriptors counts open files and connections.
+func (m *member) descriptors() int { return int(m.drive.files.Load() + m.host.conns.Load()) }
 
 // ip is that of node i. All are loopback addresses: there the first node makes a
 // cluster without being asked to.
@@ -84,7 +117,7 @@ func New(t *testing.T, o Options) *Cluster {
 		c.Join()
 	}
 	c.await("all nodes are members and hold what they own", c.settled)
-	c.poll(time.Second, "nobody has what is not its own any more", c.still) // a scrape is expensive
+	c.poll(time.Second, "nobody has what is not its own any more", c.still)
 	return c
 }
 
@@ -124,17 +157,36 @@ func (c *Cluster) Add(settings ...string) {
 
 // Join starts a node more, on an empty disk.
 func (c *Cluster) Join(settings ...string) {
-	c.members = append(c.members, nil)
-	c.start(len(c.members)-1, vfs.NewCrashableMem(), settings...)
-	c.size.Add(1)
+	c.start(c.grow(), vfs.NewCrashableMem(), settings...)
 }
 
-// start starts node i on what is on its disk.
+// grow adds a machine on which nothing runs yet, and returns its number.
+func (c *Cluster) grow() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i := len(c.members)
+	m := &member{machine: &machine{}, host: c.net.host(ip(i)), disk: vfs.NewCrashableMem(), drive: &drive{}, stop: func() {}, done: make(chan struct{})}
+	close(m.done)
+	c.members = append(c.members, m)
+	return i
+}
+
+// start starts node i on what is on a disk.
 func (c *Cluster) start(i int, disk *vfs.MemFS, settings ...string) {
-	m := &member{host: c.net.host(ip(i)), disk: disk, done: make(chan struct{})}
+	if err := c.boot(i, disk, settings...); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// boot is start for a node that may refuse its disk or its settings.
+func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
+	last := c.member(i)
+	last.host.crash() // frees its ports
+	m := &member{machine: last.machine, host: c.net.host(ip(i)), disk: disk, done: make(chan struct{})}
+	m.drive = &drive{MemFS: disk, machine: m.machine}
 	addr := func(port string) string { return net.JoinHostPort(ip(i), port) }
 	var others []string
-	for other := range len(c.members) - 1 {
+	for other := range c.size() {
 		if other+1 != i {
 			others = append(others, net.JoinHostPort(ip(other+1), "4701"))
 		}
@@ -144,39 +196,45 @@ func (c *Cluster) start(i int, disk *vfs.MemFS, settings ...string) {
 		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(others, ","),
 	}, c.o.Settings, settings))
 	if err != nil {
-		c.t.Fatal(err)
+		return err
 	}
 	gossip, err := m.host.gossip(cfg.Gossip)
 	if err != nil {
-		c.t.Fatal(err)
+		return err
 	}
-	log := slog.New(slog.DiscardHandler)
+	o := node.Options{Config: cfg, Version: "sim", Machine: node.Machine{
+		Listen: m.host.listen, Dial: m.host.dial, Gossip: gossip, FS: m.drive,
+		Now:         func() time.Time { return time.Now().Add(time.Duration(m.clock.Load())) },
+		Descriptors: func() (open, limit int) { return m.descriptors(), 1 << 20 },
+	}}
 	if c.o.Log != nil {
-		log = c.o.Log(i)
+		o.Logger = c.o.Log(i)
 	}
-	m.node, err = node.New(node.Options{
-		Config: cfg, Version: "sim", Logger: log,
-		Machine: node.Machine{Listen: m.host.listen, Dial: m.host.dial, Gossip: gossip, FS: disk},
-	})
-	if err != nil {
-		c.t.Fatal(err)
+	if m.process.Do(func() { m.node, err = node.New(o) }); err != nil {
+		m.host.crash()
+		return err
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	m.stop = stop
-	go func() {
+	go m.process.Do(func() {
 		defer close(m.done)
 		m.err = m.node.Run(ctx)
-	}()
+	})
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.members[i] = m
+	return nil
 }
 
 // crash ends node i without a word, and returns what its disk has then: all that
 // was synced, and some of the rest.
 func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
-	m := c.members[i]
-	disk := m.disk.CrashClone(left)
+	m := c.member(i)
 	m.host.crash()
+	m.process.Pause(false) // it may hold a lock of the disk
+	disk := m.disk.CrashClone(left)
 	// It reaches nobody any more, and what it still writes is lost.
+	m.drive.mend()
 	m.stop()
 	c.crashed.Go(func() { <-m.done })
 	return disk
@@ -184,7 +242,7 @@ func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
 
 // shutDown stops node i as an operator does.
 func (c *Cluster) shutDown(i int) {
-	m := c.members[i]
+	m := c.member(i)
 	m.stop()
 	if <-m.done; m.err != nil && !m.host.dead {
 		c.t.Errorf("n%d ended with %v", i, m.err)
@@ -258,12 +316,27 @@ func (c *Cluster) settled() error {
 
 // still is nil once no node knows of a partition that moves.
 func (c *Cluster) still() error {
-	for i := range c.members[1:] {
-		if a := c.request(i+1, "GET", "/metrics", ""); !strings.Contains(string(a.body), "\nstarling_ring_moving_partitions 0\n") {
+	for i := range c.size() {
+		var doc client.Cluster
+		if err := c.getJSON(i+1, "/v1/cluster", &doc); err != nil {
+			return err
+		}
+		if moving(doc) {
 			return fmt.Errorf("for n%d some partitions move", i+1)
 		}
 	}
 	return nil
+}
+
+// moving reports whether a partition has more complete copies than it should, or fewer.
+func moving(doc client.Cluster) bool {
+	members, copies, pending := 0, 0, 0
+	for _, m := range doc.Members {
+		if m.State != "removed" {
+			members, copies, pending = members+1, copies+m.Settled, pending+m.Pending
+		}
+	}
+	return pending > 0 || copies != doc.Partitions*min(members, doc.Replicas)
 }
 
 // ringDoc is what a node says of the ring, in part.
@@ -299,9 +372,19 @@ type answer struct {
 
 // request asks node i. header holds names and values in turns.
 func (c *Cluster) request(i int, method, path, body string, header ...string) answer {
-	req, err := http.NewRequest(method, "http://"+net.JoinHostPort(ip(i), "4700")+path, strings.NewReader(body))
+	return c.requestWithin(patience, i, method, path, body, header...)
+}
+
+func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) answer {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, method, c.URL(i)+path, strings.NewReader(body))
 	if err != nil {
 		c.t.Fatal(err)
+	}
+	req.GetBody = nil // or net/http would repeat some writes by itself
+	if body == "" && method != "GET" {
+		req.Body = io.NopCloser(req.Body)
 	}
 	for h := header; len(h) > 0; h = h[2:] {
 		req.Header.Set(h[0], h[1])

@@ -23,6 +23,8 @@ type conn struct {
 func connect(from *host, to *port) (near, far *conn) {
 	there := &stream{net: from.net, from: from, to: to.host, changed: make(chan struct{})}
 	back := &stream{net: from.net, from: to.host, to: from, changed: make(chan struct{})}
+	from.conns.Add(1)
+	to.host.conns.Add(1)
 	caller := address(net.JoinHostPort(from.ip, "0"))
 	return &conn{in: back, out: there, local: caller, remote: address(to.addr)},
 		&conn{in: there, out: back, local: address(to.addr), remote: caller}
@@ -62,11 +64,21 @@ func (s *stream) wake() {
 	s.changed = make(chan struct{})
 }
 
-// route says whether bytes pass now, and gives what is closed when that changes.
-func (s *stream) route() (cut, dead bool, changed <-chan struct{}, delay time.Duration) {
-	s.net.mu.Lock()
-	defer s.net.mu.Unlock()
-	return s.net.cuts[link{s.from.ip, s.to.ip}], s.from.dead || s.to.dead, s.net.changed, s.net.delay()
+// route is the way of a stream at one moment.
+type route struct {
+	cut, senderDead, receiverDead bool
+	changed                       <-chan struct{} // closed when that changes
+	// What becomes of the next write.
+	delay  time.Duration
+	breaks bool
+}
+
+func (s *stream) route() route {
+	n := s.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	t := n.links[link{s.from.ip, s.to.ip}]
+	return route{t.cut > 0, s.from.dead, s.to.dead, n.changed, n.delay(t), n.happens(t, resetEvery)}
 }
 
 // await returns when the stream or the network has changed, or at the earliest
@@ -107,7 +119,7 @@ func (c *conn) Read(b []byte) (int, error) {
 // read takes what has arrived. If that is nothing, wait is to be called before
 // the next try.
 func (s *stream) read(b []byte) (n int, wait func(), err error) {
-	cut, dead, rerouted, _ := s.route()
+	r := s.route()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -115,22 +127,25 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 	switch {
 	case s.noReader:
 		return 0, nil, net.ErrClosed
-	case dead:
+	case r.receiverDead:
 		return 0, nil, syscall.ECONNRESET
 	case over(s.readBy, now):
 		return 0, nil, os.ErrDeadlineExceeded
-	case cut:
+	case r.cut:
+		if r.senderDead { // nobody is left to send it again
+			s.sent, s.bytes = nil, 0
+		}
 	case len(s.sent) > 0:
 		if next = s.sent[0].arrives; !next.After(now) {
 			return s.take(b, now), nil, nil
 		}
-	case s.reset:
+	case s.reset, r.senderDead:
 		return 0, nil, syscall.ECONNRESET
 	case s.noWriter:
 		return 0, nil, io.EOF
 	}
 	changed, deadline := s.changed, s.readBy
-	return 0, func() { await(changed, rerouted, next, deadline) }, nil
+	return 0, func() { await(changed, r.changed, next, deadline) }, nil
 }
 
 // take moves what has arrived to b.
@@ -165,22 +180,26 @@ func (c *conn) Write(b []byte) (int, error) {
 }
 
 func (s *stream) write(b []byte) (wait func(), err error) {
-	_, dead, rerouted, delay := s.route()
+	r := s.route()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	switch {
 	case s.noWriter:
 		return nil, net.ErrClosed
-	case dead, s.noReader:
+	case r.breaks:
+		s.reset = true
+		s.wake()
+		fallthrough
+	case s.reset, r.senderDead, !r.cut && (r.receiverDead || s.noReader):
 		return nil, syscall.ECONNRESET
 	case over(s.writeBy, now):
 		return nil, os.ErrDeadlineExceeded
 	case s.bytes >= windowBytes:
 		changed, deadline := s.changed, s.writeBy
-		return func() { await(changed, rerouted, deadline) }, nil
+		return func() { await(changed, r.changed, deadline) }, nil
 	}
-	arrives := now.Add(delay)
+	arrives := now.Add(r.delay)
 	if n := len(s.sent); n > 0 && s.sent[n-1].arrives.After(arrives) {
 		arrives = s.sent[n-1].arrives
 	}
@@ -194,7 +213,12 @@ func (s *stream) write(b []byte) (wait func(), err error) {
 // Close implements [net.Conn].
 func (c *conn) Close() error {
 	err := c.CloseWrite()
-	c.in.change(func() { c.in.noReader = true })
+	c.in.change(func() {
+		if !c.in.noReader {
+			c.in.noReader = true
+			c.in.to.conns.Add(-1)
+		}
+	})
 	return err
 }
 

@@ -184,6 +184,9 @@ func TestAnOrdinaryTimeIsSilent(t *testing.T) {
 func (c *Cluster) wantSilence(i int, left string) {
 	c.t.Helper()
 	c.wantFindings(i)
+	if notes := fmt.Sprint(document[api.Health](c, i, "/v1/health").Findings); strings.Contains(notes, "SettingsDiffer") {
+		c.t.Errorf("the nodes differ only in their addresses, but n%d finds %s", i, notes)
+	}
 	events := fmt.Sprint(document[api.Events](c, i, "/v1/events"))
 	for text, want := range map[string]bool{" fault ": false, "n1 was stopped": true, left + " has joined": true, "told " + left + " to leave": true, left + " is no longer": true} {
 		if strings.Contains(events, text) != want {

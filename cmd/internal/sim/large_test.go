@@ -14,8 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	api "starling/client"
 	"starling/gossip"
 	"starling/gossip/state"
@@ -82,10 +80,10 @@ func (c *Cluster) startGrown(n, partitions int) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Partitions: uint32(partitions), Replicas: 3, HashVersion: state.HashVersion}}
 	var stores []*store.Store
 	for i := 1; i <= n; i++ {
-		disk := vfs.NewCrashableMem()
+		disk := c.member(c.grow()).disk
 		s, err := store.Open(store.Options{Dir: "/data", FS: disk})
 		must(err)
-		stores, c.members = append(stores, s), append(c.members, &member{disk: disk})
+		stores = append(stores, s)
 		m = m.With(state.Member{ID: ring.NodeID(s.Identity().ID), Name: fmt.Sprint("n", i), RPC: ip(i) + ":4701", Gossip: ip(i) + ":4702", Weight: 100, State: state.Active})
 	}
 	v, err := m.View()
@@ -96,7 +94,6 @@ func (c *Cluster) startGrown(n, partitions int) {
 	for i, s := range stores {
 		must(errors.Join(s.SaveMeta("cluster-map", m.Append(nil)), s.Close()))
 		c.start(i+1, c.members[i+1].disk)
-		c.size.Add(1)
 	}
 }
 
@@ -113,7 +110,7 @@ func (c *Cluster) measure(what string, do func()) (rate float64) {
 	start, cpu, sent, writes := time.Now(), cpuTime(), c.net.sent.Load(), c.net.writes.Load()
 	do()
 	took := time.Since(start).Seconds()
-	nodeSeconds := took * float64(c.size.Load())
+	nodeSeconds := took * float64(c.size())
 	rate = float64(c.net.sent.Load()-sent) / nodeSeconds
 	c.t.Logf("%-22s %5.1f s %8.1f kB/s %6.0f writes/s %6.2f %% of a core", what, took,
 		rate/1e3, float64(c.net.writes.Load()-writes)/nodeSeconds, 100*(cpuTime()-cpu).Seconds()/nodeSeconds)

@@ -4,18 +4,32 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
+	"starling/cmd/internal/sim/scenario"
 	"starling/gossip"
 )
 
-// maxDelay is the longest that bytes take from one host to another; the shortest
-// is a quarter of it.
-const maxDelay = 2 * time.Millisecond
+const (
+	// maxDelay is the longest that bytes take from one host to another; the shortest
+	// is a quarter of it.
+	maxDelay = 2 * time.Millisecond
+	// slowDelay is the longest over a slow link, and for a packet over a lossy one.
+	slowDelay = 500 * time.Millisecond
+	// Over a lossy link one in lossEvery packets is lost, and as many come twice. TCP sends
+	// them again after retransmit, and one in resetEvery writes breaks its connection.
+	lossEvery  = 6
+	retransmit = 200 * time.Millisecond
+	resetEvery = 60
+)
 
 // network connects hosts. What is sent over a cut link arrives once it is healed,
 // as TCP sends it again; memberlist's packets are lost.
@@ -23,25 +37,31 @@ type network struct {
 	mu    sync.Mutex
 	rng   *rand.Rand
 	ports map[string]*port // by host:port
-	cuts  map[link]bool
+	links map[link]trouble
 	// changed is closed, and another made, when a link or a host changes.
 	changed chan struct{}
 	// sent counts the bytes that all hosts have sent, and writes the packets and writes they took.
 	sent, writes atomic.Int64
+	// digest is a hash of all those bytes, and of when they were sent.
+	digest atomic.Uint64
 }
 
 // link is the way from one address to another; the way back is another link.
 type link struct{ from, to string }
 
+// trouble counts the faults that a link suffers from.
+type trouble struct{ cut, lossy, slow int }
+
 func newNetwork(seed uint64) *network {
-	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, cuts: map[link]bool{}, changed: make(chan struct{})}
+	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]trouble{}, changed: make(chan struct{})}
 }
 
 // host is one life of a machine: it ends with a crash.
 type host struct {
-	net  *network
-	ip   string
-	dead bool // guarded by net.mu
+	net   *network
+	ip    string
+	dead  bool         // guarded by net.mu
+	conns atomic.Int64 // that are open
 }
 
 func (n *network) host(ip string) *host { return &host{net: n, ip: ip} }
@@ -55,16 +75,20 @@ func (n *network) change(f func()) {
 	n.changed = make(chan struct{})
 }
 
-func (n *network) cut(links ...link) {
+// add adds to the trouble of some links; negative numbers take it back.
+func (n *network) add(more trouble, links ...link) {
 	n.change(func() {
 		for _, l := range links {
-			n.cuts[l] = true
+			t := n.links[l]
+			n.links[l] = trouble{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow}
 		}
 	})
 }
 
+func (n *network) cut(links ...link) { n.add(trouble{cut: 1}, links...) }
+
 // heal makes every link whole.
-func (n *network) heal() { n.change(func() { clear(n.cuts) }) }
+func (n *network) heal() { n.change(func() { clear(n.links) }) }
 
 // crash ends a host: its ports refuse, and its connections are reset.
 func (h *host) crash() {
@@ -78,12 +102,23 @@ func (h *host) crash() {
 	})
 }
 
-// delay is how long the next bytes take. The caller holds mu.
-func (n *network) delay() time.Duration {
-	return maxDelay/4 + time.Duration(n.rng.Int64N(int64(maxDelay*3/4)))
+// delay is how long the next bytes of a connection take. The caller holds mu.
+func (n *network) delay(t trouble) time.Duration {
+	d := scenario.Between(n.rng, maxDelay/4, maxDelay)
+	if t.slow > 0 {
+		d = scenario.Between(n.rng, d, slowDelay)
+	}
+	for wait := retransmit; n.happens(t, lossEvery); wait *= 2 {
+		d += wait
+	}
+	return d
 }
 
+// happens is true once in so many times, over a lossy link. The caller holds mu.
+func (n *network) happens(t trouble, onceIn int) bool { return t.lossy > 0 && n.rng.IntN(onceIn) == 0 }
+
 func (n *network) count(b []byte) {
+	n.digest.Add(xxhash.Sum64(b) * uint64(2*time.Now().UnixNano()+1))
 	n.sent.Add(int64(len(b)))
 	n.writes.Add(1)
 }
@@ -140,12 +175,17 @@ func (p *port) Close() error {
 		err = nil
 		close(p.closed)
 		p.host.net.mu.Lock()
-		defer p.host.net.mu.Unlock()
 		if p.host.net.ports[p.addr] == p {
 			delete(p.host.net.ports, p.addr)
 		}
-		for len(p.conns) > 0 { // nobody adds to them without mu
-			_ = (<-p.conns).Close()
+		p.host.net.mu.Unlock()
+		for {
+			select {
+			case c := <-p.conns:
+				_ = c.Close()
+			default:
+				return
+			}
 		}
 	})
 	return err
@@ -172,7 +212,8 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	n := h.net
 	for {
 		n.mu.Lock()
-		cut, changed, roundTrip := n.cuts[link{h.ip, ip}] || n.cuts[link{ip, h.ip}], n.changed, n.delay()+n.delay()
+		there, back := n.links[link{h.ip, ip}], n.links[link{ip, h.ip}]
+		cut, changed, roundTrip := there.cut+back.cut > 0, n.changed, n.delay(there)+n.delay(back)
 		n.mu.Unlock()
 		var arrived <-chan time.Time
 		if !cut {
@@ -192,23 +233,23 @@ func (h *host) connect(addr string) (net.Conn, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	p := h.net.ports[addr]
-	if p != nil && !h.dead {
+	if p != nil && !h.dead && len(p.conns) < waitingConns {
 		mine, theirs := connect(h, p)
-		select {
-		case p.conns <- theirs:
-			return mine, nil
-		default:
-		}
+		p.conns <- theirs
+		return mine, nil
 	}
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: address(addr), Err: syscall.ECONNREFUSED}
 }
 
 // gossiper is a port as memberlist's transport.
-type gossiper struct{ *port }
+type gossiper struct {
+	*port
+	from *net.UDPAddr
+}
 
 func (h *host) gossip(addr string) (gossip.Transport, error) {
 	p, err := h.open(addr)
-	return gossiper{p}, err
+	return gossiper{p, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))}, err
 }
 
 // FinalAdvertiseAddr implements [gossip.Transport].
@@ -223,28 +264,29 @@ func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
 	if err != nil {
 		return now, err
 	}
-	from, err := net.ResolveUDPAddr("udp", g.addr)
-	if err != nil {
-		return now, err
-	}
 	n := g.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if g.host.dead || n.cuts[link{g.host.ip, ip}] {
+	t := n.links[link{g.host.ip, ip}]
+	if g.host.dead || t.cut > 0 || n.happens(t, lossEvery) {
 		return now, nil
 	}
 	n.count(b)
-	b = append([]byte(nil), b...)
-	time.AfterFunc(n.delay(), func() {
+	b = slices.Clone(b)
+	arrive := func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if to := n.ports[addr]; to != nil {
 			select {
-			case to.packets <- &gossip.Packet{Buf: b, From: from, Timestamp: time.Now()}:
+			case to.packets <- &gossip.Packet{Buf: slices.Clone(b), From: g.from, Timestamp: time.Now()}:
 			default: // lost, as packets are
 			}
 		}
-	})
+	}
+	time.AfterFunc(n.delay(t), arrive)
+	if n.happens(t, lossEvery) {
+		time.AfterFunc(scenario.Between(n.rng, 0, slowDelay), arrive)
+	}
 	return now, nil
 }
 

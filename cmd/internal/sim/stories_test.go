@@ -20,12 +20,18 @@ type story struct {
 	owners []int
 }
 
-const storyPath = "/v1/buckets/b/keys/k"
+const (
+	storyPath = "/v1/buckets/b/keys/k"
+	// strict has every read meet every write that was acknowledged before it.
+	strict = "?consistency=quorum&sloppy=false&timeout=3s"
+	// seenNothing is the context of a client that has not read the key.
+	seenNothing = ""
+)
 
 func tell(t *testing.T, steps func(s *story)) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
-		s := &story{Cluster: newCluster(t, 1)}
+		s := &story{Cluster: New(t, Options{Nodes: 5, Seed: 1})}
 		defer s.End()
 		var ring struct{ Owners []string }
 		if err := s.getJSON(1, "/v1/ring/b/k", &ring); err != nil {

@@ -1,0 +1,15 @@
+// Package scenario says what happens in a simulated run: how many nodes there are, what
+// clients do, and which faults strike when. A [Scenario] is drawn from a seed or read from
+// text, and both layers of the simulator play it.
+//
+//	seed 7                             # decides all that the other lines leave open
+//	nodes 4
+//	for 15s                            # clients work for so long
+//	keys 2s                            # and move on to a new key so often
+//	set hints_max_bytes=64KiB          # a setting of all nodes
+//	client careful strict a every 50ms # habit, level, bucket, mean pause
+//	at 1s for 3s split n1 n2
+//	at 2.5s for 200ms crash n3
+//
+// Faults may overlap. One that finds its node gone, or in the hands of another, does nothing.
+package scenario

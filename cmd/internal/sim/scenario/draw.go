@@ -1,0 +1,137 @@
+package scenario
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+const ms = time.Millisecond
+
+// Draw makes the scenario of a seed. It first picks a few kinds of faults, and then uses only
+// those: with all at once, they would hide each other (Groce et al., "Swarm Testing", 2012).
+func Draw(seed uint64) Scenario {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	s := Scenario{
+		Seed: seed, Nodes: pick(rng, 1, 2, 3, 3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6), For: 15 * time.Second,
+		Keys: pick(rng, 300*ms, 300*ms, 1000*ms, 5000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
+	}
+	if rng.IntN(6) == 0 {
+		s.Settings = []string{hintsOnly, "read_repair_enabled=false"}
+	} else {
+		s.Settings = []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")}
+		for _, setting := range []string{"read_repair_enabled=false", "hints_enabled=false", "hints_max_bytes=16KiB", "transfer_bytes_per_second=64KiB"} {
+			if rng.IntN(6) == 0 {
+				s.Settings = append(s.Settings, setting)
+			}
+		}
+	}
+	if rng.IntN(3) == 0 { // room for the row cache; without it, memtables are flushed often
+		s.Settings = append(s.Settings, "cache_bytes=16MiB")
+	}
+	for want := 4 + rng.IntN(9); len(s.Faults) < want; {
+		var swarm []Kind
+		for range 2 + rng.IntN(5) {
+			swarm = append(swarm, pick(rng, append(slices.Clip(kinds), Crash, Crash, Split, Join, Leave, Flip, Flip, Full)...))
+		}
+		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
+			if s.Faults = append(s.Faults, s.drawFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.Loses() {
+				s.Faults = s.Faults[:len(s.Faults)-1]
+			}
+		}
+	}
+	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	s.drawClients(rng)
+	return s
+}
+
+func (s *Scenario) drawFault(rng *rand.Rand, kind Kind) Fault {
+	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
+	f := Fault{Kind: kind, At: Between(rng, 0, s.For-time.Second), For: Between(rng, longest/4, longest)}
+	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // while the cluster reacts to another
+		other := pick(rng, s.Faults...)
+		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + Between(rng, 0, pick(rng, 10*ms, 500*ms))
+	}
+	f.At, f.For = f.At.Round(ms), f.For.Round(ms)
+	nodes := rng.Perm(s.Nodes + s.Count(Join))
+	n, most := kind.arity()
+	if most > n {
+		n = pick(rng, 1, 1, 2, 1+rng.IntN(len(nodes)))
+	}
+	for _, i := range nodes[:min(n, len(nodes))] {
+		f.Nodes = append(f.Nodes, i+1)
+	}
+	return f
+}
+
+func (s *Scenario) drawClients(rng *rand.Rand) {
+	levels := s.levels()
+	add := func(bucket string, habits ...Habit) {
+		level := pick(rng, append(levels, levels[0])...)
+		for _, h := range habits {
+			s.Clients = append(s.Clients, Client{h, level, bucket, pick(rng, 60*ms, 120*ms, 250*ms)})
+		}
+	}
+	some := func() Habit { return pick(rng, Own, Careful, Careful, Session, Expire, Sweep, Plain) }
+	add("a", Own, Own, pick(rng, Session, Careful), Audit)
+	add("b", pick(rng, Own, Plain), some(), some(), Audit)
+	switch {
+	case s.Count(Drop) > 0:
+		add(Scratch, Own, some(), Audit)
+	case rng.IntN(3) == 0:
+		add(Counters, Count, Count, Audit)
+	default:
+		add("c", Own, Sweep, Audit)
+	}
+}
+
+func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
+// Shrink simplifies a failing scenario for as long as it goes on failing. fails may try other
+// seeds, and returns the scenario with the one that failed.
+func Shrink(s Scenario, fails func(Scenario) (Scenario, bool)) Scenario {
+	// Nothing is tried twice: a simpler scenario takes up the list where the last left off.
+	for next := 0; ; {
+		candidates := s.simpler()
+		if next >= len(candidates) {
+			return s
+		}
+		if c := candidates[next]; c.Validate() == nil {
+			if failing, ok := fails(c); ok {
+				s = failing
+				continue
+			}
+		}
+		next++
+	}
+}
+
+// simpler lists s without each of its parts.
+func (s Scenario) simpler() (list []Scenario) {
+	with := func(change func(*Scenario)) {
+		c := s
+		c.Settings, c.Clients, c.Faults = slices.Clone(s.Settings), slices.Clone(s.Clients), slices.Clone(s.Faults)
+		change(&c)
+		list = append(list, c)
+	}
+	for i, first := range s.Clients {
+		if i == 0 || s.Clients[i-1].Bucket != first.Bucket {
+			with(func(c *Scenario) {
+				c.Clients = slices.DeleteFunc(c.Clients, func(x Client) bool { return x.Bucket == first.Bucket })
+			})
+		}
+	}
+	for i := range s.Faults {
+		with(func(c *Scenario) { c.Faults = slices.Delete(c.Faults, i, i+1) })
+	}
+	for i := range s.Clients {
+		with(func(c *Scenario) { c.Clients = slices.Delete(c.Clients, i, i+1) })
+	}
+	for i := range s.Settings {
+		with(func(c *Scenario) { c.Settings = slices.Delete(c.Settings, i, i+1) })
+	}
+	with(func(c *Scenario) { c.For = (c.For * 2 / 3).Truncate(time.Second) })
+	with(func(c *Scenario) { c.Nodes-- })
+	return list
+}

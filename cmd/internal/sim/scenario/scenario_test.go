@@ -1,0 +1,65 @@
+package scenario
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestDrawnScenariosAreValidAndUseEverything(t *testing.T) {
+	var all strings.Builder
+	for seed := uint64(1); seed <= 100; seed++ {
+		text := Draw(seed).String()
+		if s, err := Parse(text); err != nil || s.String() != text {
+			t.Fatalf("%s\nreads as\n%v%v", text, s, err)
+		}
+		all.WriteString(text)
+	}
+	words := strings.Fields(all.String())
+	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(kinds, habits))) {
+		if !slices.Contains(words, word) {
+			t.Errorf("none of the first 100 seeds has %q", word)
+		}
+	}
+}
+
+func TestParseSaysWhatIsWrong(t *testing.T) {
+	for lines, want := range map[string]string{
+		"crash n1":                                        `line 4: want "seed N"`,
+		"at soon for 1s crash n1":                         `invalid duration "soon"`,
+		"at 1s for 1s explode n1":                         "must be one of [cut",
+		"at 1s for 1s cut n1":                             "it takes 2",
+		"at 1s for 1s crash n4":                           "from n1 to n3",
+		"at 1s for 1s ahead n1":                           "skew",
+		"at 1s for 1s remove n1":                          "three nodes stay",
+		"client lazy one a every 1s":                      "the habit must be",
+		"client count one a every 1s":                     "go together",
+		"at 1s for 1s wipe n1\nclient own one a every 1s": "the level must be one of [strict sloppy]",
+	} {
+		if _, err := Parse("nodes 3\nfor 1s\nkeys 1s\n" + lines); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v, want %q", lines, err, want)
+		}
+	}
+}
+
+func TestLinks(t *testing.T) {
+	for kind, want := range map[Kind]string{
+		Cut: "[[1 2] [2 1]]", Mute: "[[1 2]]", Deaf: "[[3 1] [3 2]]", Split: "[[1 3] [2 3] [3 1] [3 2]]", Crash: "[]",
+	} {
+		links := slices.DeleteFunc(Fault{Kind: kind, Nodes: []int{1, 2}}.Links(), func(l [2]int) bool { return max(l[0], l[1]) > 3 })
+		if fmt.Sprint(links) != want {
+			t.Errorf("%s n1 n2: %v, want %s", kind, links, want)
+		}
+	}
+}
+
+func TestShrinkKeepsOnlyWhatMatters(t *testing.T) {
+	fails := func(s Scenario) (Scenario, bool) {
+		return s, s.Count(Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Habit == Own })
+	}
+	s := Shrink(Draw(1), fails)
+	if _, ok := fails(s); !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= Draw(1).For {
+		t.Errorf("shrunk to\n%v", s)
+	}
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+//go:embed testdata
+var testdata embed.FS
+
+func embedded(name string) string {
+	b, err := testdata.ReadFile("testdata/" + name)
+	if err != nil {
+		panic(err)
+	}
+	return string(b)
+}
+
+// An overlay is source files, by path, that the compiler is to see instead of those on disk.
+type overlay map[string]string
+
+// An edit replaces text in a file.
+type edit struct {
+	file       string
+	old, new   []string // lines
+	everywhere bool
+}
+
+// parseEdits reads lines that begin with a sign and a space, and ignores all others:
+//
+//	@ the file that the following edits are in
+//	- text that must occur in it exactly once
+//	* text that must occur at least once
+//	+ what replaces it, with $0 for the text itself
+func parseEdits(text string) (edits []*edit) {
+	var file, last string
+	for line := range strings.SplitSeq(text, "\n") {
+		sign, rest, _ := strings.Cut(line, " ")
+		switch sign {
+		case "@":
+			file = rest
+		case "-", "*":
+			if sign != last {
+				edits = append(edits, &edit{file: file, everywhere: sign == "*"})
+			}
+			e := edits[len(edits)-1]
+			e.old = append(e.old, rest)
+		case "+":
+			e := edits[len(edits)-1]
+			e.new = append(e.new, rest)
+		}
+		last = sign
+	}
+	return edits
+}
+
+// apply makes edits to copies of the files below root.
+func (o overlay) apply(root string, edits []*edit) error {
+	for _, e := range edits {
+		path := filepath.Join(root, e.file)
+		if _, ok := o[path]; !ok {
+			b, err := os.ReadFile(path)
+			if err != nil {
+				return err
+			}
+			o[path] = string(b)
+		}
+		old := strings.Join(e.old, "\n")
+		if n := strings.Count(o[path], old); n == 0 || n > 1 && !e.everywhere {
+			return fmt.Errorf("%s has %q %d times instead of once", e.file, old, n)
+		}
+		o[path] = strings.ReplaceAll(o[path], old, strings.ReplaceAll(strings.Join(e.new, "\n"), "$0", old))
+	}
+	return nil
+}
+
+// seededRuntime is the overlay under which a run is a function of its seed.
+func seededRuntime(ctx context.Context) (overlay, error) {
+	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMODCACHE").Output()
+	if err != nil {
+		return nil, fmt.Errorf("go env: %w", err)
+	}
+	root, modules, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
+	if strings.HasPrefix(root, modules+string(filepath.Separator)) {
+		return nil, fmt.Errorf("the go command allows no overlay on a toolchain that it has downloaded: install Go 1.26, or copy %s elsewhere and put its bin directory first in PATH", root)
+	}
+	o := overlay{filepath.Join(root, "src", "runtime", "seeded.go"): embedded("seeded.go.txt")}
+	if err := o.apply(filepath.Join(root, "src"), parseEdits(embedded("runtime.edits"))); err != nil {
+		return nil, fmt.Errorf("%w: use Go 1.26, or adapt testdata/runtime.edits to this release", err)
+	}
+	return o, nil
+}
+
+// build compiles the tests of package sim, which can play scenarios, to a file.
+func (o overlay) build(ctx context.Context, binary string) error {
+	dir, err := os.MkdirTemp("", "starling-sim")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	replace := map[string]string{}
+	for path, text := range o {
+		replace[path] = filepath.Join(dir, fmt.Sprint(len(replace), ".go"))
+		if err := os.WriteFile(replace[path], []byte(text), 0o600); err != nil {
+			return err
+		}
+	}
+	index := filepath.Join(dir, "overlay.json")
+	b, _ := json.Marshal(map[string]any{"Replace": replace}) // strings cannot fail
+	if err := os.WriteFile(index, b, 0o600); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-overlay", index, "-tags", "seeded", "-trimpath", "-vet=off", "-ldflags=-w", "./"+simDir)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("building %s: %w\n%s", binary, err, out)
+	}
+	return nil
+}
