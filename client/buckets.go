@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 )
@@ -24,6 +25,17 @@ type Bucket struct {
 	// Pending are, after a change, the names of the members that have not
 	// confirmed it: they learn of it later.
 	Pending []string
+	// Usage is set by [Client.CountBuckets], if the caller may list all keys of the bucket.
+	Usage *BucketUsage
+}
+
+// BucketUsage is what a bucket holds. Replicas count once, deleted and expired keys not at all.
+type BucketUsage struct {
+	Keys int64 `json:"keys"`
+	// Bytes is the size of the keys and their values, siblings included, before compression.
+	Bytes int64 `json:"bytes"`
+	// Estimated says that the numbers were extrapolated from some partitions.
+	Estimated bool `json:"estimated"`
 }
 
 // BucketProperties are what a bucket differs in. The zero value of each is the
@@ -50,6 +62,7 @@ type bucketDocument struct {
 	Incarnation uint64             `json:"incarnation"`
 	Properties  propertiesDocument `json:"properties"`
 	Pending     []string           `json:"pending,omitempty"`
+	Usage       *BucketUsage       `json:"usage,omitempty"`
 }
 
 // propertiesDocument has null for what is the default of the node that serves a
@@ -71,7 +84,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 		return err
 	}
 	d := &doc.Properties
-	*b = Bucket{Name: doc.Name, Declared: doc.Declared, Incarnation: doc.Incarnation, Pending: doc.Pending, Properties: BucketProperties{
+	*b = Bucket{Name: doc.Name, Declared: doc.Declared, Incarnation: doc.Incarnation, Pending: doc.Pending, Usage: doc.Usage, Properties: BucketProperties{
 		Conflicts: d.Conflicts, Consistency: d.Consistency, R: orZero(d.R), W: orZero(d.W),
 		MaxSiblings: orZero(d.MaxSiblings), MaxValueBytes: orZero(d.MaxValueBytes),
 	}}
@@ -86,7 +99,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 // MarshalJSON writes a bucket as the HTTP interface has it.
 func (b Bucket) MarshalJSON() ([]byte, error) {
 	return json.Marshal(bucketDocument{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation,
-		Properties: b.Properties.document(), Pending: b.Pending})
+		Properties: b.Properties.document(), Pending: b.Pending, Usage: b.Usage})
 }
 
 func (p *BucketProperties) document() propertiesDocument {
@@ -134,6 +147,35 @@ func (c *Client) Buckets(ctx context.Context) ([]Bucket, error) {
 		return nil, err
 	}
 	return doc.Buckets, nil
+}
+
+// countTimeout is the longest that a node takes over a page of counts by default: its max_timeout.
+const countTimeout = time.Minute
+
+// CountBuckets is like [Client.Buckets], but adds every bucket that holds keys, and sets
+// [Bucket.Usage]. Large buckets are estimated from a sample unless exact is set, which has the
+// cluster read all their values. It needs one owner of every partition.
+func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ error) {
+	query, timeout := url.Values{"count": {"estimate"}}, countTimeout
+	if exact {
+		query.Set("count", "exact")
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline)
+	}
+	for {
+		doc, err := ask[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets", query: query.Encode(), timeout: timeout})
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, doc.Buckets...); doc.Next == "" {
+			return all, nil
+		}
+		if doc.Next <= query.Get("after") {
+			return nil, fmt.Errorf("%w: the page of buckets after %q continues at %q", errBadAnswer, query.Get("after"), doc.Next)
+		}
+		query.Set("after", doc.Next)
+	}
 }
 
 // ShowBucket asks for the properties of a bucket, which every name has.

@@ -136,6 +136,8 @@ type ResultDocument struct {
 // BucketsDocument lists buckets by name.
 type BucketsDocument struct {
 	Buckets []Bucket `json:"buckets"`
+	// Next is the name after which the next page begins, and empty on the last.
+	Next string `json:"next,omitempty"`
 }
 
 // DroppedDocument names the members that have not confirmed that a bucket was

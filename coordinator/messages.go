@@ -27,6 +27,7 @@ var (
 	listMethod       = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
 	claimMethod      = rpc.NewMethod(24, "claim", rpc.Interactive, rpc.Message(codeClaimRequest), rpc.Message(codeClaimReply))
 	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk, rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
+	countMethod      = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
 
 	// The answers to a batch are those to the first of its entries, in order and at least
 	// one: what is not answered was not begun, and may be asked for again.
@@ -56,6 +57,9 @@ func (c *Coordinator) Diagnosis() []rpc.Handler {
 // Handlers are what a lister does for others.
 func (l *Lister) Handlers() []rpc.Handler { return []rpc.Handler{listMethod.Handle(l.HandleList)} }
 
+// Handlers are what a census does for others.
+func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(s.handleCount)} }
+
 func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
@@ -80,6 +84,8 @@ const (
 	maxBatch = 1024
 	// maxCauses bounds those of an error. Further ones are left out.
 	maxCauses = 64
+	// maxPatterns bounds those of a census, which come from the grants of one user.
+	maxPatterns = 1 << 16
 )
 
 // codePlaced is a reference and the stamp of the ring that placed it.
@@ -393,4 +399,21 @@ func codeQuorumError(c *rpc.Codec, q *QuorumError) {
 	if c.Reading() {
 		q.Causes = causes
 	}
+}
+
+func codeCountRequest(c *rpc.Codec, q *countRequest) {
+	c.Texts(1, &q.Patterns, maxPatterns)
+	c.Text(2, &q.After, rpc.MaxName)
+	c.Flag(3, &q.Exact)
+	rpc.Packed(c, 4, &q.Partitions, ring.MaxPartitions)
+}
+
+func codeCensusPage(c *rpc.Codec, a *CensusPage) {
+	rpc.List(c, 1, &a.Buckets, maxCensusPage, func(c *rpc.Codec, b *BucketCount) {
+		c.Text(1, &b.Name, rpc.MaxName)
+		rpc.Number(c, 2, &b.Keys, math.MaxInt64)
+		rpc.Number(c, 3, &b.Bytes, math.MaxInt64)
+		c.Flag(4, &b.Estimated)
+	})
+	c.Text(2, &a.Next, rpc.MaxName)
 }

@@ -74,3 +74,11 @@ func explainDash(_ *cobra.Command, err error) error {
 	}
 	return err
 }
+
+// refuseFlags is a usage error if one of some flags was given, which are only for another use of the command.
+func refuseFlags(cmd *cobra.Command, use string, names ...string) error {
+	if i := slices.IndexFunc(names, cmd.Flags().Changed); i >= 0 {
+		return usagef("--%s is only for %s", names[i], use)
+	}
+	return nil
+}

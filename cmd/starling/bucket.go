@@ -1,7 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,18 +25,28 @@ func newBucketCommand(a *app) *cobra.Command {
 	return cmd
 }
 
+var countModes = []string{"estimate", "exact", "none"}
+
 func newBucketListCommand(a *app) *cobra.Command {
-	return &cobra.Command{
+	var count string
+	cmd := &cobra.Command{
 		Use:   "ls",
-		Short: "List the buckets that were declared, and those that were dropped once",
-		Long: `List the buckets that the cluster knows something of: those that were declared,
-and those that were dropped and are not forgotten yet (DROPPED). A bucket that is
-neither has the defaults and is not in the list, whatever is in it.`,
+		Short: "List the buckets, with their keys and bytes",
+		Long: `List every bucket that holds keys, was declared, or was dropped and is not forgotten
+yet. SIZE is that of the keys and values, counted once and before compression.
+
+Large buckets are estimated from a sample, and marked with ~. --count exact reads
+all their values instead. --count none works while nodes are down, but knows only
+the buckets that were declared or dropped. Counting a bucket needs the right to
+list all its keys.`,
 		Example: `  starling bucket ls
-  starling bucket ls -o json | jq -r '.buckets[] | select(.declared).name'`,
+  starling bucket ls --count exact -o json | jq '.buckets[] | {name, usage}'`,
 		Args: exactly(),
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.listBuckets(cmd.Context()) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.listBuckets(cmd.Context(), count) },
 	}
+	cmd.Flags().StringVar(&count, "count", "estimate", "`how` to count: "+strings.Join(countModes, ", "))
+	complete(cmd, "count", countModes...)
+	return cmd
 }
 
 func newBucketShowCommand(a *app) *cobra.Command {
@@ -181,8 +194,25 @@ func (a *app) bucket(ctx context.Context, name string) (*client.Bucket, error) {
 	return ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) { return c.ShowBucket(ctx, name) })
 }
 
-func (a *app) listBuckets(ctx context.Context) error {
-	list, err := ask(ctx, a, (*client.Client).Buckets)
+func (a *app) countBuckets(ctx context.Context, count string) ([]client.Bucket, error) {
+	switch {
+	case !slices.Contains(countModes, count):
+		return nil, usagef("--count %s: %s are allowed", count, strings.Join(countModes, ", "))
+	case count == "none":
+		return ask(ctx, a, (*client.Client).Buckets)
+	}
+	a.timeout = cmp.Or(a.timeout, time.Minute) // the nodes' default max_timeout
+	list, err := ask(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
+		return c.CountBuckets(ctx, count == "exact")
+	})
+	if exitCode(err) == exitFailed {
+		err = fmt.Errorf("%w\nWith --count none, one node is enough to list the declared buckets", err)
+	}
+	return list, err
+}
+
+func (a *app) listBuckets(ctx context.Context, count string) error {
+	list, err := a.countBuckets(ctx, count)
 	if err != nil {
 		return err
 	}
@@ -198,11 +228,12 @@ func (a *app) listBuckets(ctx context.Context) error {
 
 // bucketDoc is the JSON of a bucket: what is the default is left out.
 type bucketDoc struct {
-	Name        string        `json:"name"`
-	Declared    bool          `json:"declared"`
-	Incarnation uint64        `json:"incarnation"`
-	Properties  propertiesDoc `json:"properties"`
-	Pending     []string      `json:"pending,omitempty"`
+	Name        string              `json:"name"`
+	Declared    bool                `json:"declared"`
+	Incarnation uint64              `json:"incarnation"`
+	Properties  propertiesDoc       `json:"properties"`
+	Pending     []string            `json:"pending,omitempty"`
+	Usage       *client.BucketUsage `json:"usage,omitempty"`
 }
 
 type propertiesDoc struct {
@@ -217,7 +248,7 @@ type propertiesDoc struct {
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
 	p := &b.Properties
-	d := bucketDoc{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation, Pending: b.Pending, Properties: propertiesDoc{
+	d := bucketDoc{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation, Pending: b.Pending, Usage: b.Usage, Properties: propertiesDoc{
 		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes}}
 	if p.TTL != 0 {
 		d.Properties.TTL = p.TTL.String()
@@ -236,13 +267,33 @@ func (a *app) printBucket(b *client.Bucket) error {
 }
 
 func (a *app) printBuckets(list ...client.Bucket) error {
-	t := newTable("BUCKET", "DECLARED", "DROPPED", "CONFLICTS", "CONSISTENCY", "TTL", "MAX SIBLINGS", "MAX VALUE")
+	head := []string{"BUCKET", "DECLARED", "DROPPED", "CONFLICTS", "CONSISTENCY", "TTL", "MAX SIBLINGS", "MAX VALUE"}
+	counted := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Usage != nil })
+	if counted {
+		head = slices.Insert(head, 1, "KEYS", "SIZE")
+	}
+	t := newTable(head...)
 	for _, b := range list {
 		p, is := b.Properties, map[bool]string{true: "yes", false: "no"}
-		t.add(plain, b.Name, is[b.Declared], is[b.Incarnation > 0], p.Conflicts, consistencyText(p), ttlText(p.TTL),
-			orDefault(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), orDefault(p.MaxValueBytes, words.Bytes))
+		row := []string{b.Name, is[b.Declared], is[b.Incarnation > 0], p.Conflicts, consistencyText(p), ttlText(p.TTL),
+			orDefault(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), orDefault(p.MaxValueBytes, words.Bytes)}
+		if counted {
+			row = slices.Insert(row, 1, usageCells(b.Usage)...)
+		}
+		t.add(plain, row...)
 	}
 	return a.printTable(t)
+}
+
+func usageCells(u *client.BucketUsage) []string {
+	if u == nil {
+		return []string{"-", "-"}
+	}
+	about := ""
+	if u.Estimated {
+		about = "~"
+	}
+	return []string{about + strconv.FormatInt(u.Keys, 10), about + words.Bytes(u.Bytes)}
 }
 
 // consistencyText is the level with the numbers that win over it.

@@ -2,9 +2,12 @@ package main
 
 import (
 	"encoding/json"
+	"maps"
 	"net/http"
 	"reflect"
 	"testing"
+
+	"starling/client"
 )
 
 // withBuckets gives the fake node two buckets.
@@ -13,7 +16,18 @@ func (f *fakeNode) withBuckets(pending ...string) {
 		"conflicts": "lww", "consistency": "one", "r": nil, "w": 2, "ttl": "24h", "max_siblings": 7, "max_value_bytes": 65536}}
 	old := map[string]any{"name": "old", "declared": false, "incarnation": 1, "properties": map[string]any{
 		"conflicts": "siblings", "consistency": "quorum", "r": nil, "w": nil, "ttl": nil, "max_siblings": nil, "max_value_bytes": nil}}
-	f.docs["/v1/buckets"] = map[string]any{"buckets": []any{old, sessions}}
+	f.docs["/v1/buckets"] = func(r *http.Request) any {
+		count := r.URL.Query().Get("count")
+		switch {
+		case count == "":
+			return map[string]any{"buckets": []any{old, sessions}}
+		case !r.URL.Query().Has("after"):
+			return map[string]any{"buckets": []any{old}, "next": "old"}
+		}
+		counted := maps.Clone(sessions)
+		counted["usage"] = client.BucketUsage{Keys: 1200300, Bytes: 5 << 30, Estimated: count != "exact"}
+		return map[string]any{"buckets": []any{counted}}
+	}
 	f.docs["/v1/buckets/old"] = old
 	f.docs["/v1/buckets/sessions"] = func(r *http.Request) any {
 		switch {
@@ -30,7 +44,9 @@ func TestBucketCommands(t *testing.T) {
 	f := newFakeNode(t)
 	f.withBuckets()
 	c := newCLI(t, f.URL)
-	wantGolden(t, c, "buckets", exitDone, "bucket", "ls")
+	wantGolden(t, c, "buckets", exitDone, "bucket", "ls", "--count", "none")
+	wantGolden(t, c, "buckets-counted", exitDone, "bucket", "ls")
+	c.run("bucket", "ls", "--count", "exact").want(t, exitDone, " 1200300 ")
 	wantGolden(t, c, "bucket", exitDone, "bucket", "show", "sessions")
 	wantGolden(t, c, "bucket", exitDone, "bucket", "drop", "sessions", "--dry-run")
 	if f.last.Method != http.MethodGet {
@@ -55,7 +71,7 @@ func TestBucketUsage(t *testing.T) {
 	f.withBuckets()
 	c := newCLI(t, f.URL)
 	for _, args := range [][]string{
-		{"bucket", "drop", "sessions"}, {"bucket", "drop"}, {"bucket", "show", "a", "b"}, {"bucket", "list"},
+		{"bucket", "drop", "sessions"}, {"bucket", "drop"}, {"bucket", "show", "a", "b"}, {"bucket", "list"}, {"bucket", "ls", "--count", "x"},
 		{"bucket", "create", "b", "--consistency", "any"}, {"bucket", "create", "b", "--r", "0"}, {"bucket", "create", "b", "--ttl", "-1s"},
 		{"bucket", "create", "b", "--max-siblings", "0"}, {"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
 	} {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -19,6 +20,10 @@ const (
 	answerSlack = time.Second
 	// callAttempts is how often a request is sent, at least.
 	callAttempts = 3
+	// bulkTimeout is the deadline of a batch where --timeout gives none, and
+	// bulkAttempts how often its operations are sent.
+	bulkTimeout  = 10 * time.Second
+	bulkAttempts = 12
 )
 
 // levels ends with that of writes alone.
@@ -88,6 +93,14 @@ func (a *app) dial(o client.Options) (*client.Client, error) {
 		o.Attempts = max(callAttempts, len(o.Endpoints))
 	}
 	return a.newClient(o)
+}
+
+// dialBulk makes the client of a command that sends many batches, and their options. It is
+// patient enough to outlast the failure of a node.
+func (a *app) dialBulk(consistency client.Consistency) (*client.Client, client.BatchOptions, error) {
+	timeout := cmp.Or(a.timeout, bulkTimeout)
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Attempts: bulkAttempts, AttemptTimeout: timeout, Timeout: bulkAttempts * timeout})
+	return c, client.BatchOptions{Consistency: consistency, Timeout: timeout}, err
 }
 
 // within bounds a command by --timeout, with time for the answer that says

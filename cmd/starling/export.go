@@ -199,7 +199,7 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		a.note("%s exported", words.Count(keys, "key"))
 	}
 	if err == nil && a.secured() {
-		a.notePartial(ctx, c, bucket, o.Prefix)
+		a.notePartial(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
 	}
 	if several > 0 {
 		a.note("%s siblings: each is a line, the newest the last", words.Count(several, "key")+words.Form(several, " has", " have"))
@@ -211,12 +211,12 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 }
 
 // notePartial warns if the caller's grants may have left keys out: an export is easily taken for a backup.
-func (a *app) notePartial(ctx context.Context, c *client.Client, bucket, prefix string) {
+func (a *app) notePartial(ctx context.Context, c *client.Client, bucket, prefix string, rights ...client.Right) {
 	s, err := c.Session(ctx)
 	if err != nil {
 		a.note("whether your grants cover all these keys is not known: %s", message(err))
-	} else if grants := registry.Grants(s.Grants); !grants.Allow(client.RightList, bucket, prefix) || !grants.Allow(client.RightRead, bucket, prefix) {
-		a.note("this is only the part of %s that %s may list and read", bucket, s.User)
+	} else if slices.ContainsFunc(rights, func(r client.Right) bool { return !registry.Grants(s.Grants).Allow(r, bucket, prefix) }) {
+		a.note("this is only the part of %s that %s may %s", bucket, s.User, words.List(rights))
 	}
 }
 

@@ -19,10 +19,6 @@ const (
 	maxImportLines = 500
 	maxImportBytes = 1 << 20
 	maxImporters   = 64
-	// importTimeout is the deadline of a batch where --timeout gives none, and
-	// importAttempts how often an operation is sent.
-	importTimeout  = 10 * time.Second
-	importAttempts = 12
 )
 
 func newImportCommand(a *app) *cobra.Command {
@@ -56,15 +52,11 @@ written; all lines before it are written.`,
 		},
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if o.batch.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
+		if o.consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
 		}
 		if o.concurrency < 1 || o.concurrency > maxImporters {
 			return usagef("--concurrency %d: 1 to %d are allowed", o.concurrency, maxImporters)
-		}
-		o.batch.Timeout = importTimeout
-		if a.timeout > 0 {
-			o.batch.Timeout = a.timeout
 		}
 		o.bucket = args[0]
 		if len(args) == 1 || args[1] == "-" {
@@ -103,7 +95,7 @@ written; all lines before it are written.`,
 // importOptions are those of one import.
 type importOptions struct {
 	bucket      string
-	batch       client.BatchOptions
+	consistency client.Consistency
 	concurrency int
 	statePath   string // empty: none is kept
 }
@@ -132,15 +124,13 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 			a.note("going on behind line %d", imp.state.Lines)
 		}
 	}
-	c, err := a.newClient(client.Options{
-		Endpoints: a.endpoints(), Attempts: importAttempts, AttemptTimeout: o.batch.Timeout, Timeout: importAttempts * o.batch.Timeout,
-	})
+	c, batch, err := a.dialBulk(o.consistency)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	imp.send = func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error) {
-		batch := o.batch
+		batch := batch
 		batch.FirstTry = first
 		return c.Batch(ctx, o.bucket, ops, &batch)
 	}

@@ -78,6 +78,10 @@ func (n *bucketNode) put(op nodeOp) map[string]any {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if op.Op == "delete" {
+		delete(n.values, op.Key)
+		return map[string]any{"status": 204, "context": "c"}
+	}
 	if op.Replace {
 		n.replaced++
 	}
@@ -97,7 +101,7 @@ func (n *bucketNode) list(w http.ResponseWriter, r *http.Request) {
 	defer n.mu.Unlock()
 	keys := []map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(n.values)) {
-		if key <= r.URL.Query().Get("after") {
+		if key <= r.URL.Query().Get("after") || !strings.HasPrefix(key, r.URL.Query().Get("prefix")) {
 			continue
 		}
 		siblings := []map[string]any{}

@@ -68,26 +68,6 @@ func bucketDocument(r bucket.Record) client.Bucket {
 	return b
 }
 
-// getBuckets lists the buckets that the cluster knows something of: those that
-// were declared, and those that were dropped once. It leaves out those in which the
-// caller has no rights.
-func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
-	grants, err := s.opts.Guard.Grants(&visitOf(r).Caller)
-	if err != nil {
-		return refused(err)
-	}
-	if s.opts.Cluster.View() == nil {
-		return s.notReady(opAdmin)
-	}
-	doc := client.BucketsDocument{Buckets: []client.Bucket{}}
-	for _, record := range s.opts.Cluster.Map().Buckets.Named() {
-		if grants.Reveal(record.Name) {
-			doc.Buckets = append(doc.Buckets, bucketDocument(record))
-		}
-	}
-	return answerFresh(w, doc)
-}
-
 // getBucket answers for every name: a bucket that nobody declared has the
 // defaults.
 func (s *Server) getBucket(w http.ResponseWriter, r *http.Request) *problem {

@@ -142,14 +142,27 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
 
   /v1/buckets:
+    parameters:
+      - name: count
+        in: query
+        description: |
+          Adds every bucket that holds keys, and `usage`. With `estimate`, large
+          buckets are extrapolated from a sample; `exact` reads all their values.
+          Either may take up to the node's `max_timeout`.
+        schema: {type: string, enum: [estimate, exact]}
+      - name: after
+        in: query
+        description: The `next` of the previous page.
+        schema: {type: string, maxLength: 64}
     get:
       operationId: listBuckets
       tags: [buckets]
       x-access: [user]
-      summary: The buckets that were declared, and those that were dropped once.
+      summary: The buckets, and on request how much they hold.
       description: |
-        A bucket that was neither has the defaults and is not listed, whatever is
-        in it.
+        Without `count`, the node answers by itself, with the buckets that were
+        declared or dropped. With it, one owner of every partition is asked. Only
+        buckets in which the caller may `list` all keys are counted.
       responses:
         '200': {$ref: '#/components/responses/Buckets'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -158,6 +171,7 @@ paths:
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
     head:
       operationId: headBuckets
       tags: [buckets]
@@ -171,6 +185,7 @@ paths:
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
 
   /v1/buckets/{bucket}:
     parameters:
@@ -2867,6 +2882,7 @@ components:
               buckets:
                 type: array
                 items: {$ref: '#/components/schemas/Bucket'}
+              next: {type: string, description: 'The `after` of the next page; missing on the last. A page counts up to 10,000 buckets.'}
     Bucket:
       description: A bucket.
       headers:
@@ -3284,6 +3300,15 @@ components:
           type: array
           description: The names of the members that have not confirmed the change; missing where there are none.
           items: {type: string}
+        usage:
+          type: object
+          description: What the bucket holds, if it was counted. Replicas count once, deleted and expired keys not at all.
+          required: [keys, bytes, estimated]
+          additionalProperties: false
+          properties:
+            keys: {type: integer, minimum: 0}
+            bytes: {type: integer, minimum: 0, description: 'Of the keys and their values, siblings included, before compression.'}
+            estimated: {type: boolean, description: Whether the numbers were extrapolated from some partitions.}
     BucketProperties:
       type: object
       description: What a bucket differs in. Null is the default.

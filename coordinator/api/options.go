@@ -139,11 +139,12 @@ func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondi
 type Options struct {
 	KV      KV
 	Cluster Cluster
-	// Batches, Lists, Buckets, Diagnostics, Hints, Convergence, Topology, Host,
+	// Batches, Lists, Census, Buckets, Diagnostics, Hints, Convergence, Topology, Host,
 	// Observer and Pace may be nil: then what depends on them is answered 503, and /v1/cluster
 	// shows no member's status.
 	Batches     Batches
 	Lists       Lists
+	Census      Census
 	Buckets     Buckets
 	Diagnostics Diagnostics
 	Hints       Hints

@@ -31,6 +31,7 @@ type Server struct {
 	listings      chan struct{}
 	open          openConns
 	strangerBytes atomic.Int64 // see stranger
+	counts        atomic.Int32 // of buckets, under way
 	stopping      atomic.Bool  // Serve's context has ended
 	keepAlive     atomic.Bool  // answers have no Connection: close, although the node is stopping
 }
@@ -63,7 +64,7 @@ func (s *Server) routes() {
 	s.router.Method(http.MethodPost, keyRoute, s.addHandler())
 	s.router.Method(http.MethodGet, listRoute, http.HandlerFunc(s.listKeys))
 	s.router.Method(http.MethodPost, "/v1/buckets/{bucket}/batch", s.valueHandler(opBatch, s.admitBatch, s.batch))
-	s.get("/v1/buckets", s.admin(forUsers, s.getBuckets))
+	s.get("/v1/buckets", s.admin(forUsers, s.getBuckets, "count", "after"))
 	s.get(bucketRoute, s.admin(forUsers, s.getBucket))
 	s.router.Put(bucketRoute, s.admin(forAdmins, s.putBucket))
 	s.router.Delete(bucketRoute, s.admin(forAdmins, s.dropBucket))

@@ -33,6 +33,7 @@ func TestMethods(t *testing.T) {
 		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 		{Number: 32, Name: "spans"}, {Number: 33, Name: "registry", Class: rpc.Secret},
 		{Number: 50, Name: "offer", Class: bulk},
+		{Number: 65, Name: "count", Class: bulk},
 	}
 	got := rpc.Endpoints()
 	if len(got) != len(want) {

@@ -27,6 +27,20 @@ func (gs Grants) Reveal(bucket string) bool {
 	return slices.ContainsFunc(gs, func(g client.Grant) bool { return covers(g, g.Right, bucket) })
 }
 
+// Whole returns the buckets in which a right is granted on all keys: names, or their
+// beginnings followed by "*".
+func (gs Grants) Whole(right client.Right) (patterns []string) {
+	for _, g := range gs {
+		switch {
+		case g.Right == client.RightAdmin:
+			return []string{"*"}
+		case g.Right == right && g.Prefix == "":
+			patterns = append(patterns, g.Bucket)
+		}
+	}
+	return patterns
+}
+
 // Narrow reduces some prefixes of a bucket's keys to their parts on which a right is granted.
 // The result is sorted, and none of its prefixes begins with another.
 func (gs Grants) Narrow(right client.Right, bucket string, prefixes []string) (narrowed []string) {

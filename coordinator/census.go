@@ -1,0 +1,281 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+
+	"starling/gossip/rpc"
+	"starling/ring"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/bucket/resolve"
+	"starling/store/object"
+	"starling/store/replica"
+)
+
+// Census finds the buckets that hold keys, and counts these. It reads the rows when it is
+// asked, so writes and idle nodes pay nothing for it.
+//
+// Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a
+// fair sample of a bucket: once a node has read enough of one, it skips that bucket in its
+// other partitions, and extrapolates.
+type Census struct {
+	c     *Coordinator
+	store *store.Store
+	turn  chan struct{} // a node does one count at a time
+	// A sample ends with the partition in which it reaches sampleRows or sampleBytes.
+	sampleRows, sampleBytes int
+	pageSize                int
+}
+
+// maxCensusPage is the most buckets on a page.
+const maxCensusPage = 10_000
+
+// NewCensus returns the census of a node with this coordinator and store.
+func NewCensus(c *Coordinator, s *store.Store) *Census {
+	// The standard error of a sample of n keys is 1/√n: 0.45 % here.
+	return &Census{c: c, store: s, turn: make(chan struct{}, 1), sampleRows: 50_000, sampleBytes: 256 << 20, pageSize: maxCensusPage}
+}
+
+// CensusRequest says which buckets to count.
+type CensusRequest struct {
+	// Patterns are names of buckets, or their beginnings followed by "*".
+	Patterns []string
+	// After leaves out the names up to and including this one.
+	After string
+	// Exact asks for every row to be read, instead of samples.
+	Exact bool
+}
+
+func (r *CensusRequest) wants(name string) bool {
+	return name > r.After && slices.ContainsFunc(r.Patterns, func(pattern string) bool {
+		start, wild := strings.CutSuffix(pattern, "*")
+		return name == pattern || wild && strings.HasPrefix(name, start)
+	})
+}
+
+// BucketCount is what readers see of a bucket: no deleted or expired keys, and each key once.
+type BucketCount struct {
+	Name string
+	// Bytes is the size of the keys and their values, siblings included.
+	Keys, Bytes int64
+	// Estimated says that the numbers come from a sample. Only then can Keys be 0.
+	Estimated bool
+}
+
+// CensusPage has counts, sorted by name.
+type CensusPage struct {
+	Buckets []BucketCount
+	// Next is the After of the next page, and empty on the last.
+	Next string
+}
+
+// countRequest asks an owner for its part of a census.
+type countRequest struct {
+	CensusRequest
+	Partitions []uint32
+}
+
+// Count returns a page of counts, or a [*QuorumError] if no owner of some partition answers.
+// ctx must have a deadline.
+func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, error) {
+	v := s.c.replica.View()
+	if v == nil {
+		return CensusPage{}, rpc.ErrNotReady
+	}
+	var (
+		mu     sync.Mutex
+		pages  []CensusPage
+		failed []ReplicaError
+		open   []uint32
+	)
+	for p := range v.Ring().Config().Partitions {
+		open = append(open, uint32(p))
+	}
+	for len(open) > 0 {
+		shares, ok := s.share(open, failed)
+		if !ok || ctx.Err() != nil {
+			return CensusPage{}, &QuorumError{Op: "list", Required: 1, Timeout: ctx.Err() != nil, Causes: failed}
+		}
+		open = nil
+		var calls sync.WaitGroup
+		for node, partitions := range shares {
+			calls.Go(func() {
+				page, err := s.ask(ctx, node, countRequest{req, partitions})
+				mu.Lock()
+				defer mu.Unlock()
+				if err != nil {
+					open, failed = append(open, partitions...), append(failed, ReplicaError{Node: node, Err: err})
+					return
+				}
+				pages = append(pages, page)
+			})
+		}
+		calls.Wait()
+	}
+	return addPages(pages, s.pageSize), nil
+}
+
+// share gives each partition to an owner that has not failed, preferably a usable one.
+func (s *Census) share(partitions []uint32, failed []ReplicaError) (shares map[ring.NodeID][]uint32, ok bool) {
+	v, shares := s.c.replica.View(), map[ring.NodeID][]uint32{}
+	for _, p := range partitions {
+		owners := slices.DeleteFunc(slices.Clone(v.Placement(int(p)).Owners), func(id ring.NodeID) bool {
+			return slices.ContainsFunc(failed, func(f ReplicaError) bool { return f.Node == id })
+		})
+		if len(owners) == 0 {
+			return nil, false
+		}
+		owner := owners[max(0, slices.IndexFunc(owners, s.c.usable))]
+		shares[owner] = append(shares[owner], p)
+	}
+	return shares, true
+}
+
+// ask bypasses the record of the peer's latency: a count is slow at a healthy node too.
+func (s *Census) ask(ctx context.Context, node ring.NodeID, req countRequest) (CensusPage, error) {
+	if node == s.c.self {
+		return s.handleCount(ctx, req)
+	}
+	return countMethod.Call(ctx, s.c.opts.Peers, node, req)
+}
+
+// addPages adds up the pages of several owners, as far as all of them reach.
+func addPages(pages []CensusPage, size int) (sum CensusPage) {
+	var all []BucketCount
+	for _, p := range pages {
+		all = append(all, p.Buckets...)
+		if p.Next != "" {
+			sum.Next = min(p.Next, cmp.Or(sum.Next, p.Next))
+		}
+	}
+	slices.SortFunc(all, func(a, b BucketCount) int { return strings.Compare(a.Name, b.Name) })
+	for _, b := range all {
+		switch n := len(sum.Buckets); {
+		case sum.Next != "" && b.Name > sum.Next:
+		case n > 0 && sum.Buckets[n-1].Name == b.Name:
+			last := &sum.Buckets[n-1]
+			last.Keys, last.Bytes, last.Estimated = last.Keys+b.Keys, last.Bytes+b.Bytes, last.Estimated || b.Estimated
+		case n == size:
+			sum.Next = sum.Buckets[n-1].Name
+		default:
+			sum.Buckets = append(sum.Buckets, b)
+		}
+	}
+	return sum
+}
+
+// handleCount counts partitions that this node owns from start to end: one that is being
+// filled, or was given away, lacks keys.
+func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage, error) {
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return CensusPage{}, ctx.Err()
+	}
+	if err := s.checkOwner(req.Partitions); err != nil {
+		return CensusPage{}, err
+	}
+	page, err := s.countHere(ctx, req)
+	return page, cmp.Or(err, s.checkOwner(req.Partitions))
+}
+
+func (s *Census) checkOwner(partitions []uint32) error {
+	v := s.c.replica.View()
+	if v == nil {
+		return rpc.ErrNotReady
+	}
+	for _, p := range partitions {
+		if int(p) >= v.Ring().Config().Partitions || ownerIndex(v.Placement(int(p)), s.c.self) < 0 {
+			return fmt.Errorf("%w: not an owner of partition %d", replica.ErrStaleRing, p)
+		}
+	}
+	return nil
+}
+
+// sample is what a node has read of a bucket.
+type sample struct {
+	BucketCount
+	rows, rowBytes int // deleted ones included
+	partitions     int // up to the last in which it was read
+}
+
+func (s *Census) countHere(ctx context.Context, req countRequest) (page CensusPage, _ error) {
+	samples := map[string]*sample{}
+	// cut forgets the buckets beyond the page, and returns the names of the others.
+	cut := func() []string {
+		names := slices.Sorted(maps.Keys(samples))
+		if len(names) > s.pageSize {
+			names, page.Next = names[:s.pageSize], names[s.pageSize-1]
+			maps.DeleteFunc(samples, func(name string, _ *sample) bool { return name > page.Next })
+		}
+		return names
+	}
+	for i, partition := range req.Partitions {
+		for stored, err := range s.store.Buckets(partition) {
+			if err = cmp.Or(err, ctx.Err()); err != nil {
+				return page, err
+			}
+			if len(samples) > 2*s.pageSize {
+				cut()
+			}
+			name, _, _ := bucket.Split(stored)
+			if !req.wants(name) || page.Next != "" && name > page.Next || s.c.replica.Gone(stored) {
+				continue
+			}
+			if samples[name] == nil {
+				samples[name] = &sample{BucketCount: BucketCount{Name: name}}
+			}
+			b := samples[name]
+			if b.Estimated = !req.Exact && (b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes); b.Estimated {
+				continue
+			}
+			b.partitions = i + 1
+			if err := s.read(ctx, object.Ref{Partition: partition, Bucket: stored}, b); err != nil {
+				return page, err
+			}
+		}
+	}
+	for _, name := range cut() {
+		if b := samples[name].extrapolate(len(req.Partitions)); b.Keys > 0 || b.Estimated {
+			page.Buckets = append(page.Buckets, b)
+		}
+	}
+	return page, nil
+}
+
+// read adds a bucket's rows in one partition to a sample.
+func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
+	mode, nowMS := s.c.properties(start.Bucket).Mode, s.c.nowMS()
+	for e, err := range s.store.Scan(start.Partition, start) {
+		if err = cmp.Or(err, ctx.Err()); err != nil || e.Ref.Bucket != start.Bucket {
+			return err
+		}
+		b.rows++
+		b.rowBytes += rowBytes(e)
+		for i, value := range resolve.Read(mode, e.Object, nowMS).Live {
+			if i == 0 {
+				b.Keys++
+				b.Bytes += int64(len(e.Ref.Key))
+			}
+			b.Bytes += int64(len(value.Value))
+		}
+	}
+	return nil
+}
+
+func (s *sample) extrapolate(partitions int) BucketCount {
+	b := s.BucketCount
+	if b.Estimated {
+		factor := float64(partitions) / float64(s.partitions)
+		b.Keys, b.Bytes = int64(math.Round(factor*float64(b.Keys))), int64(math.Round(factor*float64(b.Bytes)))
+	}
+	return b
+}
