@@ -290,3 +290,7 @@ func (p Problems) Error() string {
 	}
 	return b.String()
 }
+
+// MaxObjectBytes is the most that one key may hold: all its siblings together, or a whole set or
+// hash. That is four values of the largest size, and at least 4 MiB.
+func (c *Config) MaxObjectBytes() int { return 4 * int(max(c.MaxValueBytes, mib)) }

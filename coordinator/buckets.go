@@ -98,7 +98,8 @@ func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) st
 			return nil, object.Sibling{}, err
 		}
 		// What a counter remembers has bounds of its own.
-		if most := p.MaxValueBytes; most > 0 && !req.Increment && uint64(len(s.Value)) > most && len(s.Value) > len(req.Sibling.Value) {
+		unchecked := len(s.Value) > len(req.Sibling.Value) || p.Mode == bucket.Redis
+		if most := p.MaxValueBytes; most > 0 && !req.Increment && uint64(len(s.Value)) > most && unchecked {
 			return nil, object.Sibling{}, fmt.Errorf("%w: %d bytes with the values that are there, at most %d", object.ErrTooLarge, len(s.Value), most)
 		}
 		// What another mode keeps beside a value is not for its reader to resolve.

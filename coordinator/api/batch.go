@@ -27,10 +27,10 @@ import (
 // leastBatchBytes is the bound of a batch's body where values are small.
 const leastBatchBytes = 8 << 20
 
-// maxBatchBytes bounds the body of a batch: there is room for the largest value
+// maxBatchBytes bounds the body of a batch: there is room for the largest object
 // in base64. The body and what is decoded from it are held at once.
 func (s *Server) maxBatchBytes() int64 {
-	return min(max(leastBatchBytes, 2*int64(s.opts.MaxValueBytes)), s.opts.MaxInflightBytes/2)
+	return min(max(leastBatchBytes, 2*int64(s.opts.MaxObjectBytes)), s.opts.MaxInflightBytes/2)
 }
 
 // admitBatch decides what can be decided of a batch before its body is read.
@@ -424,12 +424,6 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	if sib.Value, p = doc.value(); p != nil {
 		return 0, p
 	}
-	if limit := b.s.valueLimit(b.q); len(sib.Value) > limit {
-		return 0, tooLarge(limit)
-	}
-	if p = b.q.unfit(sib.Value); p != nil {
-		return 0, field("value", p)
-	}
 	h := http.Header{}
 	if doc.ContentType != nil {
 		h.Set("Content-Type", strings.Trim(*doc.ContentType, " \t"))
@@ -439,6 +433,12 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 			p = badOperation("content_type has a control character.")
 		}
 		return 0, field("content_type", p)
+	}
+	if p = b.s.oversized(b.q, sib); p != nil {
+		return 0, p
+	}
+	if p = b.q.unfit(sib.Value); p != nil {
+		return 0, field("value", p)
 	}
 	if sib.Meta, p = doc.metaFields(); p != nil {
 		return 0, field("meta", p)

@@ -20,6 +20,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/bucket/cell"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -454,6 +455,31 @@ func (s *Server) valueLimit(q *keyRequest) int {
 		limit = int(own)
 	}
 	return limit
+}
+
+// bodyLimit is the most bytes that a put may bring. It is valueLimit but for a set or hash of mode
+// redis: Redis clients can grow that to the size of an object, and its export must fit back in.
+// Here it has room for base64; the owner holds what is stored to the exact bound.
+func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
+	if q.record.Properties.Mode != bucket.Redis || !cell.IsDocument(contentType) {
+		return s.valueLimit(q)
+	}
+	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))
+}
+
+// oversized refuses a value beyond bodyLimit, or a hash with a field beyond valueLimit.
+func (s *Server) oversized(q *keyRequest, sib *object.Sibling) *problem {
+	limit := s.valueLimit(q)
+	if len(sib.Value) <= limit {
+		return nil
+	}
+	if most := s.bodyLimit(q, sib.ContentType); len(sib.Value) > most {
+		return tooLarge(most)
+	}
+	if cell.Longest(sib.ContentType, sib.Value) > limit {
+		return tooLarge(limit)
+	}
+	return nil
 }
 
 // openToken opens a token about a key of the request's bucket. One that is about

@@ -555,7 +555,7 @@ paths:
       x-access: [bucket]
       summary: Read and write many keys of a bucket.
       description: |
-        At most 1000 operations, in a document of 8 MiB or twice the largest
+        At most 1000 operations, in a document of 8 MiB or eight times the largest
         value, whichever is more. It is **not atomic**: each operation is what
         the same request for its key alone would be, with its own outcome, and
         some may be done while others are not. They run beside each other, in no

@@ -181,6 +181,8 @@ type Options struct {
 
 	// MaxValueBytes bounds a value (default 1 MiB).
 	MaxValueBytes int
+	// MaxObjectBytes is the most that the store keeps of one key (default MaxValueBytes).
+	MaxObjectBytes int
 	// MaxInflight bounds the key requests being served at once, their
 	// bodies included (default 1024); beyond it they are refused with 503.
 	MaxInflight int
@@ -245,6 +247,7 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	setDefault(&o.Name, o.Self.String())
 	setDefault(&o.MaxValueBytes, 1<<20)
+	o.MaxObjectBytes = max(o.MaxObjectBytes, o.MaxValueBytes)
 	setDefault(&o.MaxInflight, 1024)
 	setDefault(&o.MaxInflightBytes, max(256<<20, int64(o.MaxValueBytes)))
 	setDefault(&o.MaxConnections, 8192)

@@ -70,7 +70,10 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 	if sib.Meta, p = metaFields(q.r.Header); p != nil {
 		return p
 	}
-	if sib.Value, p = s.readBody(q); p != nil {
+	if sib.Value, p = s.readBody(q, s.bodyLimit(q, sib.ContentType)); p != nil {
+		return p
+	}
+	if p = s.oversized(q, sib); p != nil {
 		return p
 	}
 	return q.unfit(sib.Value)
@@ -78,8 +81,8 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 
 // readBody reads the value, for which it reserves room first. The slice is not
 // pooled: the store may keep it.
-func (s *Server) readBody(q *keyRequest) ([]byte, *problem) {
-	r, limit := q.r, s.valueLimit(q)
+func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
+	r := q.r
 	if !r.ProtoAtLeast(1, 1) && r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
 		return nil, &problem{kind: &kindLength, detail: "An HTTP/1.0 PUT needs a Content-Length: without it an empty value cannot be told from a lost one."}
 	}

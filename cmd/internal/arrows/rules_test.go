@@ -39,7 +39,7 @@ var rules = map[string]rule{
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/cell", "store/bucket/resolve", "store/object", "store/version"}},
 
 	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
 

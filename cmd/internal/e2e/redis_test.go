@@ -54,6 +54,7 @@ func TestRedis(t *testing.T) {
 	simulate(t, 5, nil, func(t *testing.T, c *cluster) {
 		c.declareRedis()
 		bothProtocolsShareKeys(t, c)
+		largeHashesFitBackIn(t, c)
 		scanMovesBetweenNodes(t, c)
 		incrWhileANodeDies(t, c, 200)
 	})
@@ -111,6 +112,26 @@ func bothProtocolsShareKeys(t *testing.T, c *cluster) {
 	if n := c.redis(2, "DBSIZE"); n != "0" {
 		t.Errorf("%v keys are left", n)
 	}
+}
+
+// HTTP takes the hashes that Redis clients can make, and no larger ones.
+func largeHashesFitBackIn(t *testing.T, c *cluster) {
+	const key = "/v1/buckets/redis/keys/large"
+	half := strings.Repeat("\xff", 600<<10)
+	c.redis(1, "HSET", "large", "a", half, "b", half)
+	a := c.do(200, "GET", 1, key, "")
+	c.do(204, "DELETE", 1, key, "")
+	c.do(413, "PUT", 1, key, string(a.body))
+	c.do(204, "PUT", 1, key, string(a.body), "Content-Type", a.Header.Get("Content-Type"))
+	if c.redis(2, "HGET", "large", "b") != half {
+		t.Error("the hash came back changed")
+	}
+	c.do(204, "DELETE", 1, key, "")
+
+	const hash = "application/vnd.starling.hash+json"
+	c.do(200, "PUT", 1, "/v1/buckets/small", `{"conflicts":"redis","max_value_bytes":100}`)
+	c.do(413, "PUT", 1, "/v1/buckets/small/keys/k", fmt.Sprintf(`{"a":"%101s"}`, ""), "Content-Type", hash)
+	c.do(409, "PUT", 1, "/v1/buckets/small/keys/k", fmt.Sprintf(`{"a":"%90s","b":"%90s"%500s}`, "", "", ""), "Content-Type", hash)
 }
 
 func scanMovesBetweenNodes(t *testing.T, c *cluster) {

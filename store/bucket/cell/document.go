@@ -54,7 +54,7 @@ func marshal(v any) []byte {
 
 // Check says what is wrong with a value whose content type announces a set or a hash.
 func Check(contentType string, body []byte) error {
-	if !isDocument(contentType) {
+	if !IsDocument(contentType) {
 		return nil
 	}
 	if _, _, ok := parseDocument(contentType, body); !ok {
@@ -64,7 +64,17 @@ func Check(contentType string, body []byte) error {
 	return nil
 }
 
-func isDocument(contentType string) bool { return strings.HasPrefix(contentType, documentPrefix) }
+// IsDocument reports whether a content type announces a set or a hash.
+func IsDocument(contentType string) bool { return strings.HasPrefix(contentType, documentPrefix) }
+
+// Longest is the size of the longest value in the document of a hash, and 0 for a set.
+func Longest(contentType string, body []byte) (size int) {
+	_, fields, _ := parseDocument(contentType, body)
+	for _, value := range fields {
+		size = max(size, len(value))
+	}
+	return size
+}
 
 // parseDocument is the inverse of [Value.Document] for sets and hashes.
 func parseDocument(contentType string, body []byte) (kind Kind, fields map[string][]byte, ok bool) {
