@@ -74,6 +74,8 @@ type CensusPage struct {
 	Buckets []BucketCount
 	// Next is the After of the next page, and empty on the last.
 	Next string
+	// behind are the nodes for which those who counted keep hints.
+	behind []ring.NodeID
 }
 
 // countRequest asks an owner for its part of a census.
@@ -85,6 +87,16 @@ type countRequest struct {
 // Count returns a page of counts, or a [*QuorumError] if no owner of some partition answers.
 // ctx must have a deadline.
 func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, error) {
+	page, err := s.gather(ctx, req, nil)
+	// A node that is just back would count too few. That shows only in the answers of the others.
+	if slices.ContainsFunc(page.behind, s.c.usable) {
+		return s.gather(ctx, req, page.behind)
+	}
+	return page, err
+}
+
+// gather has each partition counted once, if possible by an owner that is not behind.
+func (s *Census) gather(ctx context.Context, req CensusRequest, behind []ring.NodeID) (CensusPage, error) {
 	v := s.c.replica.View()
 	if v == nil {
 		return CensusPage{}, rpc.ErrNotReady
@@ -99,7 +111,7 @@ func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, erro
 		open = append(open, uint32(p))
 	}
 	for len(open) > 0 {
-		shares, ok := s.share(open, failed)
+		shares, ok := s.share(open, failed, behind)
 		if !ok || ctx.Err() != nil {
 			return CensusPage{}, &QuorumError{Op: "list", Required: 1, Timeout: ctx.Err() != nil, Causes: failed}
 		}
@@ -122,8 +134,8 @@ func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, erro
 	return addPages(pages, s.pageSize), nil
 }
 
-// share gives each partition to an owner that has not failed, preferably a usable one.
-func (s *Census) share(partitions []uint32, failed []ReplicaError) (shares map[ring.NodeID][]uint32, ok bool) {
+// share gives each partition to an owner that has not failed, preferably a usable one that is not behind.
+func (s *Census) share(partitions []uint32, failed []ReplicaError, behind []ring.NodeID) (shares map[ring.NodeID][]uint32, ok bool) {
 	v, shares := s.c.replica.View(), map[ring.NodeID][]uint32{}
 	for _, p := range partitions {
 		owners := slices.DeleteFunc(slices.Clone(v.Placement(int(p)).Owners), func(id ring.NodeID) bool {
@@ -132,7 +144,11 @@ func (s *Census) share(partitions []uint32, failed []ReplicaError) (shares map[r
 		if len(owners) == 0 {
 			return nil, false
 		}
-		owner := owners[max(0, slices.IndexFunc(owners, s.c.usable))]
+		best := slices.IndexFunc(owners, func(id ring.NodeID) bool { return s.c.usable(id) && !slices.Contains(behind, id) })
+		if best < 0 {
+			best = max(0, slices.IndexFunc(owners, s.c.usable))
+		}
+		owner := owners[best]
 		shares[owner] = append(shares[owner], p)
 	}
 	return shares, true
@@ -150,7 +166,7 @@ func (s *Census) ask(ctx context.Context, node ring.NodeID, req countRequest) (C
 func addPages(pages []CensusPage, size int) (sum CensusPage) {
 	var all []BucketCount
 	for _, p := range pages {
-		all = append(all, p.Buckets...)
+		all, sum.behind = append(all, p.Buckets...), append(sum.behind, p.behind...)
 		if p.Next != "" {
 			sum.Next = min(p.Next, cmp.Or(sum.Next, p.Next))
 		}
@@ -183,7 +199,11 @@ func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage,
 	if err := s.checkOwner(req.Partitions); err != nil {
 		return CensusPage{}, err
 	}
+	hints := s.store.HintTotals() // first, for they may be delivered during the count
 	page, err := s.countHere(ctx, req)
+	for _, h := range hints {
+		page.behind = append(page.behind, h.Target)
+	}
 	return page, cmp.Or(err, s.checkOwner(req.Partitions))
 }
 

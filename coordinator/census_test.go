@@ -81,7 +81,7 @@ func TestAddPages(t *testing.T) {
 		{Buckets: []BucketCount{one("b")}},
 	}
 	sums := []BucketCount{{"a", 11, 22, true}, one("b"), one("c")}
-	for size, want := range map[int]CensusPage{9: {sums, "c"}, 2: {sums[:2], "b"}} {
+	for size, want := range map[int]CensusPage{9: {Buckets: sums, Next: "c"}, 2: {Buckets: sums[:2], Next: "b"}} {
 		if got := addPages(pages, size); !reflect.DeepEqual(got, want) {
 			t.Errorf("pages of %d: %v, want %v", size, got, want)
 		}

@@ -416,4 +416,5 @@ func codeCensusPage(c *rpc.Codec, a *CensusPage) {
 		c.Flag(4, &b.Estimated)
 	})
 	c.Text(2, &a.Next, rpc.MaxName)
+	rpc.List(c, 3, &a.behind, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
 }

@@ -196,7 +196,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("list-request", testScan(), listMethod.Request),
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
 		rpctest.Of("count-request", countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
-		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c"}, countMethod.Reply),
+		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, Stamp: 2, Have: 3, Hints: true}},
 			readBatchMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),

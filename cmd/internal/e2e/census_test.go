@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,5 +51,22 @@ func TestCountsOfBuckets(t *testing.T) {
 		}
 		c.do(503, "GET", 1, "/v1/buckets?count=exact", "") // rather than too few
 		c.do(200, "GET", 1, "/v1/buckets", "")
+	})
+}
+
+func TestCountsAvoidANodeThatIsCatchingUp(t *testing.T) {
+	slowly := []string{"STARLING_HINTS_BYTES_PER_SECOND=64KiB", "STARLING_ANTIENTROPY_BYTES_PER_SECOND=64KiB"}
+	simulate(t, 3, slowly, func(t *testing.T, c *cluster) {
+		c.run("kill", "3")
+		for i := range 100 {
+			c.do(204, "PUT", 1, fmt.Sprint("/v1/buckets/b/keys/", i), strings.Repeat("v", 30_000))
+		}
+		c.run("start", "3")
+		if got := c.do(200, "GET", 3, "/v1/buckets?count=exact", "").body; !strings.Contains(string(got), `"keys":100,`) {
+			t.Errorf("want 100 keys: %s", got)
+		}
+		if c.keptHints([]int{1, 2}) == 0 {
+			t.Error("n3 has caught up too soon for this test")
+		}
 	})
 }
