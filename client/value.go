@@ -20,6 +20,14 @@ const (
 	headerExpires     = "Starling-Expires-At"
 )
 
+// Limits of what is stored beside a value.
+const (
+	MaxContentTypeBytes = 256
+	MaxMetaFields       = 32
+	MaxMetaNameBytes    = 64
+	MaxMetaBytes        = 8 << 10 // names and values together
+)
+
 // acceptSiblings asks for siblings as JSON and for a single value as it is.
 const acceptSiblings = "application/json, multipart/mixed;q=0, */*;q=0.5"
 

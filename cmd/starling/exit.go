@@ -39,6 +39,7 @@ var (
 	errNotConverged = errors.New("the cluster is not converged")
 	errNotSafe      = errors.New("it is not safe to stop the node")
 	errSiblings     = errors.New("concurrent values")
+	errLeftOut      = errors.New("not everything can be carried over")
 )
 
 // exitCode maps an error to the code that scripts see.
@@ -53,7 +54,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe):
 		return exitUnhealthy
-	case errors.Is(err, errSiblings):
+	case errors.Is(err, errSiblings), errors.Is(err, errLeftOut):
 		return exitPrecondition
 	case errors.As(err, &problem):
 		switch problem.Status {

@@ -24,9 +24,10 @@ const (
 func newImportCommand(a *app) *cobra.Command {
 	var o importOptions
 	var quorum quorumFlags
+	var store storeFlags
 	cmd := &cobra.Command{
 		Use:   "import BUCKET [FILE]",
-		Short: "Write many keys from lines of JSON",
+		Short: "Write many keys from lines of JSON, or from another store",
 		Long: `Write one key for each line of FILE, or of standard input. A line is a JSON object
 with key and value, and optionally content_type, meta and ttl (counted from the
 import). Keys and values that are not UTF-8 are given as key_base64 and
@@ -41,15 +42,25 @@ An interrupted import of a file resumes when it is run again: FILE.import-state,
 --state, remembers up to where all lines are acknowledged, and is deleted at the
 end. A line that is sent again counts as the same put, and does not overwrite what
 others have written since. An import stops at the first line that cannot be
-written; all lines before it are written.`,
+written; all lines before it are written. --dry-run only checks the form of the lines.
+
+With --from, the keys come from another store:
+
+  redis     FILE is an RDB file of Redis or Valkey; database N goes to BUCKET-N
+  etcd      FILE is from etcdctl snapshot save
+  consul    FILE is from consul kv export, or consul snapshot save
+  dynamodb  FILE is the directory of an export to S3, or the output of a scan
+  riak      the only argument is the running nodes, HOST[:8087],...
+
+Such an import declares its buckets, and writes each key that is absent or differs.
+So it can be run again, and a --dry-run afterwards verifies it. It counts and names
+what it had to change or leave out, and exits with 5 if anything was left out.
+docs/moving-in.md says what becomes of each kind of data.`,
 		Example: `  starling import carts carts.ndjson
-  starling export carts | starling import carts-copy`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 2 {
-				return nil
-			}
-			return exactly("BUCKET")(cmd, args)
-		},
+  starling export carts | starling import carts-copy
+  starling import --from redis sessions dump.rdb --dry-run --report notes.ndjson
+  starling import --from riak riak1,riak2,riak3 --riak-bucket default --riak-bucket maps/users`,
+		Args: store.check,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
@@ -57,6 +68,9 @@ written; all lines before it are written.`,
 		}
 		if o.concurrency < 1 || o.concurrency > maxImporters {
 			return usagef("--concurrency %d: 1 to %d are allowed", o.concurrency, maxImporters)
+		}
+		if store.from != "ndjson" {
+			return a.importStore(cmd.Context(), o, &store, store.source(args, o.concurrency))
 		}
 		o.bucket = args[0]
 		if len(args) == 1 || args[1] == "-" {
@@ -78,7 +92,7 @@ written; all lines before it are written.`,
 			return usagef("%s is a directory", args[1])
 		case !info.Mode().IsRegular() && o.statePath != "":
 			return usagef("--state: %s cannot be gone on with, it is no regular file", args[1])
-		case !info.Mode().IsRegular(): // a pipe: <(zcat lines.gz)
+		case !info.Mode().IsRegular(), o.dryRun: // no state is kept of a pipe, such as <(zcat lines.gz)
 			return a.importFrom(cmd.Context(), o, f, nil)
 		case o.statePath == "":
 			o.statePath = args[1] + ".import-state"
@@ -88,6 +102,8 @@ written; all lines before it are written.`,
 	f := cmd.Flags()
 	f.IntVar(&o.concurrency, "concurrency", 4, "concurrent batches")
 	f.StringVar(&o.statePath, "state", "", "`file` that remembers how far the import is (default FILE.import-state)")
+	f.BoolVar(&o.dryRun, "dry-run", false, "say what would be done, and write nothing")
+	store.add(cmd)
 	quorum.add(cmd, true, true)
 	return cmd
 }
@@ -97,6 +113,7 @@ type importOptions struct {
 	bucket      string
 	consistency client.Consistency
 	concurrency int
+	dryRun      bool
 	statePath   string // empty: none is kept
 }
 
@@ -130,6 +147,9 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 	}
 	defer c.Close()
 	imp.send = func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error) {
+		if o.dryRun {
+			return nil, nil
+		}
 		batch := batch
 		batch.FirstTry = first
 		return c.Batch(ctx, o.bucket, ops, &batch)
@@ -142,6 +162,9 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 	bar.clear()
 	done := importDoc{Bucket: o.bucket, Lines: imp.state.Lines, Bytes: imp.state.Offset, Complete: err == nil,
 		Written: imp.state.Lines - before.Lines, Seconds: time.Since(start).Seconds()}
+	if o.dryRun {
+		done.DryRun, done.Written = true, 0
+	}
 	return errors.Join(err, a.printImport(done))
 }
 
@@ -154,11 +177,15 @@ type importDoc struct {
 	Written  int64   `json:"written"`
 	Seconds  float64 `json:"seconds"`
 	Complete bool    `json:"complete"`
+	DryRun   bool    `json:"dry_run,omitempty"`
 }
 
 func (a *app) printImport(d importDoc) error {
 	if a.output == outputJSON {
 		return a.printJSON(d)
+	}
+	if d.DryRun {
+		return a.printLine(plain, "checked %s; nothing was written", words.Count(d.Lines, "line"))
 	}
 	s, state := plain, "imported"
 	if !d.Complete {

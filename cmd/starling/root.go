@@ -103,8 +103,8 @@ func newRootCommand(a *app) *cobra.Command {
 Amazon's Dynamo. This program is its server, its client and its tools.
 
 Exit codes: 0 done, 1 failed (or not found), 2 usage, 3 unreachable,
-4 unhealthy, 5 precondition (409 or 412), or a get that found several values,
-6 denied (401, 403 or 429).`,
+4 unhealthy, 5 precondition (409 or 412), a get that found several values or an
+import that left something out, 6 denied (401, 403 or 429).`,
 		Example: `  starling put carts alice '2 apples'
   starling get carts alice
   starling --endpoint http://10.0.0.1:4700,http://10.0.0.2:4700 status`,

@@ -35,10 +35,10 @@ const seenNothing = "none"
 
 // Bounds of what is kept with a value.
 const (
-	maxContentTypeBytes    = 256
-	maxMetaFields          = 32
-	maxMetaNameBytes       = 64
-	maxMetaBytes           = 8 << 10 // names and values together
+	maxContentTypeBytes    = client.MaxContentTypeBytes
+	maxMetaFields          = client.MaxMetaFields
+	maxMetaNameBytes       = client.MaxMetaNameBytes
+	maxMetaBytes           = client.MaxMetaBytes
 	maxIdempotencyKeyBytes = 255
 	// maxIdempotencyAge bounds how long ago the first request may have been.
 	maxIdempotencyAge = 24 * time.Hour

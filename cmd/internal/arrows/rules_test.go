@@ -64,6 +64,9 @@ var rules = map[string]rule{
 	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/load"}},
 	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load", "ring", "store", "store/object", "store/version"}},
 
+	"cmd/internal/migrate":        {may: []string{"client", "cmd/internal/migrate/source", "store/bucket/cell"}},
+	"cmd/internal/migrate/source": {may: []string{"client", "store/bucket/cell"}},
+
 	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/certs", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
 	"cmd/starling":      {may: []string{"cmd/internal/*", "coordinator/access/registry", "config", "config/certs", "config/words", "client"}},
@@ -86,6 +89,7 @@ var owners = map[string][]string{
 	"github.com/cockroachdb/pebble":        {"store"},
 	"github.com/cockroachdb/pebble/v2/vfs": {"store", "cmd/internal/node", "cmd/internal/sim"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
+	"go.etcd.io/bbolt":                     {"cmd/internal/migrate/source"},
 	"github.com/spf13/viper":               {"config"},
 	"github.com/spf13/pflag":               {"config", "cmd/starling"},
 	"github.com/spf13/cobra":               {"cmd/starling"},

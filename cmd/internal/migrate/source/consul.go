@@ -1,0 +1,145 @@
+package source
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+)
+
+// Consul is a file that "consul kv export" or "consul snapshot save" wrote.
+type Consul struct {
+	Path, Bucket string
+	// SkipLeased skips the keys that a session has locked. Only a snapshot tells which those are.
+	SkipLeased bool
+}
+
+// consulEntry is a key in either format. Only Consul Enterprise has partitions and namespaces.
+type consulEntry struct {
+	Key, Session         string
+	Partition, Namespace string
+	Flags                uint64
+	Value                []byte
+}
+
+// Read implements [Source].
+func (c Consul) Read(ctx context.Context, emit func(Record) error) error {
+	return withFile(c.Path, func(f *io.SectionReader) error {
+		switch r, zipped, err := unzip(ctx, f); {
+		case err != nil:
+			return err
+		case zipped:
+			return c.snapshot(tar.NewReader(r), emit)
+		case c.SkipLeased:
+			return errors.New("an export does not say which keys are locked: use a file of consul snapshot save")
+		default:
+			return c.export(json.NewDecoder(r), emit)
+		}
+	})
+}
+
+func (c Consul) export(d *json.Decoder, emit func(Record) error) error {
+	empty := true
+	err := eachElement(d, func(e consulEntry) error {
+		empty = false
+		r := c.record(e)
+		if strings.ContainsRune(e.Key, utf8.RuneError) { // several keys may have this name now
+			r.Drop(LeftOut, "the export has garbled a name that is not UTF-8; a snapshot keeps it", "")
+		}
+		return emit(r)
+	})
+	switch {
+	case err != nil:
+		return err
+	case d.More():
+		return errors.New("something follows the export: import one at a time")
+	case empty:
+		return errors.New("the export is empty, as it is when Consul's token may read nothing")
+	}
+	return nil
+}
+
+func (c Consul) snapshot(archive *tar.Reader, emit func(Record) error) error {
+	for name := ""; name != "state.bin"; {
+		h, err := archive.Next()
+		if err != nil {
+			return fmt.Errorf("it is compressed, but not a snapshot of Consul: %w", err)
+		}
+		name = h.Name
+	}
+	// After a header, each entry is a byte for its kind and a value. Other kinds
+	// than keys include the secrets of tokens, and must not get into any message.
+	const kindKey = 2
+	r := bufio.NewReader(archive)
+	d := codec.NewDecoder(r, &codec.MsgpackHandle{})
+	err := d.Decode(new(codec.Raw))
+	for err == nil {
+		var kind byte
+		var e consulEntry
+		switch kind, err = r.ReadByte(); {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+		case kind != kindKey:
+			err = d.Decode(new(codec.Raw))
+		default:
+			if err = d.Decode(&e); err == nil {
+				err = emit(c.record(e))
+			}
+		}
+	}
+	return err
+}
+
+func (c Consul) record(e consulEntry) Record {
+	r := Record{Bucket: Bucket{Origin: "Consul", Name: c.Bucket, Mode: "lww"}, Key: e.Key, Values: []Value{{Data: e.Value}}}
+	for _, scope := range [][2]string{{"partition", e.Partition}, {"namespace", e.Namespace}} {
+		if kind, name := scope[0], scope[1]; name != "" && name != "default" {
+			r.Bucket.Origin += ", " + kind + " " + name
+			r.Bucket.Name += "." + name
+		}
+	}
+	if e.Flags != 0 {
+		r.Values[0].Meta = map[string]string{"consul-flags": strconv.FormatUint(e.Flags, 10)}
+	}
+	switch {
+	case e.Session == "":
+	case c.SkipLeased:
+		r.Drop(Skipped, "a session has locked it", "")
+	default:
+		r.Note(Changed, "it is no longer locked", "")
+	}
+	return r
+}
+
+// eachElement decodes a JSON array, one element at a time.
+func eachElement[T any](d *json.Decoder, visit func(T) error) error {
+	if err := expect(d, '['); err != nil {
+		return err
+	}
+	for d.More() {
+		var element T
+		if err := d.Decode(&element); err != nil {
+			return fmt.Errorf("after byte %d: %w", d.InputOffset(), err)
+		}
+		if err := visit(element); err != nil {
+			return err
+		}
+	}
+	return expect(d, ']')
+}
+
+func expect(d *json.Decoder, want json.Delim) error {
+	if got, err := d.Token(); got != want {
+		return errors.Join(fmt.Errorf("expected %q of JSON at byte %d: the file is cut short, or in another format", want, d.InputOffset()), err)
+	}
+	return nil
+}

@@ -1,0 +1,226 @@
+package source
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// DynamoDB is a table in DynamoDB JSON: the directory of a full export to S3, one of its data
+// files, or the answers of Scan.
+type DynamoDB struct {
+	Path, Bucket string
+	// Key names the partition key and, if the table has one, the sort key. No dump says which they are.
+	Key []string
+	// TTLAttribute, unless empty, is the attribute that says when an item expires.
+	TTLAttribute string
+}
+
+// Read implements [Source].
+func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
+	files, err := t.files(ctx)
+	if err != nil {
+		return err
+	}
+	return withKeySet(func(seen *keySet) error {
+		visit := func(it item) error {
+			r, err := t.record(it)
+			if err != nil {
+				return err
+			}
+			if fresh, err := seen.add([]byte(r.Key)); !fresh || err != nil {
+				return cmp.Or(err, fmt.Errorf("two items have the key %q: does --key lack the table's sort key?", r.Key))
+			}
+			return emit(r)
+		}
+		for _, file := range files {
+			if err := withFile(file, func(f *io.SectionReader) error { return eachItem(ctx, f, visit) }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// files returns the data files, and verifies those of an export against its manifest.
+func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
+	if info, err := os.Stat(t.Path); err != nil || !info.IsDir() {
+		return []string{t.Path}, err
+	}
+	manifest, err := os.ReadFile(filepath.Join(t.Path, "manifest-files.json"))
+	if err != nil {
+		return nil, fmt.Errorf("%w: give the directory AWSDynamoDB/EXPORT-ID", err)
+	}
+	for d := json.NewDecoder(bytes.NewReader(manifest)); d.More() || files == nil; {
+		var entry struct {
+			DataFileS3Key string
+			MD5Checksum   []byte
+		}
+		if err := d.Decode(&entry); err != nil {
+			return nil, fmt.Errorf("manifest-files.json: %w", err)
+		}
+		if !strings.HasSuffix(entry.DataFileS3Key, ".json.gz") {
+			return nil, errors.New("the export is not in DynamoDB JSON: export with --export-format DYNAMODB_JSON")
+		}
+		file := filepath.Join(t.Path, "data", path.Base(entry.DataFileS3Key))
+		err := withFile(file, func(f *io.SectionReader) error {
+			h := md5.New()
+			if _, err := hashBody(ctx, h, f, 0); err != nil || bytes.Equal(h.Sum(nil), entry.MD5Checksum) {
+				return err
+			}
+			return errors.New("the checksum differs from the manifest's: download the file again")
+		})
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, file)
+	}
+	return files, nil
+}
+
+// eachItem reads a sequence of objects with one "Item" or many "Items".
+func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) error {
+	if f.Size() == 0 {
+		return errors.New("the file is empty, as it is after a scan that failed")
+	}
+	r, _, err := unzip(ctx, f)
+	if err != nil {
+		return err
+	}
+	d, continued := json.NewDecoder(r), false
+	for d.More() {
+		if continued, err = readPage(d, visit); err != nil {
+			return err
+		}
+	}
+	if _, err := d.Token(); err != io.EOF { // More hides errors
+		return err
+	}
+	if continued {
+		return errors.New("the scan is incomplete: its last page says that more follow")
+	}
+	return nil
+}
+
+// readPage goes token by token, because the AWS CLI joins all pages of a scan into one.
+func readPage(d *json.Decoder, visit func(item) error) (continued bool, err error) {
+	found := false
+	for err = expect(d, '{'); err == nil && d.More(); {
+		var name json.Token
+		switch name, err = d.Token(); {
+		case err != nil:
+		case name == "Items":
+			found, err = true, eachElement(d, visit)
+		case name == "Item":
+			var it item
+			if found, err = true, d.Decode(&it); err == nil {
+				err = visit(it)
+			}
+		default:
+			var other any
+			err = d.Decode(&other)
+			continued = continued || other != nil && (name == "LastEvaluatedKey" || name == "NextToken")
+		}
+	}
+	if err == nil && !found {
+		err = errors.New(`an object has neither "Item" nor "Items": give a full export, not an incremental one, or the output of a scan`)
+	}
+	return continued, cmp.Or(err, expect(d, '}'))
+}
+
+type item map[string]attribute
+
+// attribute has one field set. Numbers stay text: they have up to 38 digits.
+type attribute struct {
+	S          *string
+	N          json.Number
+	B          []byte
+	BOOL, NULL *bool
+	M          item
+	L          []attribute
+	SS         []string
+	NS         []json.Number
+	BS         [][]byte
+}
+
+// escapePartition keeps "/" out of a partition key, so that no two pairs of keys are joined to the same.
+var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
+
+func (t DynamoDB) record(it item) (Record, error) {
+	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: t.Bucket, Mode: "lww"}}
+	for i, name := range t.Key {
+		a := it[name]
+		part := string(a.N) + string(a.B)
+		if a.S != nil {
+			part = *a.S
+		}
+		if part == "" {
+			return r, fmt.Errorf("an item has no string, number or binary named %q: --key must name the attributes of the table's key", name)
+		}
+		if i < len(t.Key)-1 {
+			part = escapePartition.Replace(part) + "/"
+		}
+		r.Key += part
+	}
+	r.Values = jsonValue(attribute{M: it}.plain(&r))
+	if seconds, err := it[t.TTLAttribute].N.Float64(); err == nil && seconds > 0 {
+		// DynamoDB never expires an item whose time is more than five years ago.
+		if at := time.Unix(int64(min(seconds, 1<<40)), 0); at.After(time.Now().AddDate(-5, 0, 0)) {
+			r.Expires = at
+		}
+	}
+	return r, nil
+}
+
+// plain is the attribute without its type. It notes in r what that loses.
+func (a attribute) plain(r *Record) any {
+	if a.SS != nil || a.NS != nil || a.BS != nil {
+		r.Note(Changed, "a set became a JSON array", "")
+	}
+	list := []any{}
+	switch {
+	case a.S != nil:
+		return *a.S
+	case a.N != "":
+		return a.N
+	case a.B != nil:
+		return jsonBinary{a.B}
+	case a.BOOL != nil:
+		return *a.BOOL
+	case a.NULL != nil:
+		return nil
+	case a.M != nil:
+		object := map[string]any{}
+		for name, inner := range a.M {
+			object[name] = inner.plain(r)
+		}
+		return object
+	case a.SS != nil: // sets are sorted, so that two dumps of one item are equal
+		return slices.Sorted(slices.Values(a.SS))
+	case a.NS != nil:
+		return slices.Sorted(slices.Values(a.NS))
+	case a.BS != nil:
+		for _, b := range slices.SortedFunc(slices.Values(a.BS), bytes.Compare) {
+			list = append(list, jsonBinary{b})
+		}
+	case a.L != nil:
+		for _, inner := range a.L {
+			list = append(list, inner.plain(r))
+		}
+	default:
+		r.Note(LeftOut, "an attribute of an unknown type became null", "")
+		return nil
+	}
+	return list
+}

@@ -1,0 +1,95 @@
+package source
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+	"time"
+
+	"go.etcd.io/bbolt"
+)
+
+// Etcd is a file that "etcdctl snapshot save" wrote.
+type Etcd struct {
+	Path, Bucket string
+	// SkipLeased skips the keys that have a lease, as locks and registrations do.
+	SkipLeased bool
+}
+
+// The fields of etcd's messages KeyValue and Lease.
+const (
+	etcdKey, etcdValue, etcdLease = 1, 5, 6
+	etcdLeaseSeconds              = 2
+)
+
+// Read implements [Source].
+func (e Etcd) Read(ctx context.Context, emit func(Record) error) error {
+	return withFile(e.Path, func(f *io.SectionReader) error {
+		h := sha256.New()
+		sum, err := hashBody(ctx, h, f, sha256.Size)
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(sum, h.Sum(nil)) {
+			return errors.New("the checksum is wrong or missing: take a snapshot with etcdctl snapshot save; a copy of member/snap/db may lack the latest writes")
+		}
+		db, err := bbolt.Open(e.Path, 0, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
+		if err != nil {
+			return err
+		}
+		defer func() { _ = db.Close() }() // only read from
+		return db.View(func(tx *bbolt.Tx) error { return e.latest(ctx, tx, emit) })
+	})
+}
+
+// latest walks the revisions backwards: the first that it meets of a key is the current one.
+func (e Etcd) latest(ctx context.Context, tx *bbolt.Tx, emit func(Record) error) error {
+	revisions, leases := tx.Bucket([]byte("key")), tx.Bucket([]byte("lease"))
+	if revisions == nil || leases == nil {
+		return errors.New("it is not a snapshot of etcd 3")
+	}
+	return withKeySet(func(seen *keySet) error {
+		c := revisions.Cursor()
+		for revision, b := c.Last(); revision != nil; revision, b = c.Prev() {
+			kv, err := parseMessage(b)
+			if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+				return err
+			}
+			current, err := seen.add(kv.bytes(etcdKey))
+			if err != nil {
+				return err
+			}
+			if deleted := len(revision) == 18 && revision[17] == 't'; deleted || !current {
+				continue
+			}
+			lease, err := parseMessage(leases.Get(binary.BigEndian.AppendUint64(nil, kv.uint(etcdLease))))
+			if err != nil {
+				return err
+			}
+			if err := emit(e.record(kv, lease)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (e Etcd) record(kv, lease message) Record {
+	r := Record{
+		Bucket: Bucket{Origin: "etcd", Name: e.Bucket, Mode: "lww"}, Key: kv.text(etcdKey),
+		Values: []Value{{Data: bytes.Clone(kv.bytes(etcdValue))}},
+		TTL:    time.Duration(lease.uint(etcdLeaseSeconds)) * time.Second,
+	}
+	switch {
+	case r.TTL == 0:
+	case e.SkipLeased:
+		r.Drop(Skipped, "it has a lease", "")
+	default:
+		r.Note(Changed, "its lease became a ttl that starts anew", r.TTL.String())
+	}
+	return r
+}

@@ -1,0 +1,80 @@
+package source
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// message is the strings and numbers of a protocol buffer, by field number. That is all that the
+// few messages of etcd and Riak need, and saves their generated packages.
+type message map[protowire.Number][][]byte
+
+// errOverflow is a number beyond 64 bits, which Riak sends for a counter that has grown so far.
+var errOverflow = errors.New("a counter has more than 64 bits")
+
+// parseMessage shares memory with b.
+func parseMessage(b []byte) (message, error) {
+	m := message{}
+	for len(b) > 0 {
+		num, typ, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			return nil, protowire.ParseError(n)
+		}
+		b = b[n:]
+		switch n = protowire.ConsumeFieldValue(num, typ, b); {
+		case n < 0 && typ == protowire.VarintType && len(b) >= binary.MaxVarintLen64:
+			return nil, errOverflow
+		case n < 0:
+			return nil, protowire.ParseError(n)
+		}
+		value := b[:n]
+		if typ == protowire.BytesType {
+			value, _ = protowire.ConsumeBytes(value)
+		}
+		m[num], b = append(m[num], value), b[n:]
+	}
+	return m, nil
+}
+
+// bytes, text, uint and sint return zero for an absent field.
+func (m message) bytes(num protowire.Number) []byte {
+	if all := m[num]; len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
+}
+
+func (m message) text(num protowire.Number) string { return string(m.bytes(num)) }
+
+func (m message) uint(num protowire.Number) uint64 {
+	n, _ := protowire.ConsumeVarint(m.bytes(num))
+	return n
+}
+
+func (m message) sint(num protowire.Number) int64 { return protowire.DecodeZigZag(m.uint(num)) }
+
+// messages parses a repeated field.
+func (m message) messages(num protowire.Number) (all []message, _ error) {
+	for _, b := range m[num] {
+		inner, err := parseMessage(b)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, inner)
+	}
+	return all, nil
+}
+
+// request is a protocol buffer that is being built.
+type request []byte
+
+func (r request) text(num protowire.Number, s string) request {
+	return protowire.AppendString(protowire.AppendTag(slices.Clip(r), num, protowire.BytesType), s)
+}
+
+func (r request) uint(num protowire.Number, n uint64) request {
+	return protowire.AppendVarint(protowire.AppendTag(slices.Clip(r), num, protowire.VarintType), n)
+}

@@ -1,0 +1,288 @@
+package source
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"iter"
+	"slices"
+	"strconv"
+)
+
+const (
+	// maxRedisBytes bounds what is held of one key: no cluster takes more. Larger ones are passed over.
+	maxRedisBytes = 16 << 20
+	// maxRedisItems bounds its strings, which take memory even if they are empty.
+	maxRedisItems = 2 << 20
+)
+
+var errMalformed = errors.New("the encoding is malformed")
+
+// rdbReader reads the numbers, strings and packed lists of an RDB file. After the first error all
+// reads return zeros, and all loops end.
+type rdbReader struct {
+	r   io.Reader
+	err error
+	// held and items count the strings of the current key. Once it is too large, they are nil.
+	held, items int
+	scratch     [8]byte
+}
+
+func newRDBReader(r io.Reader) *rdbReader { return &rdbReader{r: bufio.NewReaderSize(r, 64<<10)} }
+
+func (d *rdbReader) fail(err error) {
+	if err == io.EOF {
+		err = io.ErrUnexpectedEOF
+	}
+	if d.err == nil {
+		d.err = err
+	}
+}
+
+func (d *rdbReader) tooLarge() bool { return d.held > maxRedisBytes || d.items > maxRedisItems }
+
+// hold accounts for a string, and reports whether there is room for it.
+func (d *rdbReader) hold(size uint64) bool {
+	if !d.tooLarge() {
+		d.held += int(min(size, maxRedisBytes+1))
+		d.items++
+	}
+	return !d.tooLarge() && d.err == nil
+}
+
+func (d *rdbReader) fill(b []byte) []byte {
+	if d.err == nil {
+		_, err := io.ReadFull(d.r, b)
+		d.fail(err)
+	}
+	return b
+}
+
+func (d *rdbReader) skip(n uint64) {
+	if d.err == nil {
+		_, err := io.CopyN(io.Discard, d.r, int64(min(n, 1<<62)))
+		d.fail(err)
+	}
+}
+
+func (d *rdbReader) bytes(n uint64) []byte {
+	if !d.hold(n) {
+		d.skip(n)
+		return nil
+	}
+	return d.fill(make([]byte, n))
+}
+
+func (d *rdbReader) byte() byte { return byte(d.int(1)) }
+
+// int reads a signed little-endian number of up to eight bytes.
+func (d *rdbReader) int(size int) int64 {
+	clear(d.scratch[:])
+	d.fill(d.scratch[8-size:])
+	return int64(binary.LittleEndian.Uint64(d.scratch[:])) >> (64 - 8*size)
+}
+
+func (d *rdbReader) bigEndian(size int) uint64 {
+	clear(d.scratch[:])
+	d.fill(d.scratch[8-size:])
+	return binary.BigEndian.Uint64(d.scratch[:])
+}
+
+// decimal is a string that was stored as a number.
+func (d *rdbReader) decimal(n int64) []byte {
+	b := strconv.AppendInt(nil, n, 10)
+	d.hold(uint64(len(b)))
+	return b
+}
+
+func (d *rdbReader) length() uint64 { return d.lengthFrom(d.byte()) }
+
+func (d *rdbReader) lengthFrom(first byte) uint64 {
+	switch {
+	case first < 0x40:
+		return uint64(first)
+	case first < 0x80:
+		return uint64(first&0x3f)<<8 | d.bigEndian(1)
+	case first == 0x80:
+		return d.bigEndian(4)
+	case first == 0x81:
+		return d.bigEndian(8)
+	}
+	d.fail(errMalformed)
+	return 0
+}
+
+func (d *rdbReader) skipLengths(n int) {
+	for range n {
+		d.length()
+	}
+}
+
+// times loops n times, or until an error.
+func (d *rdbReader) times(n uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for i := range n {
+			if d.err != nil || !yield(i) {
+				return
+			}
+		}
+	}
+}
+
+func (d *rdbReader) string() []byte {
+	switch first := d.byte(); first {
+	case 0xc0, 0xc1, 0xc2:
+		return d.decimal(d.int(1 << (first & 3)))
+	case 0xc3:
+		packed, size := d.length(), d.length()
+		if !d.hold(max(packed, size)) {
+			d.skip(packed)
+			return nil
+		}
+		b, ok := unLZF(d.fill(make([]byte, packed)), int(size))
+		if !ok {
+			d.fail(errMalformed)
+		}
+		return b
+	default:
+		return d.bytes(d.lengthFrom(first))
+	}
+}
+
+// unLZF decompresses to size bytes. The input is runs of literals and references to earlier output.
+func unLZF(in []byte, size int) (out []byte, ok bool) {
+	out = make([]byte, 0, size)
+	for len(in) >= 2 && len(out) < size {
+		n, low := int(in[0]>>5), int(in[0]&0x1f)
+		if in = in[1:]; n == 0 {
+			if low >= len(in) {
+				return nil, false
+			}
+			out, in = append(out, in[:low+1]...), in[low+1:]
+			continue
+		}
+		if n == 7 {
+			n, in = n+int(in[0]), in[1:]
+		}
+		if len(in) == 0 || low<<8|int(in[0]) >= len(out) {
+			return nil, false
+		}
+		back := low<<8 | int(in[0]) + 1
+		for range n + 2 { // it may overlap what it appends
+			out = append(out, out[len(out)-back])
+		}
+		in = in[1:]
+	}
+	return out, len(in) == 0 && len(out) == size
+}
+
+// keep appends to the strings of the current key, unless that is too large.
+func (d *rdbReader) keep(list [][]byte, more ...[]byte) [][]byte {
+	if d.tooLarge() {
+		return nil
+	}
+	return append(list, more...)
+}
+
+// packed reads a string that has a list packed into it, in the format that unpack reads.
+func (d *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
+	inner := rdbReader{held: d.held, items: d.items}
+	if inner.r = bytes.NewReader(d.string()); d.tooLarge() {
+		return nil
+	}
+	list := unpack(&inner)
+	d.held, d.items = inner.held, inner.items
+	d.fail(inner.err)
+	return list
+}
+
+// groups splits a list into groups of n.
+func (d *rdbReader) groups(list [][]byte, n int) iter.Seq[[][]byte] {
+	if len(list)%n != 0 {
+		d.fail(errMalformed)
+		list = nil
+	}
+	return slices.Chunk(list, n)
+}
+
+func intset(d *rdbReader) (list [][]byte) {
+	size := int(d.int(4))
+	if size != 2 && size != 4 && size != 8 {
+		d.fail(errMalformed)
+	}
+	for range d.times(uint64(d.int(4))) {
+		list = d.keep(list, d.decimal(d.int(size)))
+	}
+	return list
+}
+
+const packedEnd = 0xff
+
+// ziplist is the packed list of Redis up to version 6.
+func ziplist(d *rdbReader) (list [][]byte) {
+	d.skip(10) // its size, the offset of the last entry, and a count that may have overflowed
+	for previous := d.byte(); previous != packedEnd && d.err == nil; previous = d.byte() {
+		if previous == 0xfe { // the size of the previous entry did not fit in a byte
+			d.skip(4)
+		}
+		switch first := d.byte(); {
+		case first <= 0x80:
+			list = d.keep(list, d.bytes(d.lengthFrom(first)))
+		case ziplistInts[first] > 0:
+			list = d.keep(list, d.decimal(d.int(ziplistInts[first])))
+		case first > 0xf0 && first < 0xfe:
+			list = d.keep(list, d.decimal(int64(first-0xf1)))
+		default:
+			d.fail(errMalformed)
+		}
+	}
+	return list
+}
+
+// The sizes of numbers in packed lists, by the byte that announces them.
+var (
+	ziplistInts  = map[byte]int{0xfe: 1, 0xc0: 2, 0xf0: 3, 0xd0: 4, 0xe0: 8}
+	listpackInts = map[byte]int{0xf1: 2, 0xf2: 3, 0xf3: 4, 0xf4: 8}
+)
+
+// listpack is the packed list of later versions.
+func listpack(d *rdbReader) (list [][]byte) {
+	d.skip(6) // its size, and a count that may have overflowed
+	for first := d.byte(); first != packedEnd && d.err == nil; first = d.byte() {
+		entry, size := listpackEntry(d, first)
+		if list = d.keep(list, entry); d.tooLarge() {
+			break
+		}
+		// The entry's size follows, seven bits to a byte. Some versions put a zero
+		// before 16383 and 2097151, and the file's version does not tell which.
+		if d.byte() == 0 {
+			d.byte()
+		}
+		for ; size >= 1<<7; size >>= 7 {
+			d.byte()
+		}
+	}
+	return list
+}
+
+func listpackEntry(d *rdbReader, first byte) (entry []byte, size int) {
+	switch {
+	case first < 0x80:
+		return d.decimal(int64(first)), 1
+	case first < 0xc0:
+		entry, size = d.bytes(uint64(first&0x3f)), 1
+	case first < 0xe0: // 13 bits with a sign
+		return d.decimal(int64(int8(first<<3))<<5 | int64(d.byte())), 2
+	case first < 0xf0:
+		entry, size = d.bytes(uint64(first&0x0f)<<8|d.bigEndian(1)), 2
+	case first == 0xf0:
+		entry, size = d.bytes(uint64(uint32(d.int(4)))), 5
+	case listpackInts[first] > 0:
+		return d.decimal(d.int(listpackInts[first])), 1 + listpackInts[first]
+	default:
+		d.fail(errMalformed)
+	}
+	return entry, size + len(entry)
+}

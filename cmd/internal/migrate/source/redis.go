@@ -1,0 +1,185 @@
+package source
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Redis is an RDB file of Redis 2.6 or later, or of Valkey. Database 0 belongs in Bucket, and
+// database N in Bucket-N.
+//
+// Later versions of the format add types, and change none. So a file of any version is read, up
+// to a type that is not known: that is an error, for nothing says where its value ends.
+type Redis struct{ Path, Bucket string }
+
+var errAppendOnly = errors.New("append-only files cannot be imported, and their base lacks the latest writes: take a dump with redis-cli --rdb FILE")
+
+// Read implements [Source].
+func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
+	if info, err := os.Stat(s.Path); err == nil && info.IsDir() {
+		return fmt.Errorf("%s is a directory; %w", s.Path, errAppendOnly)
+	}
+	return withFile(s.Path, func(f *io.SectionReader) error {
+		d, err := openRDB(interruptible{ctx, f})
+		if err != nil {
+			return err
+		}
+		var sum rdbChecksum
+		trailer, err := hashBody(ctx, &sum, f, 8)
+		if err != nil {
+			return err
+		}
+		if want := binary.LittleEndian.Uint64(trailer); want != uint64(sum) && want != 0 { // 0 with "rdbchecksum no"
+			return errors.New("the checksum is wrong: the file is damaged, cut short or append-only; take a dump with redis-cli --rdb FILE")
+		}
+		return d.records(s.Bucket, emit)
+	})
+}
+
+// rdbChecksum is CRC-64 with the Jones polynomial, without the inversions of package crc64.
+type rdbChecksum uint64
+
+var jones = crc64.MakeTable(0x95ac9329ac4bc9b5)
+
+func (c *rdbChecksum) Write(b []byte) (int, error) {
+	*c = rdbChecksum(^crc64.Update(^uint64(*c), jones, b))
+	return len(b), nil
+}
+
+// rdbFile reads the keys of a dump.
+type rdbFile struct {
+	*rdbReader
+	header string // such as REDIS0012 or VALKEY080
+	valkey bool   // from type 22 on, the two have numbers of their own
+}
+
+func openRDB(r io.Reader) (*rdbFile, error) {
+	d := &rdbFile{rdbReader: newRDBReader(r)}
+	d.header = string(d.bytes(9))
+	d.valkey = strings.HasPrefix(d.header, "VALKEY")
+	version, err := strconv.Atoi(strings.TrimPrefix(d.header, "REDIS"))
+	if !d.valkey && (err != nil || version < 6) {
+		return nil, errors.Join(errors.New("it is not an RDB file of Redis 2.6 or later: take one with redis-cli --rdb FILE"), d.err)
+	}
+	return d, nil
+}
+
+// What can stand between the keys of a dump.
+const (
+	rdbFirstMark = 240
+	rdbSlotInfo  = 244
+	rdbFunction  = 245
+	rdbModuleAux = 247
+	rdbIdle      = 248
+	rdbFrequency = 249
+	rdbAux       = 250
+	rdbResize    = 251
+	rdbExpiresMS = 252
+	rdbExpires   = 253
+	rdbSelect    = 254
+	rdbEnd       = 255
+)
+
+func (d *rdbFile) records(bucket string, emit func(Record) error) error {
+	r := Record{Bucket: database(bucket, 0)}
+	for {
+		d.held, d.items = 0, 0
+		switch mark := d.byte(); {
+		case d.err != nil:
+		case mark == rdbEnd:
+			return nil
+		case mark == rdbSelect:
+			r.Bucket = database(bucket, d.length())
+		case mark >= rdbFirstMark:
+			d.mark(mark, &r)
+		default:
+			r.Key = string(d.string())
+			if d.value(mark, &r); d.err != nil {
+				return fmt.Errorf("key %.100q of %s: %w", r.Key, r.Bucket.Origin, d.err)
+			}
+		}
+		if d.err != nil {
+			return d.err
+		}
+		if r.Values != nil || r.Notes != nil {
+			if err := emit(r); err != nil {
+				return err
+			}
+			r = Record{Bucket: r.Bucket}
+		}
+	}
+}
+
+func database(bucket string, n uint64) Bucket {
+	if n > 0 {
+		bucket += fmt.Sprint("-", n)
+	}
+	return Bucket{Origin: fmt.Sprint("database ", n), Name: bucket, Mode: "redis"}
+}
+
+// mark reads something that is not a key. It may be about the next key, r.
+func (d *rdbFile) mark(mark byte, r *Record) {
+	switch mark {
+	case rdbExpiresMS:
+		r.Expires = time.UnixMilli(d.int(8))
+	case rdbExpires:
+		r.Expires = time.Unix(d.int(4), 0)
+	case rdbFrequency:
+		d.byte()
+	case rdbIdle:
+		d.length()
+	case rdbResize:
+		d.skipLengths(2)
+	case rdbSlotInfo:
+		d.skipLengths(3)
+	case rdbAux:
+		if name, value := string(d.string()), string(d.string()); value == "1" && (name == "aof-base" || name == "aof-preamble") {
+			d.fail(errAppendOnly)
+		}
+	case rdbFunction:
+		shebang, _, _ := bytes.Cut(d.string(), []byte("\n"))
+		r.Note(LeftOut, "a library of functions", string(shebang))
+	case rdbModuleAux:
+		r.Note(Skipped, "the state of a module", d.module())
+	default:
+		d.unknown(mark)
+	}
+}
+
+func (d *rdbFile) unknown(typ byte) {
+	d.fail(fmt.Errorf("type %d of the format %q is unknown to this build, so the rest of the file cannot be read", typ, d.header))
+}
+
+// module passes over the data of a module, and returns the name of its type.
+func (d *rdbFile) module() string {
+	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+	const end, signed, unsigned, float, double, text = 0, 1, 2, 3, 4, 5
+	id, name := d.length(), make([]byte, 9)
+	for i := range name {
+		name[i] = alphabet[id>>(58-6*i)&63]
+	}
+	for kind := d.length(); kind != end; kind = d.length() {
+		switch kind {
+		case signed, unsigned:
+			d.length()
+		case float:
+			d.skip(4)
+		case double:
+			d.skip(8)
+		case text:
+			d.string()
+		default:
+			d.fail(errMalformed)
+		}
+	}
+	return string(name)
+}

@@ -1,0 +1,135 @@
+package source
+
+import (
+	"bytes"
+	"encoding/base64"
+	"io"
+	"reflect"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/store/bucket/cell"
+)
+
+func TestRedis(t *testing.T) {
+	compare(t, Redis{"testdata/redis/mixed.rdb", "b"}, "redis/mixed.ndjson", matchesRedis, "b") // and a function
+	for dump, want := range map[string]string{"lru": "lru", "lfu": "lru", "replica": "replica"} {
+		compare(t, Redis{"testdata/redis/" + dump + ".rdb", "b"}, "redis/"+want+".ndjson", matchesRedis)
+	}
+}
+
+func matchesRedis(want expectation, r Record) bool {
+	switch {
+	case want.LeftOut == "ended": // the writer skips these
+		return !r.Expires.IsZero() && r.Expires.Before(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))
+	case want.LeftOut != "":
+		return r.Values == nil && noted(r, LeftOut) && r.Notes[0].Detail == want.Type
+	case len(r.Values) != 1 || max(0, r.Expires.UnixMilli()) != want.ExpiresMS:
+		return false
+	case want.Type == "string":
+		return holds(r, want.value()) && r.Notes == nil
+	case want.Type == "set" || want.Type == "hash":
+		v := cell.Value{Kind: cell.Set}
+		for _, f := range want.Value.([]any) {
+			switch f := f.(type) {
+			case string:
+				v.Fields = append(v.Fields, cell.Field{Name: f})
+			case map[string]any:
+				v.Fields = append(v.Fields, cell.Field{Name: string(must(base64.StdEncoding.DecodeString(f["base64"].(string))))})
+			case []any:
+				v.Kind, v.Fields = cell.Hash, append(v.Fields, cell.Field{Name: f[0].(string), Value: []byte(f[1].(string))})
+			}
+		}
+		contentType, body := v.Document()
+		return holds(r, string(body)) && r.Values[0].ContentType == contentType && r.Notes == nil
+	}
+	got := decode[[]any](r.Values[0].Data)
+	if want.Type == "zset" { // a score has several spellings
+		for _, pair := range slices.Concat(got, want.Value.([]any)) {
+			pair.([]any)[1] = must(strconv.ParseFloat(pair.([]any)[1].(string), 64))
+		}
+	}
+	return reflect.DeepEqual(got, want.Value) && noted(r, Changed)
+}
+
+var redisVersions = []string{"redis-6.2", "redis-8.8", "valkey-9.1"}
+
+func TestRedisVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(50 * 365 * 24 * time.Hour) // from 2000, so that fields have expired whatever the date is
+		text := ""
+		for _, name := range redisVersions {
+			text += describe(readAll(t, Redis{"testdata/redis/" + name + ".rdb", name}))
+		}
+		golden(t, "redis/versions.golden", text)
+	})
+}
+
+// unchecked is a dump without a checksum.
+func unchecked(t *testing.T, content string) Redis {
+	return Redis{temp(t, []byte(content+"\xff\x00\x00\x00\x00\x00\x00\x00\x00")), "b"}
+}
+
+func TestRedisRefuses(t *testing.T) {
+	wantError(t, Redis{Path: "testdata/redis/aof-base.rdb"}, "append-only")
+	wantError(t, Redis{Path: "testdata/redis"}, "append-only")
+	wantError(t, Redis{Path: "testdata/redis/commands.txt"}, "not an RDB file")
+	wantError(t, unchecked(t, "REDIS0099\x63\x03new"), `key "new" of database 0: type 99`)
+	wantError(t, unchecked(t, "REDIS0012\x16\x01k\x00"), "type 22")
+	wantError(t, unchecked(t, "VALKEY080\x18\x01k"), "type 24")
+	wantError(t, unchecked(t, "VALKEY080\xf3"), "type 243")
+}
+
+// These are written by hand: a slot of a cluster, and encodings from before Redis 4.
+func TestRedisRareEncodings(t *testing.T) {
+	got := readAll(t, unchecked(t, "REDIS0006\xf4\x01\x02\x00\xfd\x01\x00\x00\x70\x01\x01l\x02\x01a\xc0\xff\x03\x01z\x02\x01a\xfe\x01b\x031.5"))
+	if !holds(got["b/l"], `["a","-1"]`) || got["b/l"].Expires.Unix() != 0x70000001 || !holds(got["b/z"], `[["b","1.5"],["a","inf"]]`) {
+		t.Error(describe(got))
+	}
+}
+
+func TestRedisPassesOverHugeKeys(t *testing.T) {
+	const megabytes = 63
+	element := append([]byte("\x80\x00\x10\x00\x00"), make([]byte, 1<<20)...)
+	parts := []io.Reader{strings.NewReader("REDIS0009\x01\x04huge" + string(rune(megabytes)))}
+	for range megabytes {
+		parts = append(parts, bytes.NewReader(element))
+	}
+	d := must(openRDB(io.MultiReader(append(parts, strings.NewReader("\x00\x04next\x01v\xff"))...)))
+	var got []Record
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	must(0, d.records("b", func(r Record) error { got = append(got, r); return nil }))
+	runtime.ReadMemStats(&after)
+	if len(got) != 2 || got[0].Values != nil || got[0].Notes[0].Reason != TooLarge || !holds(got[1], "v") {
+		t.Errorf("%.20v", got)
+	}
+	if n := after.TotalAlloc - before.TotalAlloc; n > 2*maxRedisBytes {
+		t.Errorf("%d bytes were allocated", n)
+	}
+}
+
+func FuzzRDB(f *testing.F) {
+	for _, name := range append(redisVersions, "mixed") {
+		f.Add(sample("redis/" + name + ".rdb"))
+	}
+	f.Fuzz(func(t *testing.T, dump []byte) {
+		d, err := openRDB(bytes.NewReader(dump))
+		if err != nil {
+			return
+		}
+		_ = d.records("b", func(r Record) error {
+			for _, v := range r.Values {
+				if err := cell.Check(v.ContentType, v.Data); err != nil {
+					t.Errorf("%q: %v", v.Data, err)
+				}
+			}
+			return nil
+		})
+	})
+}

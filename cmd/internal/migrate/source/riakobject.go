@@ -1,0 +1,274 @@
+package source
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"maps"
+	"mime"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/net/http/httpguts"
+
+	"starling/client"
+)
+
+// riakAll is the quorum "all". With less, Riak says "not found" of keys that some copy has. Reads
+// also ask it of the primaries, so that a node that is down is an error and not an empty fallback.
+const riakAll = 1<<32 - 4
+
+// The fields of a sibling, RpbContent.
+const (
+	contentValue    = 1
+	contentType     = 2
+	contentCharset  = 3
+	contentEncoding = 4
+	contentLinks    = 6
+	contentSeconds  = 7
+	contentMicros   = 8
+	contentMeta     = 9
+	contentIndexes  = 10
+	contentDeleted  = 11
+)
+
+// read returns the record of a key, or two if it has both a datatype and plain siblings.
+func (b *riakBucket) read(ctx context.Context, c *riakConn, key string) ([]Record, error) {
+	r := Record{Bucket: b.home(b.Props.Datatype), Key: key}
+	if key == "" || len(key) > client.MaxKeyBytes {
+		r.Drop(LeftOut, BadKey, "")
+		return []Record{r}, nil
+	}
+	records, err := b.fetch(ctx, c, key)
+	var refused refusal
+	switch {
+	case err == nil && len(records) > 0:
+		return records, nil
+	case err == nil:
+		r.Drop(Skipped, "it is listed, but was deleted", "")
+	case errors.Is(err, errFrameSize):
+		r.Drop(LeftOut, TooLarge, "whatever max_value_bytes is")
+	case errors.Is(err, errOverflow):
+		r.Drop(LeftOut, errOverflow.Error(), "")
+	case errors.As(err, &refused) && !riakUnwell.MatchString(string(refused)):
+		r.Drop(LeftOut, "Riak cannot read it", fmt.Sprintf("%.200s", string(refused)))
+	default:
+		return nil, fmt.Errorf("key %q of %s: %w; all nodes of Riak must be up", key, r.Bucket.Origin, err)
+	}
+	return []Record{r}, nil
+}
+
+// riakUnwell matches the refusals that are about the cluster, and not about one key.
+var riakUnwell = regexp.MustCompile(`^\W*(error\W+)?(pr_val_unsatisfied|insufficient_vnodes|overload|timeout)`)
+
+// fetch reads the object first: the call for datatypes would show a plain value as empty.
+func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (records []Record, _ error) {
+	const r, pr, bucketType = 3, 4, 13
+	answer, err := c.read(ctx, riakGet, b.about(key).uint(r, riakAll).uint(pr, riakAll).text(bucketType, b.typ))
+	if err != nil {
+		return nil, err
+	}
+	siblings, err := answer.messages(1)
+	if err != nil {
+		return nil, err
+	}
+	siblings = slices.DeleteFunc(siblings, func(s message) bool { return s.uint(contentDeleted) != 0 })
+	datatype, live := b.Props.Datatype, len(siblings)
+	if b.typ == "default" {
+		datatype = "counter" // they are older than bucket types
+	}
+	siblings = slices.DeleteFunc(siblings, func(s message) bool { return datatype != "" && s.text(contentType) == "application/riak_"+datatype })
+	if len(siblings) > 0 {
+		records = []Record{{Bucket: b.home(""), Key: key}}
+		if err := riakSiblings(siblings, &records[0]); err != nil {
+			return nil, err
+		}
+	}
+	if len(siblings) < live {
+		merged := Record{Bucket: b.home(datatype), Key: key}
+		if err = b.fetchDatatype(ctx, c, &merged); merged.Values != nil {
+			records = append(records, merged)
+		}
+	}
+	return records, err
+}
+
+// about begins a request about a key.
+func (b *riakBucket) about(key string) request { return request{}.text(1, b.name).text(2, key) }
+
+// fetchDatatype gives a record its value, unless the key has been deleted meanwhile.
+func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Record) error {
+	if b.Props.Datatype == "" {
+		const r, pr, count = 3, 4, 1
+		answer, err := c.read(ctx, riakGetCounter, b.about(record.Key).uint(r, riakAll).uint(pr, riakAll))
+		if answer[count] != nil {
+			record.Values = jsonValue(answer.sint(count))
+		}
+		return err
+	}
+	const bucketType, r, pr, value = 3, 4, 5, 3
+	answer, err := c.read(ctx, riakGetDatatype, b.about(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
+	if err != nil || answer[value] == nil {
+		return err
+	}
+	const counter, set, entries, estimate, growOnlySet = 1, 2, 3, 4, 5
+	var doc any
+	v, err := parseMessage(answer.bytes(value))
+	switch b.Props.Datatype {
+	case "counter":
+		doc = v.sint(counter)
+	case "set", "gset":
+		doc = jsonTexts(slices.Concat(v[set], v[growOnlySet]))
+	case "hll":
+		doc = v.uint(estimate)
+		record.Note(Changed, "of a HyperLogLog only the estimate is kept", "")
+	case "map":
+		if err == nil {
+			doc, err = riakMap(v[entries])
+		}
+		record.Note(Changed, "a map became a JSON object, whose fields no longer merge", "")
+	default:
+		err = refusal("an unknown datatype")
+	}
+	record.Values = jsonValue(doc)
+	return err
+}
+
+// riakMap gives a map the form that it has in Riak's HTTP interface.
+func riakMap(entries [][]byte) (map[string]any, error) {
+	// The kinds of fields. An entry has the field as number 1, and its value as number kind+1.
+	const counter, set, register, flag, nested = 1, 2, 3, 4, 5
+	object := map[string]any{}
+	for _, b := range entries {
+		entry, err := parseMessage(b)
+		if err != nil {
+			return nil, err
+		}
+		field, err := parseMessage(entry.bytes(1))
+		name, suffix := field.text(1), ""
+		if !utf8.ValidString(name) {
+			name, suffix = base64.StdEncoding.EncodeToString([]byte(name)), "_base64"
+		}
+		switch field.uint(2) {
+		case counter:
+			object[name+"_counter"+suffix] = entry.sint(counter + 1)
+		case set:
+			object[name+"_set"+suffix] = jsonTexts(entry[set+1])
+		case register:
+			object[name+"_register"+suffix] = jsonText(entry.bytes(register + 1))
+		case flag:
+			object[name+"_flag"+suffix] = entry.uint(flag+1) != 0
+		case nested:
+			object[name+"_map"+suffix], err = riakMap(entry[nested+1])
+		default:
+			err = cmp.Or(err, error(refusal("an unknown kind of field")))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return object, nil
+}
+
+// riakModified is the metadata that says when a sibling was written. Applications resolve
+// conflicts by that, and Starling's own times will all be that of the import.
+const riakModified = "riak-modified"
+
+// riakSiblings gives r its values. Of equal siblings it keeps the newest.
+func riakSiblings(siblings []message, r *Record) error {
+	modified := func(s message) time.Time {
+		return time.Unix(int64(s.uint(contentSeconds)), 1000*int64(s.uint(contentMicros))).UTC()
+	}
+	slices.SortStableFunc(siblings, func(x, y message) int { return modified(y).Compare(modified(x)) })
+	var times []time.Time
+	for _, s := range siblings {
+		v, err := riakValue(s, r)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(r.Values, func(w Value) bool {
+			return bytes.Equal(v.Data, w.Data) && v.ContentType == w.ContentType && maps.Equal(v.Meta, w.Meta)
+		}) {
+			r.Values, times = append(r.Values, v), append(times, modified(s))
+		}
+	}
+	if len(times) > 1 {
+		for i, t := range times {
+			r.Values[i].Meta[riakModified] = t.Format("2006-01-02T15:04:05.000000Z")
+		}
+	}
+	slices.Reverse(r.Values)
+	return nil
+}
+
+// riakValue converts a sibling. What has no counterpart becomes metadata, which it notes in r.
+func riakValue(s message, r *Record) (Value, error) {
+	v, meta := Value{Data: s.bytes(contentValue), ContentType: s.text(contentType)}, map[string][]string{}
+	add := func(name, value string) { meta[name] = append(meta[name], value) }
+	if charset := s.text(contentCharset); charset != "" {
+		v.ContentType = cmp.Or(v.ContentType, "application/octet-stream") + "; charset=" + charset
+	}
+	if v.ContentType != "" && !fitsContentType(v.ContentType) {
+		r.Note(Changed, "a content type that is not valid became metadata", "")
+		add("riak-content-type", v.ContentType)
+		v.ContentType = ""
+	}
+	if encoding := s.text(contentEncoding); encoding != "" {
+		r.Note(Changed, "the content encoding became metadata, and the value is still encoded", "")
+		add("content-encoding", encoding)
+	}
+	pairs, errMeta := s.messages(contentMeta)
+	for _, p := range pairs {
+		add(strings.TrimPrefix(strings.ToLower(p.text(1)), "x-riak-meta-"), p.text(2))
+	}
+	indexes, errIndexes := s.messages(contentIndexes)
+	for _, p := range indexes {
+		r.Note(Changed, "secondary indexes became metadata, and cannot be queried", "")
+		add("riak-index-"+strings.ToLower(p.text(1)), url.PathEscape(p.text(2)))
+	}
+	links, errLinks := s.messages(contentLinks)
+	for _, l := range links {
+		r.Note(Changed, "links became metadata", "")
+		add("riak-links", url.PathEscape(l.text(1))+"/"+url.PathEscape(l.text(2))+"/"+url.PathEscape(l.text(3)))
+	}
+	v.Meta = fitMeta(meta, r)
+	return v, errors.Join(errMeta, errIndexes, errLinks)
+}
+
+// fitMeta makes metadata fit Starling's rules, so that no value is refused for its sake. It leaves
+// room for riakModified.
+func fitMeta(meta map[string][]string, r *Record) map[string]string {
+	fit, room := map[string]string{}, client.MaxMetaBytes-64
+	for _, name := range slices.Sorted(maps.Keys(meta)) {
+		value := strings.Join(meta[name], ", ")
+		if !fitsHeader(value) {
+			name, value = name+"-base64", base64.StdEncoding.EncodeToString([]byte(value))
+			r.Note(Changed, "metadata that is not plain text is in base64", name)
+		}
+		_, taken := fit[name]
+		size := len(name) + len(value)
+		if taken || !httpguts.ValidHeaderFieldName(name) || len(name) > client.MaxMetaNameBytes || len(fit) == client.MaxMetaFields-1 || size > room {
+			r.Note(LeftOut, "metadata beyond the limits, or with a name that no header can have", name)
+			continue
+		}
+		fit[name], room = value, room-size
+	}
+	return fit
+}
+
+func fitsHeader(value string) bool {
+	return utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl) && value == strings.Trim(value, " ")
+}
+
+func fitsContentType(text string) bool {
+	essence, _, err := mime.ParseMediaType(text)
+	return err == nil && strings.Contains(essence, "/") && fitsHeader(text) && len(text) <= client.MaxContentTypeBytes
+}

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"starling/client"
+	"starling/cmd/internal/migrate/source"
+)
+
+// emptyNode has declared buckets, in which it finds no key and takes every write.
+func emptyNode(w http.ResponseWriter, r *http.Request) {
+	var answer any = client.Bucket{Name: "b", Declared: true, Properties: client.BucketProperties{Conflicts: "lww"}}
+	switch r.URL.Path {
+	case "/v1/node":
+		answer = json.RawMessage(`{"settings":[{"name":"max_value_bytes","value":"1KiB"}]}`)
+	case "/v1/buckets/b/batch":
+		var batch struct{ Operations []nodeOp }
+		var doc client.ResultsDocument
+		_ = json.NewDecoder(r.Body).Decode(&batch)
+		for _, op := range batch.Operations {
+			doc.Results = append(doc.Results, client.ResultDocument{Status: map[string]int{"get": 404, "put": 204}[op.Op]})
+		}
+		answer = doc
+	}
+	_ = json.NewEncoder(w).Encode(answer)
+}
+
+func TestImportFromAnotherStore(t *testing.T) {
+	const dumps = "../internal/migrate/source/testdata/"
+	f := newFakeNode(t)
+	f.Config.Handler = http.HandlerFunc(emptyNode)
+	c := newCLI(t, f.URL)
+	wantGolden(t, c, "import-consul", exitPrecondition, "import", "--from", "consul", "b", dumps+"consul/export.json", "--dry-run")
+	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").want(t, exitDone, `"written": 13`)
+	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, exitFailed, "needs redis")
+
+	report := filepath.Join(t.TempDir(), "report")
+	etcd := []string{"import", "--from", "etcd", "a", dumps + "etcd/v3.7.snap", "--rename", "a=b", "--skip-leased", "--report", report}
+	c.run(etcd...).want(t, exitDone, "3 skipped")
+	c.run(etcd...).want(t, exitUsage, "exists")
+	const line = `{"origin":"etcd","bucket":"b","key":"lease/long","outcome":"skipped","reason":"it has a lease"}`
+	if got, _ := os.ReadFile(report); !strings.Contains(string(got), line) || strings.Count(string(got), "\n") != 3 {
+		t.Errorf("the report is\n%s", got)
+	}
+
+	for args, text := range map[string]string{
+		"--from mysql b f": "redis, etcd", "--from redis b": "FILE", "--from riak host": "--riak-bucket", "--from dynamodb b f": "--key",
+		"--from redis b f --skip-leased": "only for --from etcd", "b f --report r": "only for", "--from etcd b f --state s": "only for",
+	} {
+		c.run(strings.Fields("import "+args)...).want(t, exitUsage, text)
+	}
+}
+
+func TestAddressesOfRiak(t *testing.T) {
+	got := (&storeFlags{from: "riak"}).source([]string{"a,b:1,[::1]"}, 1)
+	if want := (source.Riak{Nodes: []string{"a:8087", "b:1", "[::1]:8087"}, HTTP: "http://a:8098", Readers: 4}); !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
+func TestDryRunOfLines(t *testing.T) {
+	n := newBucketNode()
+	path := writeFile(t, linesOf(3)+"x\n")
+	n.cli(t).run("import", "b", path, "--dry-run").want(t, exitFailed, "checked 3 lines", "line 4")
+	if n.batches > 0 || exists(path+".import-state") {
+		t.Errorf("a dry run sent %d batches, or left a state", n.batches)
+	}
+}
