@@ -145,7 +145,7 @@ func (r *run) interrupt(i int, f scenario.Fault) bool {
 	}
 	switch f.Kind {
 	case scenario.Join:
-		r.revive(i, m.disk)
+		r.falter(i, m.disk)
 	case scenario.Full:
 		m.drive.full.Store(true)
 		unheld(func() { time.Sleep(f.For) })
@@ -160,7 +160,7 @@ func (r *run) interrupt(i int, f scenario.Fault) bool {
 		disk := r.powerOff(i)
 		r.checkReceipts(i, disk)
 		time.Sleep(f.For)
-		r.revive(i, disk)
+		r.falter(i, disk)
 	case scenario.Restart:
 		r.stop(i)
 		time.Sleep(f.For)
@@ -181,8 +181,28 @@ func (r *run) interrupt(i int, f scenario.Fault) bool {
 	return true
 }
 
-func (r *run) powerOff(i int) *vfs.MemFS {
-	return r.crash(i, vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[rand.N(4)], RNG: rand.New(rand.NewPCG(rand.Uint64(), 0))})
+// powerLoss draws how much a disk keeps of what was not synced.
+func powerLoss() vfs.CrashCloneCfg {
+	return vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[rand.N(4)], RNG: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+}
+
+func (r *run) powerOff(i int) *vfs.MemFS { return r.crash(i, powerLoss()) }
+
+// falter is revive, but where nodes crash it may first lose power while it opens its store.
+func (r *run) falter(i int, disk *vfs.MemFS) {
+	if seeded && r.s.Count(scenario.Crash) > 0 && rand.N(3) == 0 {
+		opening := &drive{MemFS: disk, machine: &machine{}}
+		go func() {
+			if s, err := store.Open(store.Options{Dir: "/data", FS: opening, CacheBytes: 1 << 20}); err == nil {
+				time.Sleep(time.Second)
+				_ = s.Close() // too late for the copy
+			}
+		}()
+		time.Sleep(rand.N(12 * syncTime))
+		disk = disk.CrashClone(powerLoss())
+		r.Notef("n%d loses power while it starts", i)
+	}
+	r.revive(i, disk)
 }
 
 // stop stops a node as an operator does.

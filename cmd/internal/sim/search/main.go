@@ -156,18 +156,23 @@ func search(ctx context.Context, title string, p player, scenarios []scenario.Sc
 		return nil
 	}
 	began := time.Now()
-	results := p.play(ctx, scenarios...)
-	counts, failed := map[string]int{}, 0
+	counts := map[string]int{}
+	var results []scenario.Result
 	var errs []error
-	for i, r := range results {
-		for what, n := range r.Counts {
-			counts[what] += n
+	for some := range slices.Chunk(scenarios, 25*p.batch()*cap(processes)) {
+		if len(results) > 0 {
+			fmt.Fprintf(os.Stderr, "%s: %d of %d seeds\n", title, len(results), len(scenarios))
 		}
-		if len(r.Violations) > 0 {
-			errs = append(errs, report(ctx, p, scenarios[i], r, failed == 0 && *shrinks))
-			failed++
+		for i, r := range p.play(ctx, some...) {
+			for what, n := range r.Counts {
+				counts[what] += n
+			}
+			if results = append(results, r); len(r.Violations) > 0 {
+				errs = append(errs, report(ctx, p, some[i], r, len(errs) == 0 && *shrinks))
+			}
 		}
 	}
+	failed := len(errs)
 	// The padding moves everything in memory, as another machine would.
 	again := player{binary: p.binary, layer: p.layer, env: append(slices.Clip(p.env), "PADDING="+strings.Repeat("x", 99))}
 	replays := again.play(ctx, scenarios[:1+(len(scenarios)-1)/replayEvery]...)
