@@ -176,10 +176,26 @@ func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
 	at := newest(o).next(s.Dot, nowMS)
 	s.ModifiedMS = at.ms
 	if kind, fields, ok := parseDocument(s.ContentType, s.Value); ok {
-		l := life{born: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
-		l.add(fields, at)
-		s.ContentType, s.Value = encodedType, cell{floor: at, lives: []life{l}}.encode()
+		return withFields(s, kind, fields)
 	}
+	return s
+}
+
+// Replace is the sibling that replaces all of o with v, which is not absent.
+func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
+	s := Replace(o, object.Sibling{Dot: dot, ExpiresMS: v.ExpiresMS, Value: v.Bytes}, nowMS)
+	if v.Kind == String {
+		return s
+	}
+	return withFields(s, v.Kind, (&Edit{Fields: v.Fields}).byName())
+}
+
+// withFields makes a new set or hash of a sibling that has its stamp.
+func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Sibling {
+	at := stamp{s.ModifiedMS, s.Dot}
+	l := life{born: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
+	l.add(fields, at)
+	s.ContentType, s.Value = encodedType, cell{floor: at, lives: []life{l}}.encode()
 	return s
 }
 

@@ -1,0 +1,86 @@
+package resolve
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	"starling/store/bucket"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// written is o after an actor, which has seen all of it, wrote a value made of n at the time n.
+func written(t *testing.T, m bucket.Mode, o object.Object, actor version.Actor, n int64) object.Object {
+	t.Helper()
+	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + 1}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
+	switch m {
+	case bucket.Union:
+		s.Value = fmt.Appendf(nil, "[%d]", n)
+	case bucket.JSONMerge, bucket.Redis:
+		s.ContentType, s.Value = "application/vnd.starling.hash+json", fmt.Appendf(nil, `{"%d":"x"}`, n)
+	}
+	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
+	seen, stored, err := Put(m, o, o.Vector, s, n)
+	if m == bucket.Counter {
+		seen, stored, err = Add(o, s.Dot, object.OpID{}, n, 1)
+	}
+	if err == nil {
+		o, err = o.Update(seen, stored, object.Limits{})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+func restored(t *testing.T, salt byte, m bucket.Mode, o, saved object.Object) object.Object {
+	t.Helper()
+	next, err := Restorer{Salt: [16]byte{salt}, NowMS: 100, EarliestMS: 100}.Restore(m, o, saved)
+	if err == nil {
+		next, err = object.Decode(next.Append(nil))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return next
+}
+
+func TestRestore(t *testing.T) {
+	var none object.Object
+	for m := range bucket.Redis + 1 {
+		saved := object.Merge(written(t, m, none, 1, 10), written(t, m, none, 2, 20))
+		later := written(t, m, saved, 1, 30)
+		deleted, _ := later.Update(later.Vector, object.Sibling{Dot: version.Dot{Actor: 3, Seq: 1}, Tombstone: true, ModifiedMS: 40}, object.Limits{})
+		want := Read(m, saved, 100)
+		if want.Same(Read(m, later, 100)) || want.Same(View{}) || (View{}).Same(want) {
+			t.Errorf("%v: different views are the same", m)
+		}
+		for name, o := range map[string]object.Object{"nothing": none, "a later value": later, "a tombstone": deleted} {
+			next := restored(t, 1, m, o, saved)
+			for with, other := range map[string]object.Object{"what it replaced": o, "a tombstone from before": deleted, "its twin": restored(t, 2, m, o, saved)} {
+				if got := Read(m, object.Merge(next, other), 100); !got.Same(want) {
+					t.Errorf("%v, over %s, merged with %s: got %v, want %v", m, name, with, got, want)
+				}
+			}
+			if !next.Equal(restored(t, 1, m, o, saved)) {
+				t.Errorf("%v, over %s: a repetition has other dots", m, name)
+			}
+		}
+		if got := Read(m, object.Merge(later, restored(t, 1, m, later, none)), 100); len(got.Live) > 0 {
+			t.Errorf("%v: restoring nothing leaves %v", m, got)
+		}
+	}
+}
+
+func TestRestoreCounter(t *testing.T) {
+	const m = bucket.Counter
+	saved := written(t, m, object.Object{}, 1, 10)
+	now := written(t, m, saved, 1, 500)
+	if n, _ := Count(object.Merge(restored(t, 1, m, now, saved), written(t, m, now, 1, 3)), 100); n != 13 {
+		t.Errorf("10 restored beside an increment by 3: got %d", n)
+	}
+	if n, _ := Count(restored(t, 1, m, written(t, m, object.Object{}, 2, math.MinInt64+1), saved), 100); n != 10 {
+		t.Errorf("10 restored over a count far below: got %d", n)
+	}
+}
