@@ -170,7 +170,7 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 		if got := mustGet(t, s, e.Ref); !bytes.Equal(got.Append(nil), e.Object.Append(nil)) {
 			t.Errorf("%v: Get returns %+v, but the row holds %+v", e.Ref, got, e.Object)
 		}
-		leaf := leafOf(nameHash(appendDataKey(nil, e.Ref)))
+		leaf := merkle.LeafOf(nameHash(appendDataKey(nil, e.Ref)))
 		want[leaf] = want[leaf].Plus(merkle.Node{Sum: e.Object.Hash(e.Ref.Bucket, e.Ref.Key), Keys: 1})
 		keys[leaf] = append(keys[leaf], e.Ref)
 	}

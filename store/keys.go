@@ -18,7 +18,7 @@ import (
 //	'e' time row                         empty: a value in the row expires then
 //	'g' partition bucket 00 key          when the key is due for a purge: a candidate
 //	'h' target partition bucket 00 key   the encoded object, kept for the target
-//	'i' partition leaf bucket 00 key     empty: the key lies in that leaf
+//	'i' partition leaf bucket 00 key     a hash that the object had, or empty
 //	'm' partition leaf                   sum of object hashes, count of keys
 //	'o' partition bucket 00 key tag      what is known of an operation on the key
 //	't' target                           bytes of the target's 'h' rows, their count

@@ -32,10 +32,10 @@ func TestGoldenKeys(t *testing.T) {
 	} {
 		k := appendDataKey(nil, ref)
 		h := nameHash(k)
-		fmt.Fprintf(&b, "name   %q %q hash %016x leaf %d\n", ref.Bucket, ref.Key, h, leafOf(h))
+		fmt.Fprintf(&b, "name   %q %q hash %016x leaf %d\n", ref.Bucket, ref.Key, h, merkle.LeafOf(h))
 		fmt.Fprintf(&b, "data   %x\n", k)
-		fmt.Fprintf(&b, "index  %x\n", appendIndexKey(nil, ref.Partition, leafOf(h), ref.Bucket, ref.Key))
-		fmt.Fprintf(&b, "leaf   %x\n", appendLeafKey(nil, ref.Partition, leafOf(h)))
+		fmt.Fprintf(&b, "index  %x\n", appendIndexKey(nil, ref.Partition, merkle.LeafOf(h), ref.Bucket, ref.Key))
+		fmt.Fprintf(&b, "leaf   %x\n", appendLeafKey(nil, ref.Partition, merkle.LeafOf(h)))
 		fmt.Fprintf(&b, "hint   %x\n", appendHintKey(nil, goldenTarget, ref))
 		fmt.Fprintf(&b, "due    %s\n", goldenCandidate(t, k))
 		fmt.Fprintf(&b, "expiry %x\n", appendExpiryKey(nil, 0x0102030405060708, k))
@@ -141,13 +141,13 @@ func randomName(rng *rand.Rand, least byte) string {
 // TestLeavesAreIndependentOfPartitions checks that a leaf's number and a
 // partition's share no bit of the hash.
 func TestLeavesAreIndependentOfPartitions(t *testing.T) {
-	const mask = uint64(merkle.Leaves-1) << leafShift
+	const mask = uint64(merkle.Leaves-1) << (64 - 16 - 10)
 	if mask>>48 != 0 {
 		t.Errorf("leaf bits %#x reach into the 16 of the partition", mask)
 	}
 	for bit := range 64 {
 		h := uint64(1) << bit
-		if changes := leafOf(h) != 0; changes != (h&mask != 0) {
+		if changes := merkle.LeafOf(h) != 0; changes != (h&mask != 0) {
 			t.Errorf("bit %d changes the leaf: %v", bit, changes)
 		}
 	}

@@ -103,6 +103,9 @@ type Options struct {
 	// write that would grow them beyond is refused with [ErrHintsFull]. 0 is
 	// no room, so that no hint is taken; those that are there stay.
 	HintsMaxBytes, HintsMaxTargetBytes int64
+	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes]
+	// reads no values. It costs a row more in the batch of every update.
+	IndexHashes bool
 	// FreeFloorBytes of disk space are left free by writes. 0 takes the
 	// default; a negative number is no floor, and then a full disk may end
 	// the process.

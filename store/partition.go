@@ -54,14 +54,6 @@ func (s *Store) Checkpoint(dir string) error {
 	return wrap("writing a checkpoint", s.db.Checkpoint(dir, pebble.WithFlushedWAL()))
 }
 
-// leafShift leaves the 16 top bits of the hash to the partition, so that a
-// key's leaf does not depend on how many partitions there are.
-const leafShift = 64 - 16 - 10
-
-// leafOf is the leaf of a key with that hash. It is part of the wire format:
-// replicas compare leaves by number.
-func leafOf(nameHash uint64) uint16 { return uint16(nameHash >> leafShift % merkle.Leaves) }
-
 // leafValueBytes is the size of the value of a leaf row.
 const leafValueBytes = 16
 
@@ -231,8 +223,8 @@ func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 	if err := s.checkRef(ref, hash); err != nil {
 		return 0, merkle.Node{}, err
 	}
-	leaf = int(leafOf(hash))
-	l, err = s.readLeaf(appendLeafKey(nil, ref.Partition, leafOf(hash)))
+	leaf = int(merkle.LeafOf(hash))
+	l, err = s.readLeaf(appendLeafKey(nil, ref.Partition, merkle.LeafOf(hash)))
 	return leaf, l, s.lost(ref.Partition, err)
 }
 

@@ -323,6 +323,11 @@ func visitAll(it *pebble.Iterator, visit func(key, value []byte) error) (err err
 			err = e
 		}
 	}()
+	return visitRows(it, visit)
+}
+
+// visitRows visits the rows within an iterator's bounds.
+func visitRows(it *pebble.Iterator, visit func(key, value []byte) error) error {
 	for ok := it.First(); ok; ok = it.Next() {
 		value, err := it.ValueAndErr()
 		if err != nil {

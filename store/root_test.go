@@ -316,7 +316,7 @@ func TestKeyDigests(t *testing.T) {
 	var refs []object.Ref
 	for i := 0; len(refs) < 12; i++ {
 		ref := testRef(1, key(i))
-		if leafOf(nameHash(appendDataKey(nil, ref))) == leaf {
+		if merkle.LeafOf(nameHash(appendDataKey(nil, ref))) == leaf {
 			mustPut(t, s, ref, nil, "v")
 			mustPut(t, s, testRef(2, key(i)), nil, "v")
 			refs = append(refs, ref)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/merkle"
 	"starling/store/object"
 )
 
@@ -131,7 +132,7 @@ func TestPartitionBytesLooksAtWholeLeaves(t *testing.T) {
 			bucket, bytes = "tall", 4000
 		}
 		ref := object.Ref{Partition: 1, Bucket: bucket, Key: strconv.Itoa(i)}
-		if dataKey = appendDataKey(dataKey[:0], ref); leafOf(nameHash(dataKey)) != 0 {
+		if dataKey = appendDataKey(dataKey[:0], ref); merkle.LeafOf(nameHash(dataKey)) != 0 {
 			continue
 		}
 		n++

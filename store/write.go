@@ -355,6 +355,9 @@ func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, 
 		countExpiry(b, r, next)
 	} else {
 		change = countData(b, r, next)
+		if s.opts.IndexHashes && change.Keys == 0 {
+			setIndex(b, r, next.Hash(r.ref.Bucket, r.ref.Key))
+		}
 	}
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
@@ -397,8 +400,9 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 // candidates, counts and expiries true, and returns what it changes the leaf by.
 // The row goes if next is absent.
 func countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
-	partition, leaf := r.ref.Partition, leafOf(r.hash)
-	change = merkle.Node{Sum: next.Hash(r.ref.Bucket, r.ref.Key) - r.old.Hash(r.ref.Bucket, r.ref.Key)}
+	partition, leaf := r.ref.Partition, merkle.LeafOf(r.hash)
+	hash := next.Hash(r.ref.Bucket, r.ref.Key)
+	change = merkle.Node{Sum: hash - r.old.Hash(r.ref.Bucket, r.ref.Key)}
 	indexBytes := len(r.key) + leafBytes - partitionBytes
 	switch {
 	case next.Absent():
@@ -407,8 +411,7 @@ func countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node)
 		filled(op, appendIndexKey(op.Key[:0], partition, leaf, r.ref.Bucket, r.ref.Key), indexBytes)
 	case r.old.Absent():
 		change.Keys++
-		op := b.SetDeferred(indexBytes, 0)
-		filled(op, appendIndexKey(op.Key[:0], partition, leaf, r.ref.Bucket, r.ref.Key), indexBytes)
+		setIndex(b, r, hash)
 	}
 	op := b.MergeDeferred(leafBytes, leafValueBytes)
 	appendLeafKey(op.Key[:0], partition, leaf)

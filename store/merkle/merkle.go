@@ -13,6 +13,14 @@ const (
 	Leaves = Fanout * Fanout
 )
 
+// leafShift leaves the 16 top bits of the hash to the partition, so that a
+// key's leaf does not depend on how many partitions there are.
+const leafShift = 64 - 16 - 10
+
+// LeafOf is the leaf of a key whose name has that hash. It is part of the wire format:
+// replicas compare leaves by number.
+func LeafOf(nameHash uint64) uint16 { return uint16(nameHash >> leafShift % Leaves) }
+
 // ErrShape: there are not as many leaves or digests as there have to be.
 var ErrShape = errors.New("merkle: wrong number of nodes")
 
