@@ -103,6 +103,18 @@ type Config struct {
 	// partitions, and parts with those that it is to keep no more.
 	TransferBytesPerSecond int64
 
+	// BackupTargets are where backups may go, and BackupKeyFile has their keys; empty for none.
+	BackupTargets []string
+	BackupKeyFile string
+	// BackupS3Endpoint is the URL of the server of s3:// targets. The other two may be empty.
+	BackupS3Endpoint, BackupS3Region, BackupS3CredentialsFile string
+	// BackupBytesPerSecond is the pace of backups and restores.
+	BackupBytesPerSecond int64
+	// BackupEvery is the period of the schedule, 0 for none, and BackupMaxAge when a backup is
+	// overdue. The latest BackupKeep stay, and those younger than BackupKeepFor.
+	BackupEvery, BackupMaxAge, BackupKeepFor time.Duration
+	BackupKeep                               int
+
 	// TraceEndpoint is the URL that spans are posted to; empty for none. TraceRatio is
 	// the share of requests without a traceparent that are sampled.
 	TraceEndpoint string
@@ -178,7 +190,7 @@ type machine struct {
 // derive fills the fields whose default is computed. Those in bad were given
 // with an unusable value, so nothing is derived from them.
 func (c *Config) derive(m machine, bad map[string]bool) Problems {
-	problems := c.deriveSecurity()
+	problems := append(c.deriveSecurity(), c.deriveBackup()...)
 	if !c.IsSet("hints_max_target_bytes") {
 		c.HintsMaxTargetBytes = c.HintsMaxBytes / 2
 	}

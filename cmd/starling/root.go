@@ -25,6 +25,8 @@ var commands = []func(*app) *cobra.Command{
 	newImportCommand,
 	newExportCommand,
 	newBucketCommand,
+	newBackupCommand,
+	newRestoreCommand,
 	newStatusCommand,
 	newRingCommand,
 	newWhereCommand,

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"starling/client"
 	"starling/config/words"
 )
 
@@ -90,6 +91,10 @@ func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *p
 	switch field := into.(type) {
 	case *bool:
 		wanted = "true or false"
+	case *[]string:
+		wanted = "a list of strings"
+	case *client.Time:
+		wanted = "a time as in RFC 3339"
 	case *grantsField:
 		wanted = "a list of objects with the strings right, bucket and prefix"
 	case *boundedField:

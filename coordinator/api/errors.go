@@ -249,7 +249,7 @@ func withoutPackages(text string) string {
 	kept := parts[:0]
 	for _, p := range parts {
 		switch p {
-		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "resolve":
+		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "resolve", "backup":
 		default:
 			kept = append(kept, p)
 		}

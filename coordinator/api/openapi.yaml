@@ -68,6 +68,8 @@ tags:
     description: Members and placement.
   - name: access
     description: Users, their credentials and rights, and gossip keys. While security is off, these answer 409.
+  - name: backups
+    description: Backups and restores; docs/backup.md explains them.
   - name: operations
     description: Probes, metrics and this document.
 
@@ -1679,6 +1681,157 @@ paths:
         '503': {$ref: '#/components/responses/Unavailable'}
         '507': {$ref: '#/components/responses/DiskFull'}
 
+  /v1/backups:
+    parameters:
+      - {$ref: '#/components/parameters/BackupTarget'}
+    get:
+      operationId: listBackups
+      tags: [backups]
+      x-access: [admin]
+      summary: The backups in a target, as this node sees it.
+      responses:
+        '200': {$ref: '#/components/responses/Backups'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/TargetRefused'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headBackups
+      tags: [backups]
+      x-access: [admin]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Backups'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/TargetRefused'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/backups/{id}:
+    parameters:
+      - name: id
+        in: path
+        required: true
+        description: The ID of a backup, or `latest`.
+        schema: {type: string}
+        example: latest
+      - {$ref: '#/components/parameters/BackupTarget'}
+    get:
+      operationId: getBackup
+      tags: [backups]
+      x-access: [admin]
+      summary: A backup with its buckets.
+      responses:
+        '200': {$ref: '#/components/responses/Backup'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchBackup'}
+        '409': {$ref: '#/components/responses/TargetRefused'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headBackup
+      tags: [backups]
+      x-access: [admin]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Backup'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchBackup'}
+        '409': {$ref: '#/components/responses/TargetRefused'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/backup-jobs:
+    get:
+      operationId: listBackupJobs
+      tags: [backups]
+      x-access: [admin]
+      summary: The running and the latest jobs of all members.
+      parameters:
+        - {name: node, in: query, description: Ask only the member with this name., schema: {type: string}, example: n1}
+      responses:
+        '200': {$ref: '#/components/responses/BackupJobs'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headBackupJobs
+      tags: [backups]
+      x-access: [admin]
+      summary: The headers of a GET, without the body.
+      parameters:
+        - {name: node, in: query, description: Ask only the member with this name., schema: {type: string}, example: n1}
+      responses:
+        '200': {$ref: '#/components/responses/BackupJobs'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: startBackupJob
+      tags: [backups]
+      x-access: [admin]
+      summary: Have this node take, verify, prune or restore a backup.
+      description: |
+        The answer does not wait for the job. A node runs four at a time. If it is
+        running the same verify, prune or restore already, it answers with that one.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/BackupRequest'}
+            example: {kind: create, target: /mnt/backups}
+      responses:
+        '200': {$ref: '#/components/responses/BackupJob'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchBackup'}
+        '409': {$ref: '#/components/responses/TargetRefused'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
+  /v1/backup-jobs/{id}:
+    parameters:
+      - name: id
+        in: path
+        required: true
+        description: The ID of a job of any member.
+        schema: {type: string}
+        example: 20270104T030000.000-k3v7q2xa
+    delete:
+      operationId: cancelBackupJob
+      tags: [backups]
+      x-access: [admin]
+      summary: Tell a job to stop. What it has done stays.
+      responses:
+        '200': {$ref: '#/components/responses/BackupJob'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchBackup'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/tokens:
     get:
       operationId: listTokens
@@ -1983,6 +2136,13 @@ components:
     session: {type: apiKey, in: cookie, name: __Host-starling, description: From `POST /v1/session`.}
     certificate: {type: mutualTLS, description: Its common name is the user.}
   parameters:
+    BackupTarget:
+      name: target
+      in: query
+      required: true
+      description: A directory of the node, or `s3://BUCKET/PREFIX`, within its `backup_targets`.
+      schema: {type: string}
+      example: /mnt/backups
     user:
       name: user
       in: path
@@ -2841,6 +3001,61 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Trace'}
           example: {state: waiting, spans: []}
+    Backups:
+      description: |
+        The backups, oldest first and without their buckets.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Backups'}
+    Backup:
+      description: |
+        The backup.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Backup'}
+    BackupJobs:
+      description: |
+        The jobs, oldest first. A node forgets them when it restarts.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/BackupJobs'}
+    BackupJob:
+      description: |
+        The job, as it is now.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/BackupJob'}
+    NoSuchBackup:
+      description: |
+        `backup-not-found`: there is no such backup, bucket in it, or job.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    TargetRefused:
+      description: |
+        `target-not-allowed`: it is not within `backup_targets`. `target-unusable`:
+        the storage, the credentials or the key do not work.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
     RepairRunning:
       description: '`repair-running`: the repair that was asked of this node before has not ended.'
       headers:
@@ -3242,6 +3457,91 @@ components:
         expires: {type: string, format: date-time}
         token: {type: string, description: Only in the answer that creates it.}
         pending: {$ref: '#/components/schemas/PendingMembers'}
+    Backups:
+      type: object
+      required: [backups]
+      additionalProperties: false
+      properties:
+        backups: {type: array, items: {$ref: '#/components/schemas/Backup'}}
+    Backup:
+      type: object
+      required: [id, state, cluster, node, scheduled, missed_at_once, keys, stored_bytes, new_bytes]
+      additionalProperties: false
+      properties:
+        id: {type: string}
+        state: {type: string, enum: [complete, unfinished, unreadable]}
+        error: {type: string, description: 'Why its run ended early, or why it cannot be read.'}
+        cluster: {type: string}
+        node: {type: string, description: The member that took it.}
+        scheduled: {type: boolean}
+        began: {type: string, format: date-time}
+        updated: {type: string, format: date-time, description: 'When it was finished, or last heard of.'}
+        only: {type: array, items: {type: string}, description: The buckets that were asked for; missing for the whole cluster.}
+        key_id: {type: string, description: Identifies the key that it is encrypted with.}
+        missed: {type: array, items: {type: string}, description: The members that it had to do without.}
+        missed_at_once: {type: integer, description: It has every earlier write that more nodes than this held.}
+        keys: {type: integer, description: Without deleted ones.}
+        stored_bytes: {type: integer, description: The size of all its parts.}
+        new_bytes: {type: integer, description: That of the parts which it did not inherit.}
+        buckets:
+          type: array
+          items:
+            type: object
+            required: [name, conflicts, keys, bytes]
+            additionalProperties: false
+            properties:
+              name: {type: string}
+              conflicts: {type: string}
+              keys: {type: integer}
+              bytes: {type: integer, description: Before compression.}
+    BackupRequest:
+      type: object
+      required: [kind, target]
+      additionalProperties: false
+      properties:
+        kind: {type: string, enum: [create, verify, prune, restore]}
+        target: {type: string}
+        backup: {type: string, description: 'The ID of the one to restore (default: the latest), verify (default: all) or prune. For create, an interrupted one that must be in the target.'}
+        at: {type: string, format: date-time, description: Restore the latest backup that was finished by then.}
+        buckets: {type: array, items: {type: string}, description: Those to back up or restore. `NAME=NEW` restores one under another name.}
+        full: {type: boolean, description: Create a backup that inherits nothing.}
+        undelete: {type: boolean, description: Also restore keys that were deleted.}
+        overwrite: {type: boolean, description: Also restore keys that have other values.}
+        rewind: {type: boolean, description: 'Both, and delete the keys that the backup does not have.'}
+        keep: {type: integer, minimum: 0, maximum: 2147483647, description: Prune all but so many of the latest.}
+        keep_seconds: {type: integer, minimum: 0, maximum: 2147483647, description: Prune none that is younger.}
+        dry_run: {type: boolean, description: Report what a restore or prune would do.}
+    BackupJobs:
+      type: object
+      required: [jobs]
+      additionalProperties: false
+      properties:
+        jobs: {type: array, items: {$ref: '#/components/schemas/BackupJob'}}
+        unreachable: {type: array, items: {type: string}, description: The members that did not answer.}
+    BackupJob:
+      type: object
+      required: [id, node, request, state, done, total, keys, read_bytes, fetched_bytes, sent_bytes]
+      additionalProperties: false
+      properties:
+        id: {type: string}
+        node: {type: string}
+        request: {$ref: '#/components/schemas/BackupRequest'}
+        state: {type: string, enum: [running, done, failed, canceled, interrupted]}
+        error: {type: string, description: 'Why it failed or, while it runs, what it is waiting for.'}
+        backup: {type: string, description: The ID of the one that it creates or restores.}
+        done: {type: integer, description: Steps.}
+        total: {type: integer}
+        keys: {type: integer, description: 'Objects that it has stored, verified or restored.'}
+        read_bytes: {type: integer, description: From the stores of the members.}
+        fetched_bytes: {type: integer, description: From the target.}
+        sent_bytes: {type: integer, description: To the target.}
+        equal: {type: integer, description: Keys that were as in the backup already.}
+        kept: {type: integer, description: Keys that kept another value.}
+        left_deleted: {type: integer, description: Keys that stayed deleted.}
+        deleted: {type: integer, description: Keys that a rewind deleted.}
+        pruned: {type: array, items: {type: string}, description: The IDs of the backups that it removed.}
+        freed_bytes: {type: integer}
+        notes: {type: array, maxItems: 100, items: {type: string}, description: 'Sentences for the operator, such as which files are damaged.'}
     Tokens:
       type: object
       required: [tokens]
@@ -4145,6 +4445,9 @@ components:
             - /problems/tls-required
             - /problems/too-many-tries
             - /problems/repair-running
+            - /problems/backup-not-found
+            - /problems/target-not-allowed
+            - /problems/target-unusable
             - /problems/precondition
             - /problems/conflicts-differ
             - /problems/too-many-siblings

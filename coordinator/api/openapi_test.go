@@ -123,7 +123,7 @@ func TestRoutesAreDocumented(t *testing.T) {
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*kind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
 		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNoAccepted, &kindNotLive, &kindInternal, &kindQuorum, &kindMode,
-		&kindUnauthenticated, &kindForbidden, &kindPlain, &kindTries}
+		&kindUnauthenticated, &kindForbidden, &kindPlain, &kindTries, &kindNoBackup, &kindTargetRefused, &kindTargetUnusable}
 	for _, row := range errorTable {
 		kinds = append(kinds, row.kind)
 	}

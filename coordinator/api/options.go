@@ -12,6 +12,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/access"
+	"starling/coordinator/backup"
 	"starling/coordinator/hint"
 	"starling/coordinator/trace"
 	"starling/gossip/state"
@@ -140,7 +141,7 @@ type Options struct {
 	KV      KV
 	Cluster Cluster
 	// Batches, Lists, Census, Buckets, Diagnostics, Hints, Convergence, Topology, Host,
-	// Observer and Pace may be nil: then what depends on them is answered 503, and /v1/cluster
+	// Observer, Pace and Backups may be nil: then what depends on them is answered 503, and /v1/cluster
 	// shows no member's status.
 	Batches     Batches
 	Lists       Lists
@@ -153,6 +154,7 @@ type Options struct {
 	Host        Host
 	Observer    Observer
 	Pace        Pace
+	Backups     *backup.Service
 	// Guard says who may do what, and has the certificate for TLS. If it is nil, security is off.
 	Guard *access.Guard
 	// Tracer may be nil: then no request is traced.

@@ -97,6 +97,7 @@ func (s *Server) routes() {
 	s.get("/debug/pprof/{profile}", s.admin(forOperators, s.getProfile, "seconds", "debug"))
 
 	s.accessRoutes()
+	s.backupRoutes()
 
 	s.get("/healthz", s.admin(forAnyone, s.getLive))
 	s.get("/readyz", s.admin(forAnyone, s.getReady))

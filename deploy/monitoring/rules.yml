@@ -396,6 +396,24 @@ groups:
         annotations:
           summary: "Deleted keys have not been purged for two hours"
           runbook_url: docs/runbooks/PurgeBlocked.md
+      - alert: BackupFailing
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="BackupFailing",severity!="note"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} cannot keep the schedule of backups"
+          runbook_url: docs/runbooks/BackupFailing.md
+      - alert: BackupOverdue
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="BackupOverdue",severity!="note"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last complete backup is older than wanted"
+          runbook_url: docs/runbooks/BackupOverdue.md
       - alert: CertificateExpiring
         expr: |-
           max by (cluster, subject) (starling_finding{finding="CertificateExpiring",severity!="note"})

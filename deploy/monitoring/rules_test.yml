@@ -1110,6 +1110,68 @@ tests:
       - eval_time: 1m
         alertname: PurgeBlocked
         exp_alerts: []
+  - name: BackupFailing fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="BackupFailing",subject="n3",severity="warning"}'
+        values: '1x16'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="BackupFailing",subject="n3",severity="warning"}'
+        values: '1x16'
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: BackupFailing
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 cannot keep the schedule of backups"
+              runbook_url: docs/runbooks/BackupFailing.md
+  - name: BackupFailing is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="BackupFailing",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x16'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="BackupFailing",severity="note"}'
+        values: '1x16'
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: BackupFailing
+        exp_alerts: []
+  - name: BackupOverdue fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="BackupOverdue",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="BackupOverdue",subject="n3",severity="warning"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: BackupOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "The last complete backup is older than wanted"
+              runbook_url: docs/runbooks/BackupOverdue.md
+  - name: BackupOverdue is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="BackupOverdue",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="BackupOverdue",severity="note"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: BackupOverdue
+        exp_alerts: []
   - name: CertificateExpiring fires
     interval: 1m
     input_series:

@@ -39,9 +39,12 @@ var rules = map[string]rule{
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/cell", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/backup/*", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/cell", "store/bucket/resolve", "store/object", "store/version"}},
 
 	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
+
+	"coordinator/backup":         {may: []string{"client", "config/words", "coordinator/backup/archive", "coordinator/pace", "gossip/rpc", "ring", "store/*"}},
+	"coordinator/backup/archive": {may: []string{"client", "store/bucket", "store/object", "store/version"}},
 
 	"coordinator/api/console": {},
 	"coordinator/trace":       {may: []string{"gossip/rpc", "ring"}},
@@ -90,6 +93,7 @@ var owners = map[string][]string{
 	"github.com/cockroachdb/pebble/v2/vfs": {"store", "cmd/internal/node", "cmd/internal/sim"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
 	"go.etcd.io/bbolt":                     {"cmd/internal/migrate/source"},
+	"github.com/minio/minio-go":            {"coordinator/backup/archive", "cmd/internal/bench"},
 	"github.com/spf13/viper":               {"config"},
 	"github.com/spf13/pflag":               {"config", "cmd/starling"},
 	"github.com/spf13/cobra":               {"cmd/starling"},

@@ -41,6 +41,8 @@ var scenarios = []scenario{
 	{"converge", "how replicas become equal after a node was away, and at what cost", converge},
 	{"import", "starling import beside one put a request", importing},
 	{"list", "pages of keys where most keys were deleted", list},
+	{"backup", "a full and an incremental backup under load, restored into another shape", backup},
+	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
 	{"soak", "a long mixed load while nodes come and go, and what it takes of the machine", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
 }
@@ -54,7 +56,7 @@ func main() {
 	if i < 0 {
 		fmt.Fprintln(os.Stderr, "usage: bench SCENARIO [FLAG...]; bench SCENARIO -help lists its flags")
 		for _, s := range scenarios {
-			fmt.Fprintf(os.Stderr, "  %-9s %s\n", s.name, s.about)
+			fmt.Fprintf(os.Stderr, "  %-13s %s\n", s.name, s.about)
 		}
 		os.Exit(2)
 	}

@@ -255,6 +255,8 @@ var situations = []struct {
 	{"revoked", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Untrusted }},
 	{"lacks the new CA", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Rejecting }},
 	{"audit log", soon, "AuditFailing n3", func(_ *world, n *machine) { n.AuditError = "no space left on device" }},
+	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) { n.BackupError = "/mnt/backups is not shared with n1" }},
+	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) { n.BackupAge, n.BackupMaxAge = 13*time.Hour, 12*time.Hour }},
 	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
 	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
 	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},

@@ -164,6 +164,7 @@ func (j *judge) all() {
 	j.movement()
 	j.background()
 	j.security()
+	j.backups()
 	j.advice()
 }
 

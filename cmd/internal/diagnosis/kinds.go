@@ -34,7 +34,7 @@ var Kinds = []*Kind{
 	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
 	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
-	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, purgeBlocked,
+	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, certificateUnusable, auditFailing, insecure, accessStale,
 	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
 }
@@ -85,6 +85,8 @@ var (
 	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT waits for partitions and receives nothing", 5 * time.Minute}
 	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been proven equal for more than an hour", 10 * time.Minute}
 	purgeBlocked      = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
+	backupFailing     = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot keep the schedule of backups", 15 * time.Minute}
+	backupOverdue     = &Kind{"BackupOverdue", client.Warning, "The last complete backup is older than wanted", 5 * time.Minute}
 	dataMoving        = &Kind{Name: "DataMoving", Severity: client.Planned}
 )
 

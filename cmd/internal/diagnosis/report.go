@@ -49,6 +49,11 @@ type Sample struct {
 	// AccessAge is how old its knowledge of users and revocations is if that is stale, and otherwise 0.
 	AccessAge time.Duration
 
+	// BackupAge is that of the last complete backup, 0 if it knows of none, and BackupMaxAge 0 if
+	// it has no schedule. BackupError says why it cannot keep that.
+	BackupAge, BackupMaxAge time.Duration
+	BackupError             string
+
 	// Total is what it has counted since it started.
 	Total Counters
 }

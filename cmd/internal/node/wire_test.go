@@ -33,6 +33,9 @@ func TestMethods(t *testing.T) {
 		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 		{Number: 32, Name: "spans"}, {Number: 33, Name: "registry", Class: rpc.Secret},
 		{Number: 50, Name: "offer", Class: bulk},
+		{Number: 55, Name: "backup_survey", Class: bulk}, {Number: 56, Name: "backup_root", Class: bulk}, {Number: 57, Name: "backup_keys", Class: bulk},
+		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk}, {Number: 60, Name: "backup_write", Class: bulk},
+		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
 	}
 	got := rpc.Endpoints()

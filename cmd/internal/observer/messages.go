@@ -122,6 +122,9 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(29, &s.CertificateError)
 	c.Short(30, &s.AuditError)
 	rpc.Count(c, 31, &s.AccessAge, anyCount)
+	rpc.Count(c, 32, &s.BackupAge, anyCount)
+	rpc.Count(c, 33, &s.BackupMaxAge, anyCount)
+	c.Short(34, &s.BackupError)
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {

@@ -1,0 +1,43 @@
+package client
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// survivor is a node that cannot reach n1, and finishes any job at once.
+type survivor struct{}
+
+func (survivor) RoundTrip(r *http.Request) (*http.Response, error) {
+	var doc any = BackupJobs{Unreachable: []string{"n1"}}
+	if r.Method == http.MethodPost {
+		job := BackupJob{Node: "n2", State: JobDone}
+		_ = json.NewDecoder(r.Body).Decode(&job.Request)
+		doc = job
+	}
+	w := httptest.NewRecorder()
+	err := json.NewEncoder(w).Encode(doc)
+	return w.Result(), err
+}
+
+func TestRestoreWhoseNodeFallsSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, err := New(Options{Endpoints: []string{"n2:4700"}, DisableRing: true, HTTPClient: &http.Client{Transport: survivor{}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		begun := BackupJob{Node: "n1", State: JobRunning, Backup: "B1", Request: BackupRequest{Kind: JobRestore, At: Time{time.Now()}}}
+		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err != nil || job.Request.Backup != "B1" || !job.Request.At.IsZero() {
+			t.Errorf("want another node to go on with the same backup: %+v, %v", job, err)
+		}
+		begun.Request.Rewind = true
+		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err == nil || job.Node != "n1" {
+			t.Errorf("want no second rewind beside one that may go on: %+v, %v", job, err)
+		}
+	})
+}

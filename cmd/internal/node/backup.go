@@ -1,0 +1,33 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	"starling/cmd/internal/diagnosis"
+	"starling/coordinator/backup"
+	"starling/coordinator/backup/archive"
+)
+
+func (n *Node) newBackups(now func() time.Time) *backup.Service {
+	cfg := n.cfg
+	return backup.New(backup.Options{
+		Archive: archive.Config{Targets: cfg.BackupTargets, KeyFile: cfg.BackupKeyFile,
+			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile},
+		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
+		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
+		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n},
+		Cluster:  func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
+		PeerName: n.peerName, Now: now, Logger: n.log,
+	})
+}
+
+func (n *Node) sampleBackups(s *diagnosis.Sample) {
+	h := n.backups.Health()
+	if s.BackupMaxAge = n.cfg.BackupMaxAge; !h.Last.IsZero() {
+		s.BackupAge = max(n.now().Sub(h.Last), 1)
+	}
+	if h.Err != nil {
+		s.BackupError = h.Err.Error()
+	}
+}

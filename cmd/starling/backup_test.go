@@ -1,0 +1,64 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+)
+
+// What the commands send, and what they print of the answers.
+func TestBackupCommands(t *testing.T) {
+	at := client.Time{Time: time.Date(2027, 1, 4, 3, 0, 0, 0, time.UTC)}
+	backup := client.Backup{ID: "B1", State: client.BackupComplete, Cluster: "0123456789abcdef", Node: "n1", Scheduled: true, Began: at, Updated: at,
+		KeyID: "k", Missed: []string{"n3"}, MissedAtOnce: 1, Keys: 12, StoredBytes: 4096, NewBytes: 1024,
+		Buckets: []client.BackupBucket{{Name: "carts", Conflicts: "union", Keys: 12, Bytes: 9000}}}
+	requests := make(chan []byte, 1)
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		job := client.BackupJob{ID: "J1", Node: "n1", Request: client.BackupRequest{Kind: client.JobCreate, Target: "/b"}, State: client.JobDone,
+			Backup: "B1", Done: 2, Total: 2, Keys: 12, ReadBytes: 9000, FetchedBytes: 4096, SentBytes: 1024, Kept: 2, LeftDeleted: 3}
+		var doc any = &job
+		switch r.Method + " " + r.URL.RequestURI() {
+		case "GET /v1/cluster":
+			doc = client.Cluster{}
+		case "GET /v1/backups?target=%2Fb":
+			doc = client.Backups{Backups: []client.Backup{backup, {ID: "B2", State: client.BackupUnfinished, Error: "it was canceled"}}}
+		case "GET /v1/backups/latest?target=%2Fb":
+			doc = backup
+		case "GET /v1/backup-jobs":
+			doc = client.BackupJobs{Jobs: []client.BackupJob{job}, Unreachable: []string{"n3"}}
+		case "POST /v1/backup-jobs":
+			body, _ := io.ReadAll(r.Body)
+			requests <- body
+			if _ = json.Unmarshal(body, &job.Request); job.Request.Backup == "bad" {
+				job.State, job.Error, job.Notes = client.JobFailed, "1 file is damaged", []string{"parts/x.part is damaged."}
+			} else if job.Request.Kind == client.JobPrune {
+				job.Pruned, job.FreedBytes = []string{"B0"}, 2048
+			}
+		}
+		_ = json.NewEncoder(w).Encode(doc)
+	}))
+	defer node.Close()
+	var transcript strings.Builder
+	for _, line := range []string{
+		"backup create /b --bucket carts --full", "backup ls /b", "backup show /b", "backup verify /b", "backup verify /b --backup bad",
+		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes", "backup status", "backup cancel J1",
+		"restore /b --rewind", "restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
+		"restore /b --yes --backup B1 --undelete --overwrite --rewind",
+	} {
+		got := newCLI(t, node.URL).run(strings.Fields(line)...)
+		fmt.Fprintf(&transcript, "$ starling %s\n", line)
+		if len(requests) > 0 {
+			fmt.Fprintf(&transcript, "> %s\n", <-requests)
+		}
+		fmt.Fprintf(&transcript, "%s%sexit %d\n\n", got.out, got.err, got.code)
+	}
+	fmt.Fprintln(&transcript, jobLine(client.BackupJob{Request: client.BackupRequest{Kind: client.JobCreate}, Done: 1, Total: 4, Keys: 7, SentBytes: 2048}))
+	golden(t, "backup.txt", transcript.String())
+}

@@ -1,0 +1,59 @@
+package config
+
+import (
+	"io/fs"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// s3Location is a bucket and a prefix. It has no room for credentials, because every operator
+// can read a node's settings.
+var s3Location = regexp.MustCompile(`^[\w.-]+(/[^?#@]*)?$`)
+
+func backupTargets() kind[[]string] {
+	return kind[[]string]{label: "target,…", allowed: "absolute directories or s3://BUCKET/PREFIX, separated by commas",
+		format: func(v []string) string { return strings.Join(v, ",") },
+		parse: func(s string) (targets []string, ok bool) {
+			for part := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' }) {
+				target := strings.TrimSuffix(strings.TrimSpace(part), "/")
+				if filepath.IsAbs(target) {
+					target = filepath.Clean(target)
+				} else if location, ok := strings.CutPrefix(target, "s3://"); !ok || !s3Location.MatchString(location) || !fs.ValidPath(location) {
+					return nil, false
+				}
+				targets = append(targets, target)
+			}
+			return targets, true
+		}}
+}
+
+func serverURL() kind[string] {
+	return kind[string]{label: "url", allowed: "http://HOST or https://HOST, perhaps with a port", format: verbatim,
+		parse: func(s string) (string, bool) {
+			s = strings.TrimSuffix(s, "/")
+			u, err := url.Parse(s)
+			return s, err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && s == u.Scheme+"://"+u.Host
+		}}
+}
+
+// deriveBackup fills in backup_max_age, and checks that the settings of the schedule agree.
+func (c *Config) deriveBackup() Problems {
+	if !c.IsSet("backup_max_age") {
+		c.BackupMaxAge = 2 * c.BackupEvery
+	}
+	switch {
+	case c.BackupEvery == 0 && c.BackupMaxAge > 0:
+		return Problems{c.problem("backup_max_age", "backup_every as well: without a schedule no node looks at the backups")}
+	case c.BackupEvery == 0:
+	case c.BackupEvery < 10*time.Second:
+		return Problems{c.problem("backup_every", "10s or more, or 0s for no schedule")}
+	case len(c.BackupTargets) == 0:
+		return Problems{c.problem("backup_every", "backup_targets as well")}
+	case c.BackupMaxAge <= c.BackupEvery:
+		return Problems{c.problem("backup_max_age", "more than backup_every")}
+	}
+	return nil
+}

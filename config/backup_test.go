@@ -1,0 +1,24 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestBackupSettings(t *testing.T) {
+	for settings, valid := range map[string]bool{
+		"TARGETS=/a/,s3://b/p EVERY=1h S3_ENDPOINT=http://h:9000/": true,
+
+		"TARGETS=relative": false, "TARGETS=s3://me:secret@b": false, "TARGETS=s3://b/../c": false, "TARGETS=s3://b/p?key=secret": false,
+		"S3_ENDPOINT=https://me:secret@h": false, "EVERY=1h": false, "TARGETS=/a EVERY=1s": false,
+		"TARGETS=/a MAX_AGE=1h": false, "TARGETS=/a EVERY=1h MAX_AGE=1h": false,
+	} {
+		environ := []string{"STARLING_NAME=n"}
+		for s := range strings.FieldsSeq(settings) {
+			environ = append(environ, "STARLING_BACKUP_"+s)
+		}
+		if _, err := Load(nil, environ); (err == nil) != valid {
+			t.Errorf("%s: got %v", settings, err)
+		}
+	}
+}

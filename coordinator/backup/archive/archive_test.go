@@ -1,0 +1,382 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"iter"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/store/bucket"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+var update = flag.Bool("update", false, "write testdata/v1 anew, which is a change of the format")
+
+var (
+	oldKey, newKey = strings.Repeat("01", 32), strings.Repeat("02", 32)
+	epoch          = time.Date(2027, 1, 4, 0, 0, 0, 0, time.UTC)
+)
+
+// memory is storage that calls pause before each operation.
+type memory struct {
+	files map[string][]byte
+	pause func()
+}
+
+func (m memory) put(_ context.Context, name string, content []byte) error {
+	m.pause()
+	m.files[name] = content
+	return nil
+}
+
+func (m memory) get(_ context.Context, name string, limit int) ([]byte, error) {
+	m.pause()
+	if b, ok := m.files[name]; ok {
+		return bytes.Clone(b[:min(limit, len(b))]), nil
+	}
+	return nil, fs.ErrNotExist
+}
+
+func (m memory) list(_ context.Context, folder string) (map[string]int64, error) {
+	m.pause()
+	sizes := map[string]int64{}
+	for name, b := range m.files {
+		if name, ok := strings.CutPrefix(name, folder+"/"); ok {
+			sizes[name] = int64(len(b))
+		}
+	}
+	return sizes, nil
+}
+
+func (m memory) remove(_ context.Context, name string) error {
+	m.pause()
+	delete(m.files, name)
+	return nil
+}
+
+func (memory) close() {}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func fileWith(t *testing.T, text string) string {
+	name := filepath.Join(t.TempDir(), "secret")
+	must(t, os.WriteFile(name, []byte(text), 0o600))
+	return name
+}
+
+func open(t *testing.T, dir, keys string) *Archive {
+	a, err := Open(Config{Targets: []string{dir}, KeyFile: fileWith(t, keys)}, dir)
+	must(t, err)
+	t.Cleanup(a.Close)
+	return a
+}
+
+func inMemory(t *testing.T, files map[string][]byte, keys string) *Archive {
+	a := open(t, t.TempDir(), keys)
+	a.storage.close()
+	a.storage = memory{files, func() {}}
+	return a
+}
+
+// backUp makes the n-th backup: all that it can inherit, and the key "secret-n".
+func backUp(a *Archive, n int) error {
+	ctx, began := context.Background(), client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
+	m := Manifest{Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
+		Registry: bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: bucket.LWW}}}}
+	base, err := a.Begin(ctx, m.Backup, func(string) bool { return true })
+	if err != nil {
+		return err
+	}
+	var b Builder
+	dot := version.Dot{Actor: 1, Seq: 1}
+	for _, key := range []string{"struck", fmt.Sprint("secret-", n)} {
+		b.Add(object.Ref{Bucket: "b", Key: key}, object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}})
+	}
+	p, err := a.WritePart(ctx, m.ID, &b)
+	p.Strike(0)
+	m.Partitions, m.StoredBytes = append(base, []Part{p}), 1
+	return errors.Join(err, a.Checkpoint(ctx, m), a.Finish(ctx, m))
+}
+
+// contents reads all finished backups, the latest first.
+func contents(a *Archive) (text string, err error) {
+	ctx := context.Background()
+	all, err := a.List(ctx)
+	for _, b := range all {
+		if b.State == client.BackupUnfinished {
+			continue
+		}
+		m, err := a.Manifest(ctx, b.ID, client.BackupComplete)
+		if err != nil {
+			return "", err
+		}
+		text += m.Registry.Find("b").Properties.Mode.String()
+		for _, p := range m.Parts() {
+			entries, err := a.Objects(ctx, p)
+			if err != nil {
+				return "", err
+			}
+			for _, e := range entries {
+				text += fmt.Sprintf(" %s=%s", e.Ref.Key, e.Object.Siblings[0].Value)
+			}
+		}
+		text += ";"
+	}
+	return text, err
+}
+
+// prune removes the backups that are doomed, and all garbage.
+func prune(a *Archive, doomed func(client.Backup) bool) {
+	ctx := context.Background()
+	all, _ := a.List(ctx)
+	for _, b := range all {
+		if doomed(b) {
+			_ = a.Remove(ctx, b)
+		}
+	}
+	g, _ := a.FindGarbage(ctx)
+	for _, file := range g.Files {
+		_ = a.Discard(ctx, file)
+	}
+}
+
+func TestFormat(t *testing.T) {
+	const dir = "testdata/v1"
+	if *update {
+		must(t, errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)))
+		must(t, errors.Join(backUp(open(t, dir, "none"), 1), backUp(open(t, dir, oldKey), 2)))
+	}
+	if got, err := contents(open(t, dir, oldKey+"\nnone")); got != "lww secret-2=v;lww secret-1=v;" {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestEveryFlippedByteIsNamed(t *testing.T) {
+	for _, keys := range []string{"none", oldKey} {
+		files := map[string][]byte{}
+		a := inMemory(t, files, keys)
+		must(t, backUp(a, 1))
+		for name, good := range maps.Clone(files) {
+			if strings.HasSuffix(name, parts.suffix) && bytes.Contains(good, []byte("secret")) != (keys == "none") {
+				t.Errorf("key %s: %s has %q", keys, name, good)
+			}
+			damage := [][]byte{{}, good[:len(good)-1], append(slices.Clip(good), 0)}
+			for i := range good {
+				bad := bytes.Clone(good)
+				bad[i] ^= 1 << (i % 8)
+				damage = append(damage, bad)
+			}
+			for i, bad := range damage {
+				files[name] = bad
+				if _, err := contents(a); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), name) {
+					t.Fatalf("damage %d of %s: got %v", i, name, err)
+				}
+			}
+			files[name] = good
+		}
+	}
+}
+
+func TestKeys(t *testing.T) {
+	files := map[string][]byte{}
+	for i, keys := range []string{"none", oldKey + "\nnone", newKey + "\n" + oldKey, newKey} {
+		must(t, backUp(inMemory(t, files, keys), i))
+	}
+	a := inMemory(t, files, newKey+"\n"+oldKey+"\nnone\n")
+	if got, err := contents(a); got != "lww secret-2=v secret-3=v;lww secret-2=v;lww secret-1=v;lww secret-0=v;" {
+		t.Errorf("want parts inherited under the same key alone: %q, %v", got, err)
+	}
+	for _, keys := range []string{"none", newKey + " none", newKey + " " + oldKey} {
+		if _, err := inMemory(t, files, keys).FindGarbage(t.Context()); !errors.Is(err, ErrUnreadable) {
+			t.Errorf("with %q: got %v", keys, err)
+		}
+	}
+	moved := a.seal(nil, "here", head, []byte("content"))
+	moved = moved[:len(moved)-32]
+	if _, err := a.unseal(append(moved, checksum("there"+head, moved)...), "there", head); !errors.Is(err, ErrDamaged) {
+		t.Errorf("a file under another name, with a checksum to match: got %v", err)
+	}
+}
+
+func TestErrorsQuoteNoSecret(t *testing.T) {
+	bad := fileWith(t, "[default]\nhunter2\n")
+	for target, c := range map[string]Config{"s3://b/1": {KeyFile: bad}, "s3://b/2": {S3CredentialsFile: bad}, "s3://me:hunter2@b": {}} {
+		c.Targets, c.S3Endpoint = []string{"s3://b"}, "http://127.0.0.1:1"
+		if _, err := Open(c, target); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
+func TestTargetsAreConfined(t *testing.T) {
+	dir, outside := t.TempDir(), t.TempDir()
+	c := Config{Targets: []string{dir, "s3://b/p"}}
+	for _, target := range []string{"", "/", dir + "x", dir + "/..", dir + "/a/../../x", dir + "//etc", "s3://b", "s3://b/px", "s3://b/p/../q"} {
+		if _, err := Open(c, target); !errors.Is(err, ErrNotAllowed) {
+			t.Errorf("%q: got %v", target, err)
+		}
+	}
+	must(t, os.Symlink(outside, filepath.Join(dir, "link")))
+	for below, works := range map[string]bool{"/a/b/": true, "/link": false} {
+		a, err := Open(c, dir+below)
+		must(t, err)
+		if err := backUp(a, 1); (err == nil) != works {
+			t.Errorf("%s: got %v", below, err)
+		}
+		a.Close()
+	}
+}
+
+// make bench-backup-faults uses a real server. This one fails in the ways that matter.
+func TestS3Errors(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Last-Modified", epoch.Format(http.TimeFormat))
+		if r.URL.Path == "/bucket/p/cut" {
+			w.Header().Set("Content-Length", "10")
+			return
+		}
+		w.WriteHeader(map[string]int{"gone": 404, "denied": 403, "busy": 503}[filepath.Base(r.URL.Path)])
+	}))
+	defer server.Close()
+	a, err := Open(Config{Targets: []string{"s3://bucket"}, S3Endpoint: server.URL, S3Region: "r",
+		S3CredentialsFile: fileWith(t, "[default]\naws_access_key_id=a\naws_secret_access_key=b\n")}, "s3://bucket/p")
+	must(t, err)
+	defer a.Close()
+	for name, want := range map[string]error{"gone": ErrMissing, "denied": nil, "busy": ErrUnavailable, "cut": ErrUnavailable} {
+		_, err := a.get(t.Context(), name, whole)
+		if err == nil || BadFile(err) != (want == ErrMissing) || errors.Is(err, ErrUnavailable) != (want == ErrUnavailable) {
+			t.Errorf("%s: got %v, want %v", name, err, want)
+		}
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := a.storage.list(ended, "backups"); err == nil {
+		t.Error("a listing that was cut short passes for whole")
+	}
+}
+
+func TestRetention(t *testing.T) {
+	var all []client.Backup
+	for i, id := range "FraxbpcOd" { // an hour apart, the first in the future
+		at := client.Time{Time: epoch.Add(time.Duration(1-i) * time.Hour)}
+		b := client.Backup{ID: string(id), State: client.BackupComplete, Cluster: "c", Began: at, Updated: at, Scheduled: id == 'b' || id == 'd'}
+		switch id {
+		case 'r', 'x':
+			b.State = client.BackupUnfinished
+		case 'p':
+			b.Only = []string{"bucket"}
+		case 'O':
+			b.Cluster = "other"
+		}
+		all = append(all, b)
+	}
+	for r, want := range map[Retention]string{
+		{}: "x", {Keep: 1}: "xbcd", {Keep: 3}: "xd", {For: time.Minute}: "xbcd", {Keep: 1, For: 4 * time.Hour}: "xcd", {Keep: 1, Scheduled: true}: "xd",
+	} {
+		got := ""
+		r.Cluster = "c"
+		for _, b := range r.Expired(all, epoch) {
+			got += b.ID
+		}
+		if got != want {
+			t.Errorf("%+v: got %s, want %s", r, got, want)
+		}
+	}
+}
+
+// Two runs and two prunes take turns at random. One prune removes the
+// backup that the runs build on, and in some rounds gives a run up although it lives.
+func TestPruneBesideRuns(t *testing.T) {
+	start := map[string][]byte{}
+	a := inMemory(t, start, "none")
+	must(t, backUp(a, 0))
+	for seed := range uint64(300) {
+		files, rng := maps.Clone(start), rand.New(rand.NewPCG(seed, 0))
+		var steps []func() (struct{}, bool)
+		var current func(struct{}) bool
+		a.storage = memory{files, func() {
+			if yield := current; yield != nil {
+				yield(struct{}{})
+				current = yield
+			}
+		}}
+		for _, act := range []func(){
+			func() { _ = backUp(a, 1) },
+			func() { _ = backUp(a, 2) },
+			func() { prune(a, func(client.Backup) bool { return false }) },
+			func() { prune(a, func(b client.Backup) bool { return b.Began.Second() <= int(seed%2) }) },
+		} {
+			step, _ := iter.Pull(func(yield func(struct{}) bool) { current = yield; act() })
+			steps = append(steps, step)
+		}
+		for len(steps) > 0 {
+			i := rng.IntN(len(steps))
+			for range 1 + rng.IntN(12) {
+				if _, more := steps[i](); !more {
+					steps = slices.Delete(steps, i, i+1)
+					break
+				}
+			}
+		}
+		current = nil
+		if _, err := contents(a); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		prune(a, func(client.Backup) bool { return true })
+		for name := range files {
+			if !strings.HasSuffix(name, abandoned.suffix) {
+				t.Fatalf("seed %d: %s is left when all is pruned", seed, name)
+			}
+		}
+	}
+}
+
+// Chance rarely finds this: between two steps of a prune a run begins, and its base is removed.
+func TestBaseRemovedDuringPrune(t *testing.T) {
+	for step := 1; step <= 4; step++ {
+		files, left := map[string][]byte{}, step
+		pruner, other := inMemory(t, files, "none"), inMemory(t, files, "none")
+		must(t, backUp(other, 0))
+		pruner.storage = memory{files, func() {
+			if left--; left == 0 {
+				_, err := other.Begin(t.Context(), client.Backup{ID: NewID(epoch), Cluster: "c"}, func(string) bool { return true })
+				must(t, err)
+				prune(other, func(b client.Backup) bool { return b.State == client.BackupComplete })
+			}
+		}}
+		if g, err := pruner.FindGarbage(t.Context()); err != nil || len(g.Files) > 0 {
+			t.Errorf("before step %d: %v would go, %v", step, g.Files, err)
+		}
+	}
+}
+
+func FuzzIndex(f *testing.F) {
+	var b Builder
+	b.Add(object.Ref{Bucket: "b", Key: "k"}, object.Object{})
+	f.Add(b.index())
+	f.Fuzz(func(t *testing.T, index []byte) {
+		if items, _ := decodeIndex(index); len(items) > len(index)/8 {
+			t.Errorf("%d items in %d bytes", len(items), len(index))
+		}
+	})
+}

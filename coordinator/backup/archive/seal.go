@@ -1,0 +1,152 @@
+package archive
+
+import (
+	"bytes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/chacha20poly1305"
+)
+
+// A file is two sections, a head and a body, so that the head can be read alone. A section is
+//
+//	length   4 bytes, big end first: that of the whole section
+//	format   1 byte
+//	key ID   8 bytes; zero if the payload is not encrypted
+//	payload  zstd; with a key, a nonce and that encrypted with XChaCha20-Poly1305
+//	sum      SHA-256 of the label and all of the above
+//
+// The label is the name of the file and of the section. It is also the cipher's additional
+// data. The sum tells damage from a wrong key.
+const (
+	format      = 1
+	lengthBytes = 4
+	keyIDBytes  = 8
+	headerBytes = lengthBytes + 1 + keyIDBytes
+	nonceBytes  = chacha20poly1305.NonceSizeX
+
+	head, body = "#head", "#body"
+)
+
+// key encrypts sections. The zero key leaves them as they are.
+type key struct {
+	id   [keyIDBytes]byte
+	aead cipher.AEAD
+}
+
+// String is the key's ID, empty for the zero key.
+func (k key) String() string {
+	if k.aead == nil {
+		return ""
+	}
+	return hex.EncodeToString(k.id[:])
+}
+
+// loadKeys reads a key file. The first key encrypts, and all decrypt.
+func loadKeys(file string) ([]key, error) {
+	if file == "" {
+		return []key{{}}, nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	malformed := fmt.Errorf("%s must have a key of 64 hexadecimal digits on each line: make one with openssl rand -hex 32", file)
+	var keys []key
+	for word := range strings.FieldsSeq(string(text)) {
+		if word == "none" {
+			keys = append(keys, key{})
+			continue
+		}
+		secret, err := hex.DecodeString(word)
+		if err != nil || len(secret) != chacha20poly1305.KeySize {
+			return nil, malformed
+		}
+		derived, err := hkdf.Key(sha256.New, secret, nil, "starling backup 1", keyIDBytes+chacha20poly1305.KeySize)
+		if err != nil {
+			return nil, err
+		}
+		aead, err := chacha20poly1305.NewX(derived[keyIDBytes:])
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key{[keyIDBytes]byte(derived), aead})
+	}
+	if len(keys) == 0 {
+		return nil, malformed
+	}
+	return keys, nil
+}
+
+// seal appends a section of the named file.
+func (a *Archive) seal(dst []byte, name, section string, content []byte) []byte {
+	k, start := a.keys[0], len(dst)
+	dst = slices.Grow(dst, headerBytes+nonceBytes+a.encoder.MaxEncodedSize(len(content))+chacha20poly1305.Overhead+sha256.Size)
+	dst = append(append(dst, 0, 0, 0, 0, format), k.id[:]...)
+	if k.aead == nil {
+		dst = a.encoder.EncodeAll(content, dst)
+	} else {
+		nonce := make([]byte, nonceBytes)
+		_, _ = rand.Read(nonce) // it never fails
+		dst = append(dst, nonce...)
+		dst = k.aead.Seal(dst, nonce, a.encoder.EncodeAll(content, dst)[len(dst):], []byte(name+section))
+	}
+	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start+sha256.Size))
+	return append(dst, checksum(name+section, dst[start:])...)
+}
+
+func checksum(label string, b []byte) []byte {
+	h := sha256.New()
+	h.Write([]byte(label))
+	h.Write(b)
+	return h.Sum(nil)
+}
+
+// cut splits b behind its first section. ok is false if it does not have all of that.
+func cut(b []byte) (section, rest []byte, ok bool) {
+	if len(b) < lengthBytes || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)) {
+		return nil, nil, false
+	}
+	n := binary.BigEndian.Uint32(b)
+	return b[:n], b[n:], true
+}
+
+// unseal is the inverse of seal. It overwrites b.
+func (a *Archive) unseal(b []byte, name, section string) (content []byte, err error) {
+	end := len(b) - sha256.Size
+	if end < headerBytes || !bytes.Equal(b[end:], checksum(name+section, b[:end])) {
+		return nil, damaged(name, "its checksum does not match")
+	}
+	if b[lengthBytes] != format {
+		return nil, fmt.Errorf("%s %w: it has format %d, of a later release", name, ErrUnreadable, b[lengthBytes])
+	}
+	id, payload := [keyIDBytes]byte(b[lengthBytes+1:]), b[headerBytes:end]
+	switch i := slices.IndexFunc(a.keys, func(k key) bool { return k.id == id }); {
+	case i < 0 && id == key{}.id:
+		return nil, fmt.Errorf("%s %w: it is not encrypted; to trust it, add the line none to backup_key_file", name, ErrUnreadable)
+	case i < 0:
+		return nil, fmt.Errorf("%s %w: backup_key_file does not have its key, %x", name, ErrUnreadable, id)
+	case a.keys[i].aead != nil:
+		if len(payload) < nonceBytes {
+			return nil, damaged(name, "it was tampered with")
+		}
+		nonce, sealed := payload[:nonceBytes], payload[nonceBytes:]
+		if payload, err = a.keys[i].aead.Open(sealed[:0], nonce, sealed, []byte(name+section)); err != nil {
+			return nil, damaged(name, "it was tampered with")
+		}
+	}
+	if content, err = a.decoder.DecodeAll(payload, nil); err != nil {
+		return nil, damaged(name, err)
+	}
+	return content, nil
+}
+
+func damaged(name string, why any) error { return fmt.Errorf("%s %w: %v", name, ErrDamaged, why) }

@@ -1,0 +1,75 @@
+package backup
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"starling/coordinator/pace"
+)
+
+// make bench-backup shows what these leave to clients.
+const (
+	// busyShare is the part of its rate that a job keeps while there are requests of clients,
+	// and leastShare that at the highest pressure.
+	busyShare, leastShare = 0.2, 0.05
+	// keyCost is what a key counts for besides its bytes.
+	keyCost = 256
+	// indexCost is what a byte of leaves and index counts for: their rows are small.
+	indexCost = 4
+)
+
+// pacer limits the bytes per second of all jobs of a node.
+type pacer struct {
+	most     int64
+	pressure func() float64 // this node's
+
+	mu     sync.Mutex // guards what follows
+	bucket pace.Bucket
+	peak   float64 // the highest pressure that a member has reported lately
+	peakAt time.Time
+}
+
+// peakFor is how long a member's pressure counts.
+const peakFor = 2 * time.Second
+
+// heard takes note of a member's pressure.
+func (p *pacer) heard(pressure float64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if pressure >= p.peak || time.Since(p.peakAt) > peakFor {
+		p.peak, p.peakAt = pressure, time.Now()
+	}
+}
+
+// pay waits until the rate allows so many more bytes.
+func (p *pacer) pay(ctx context.Context, bytes int) error {
+	for wait := p.take(bytes); wait > 0; wait = p.take(bytes) {
+		if err := sleep(ctx, min(wait, pace.MaxRest)); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (p *pacer) take(bytes int) time.Duration {
+	pressure, rate := p.pressure(), float64(p.most)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.peakAt) <= peakFor {
+		pressure = max(pressure, p.peak)
+	}
+	if f := pace.Yielding(pressure); pressure > 0 {
+		rate *= max(busyShare*f*f, leastShare)
+	}
+	return p.bucket.Take(time.Now(), int64(bytes), rate)
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
