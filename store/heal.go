@@ -65,7 +65,7 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 		return err
 	}
 	for _, g := range n.gaps {
-		if err := s.cut(ctx, g, partitions, hints); err != nil {
+		if err := s.cut(ctx, g, n, hints); err != nil {
 			return wrap("replacing a damaged table", err)
 		}
 	}
@@ -160,7 +160,7 @@ func (s *Store) checkEdge(path string, g gap, before, behind bool) error {
 
 // cut replaces all that tables have in a gap by the rows of it that are to stay, in
 // one step. Nothing may be written meanwhile.
-func (s *Store) cut(ctx context.Context, g gap, dropped []uint32, hints []keyValue) error {
+func (s *Store) cut(ctx context.Context, g gap, n loss, hints []keyValue) error {
 	span := pebble.KeyRange{Start: g.start, End: g.end}
 	path := s.opts.FS.PathJoin(s.opts.Dir, "kept-rows")
 	f, err := s.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
@@ -169,7 +169,7 @@ func (s *Store) cut(ctx context.Context, g gap, dropped []uint32, hints []keyVal
 	}
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.newTables)
 	kept := 0
-	rows, err := s.keptRows(g, dropped, hints)
+	rows, err := s.keptRows(g, n, hints)
 	for _, row := range rows {
 		if bytes.Compare(row.key, g.start) >= 0 && bytes.Compare(row.key, g.end) < 0 {
 			kept++
@@ -189,9 +189,9 @@ func (s *Store) cut(ctx context.Context, g gap, dropped []uint32, hints []keyVal
 // keptRows gives the rows that stay where a gap is cut though partitions were
 // dropped, and some beside it, in order: counts are made anew, hints are those that
 // could be read, and of the rest the store has a copy in memory.
-func (s *Store) keptRows(g gap, dropped []uint32, hints []keyValue) (rows []keyValue, err error) {
+func (s *Store) keptRows(g gap, n loss, hints []keyValue) (rows []keyValue, err error) {
 	if g.start[0] == kindCounts {
-		if rows, err = s.countRows(dropped); err != nil {
+		if rows, err = s.countRows(n); err != nil {
 			return nil, err
 		}
 	}
@@ -199,8 +199,8 @@ func (s *Store) keptRows(g gap, dropped []uint32, hints []keyValue) (rows []keyV
 }
 
 // countRows makes the counts of all partitions anew, but for those that were
-// dropped: only candidates count.
-func (s *Store) countRows(dropped []uint32) (rows []keyValue, err error) {
+// dropped: only candidates count. Those that were kept have none in a gap; see lostRows.
+func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
 	count := func(first, behind uint32) error {
 		start, end := appendPrefix(nil, kindCandidate, first), appendPrefix(nil, kindCandidate, behind)
@@ -214,7 +214,11 @@ func (s *Store) countRows(dropped []uint32) (rows []keyValue, err error) {
 		})
 	}
 	first := uint32(0)
-	for _, p := range append(slices.Clip(dropped), MaxPartitions) {
+	for p := range uint32(MaxPartitions + 1) {
+		_, dropped := slices.BinarySearch(n.partitions, p)
+		if p < MaxPartitions && !dropped && !slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kindCandidate, p) }) {
+			continue
+		}
 		if first < p {
 			if err := count(first, p); err != nil {
 				return nil, err

@@ -78,6 +78,31 @@ func TestHeal(t *testing.T) {
 	}
 }
 
+// In a small table one block holds both the counts and the rows that they are made anew from.
+func TestHealASmallTable(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s := mustOpen(t, healOptions(fs))
+	defer mustClose(t, s)
+	ref := testRef(1, "k")
+	mustMerge(t, s, ref, foreign(1, 1, "v"))
+	mustDelete(t, s, ref, 1)
+	// A large hint ends the first block, so that the leaves behind it can be read.
+	mustMergeHint(t, s, hintName{testTarget(1), ref}, foreign(9, 1, string(noise(1, 2<<10))))
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
+	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
+	_, err := s.Tombstones()
+	wantError(t, err, ErrCorrupt)
+	eventually(t, "the damage is looked into", func() bool { return len(s.Damaged()) > 0 })
+	if err := s.DropDamaged([]uint32{1}); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := s.Tombstones(); n != 0 || err != nil {
+		t.Errorf("%d tombstones, %v", n, err)
+	}
+}
+
 func testHeal(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
 	tables := filesWith(t, fs, ".sst")
 	for range 1 + rng.IntN(3) {

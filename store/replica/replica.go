@@ -304,11 +304,12 @@ func (r *Replica) DropPartition(partition uint32, stamp uint64) error {
 func (r *Replica) DropDamaged(partitions []uint32) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
+	v := r.View()
+	if v == nil {
+		return ErrNoView
+	}
 	for _, p := range partitions {
-		pl, err := r.Placement(p)
-		if err != nil {
-			return err
-		}
+		pl, _ := v.At(p) // nobody votes in one that the ring does not have
 		if slices.Contains(pl.Owners, r.self) || slices.Contains(pl.Outgoing, r.self) {
 			return StaleRing(p)
 		}

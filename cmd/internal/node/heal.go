@@ -92,15 +92,18 @@ func (n *Node) heal(ctx context.Context, group []uint32) error {
 	if v == nil {
 		return errors.New("the node has no ring yet")
 	}
-	partitions := make([]int, len(group))
-	for i, p := range group {
-		partitions[i] = int(p)
+	var partitions []int
+	for _, p := range group {
+		if _, exists := v.At(p); !exists { // a store that cannot read which partitions it has names all there could be
+			break
+		}
+		partitions = append(partitions, int(p))
 		if len(n.otherOwners(v, int(p))) == 0 {
 			return fmt.Errorf("partition %d: %w", p, errLastCopy)
 		}
 	}
-	if len(group) > 0 {
-		n.log.Warn("healing damaged partitions: this node has no vote in them until they are filled again", "partitions", len(group), "first", group[0])
+	if len(partitions) > 0 {
+		n.log.Warn("healing damaged partitions: this node has no vote in them until they are filled again", "partitions", len(partitions), "first", group[0])
 		if err := n.unsettle(partitions...); err != nil {
 			return err
 		}

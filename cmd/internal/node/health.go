@@ -62,7 +62,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 
 	st := n.store.Stats()
 	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full
-	s.Damaged, s.Hints, s.HintBytes = st.Damaged, st.Hints, st.HintBytes
+	s.Damaged, s.Hints, s.HintBytes = min(st.Damaged, n.partitions()), st.Hints, st.HintBytes
 	for _, t := range n.store.HintTotals() {
 		if limit := n.cfg.HintsMaxTargetBytes; float64(t.Bytes)*float64(s.HintLimitBytes) > float64(s.HintBytes)*float64(limit) {
 			s.HintBytes, s.HintLimitBytes = t.Bytes, limit
