@@ -20,6 +20,10 @@ const (
 	logStep = 1 << 20
 	// logBufferBytes is the most that is kept back of a log file between two syncs.
 	logBufferBytes = 32 << 10
+	// zeroStep is how far a growing log file is filled with zeros at a time, and smallSync the
+	// most bytes between two syncs at which that is done, since it writes all bytes twice.
+	zeroStep  = 256 << 10
+	smallSync = 64 << 10
 	// tableBufferBytes is how much of a table is written at a time.
 	tableBufferBytes = 128 << 10
 	// fullTries is how often a write that the engine cannot do without is tried on a full
@@ -253,6 +257,7 @@ type guardedLog struct {
 	vfs.File
 	fs            *guardedFS
 	written, laid int64 // bytes
+	synced, size  int64 // bytes; the file may be larger than size
 }
 
 // Preallocate implements vfs.File. It leaves that to Write.
@@ -278,9 +283,29 @@ func (f *guardedLog) Sync() error {
 
 // SyncData implements vfs.File.
 func (f *guardedLog) SyncData() error {
+	f.zeroAhead()
 	err := f.File.SyncData()
 	f.fs.fail("syncing", err)
 	return err
+}
+
+var zeros [zeroStep]byte
+
+// zeroAhead appends zeros to a busy log that has reached the end of its file. A sync that
+// extends a file must also write its inode, preallocated or not, and so takes twice as long as
+// one that overwrites. To the engine the zeros are like the stale end of a reused log.
+func (f *guardedLog) zeroAhead() {
+	unsynced := f.written - f.synced
+	f.synced = f.written
+	if f.written < max(f.size, zeroStep) || unsynced > smallSync {
+		return
+	}
+	if info, err := f.Stat(); err == nil && info.Size() > f.written {
+		f.size = info.Size() // it is a reused one
+		return
+	}
+	_, _ = f.WriteAt(zeros[:], f.written) // the log is sound without them
+	f.size = f.written + zeroStep
 }
 
 // SyncTo implements vfs.File.

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -97,5 +98,48 @@ func TestFullDiskIsNotSlow(t *testing.T) {
 				t.Errorf("hangs=%v: the disk was reported slow %d times", hangs, n)
 			}
 		})
+	}
+}
+
+func TestWhichLogsAreZeroedAhead(t *testing.T) {
+	for name, tt := range map[string]struct{ reused, syncs, each, want int }{
+		"short":        {syncs: 7, each: zeroStep / 8, want: zeroStep / 8 * 7},
+		"busy":         {syncs: 17, each: zeroStep / 8, want: 3 * zeroStep},
+		"large writes": {syncs: 4, each: 2 * smallSync, want: 8 * smallSync},
+		"reused":       {reused: zeroStep + 1, syncs: 8, each: zeroStep / 8, want: zeroStep + 1},
+	} {
+		f, err := vfs.NewMem().Create("1.log", vfs.WriteCategoryUnspecified)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = f.WriteAt(make([]byte, tt.reused), 0)
+		log := guardedLog{File: f}
+		for range tt.syncs {
+			_, writeErr := log.Write(make([]byte, tt.each))
+			err = errors.Join(err, writeErr, log.SyncData())
+		}
+		info, statErr := f.Stat()
+		if err := errors.Join(err, statErr); err != nil {
+			t.Fatal(err)
+		}
+		if info.Size() != int64(tt.want) {
+			t.Errorf("%s: the file has %d bytes, want %d", name, info.Size(), tt.want)
+		}
+	}
+}
+
+// The zeros cost no write after a crash, and do not pass for damage, in the last log or in a closed one.
+func TestZeroedLogsSurviveACrash(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s := openFor(t, small(fs))
+	value := strings.Repeat("v", zeroStep/8)
+	for n := 1; n <= 36; n++ {
+		if mustPut(t, s, testRef(1, key(n)), nil, value); n%18 > 0 {
+			continue
+		}
+		after := openFor(t, small(crash(fs, 50, 1)))
+		for i := 1; i <= n; i++ {
+			wantValues(t, mustGet(t, after, testRef(1, key(i))), value)
+		}
 	}
 }
