@@ -57,7 +57,7 @@ func BenchmarkHandler(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	token := version.Seal(m.Settings.Secret[:], "carts", "user/42", vector)
+	token := version.NewSealer(m.Settings.Secret[:]).Seal("carts", "user/42", vector)
 	value := make([]byte, 1024)
 	for _, bm := range []struct {
 		name, method, query string

@@ -481,37 +481,3 @@ func (s *Server) oversized(q *keyRequest, sib *object.Sibling) *problem {
 	}
 	return nil
 }
-
-// openToken opens a token about a key of the request's bucket. One that is about
-// an incarnation that is gone is a context of nothing: what it has seen is not
-// there to be superseded, and everything there is newer.
-func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
-	stored := q.bucket
-	if incarnation, sealed, later := strings.Cut(token, incarnationMark); later {
-		stored, token = q.bucket+incarnationMark+incarnation, sealed
-	}
-	c, err := version.Open(q.cluster.Settings.Secret[:], stored, key, token)
-	if err != nil || stored != q.stored {
-		return nil, err
-	}
-	return c, nil
-}
-
-// incarnationMark stands between a bucket's name and its incarnation where objects
-// are stored, and between the incarnation and the rest in a token.
-const incarnationMark = "~"
-
-// sealToken is the token of what a caller has seen of a key, by the stored name of
-// its bucket. It tells its incarnation, so that it is known when that is gone.
-func sealToken(secret []byte, stored, key string, c version.Vector) string {
-	token := version.Seal(secret, stored, key, c)
-	if _, incarnation, later := strings.Cut(stored, incarnationMark); later {
-		return incarnation + incarnationMark + token
-	}
-	return token
-}
-
-// sealToken is the token about a key of the request's bucket.
-func (q *keyRequest) sealToken(key string, c version.Vector) string {
-	return sealToken(q.cluster.Settings.Secret[:], q.stored, key, c)
-}

@@ -225,10 +225,10 @@ func TestKeysAreKeptByTheStoredName(t *testing.T) {
 	}
 	after := f.do("GET", "/v1/buckets/b/keys/k", "").want(200).wantBody("new").context()
 	secret := f.cluster.Map().Settings.Secret
-	if _, err := version.Open(secret[:], "b~1", "k", strings.TrimPrefix(after, "1~")); err != nil {
+	if _, err := version.NewSealer(secret[:]).Open("b~1", "k", strings.TrimPrefix(after, "1~")); err != nil {
 		t.Errorf("a context of the next incarnation: %v", err)
 	}
-	if _, err := version.Open(secret[:], "b", "k", strings.TrimPrefix(after, "1~")); err == nil {
+	if _, err := version.NewSealer(secret[:]).Open("b", "k", strings.TrimPrefix(after, "1~")); err == nil {
 		t.Error("a context of the next incarnation is one of the first")
 	}
 	other := f.do("GET", "/v1/buckets/b/keys/other", "").want(404).context()
@@ -324,7 +324,7 @@ func TestABatchOverADrop(t *testing.T) {
 	secret := f.cluster.Map().Settings.Secret
 	for i, stored := range []string{"b", "b~1"} {
 		key := []string{"first", "second"}[i]
-		if _, err := version.Open(secret[:], stored, key, strings.TrimPrefix(results[i]["context"].(string), "1~")); err != nil {
+		if _, err := version.NewSealer(secret[:]).Open(stored, key, strings.TrimPrefix(results[i]["context"].(string), "1~")); err != nil {
 			t.Errorf("the context of %s is not of %s: %v", key, stored, err)
 		}
 	}
@@ -360,7 +360,7 @@ func TestAListingOfADroppedBucket(t *testing.T) {
 		t.Fatalf("page %s", a.body)
 	}
 	secret := f.cluster.Map().Settings.Secret
-	if _, err := version.Open(secret[:], "b~2", page.Keys[0].Key, strings.TrimPrefix(page.Keys[0].Context, "2~")); err != nil {
+	if _, err := version.NewSealer(secret[:]).Open("b~2", page.Keys[0].Key, strings.TrimPrefix(page.Keys[0].Context, "2~")); err != nil {
 		t.Errorf("context: %v in %s", err, a.body)
 	}
 	if first, then := l.asked[0], l.asked[1]; first.Bucket != "b~1" || first.Consistency.R != 1 || then.Bucket != "b~2" || then.Consistency.R != 0 {

@@ -96,8 +96,8 @@ func TestRefusedRequests(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxValueBytes = limit })
 	secret := f.cluster.Map().Settings.Secret
 	other := version.Vector{{Actor: testActor, Seq: 3}}
-	good := version.Seal(secret[:], "b", "k", other)
-	forged := version.Seal(make([]byte, 32), "b", "k", other)
+	good := version.NewSealer(secret[:]).Seal("b", "k", other)
+	forged := version.NewSealer(make([]byte, 32)).Seal("b", "k", other)
 	key := "/v1/buckets/b/keys/k"
 	meta := func(n int, value string) (lines []string) {
 		for i := range n {

@@ -200,7 +200,7 @@ func TestListValues(t *testing.T) {
 	}
 	// The context is that of a read of the key.
 	m := f.cluster.Map()
-	c, err := version.Open(m.Settings.Secret[:], "b", "siblings", siblings.Context)
+	c, err := version.NewSealer(m.Settings.Secret[:]).Open("b", "siblings", siblings.Context)
 	if err != nil || !c.Covers(version.Dot{Actor: testActor, Seq: 2}) {
 		t.Errorf("context %v, %v", c, err)
 	}
@@ -380,7 +380,7 @@ func TestListOfABucketThatWasDropped(t *testing.T) {
 		t.Errorf("asked %+v", l.asked)
 	}
 	m := f.cluster.Map()
-	if _, err := version.Open(m.Settings.Secret[:], record.Stored(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~")); err != nil {
+	if _, err := version.NewSealer(m.Settings.Secret[:]).Open(record.Stored(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~")); err != nil {
 		t.Errorf("the context is not of the present incarnation: %v", err)
 	}
 }

@@ -35,7 +35,7 @@
 //  5. An encoding is canonical: equal values have equal bytes on every
 //     platform, and a decoder accepts no other bytes. The decoders never
 //     panic and allocate no more than their input can fill.
-//  6. [Open] gives back what [Seal] was given for the same secret, bucket and
+//  6. [Sealer.Open] gives back what [Sealer.Seal] was given for the same secret, bucket and
 //     key, and otherwise an error: a token cannot be forged, altered or
 //     carried over to another key by someone without the secret. It does not
 //     hide its content.

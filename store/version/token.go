@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash"
 	"strings"
 )
 
@@ -19,33 +20,42 @@ const (
 	maxRawBytes  = 1 + maxBodyBytes + macBytes
 )
 
-// MaxTokenBytes is the length of the longest token that [Seal] makes and
-// [Open] reads. A token about three replicas has about 70 bytes.
+// MaxTokenBytes is the length of the longest token that [Sealer.Seal] makes and
+// [Sealer.Open] reads. A token about three replicas has about 70 bytes.
 const MaxTokenBytes = (maxRawBytes*8 + 5) / 6
 
-// ErrToken is wrapped by every error of [Open].
+// ErrToken is wrapped by every error of [Sealer.Open].
 var ErrToken = errors.New("version: bad context token")
 
 // tokenEncoding refuses loose bits at the end, so that a context has one token.
 var tokenEncoding = base64.RawURLEncoding.Strict()
 
+// Sealer makes and reads tokens under the secret that all members of a cluster share. It is
+// not safe for concurrent use, but worth reusing: making one costs more than sealing a token.
+type Sealer struct {
+	hmac hash.Hash
+	buf  []byte
+}
+
+// NewSealer returns a Sealer for a secret.
+func NewSealer(secret []byte) *Sealer { return &Sealer{hmac: hmac.New(sha256.New, secret)} }
+
 // Seal makes the opaque token of what a client has seen of one key: base64url,
-// without padding, of a version byte, the encoding of seen and a MAC under the
-// secret that all members of a cluster share. A vector of more than [MaxEntries]
-// dots is sealed as one that has seen less.
-func Seal(secret []byte, bucket, key string, seen Vector) string {
+// without padding, of a version byte, the encoding of seen and a MAC. A vector of
+// more than [MaxEntries] dots is sealed as one that has seen less.
+func (s *Sealer) Seal(bucket, key string, seen Vector) string {
 	seen = seen.narrowed()
 	raw := make([]byte, 0, 1+SizeVector(seen)+macBytes)
 	raw = AppendVector(append(raw, tokenVersion), seen)
-	raw = append(raw, tokenMAC(secret, bucket, key, raw)...)
+	raw = append(raw, s.mac(bucket, key, raw)...)
 	return tokenEncoding.EncodeToString(raw)
 }
 
-// Open reads a token that [Seal] made with the same secret, bucket and key.
+// Open reads a token that [Sealer.Seal] made with the same secret, bucket and key.
 // The empty token has seen nothing. The errors wrap [ErrToken] and say
 // what is wrong and what to do; they hold nothing secret and nothing of the
 // token.
-func Open(secret []byte, bucket, key, token string) (Vector, error) {
+func (s *Sealer) Open(bucket, key, token string) (Vector, error) {
 	if token == "" {
 		return nil, nil
 	}
@@ -65,7 +75,7 @@ func Open(secret []byte, bucket, key, token string) (Vector, error) {
 			ErrToken, raw[0])
 	}
 	signed, mac := raw[:len(raw)-macBytes], raw[len(raw)-macBytes:]
-	if !hmac.Equal(mac, tokenMAC(secret, bucket, key, signed)) {
+	if !hmac.Equal(mac, s.mac(bucket, key, signed)) {
 		return nil, fmt.Errorf("%w: was not issued for this key; pass the token of the latest answer about this very key in this cluster",
 			ErrToken)
 	}
@@ -80,18 +90,15 @@ func malformed(reason string) error {
 	return fmt.Errorf("%w: malformed: %s; pass on a token exactly as it was received", ErrToken, reason)
 }
 
-// tokenMAC authenticates the version byte and body in signed for one key.
+// mac authenticates the version byte and body in signed for one key.
 // Bucket and key go in with their lengths: keys may hold any byte, and without
 // a length a token for the key "k" + x would also be one for the key "k" with
-// x in front of its body.
-func tokenMAC(secret []byte, bucket, key string, signed []byte) []byte {
-	m := hmac.New(sha256.New, secret)
-	var n [16]byte
-	binary.BigEndian.PutUint64(n[:8], uint64(len(bucket)))
-	binary.BigEndian.PutUint64(n[8:], uint64(len(key)))
-	m.Write(n[:])
-	m.Write([]byte(bucket))
-	m.Write([]byte(key))
-	m.Write(signed)
-	return m.Sum(nil)[:macBytes]
+// x in front of its body. The result is valid until the next call.
+func (s *Sealer) mac(bucket, key string, signed []byte) []byte {
+	s.buf = binary.BigEndian.AppendUint64(s.buf[:0], uint64(len(bucket)))
+	s.buf = binary.BigEndian.AppendUint64(s.buf, uint64(len(key)))
+	s.buf = append(append(append(s.buf, bucket...), key...), signed...)
+	s.hmac.Reset()
+	s.hmac.Write(s.buf)
+	return s.hmac.Sum(s.buf[:0])[:macBytes]
 }

@@ -12,10 +12,13 @@ import (
 
 var testSecret = []byte("0123456789abcdef0123456789abcdef")
 
+// sealer is shared, so that the tests also show that no call leaves anything behind in it.
+var sealer = NewSealer(testSecret)
+
 func TestGoldenTokens(t *testing.T) {
 	var lines []string
 	for _, g := range goldenVectors {
-		lines = append(lines, g.name+": "+Seal(testSecret, "photos", "a/b", g.v))
+		lines = append(lines, g.name+": "+sealer.Seal("photos", "a/b", g.v))
 	}
 	golden(t, "token.golden", lines)
 }
@@ -23,8 +26,8 @@ func TestGoldenTokens(t *testing.T) {
 func TestTokenRoundTrip(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		c := randomVector(r)
-		token := Seal(testSecret, "b", "k", c)
-		got, err := Open(testSecret, "b", "k", token)
+		token := sealer.Seal("b", "k", c)
+		got, err := sealer.Open("b", "k", token)
 		if err != nil || !got.Equal(c) {
 			t.Errorf("%v came back as %v, error %v", c, got, err)
 		}
@@ -32,12 +35,12 @@ func TestTokenRoundTrip(t *testing.T) {
 }
 
 func TestEmptyContextHasAToken(t *testing.T) {
-	token := Seal(testSecret, "b", "k", nil)
+	token := sealer.Seal("b", "k", nil)
 	if token == "" {
 		t.Fatal("the empty context was sealed as no token")
 	}
 	for _, in := range []string{token, ""} {
-		if c, err := Open(testSecret, "b", "k", in); err != nil || len(c) > 0 {
+		if c, err := sealer.Open("b", "k", in); err != nil || len(c) > 0 {
 			t.Errorf("%q opens as %v, error %v", in, c, err)
 		}
 	}
@@ -45,11 +48,11 @@ func TestEmptyContextHasAToken(t *testing.T) {
 
 func TestLongestTokenOpens(t *testing.T) {
 	c := bigVector(MaxEntries)
-	token := Seal(testSecret, "b", "k", c)
+	token := sealer.Seal("b", "k", c)
 	if len(token) != MaxTokenBytes {
 		t.Errorf("%d bytes, MaxTokenBytes is %d", len(token), MaxTokenBytes)
 	}
-	got, err := Open(testSecret, "b", "k", token)
+	got, err := sealer.Open("b", "k", token)
 	if err != nil || !got.Equal(c) {
 		t.Errorf("came back different, error %v", err)
 	}
@@ -64,8 +67,8 @@ func TestOversizedVectorSealsLess(t *testing.T) {
 	first := append(Vector{{1, 1}, {1, 2}}, bigVector(MaxEntries)...)
 	for name, c := range map[string]Vector{"actors": bigVector(MaxEntries + 5), "exceptions": exceptions, "from the first": first} {
 		checkVector(t, c)
-		token := Seal(testSecret, "b", "k", c)
-		got, err := Open(testSecret, "b", "k", token)
+		token := sealer.Seal("b", "k", c)
+		got, err := sealer.Open("b", "k", token)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -82,13 +85,13 @@ func TestOversizedVectorSealsLess(t *testing.T) {
 
 func TestOpenRefuses(t *testing.T) {
 	c := Vector{{1, 2}, {1, 3}, {2, 4}}
-	token := Seal(testSecret, "bucket", "key", c)
+	token := sealer.Seal("bucket", "key", c)
 	raw, err := tokenEncoding.DecodeString(token)
 	if err != nil {
 		t.Fatal(err)
 	}
 	sign := func(raw ...byte) string {
-		return tokenEncoding.EncodeToString(append(raw, tokenMAC(testSecret, "bucket", "key", raw)...))
+		return tokenEncoding.EncodeToString(append(raw, NewSealer(testSecret).mac("bucket", "key", raw)...))
 	}
 	tests := []struct {
 		name, bucket, key, token, reason string
@@ -96,7 +99,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"other key", "bucket", "kez", token, "not issued for this key"},
 		{"other bucket", "bucker", "key", token, "not issued for this key"},
 		{"shifted", "bucketk", "ey", token, "not issued for this key"},
-		{"other secret", "bucket", "key", Seal([]byte("other"), "bucket", "key", c), "not issued for this key"},
+		{"other secret", "bucket", "key", NewSealer([]byte("other")).Seal("bucket", "key", c), "not issued for this key"},
 		{"too long", "bucket", "key", strings.Repeat("A", MaxTokenBytes+1), "too long"},
 		{"not base64", "bucket", "key", "!" + token[1:], "malformed"},
 		{"padded", "bucket", "key", token + "==", "malformed"},
@@ -110,7 +113,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"signed excess", "bucket", "key", sign(tokenVersion, 0, 0), "malformed"},
 	}
 	for _, tt := range tests {
-		c, err := Open(testSecret, tt.bucket, tt.key, tt.token)
+		c, err := sealer.Open(tt.bucket, tt.key, tt.token)
 		if !errors.Is(err, ErrToken) || len(c) > 0 {
 			t.Errorf("%s: got %v, error %v", tt.name, c, err)
 			continue
@@ -119,14 +122,14 @@ func TestOpenRefuses(t *testing.T) {
 			t.Errorf("%s: error %q does not say %q", tt.name, err, tt.reason)
 		}
 	}
-	if _, err := Open(testSecret, "bucket", "key", sign(tokenVersion, 0)); err != nil {
+	if _, err := sealer.Open("bucket", "key", sign(tokenVersion, 0)); err != nil {
 		t.Errorf("the test signs wrongly: %v", err)
 	}
 }
 
 // Every single altered character is noticed.
 func TestAlteredTokenIsRefused(t *testing.T) {
-	token := Seal(testSecret, "b", "k", Vector{{1, 2}, {1, 3}, {2, 400}})
+	token := sealer.Seal("b", "k", Vector{{1, 2}, {1, 3}, {2, 400}})
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	for i := range token {
 		for _, ch := range alphabet {
@@ -134,7 +137,7 @@ func TestAlteredTokenIsRefused(t *testing.T) {
 			if altered == token {
 				continue
 			}
-			if c, err := Open(testSecret, "b", "k", altered); !errors.Is(err, ErrToken) {
+			if c, err := sealer.Open("b", "k", altered); !errors.Is(err, ErrToken) {
 				t.Fatalf("altered at %d to %c: opens as %v, error %v", i, ch, c, err)
 			}
 		}
@@ -146,9 +149,9 @@ func TestAlteredTokenIsRefused(t *testing.T) {
 func TestKeyCannotRunIntoBody(t *testing.T) {
 	body := AppendVector(nil, Vector{{1, 3}})
 	for cut := range len(body) {
-		mac := tokenMAC(testSecret, "b", "k", append([]byte{tokenVersion}, body...))
-		other := tokenMAC(testSecret, "b", "k"+string(body[:cut+1]), append([]byte{tokenVersion}, body[cut+1:]...))
-		plain := tokenMAC(testSecret, "b", "k"+string(rune(tokenVersion))+string(body[:cut]), body[cut:])
+		mac := NewSealer(testSecret).mac("b", "k", append([]byte{tokenVersion}, body...))
+		other := NewSealer(testSecret).mac("b", "k"+string(body[:cut+1]), append([]byte{tokenVersion}, body[cut+1:]...))
+		plain := NewSealer(testSecret).mac("b", "k"+string(rune(tokenVersion))+string(body[:cut]), body[cut:])
 		if bytes.Equal(mac, other) || bytes.Equal(mac, plain) {
 			t.Fatalf("two keys share a token at %d", cut)
 		}
@@ -156,9 +159,9 @@ func TestKeyCannotRunIntoBody(t *testing.T) {
 }
 
 func TestErrorsHoldNothingOfTheToken(t *testing.T) {
-	token := Seal(testSecret, "b", "k", Vector{{1, 3}})
+	token := sealer.Seal("b", "k", Vector{{1, 3}})
 	for _, in := range []string{token, token[:30], "?" + token} {
-		_, err := Open(testSecret, "b", "other", in)
+		_, err := sealer.Open("b", "other", in)
 		if err == nil {
 			t.Fatalf("%q opens", in)
 		}
@@ -170,14 +173,14 @@ func TestErrorsHoldNothingOfTheToken(t *testing.T) {
 
 func FuzzOpen(f *testing.F) {
 	for _, g := range goldenVectors {
-		token := Seal(testSecret, "b", "k", g.v)
+		token := sealer.Seal("b", "k", g.v)
 		f.Add(token, AppendVector([]byte{tokenVersion}, g.v))
 	}
 	f.Add("", []byte{tokenVersion, 0, 0})
 	f.Fuzz(func(t *testing.T, token string, raw []byte) {
-		signed := tokenEncoding.EncodeToString(append(slices.Clip(raw), tokenMAC(testSecret, "b", "k", raw)...))
+		signed := tokenEncoding.EncodeToString(append(slices.Clip(raw), NewSealer(testSecret).mac("b", "k", raw)...))
 		for _, in := range []string{token, signed} {
-			c, err := Open(testSecret, "b", "k", in)
+			c, err := sealer.Open("b", "k", in)
 			if err != nil {
 				if !errors.Is(err, ErrToken) {
 					t.Errorf("error %v", err)
@@ -185,7 +188,7 @@ func FuzzOpen(f *testing.F) {
 				continue
 			}
 			checkVector(t, c)
-			if in != "" && len(c) <= MaxEntries && Seal(testSecret, "b", "k", c) != in {
+			if in != "" && len(c) <= MaxEntries && sealer.Seal("b", "k", c) != in {
 				t.Errorf("%q opens and seals as another", in)
 			}
 		}
@@ -198,15 +201,15 @@ func BenchmarkSeal(b *testing.B) {
 	c := benchmarkVector()
 	b.ReportAllocs()
 	for b.Loop() {
-		Seal(testSecret, "bucket", "some/ordinary/key", c)
+		sealer.Seal("bucket", "some/ordinary/key", c)
 	}
 }
 
 func BenchmarkOpen(b *testing.B) {
-	token := Seal(testSecret, "bucket", "some/ordinary/key", benchmarkVector())
+	token := sealer.Seal("bucket", "some/ordinary/key", benchmarkVector())
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := Open(testSecret, "bucket", "some/ordinary/key", token); err != nil {
+		if _, err := sealer.Open("bucket", "some/ordinary/key", token); err != nil {
 			b.Fatal(err)
 		}
 	}
