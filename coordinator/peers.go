@@ -183,7 +183,7 @@ func (c *Coordinator) preferred(nodes []ring.NodeID, class health.Class) (order 
 		usable bool
 		cost   time.Duration
 	}
-	choices := make([]choice, len(nodes))
+	choices := make([]choice, 0, 8) // on the stack
 	turn := int(c.turn.Add(1))
 	for k := range nodes {
 		i := (turn + k) % len(nodes)
@@ -192,7 +192,7 @@ func (c *Coordinator) preferred(nodes []ring.NodeID, class health.Class) (order 
 			ch.cost = c.cost(nodes[i], class)
 			usable++
 		}
-		choices[k] = ch
+		choices = append(choices, ch)
 	}
 	slices.SortStableFunc(choices, func(a, b choice) int {
 		switch {

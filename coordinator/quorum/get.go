@@ -93,7 +93,12 @@ func (g *Get) Reply(i int, o object.Object) {
 	if g.isOwner(i) {
 		g.owners++
 	}
-	g.merged = object.Merge(g.merged, o)
+	switch {
+	case g.received == 1:
+		g.merged = o
+	case !o.Equal(g.merged):
+		g.merged = object.Merge(g.merged, o)
+	}
 }
 
 // Fail says that node i will not answer.
