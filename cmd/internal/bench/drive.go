@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	crand "crypto/rand"
 	"crypto/tls"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/cmd/internal/lab"
 )
 
 // operation is a kind of request whose cost is measured.
@@ -71,14 +73,19 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 		for i := range ops {
 			ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(first + i), Data: value()}
 		}
-		results, err := c.Batch(ctx, t.bucket(), ops, nil)
-		for i, r := range results {
-			if r.Err != nil {
-				return r.Err
+		// Millions of keys take long, and a stall of the machine must not undo all of it.
+		for giveUp := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Second) {
+			results, err := c.Batch(ctx, t.bucket(), ops, nil)
+			for i, r := range results {
+				if err = cmp.Or(err, r.Err); r.Err == nil {
+					contexts[first+i] = []byte(r.Written.Context)
+				}
 			}
-			contexts[first+i] = []byte(r.Written.Context)
+			if err == nil || ctx.Err() != nil || time.Now().After(giveUp) {
+				return err
+			}
+			lab.Say("repeating a batch: %v", err)
 		}
-		return err
 	})
 }
 

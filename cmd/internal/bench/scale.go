@@ -53,6 +53,7 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 		if err := large.fill(ctx, many); err != nil {
 			return err
 		}
+		lab.Say("measuring %d keys", many.keys)
 		for _, op := range operations {
 			if op == opInsert && many.keys < most {
 				continue // the small cluster would not stay small
