@@ -198,6 +198,21 @@ func TestAStrangerGetsNothing(t *testing.T) {
 	})
 }
 
+func TestTheBudgetIsForUsersWithGrants(t *testing.T) {
+	inSecured(t, certs.Require, func(s *secured) {
+		large := encode("ECHO", strings.Repeat("x", 2*freeBytes))
+		for _, bucket := range []string{"one", "zero"} {
+			u := s.as("of-"+bucket, "read "+bucket+"/k")
+			u.send(large[:freeBytes])
+			if held := s.bytes.Load(); (held > 0) != (bucket == "zero") {
+				s.t.Errorf("a user of bucket %s holds %d bytes", bucket, held)
+			}
+			u.send(large[freeBytes:])
+			u.expect(bucket, map[string]string{"one": "-NOPERM…", "zero": "xxx…"}[bucket])
+		}
+	})
+}
+
 func TestStrangersMakeRoom(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		early := s.as("early")

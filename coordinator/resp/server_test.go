@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path"
 	"reflect"
@@ -14,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/client"
 	"starling/coordinator"
 	"starling/gossip/rpc"
 	"starling/store"
@@ -43,6 +45,32 @@ func TestTheRepliesToATransactionArriveTogether(t *testing.T) {
 func TestABucketOfAnotherModeIsLeftAlone(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Databases = []string{"carts"} }, func(w *world) {
 		w.dial().talk("SET k v => -NODB database 0 is the bucket carts, which needs conflicts=redis…")
+	})
+}
+
+func TestFlushAllChecksEveryDatabaseFirst(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Databases = []string{"zero", "carts"} }, func(w *world) {
+		w.dial().talk("SET k v => +OK\nFLUSHALL => -NODB…\nGET k => v")
+	})
+}
+
+func TestPatternsAreBounded(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u, longest := w.dial(), strings.Repeat("*", client.MaxKeyBytes)
+		for _, command := range []string{"KEYS ", "SCAN 0 MATCH ", "SSCAN k 0 MATCH ", "HSCAN k 0 MATCH "} {
+			u.talk(command + longest + " => *…")
+			u.talk(command + longest + "* => -ERR the pattern has 1025 bytes…")
+		}
+	})
+}
+
+func TestAPanicDoesNotEndTheProcess(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Logger = slog.New(slog.DiscardHandler) }, func(w *world) {
+		w.dial().talk(`
+			MGET k panic => -TRYAGAIN…
+			DEL panic panic => -UNCERTAIN…
+			GET panic => closed`)
+		w.dial().talk("PING => +PONG")
 	})
 }
 

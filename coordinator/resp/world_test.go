@@ -116,13 +116,21 @@ func (w *world) call() (end func()) {
 	return w.mu.Unlock
 }
 
+func (w *world) mayPanic(key string) {
+	if key == "panic" {
+		panic("a bug")
+	}
+}
+
 func (w *world) Get(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	defer w.call()()
+	w.mayPanic(req.Key)
 	return coordinator.GetResult{Object: w.objects[object.Ref{Bucket: req.Bucket, Key: req.Key}]}, w.broken[req.Key]
 }
 
 func (w *world) Put(_ context.Context, req coordinator.PutRequest) (res coordinator.PutResult, err error) {
 	defer w.call()()
+	w.mayPanic(req.Key)
 	if err := w.broken[req.Key]; err != nil {
 		return res, err
 	}
