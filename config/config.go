@@ -27,9 +27,10 @@ type Config struct {
 	// for any free port.
 	HTTP, RPC, Gossip string
 	// Redis is where the Redis protocol is served; empty: nowhere. RedisDatabases
-	// names the bucket of each of its databases.
+	// names the bucket of each of its databases, and RedisPrefixes the exceptions.
 	Redis          string
 	RedisDatabases []string
+	RedisPrefixes  []RedisPrefix
 	// AdvertiseHTTP, AdvertiseRPC and AdvertiseGossip are the host:port pairs
 	// that others use. The host is never empty or unspecified. Port 0 stands
 	// for the port that was bound.

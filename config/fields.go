@@ -86,6 +86,8 @@ var fields = []field{
 		"Address that serves Redis clients, usually on port 6379. Empty: the Redis protocol is off."),
 	many(bind("redis_databases", "redis", bucketNames(), func(c *Config) *[]string { return &c.RedisDatabases },
 		"Buckets that are the Redis databases 0, 1 and so on. Each must be declared with conflicts=redis. Give all nodes the same list.")),
+	many(bind("redis_prefixes", "", redisPrefixes(), func(c *Config) *[]RedisPrefix { return &c.RedisPrefixes },
+		"Buckets for the Redis keys that begin with a prefix: sessions/sess: in database 0, or 1=limits/rate: in database 1. Give all nodes the same list.")),
 	derive(bind("advertise_http", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseHTTP },
 		"Client address that this node announces to others."), "from http"),
 	derive(bind("advertise_rpc", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseRPC },

@@ -97,6 +97,9 @@ func (c *Config) cross(bad map[string]bool) Problems {
 		}
 		problems = append(problems, c.problem(inner, "an address that other machines reach, as "+outer+" is one: set "+strings.TrimPrefix(inner, "advertise_")+" too"))
 	}
+	if n := len(c.RedisDatabases); !bad["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
+		problems = append(problems, c.problem("redis_prefixes", fmt.Sprintf("only databases that redis_databases names, which are 0 to %d", n-1)))
+	}
 	listeners := c.listeners()
 	for i, a := range listeners {
 		for _, b := range listeners[:i] {

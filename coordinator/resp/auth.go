@@ -119,21 +119,24 @@ func (c *conn) stranger() bool { return c.leaveLobby != nil }
 
 // authorize refuses the current command unless the caller may do all that the table declares.
 func (c *conn) authorize(args [][]byte) error {
-	needs, bucket := c.cmd.rightsFor(args), c.opts.Databases[c.selected]
+	needs, selected := c.cmd.rightsFor(args), c.layouts[c.selected]
 	switch c.cmd.on {
 	case listedKeys:
-		_, err := c.listable(bucket, "")
+		_, err := c.listableBuckets("")
 		return err
 	case oneDatabase, allDatabases:
 		from, to := c.databases()
-		for _, bucket := range c.opts.Databases[from:to] {
-			if err := c.require(needs, bucket, ""); err != nil { // no grant on a prefix covers ""
-				return err
+		for _, l := range c.layouts[from:to] {
+			for _, bucket := range l.buckets {
+				if err := c.require(needs, bucket, ""); err != nil { // no grant on a prefix covers ""
+					return err
+				}
 			}
 		}
 	}
-	for key := range c.cmd.keys(args) {
-		if err := c.require(needs, bucket, string(key)); err != nil {
+	for arg := range c.cmd.keys(args) {
+		key := string(arg)
+		if err := c.require(needs, selected.bucketOf(key), key); err != nil {
 			return err
 		}
 	}
@@ -161,6 +164,35 @@ func (c *conn) require(needs rights, bucket, key string) error {
 		}
 	}
 	return nil
+}
+
+// requireAny refuses a caller who has no right at all in any of the buckets.
+func (c *conn) requireAny(buckets []string) error {
+	grants, err := c.opts.Guard.Grants(&c.caller)
+	if err == nil && !slices.ContainsFunc(buckets, grants.Reveal) {
+		err = c.opts.Guard.CheckBucket(&c.caller, buckets[0]) // it words and audits the refusal
+	}
+	return denied(err)
+}
+
+// listableBuckets returns those buckets of the selected database in which the caller may list
+// keys with a prefix. It refuses a caller for whom there are none.
+func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
+	grants, err := c.opts.Guard.Grants(&c.caller)
+	if err != nil {
+		return nil, denied(err)
+	}
+	l := c.layouts[c.selected]
+	for _, bucket := range l.buckets {
+		if l.mayHold(bucket, prefix) && len(grants.Narrow(client.RightList, bucket, []string{prefix})) > 0 {
+			buckets = append(buckets, bucket)
+		}
+	}
+	if len(buckets) == 0 {
+		buckets = []string{l.bucketOf(prefix)}
+		_, err = c.listable(buckets[0], prefix) // it words and audits the refusal
+	}
+	return buckets, err
 }
 
 // listable narrows a prefix to the parts that the caller may list now.

@@ -28,7 +28,7 @@ type secured struct {
 	audit string // path
 }
 
-func inSecured(t *testing.T, level certs.Level, test func(s *secured)) {
+func inSecured(t *testing.T, level certs.Level, test func(s *secured), more ...func(*Options)) {
 	s := &secured{audit: filepath.Join(t.TempDir(), "audit")}
 	var audit *access.Audit
 	inWorld(t, func(o *Options) {
@@ -43,6 +43,9 @@ func inSecured(t *testing.T, level certs.Level, test func(s *secured)) {
 		})
 		must(t, err)
 		o.Guard, o.MaxConnections = s.guard, 8
+		for _, set := range more {
+			set(o)
+		}
 	}, func(w *world) {
 		defer audit.Close()
 		s.world = w

@@ -186,6 +186,11 @@ func (c *conn) runAdmitted(args [][]byte) (err error) {
 	if c.db, err = c.database(c.selected); err != nil {
 		return err
 	}
+	for key := range c.cmd.keys(args) {
+		if err := c.db.declared(c.db.bucketOf(string(key))); err != nil {
+			return err
+		}
+	}
 	return c.cmd.run(c, args)
 }
 
@@ -208,8 +213,8 @@ func (c *conn) reserve(i, n int) error {
 		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", strangerBytes)
 	}
 	if used := c.used.Load(); used <= freeBytes && used+int64(n) > freeBytes { // the budget is for those who have business here
-		if err := c.opts.Guard.CheckBucket(&c.caller, c.opts.Databases[max(c.selected, 0)]); err != nil {
-			return denied(err)
+		if err := c.requireAny(c.layouts[max(c.selected, 0)].buckets); err != nil {
+			return err
 		}
 	}
 	if i >= maxArgs || c.used.Load()+int64(n) > maxCommandBytes {

@@ -15,14 +15,13 @@ import (
 	"starling/store/object"
 )
 
-// database is a bucket as one command sees it. Its methods' errors are replies.
+// database is a database as one command sees it. Its methods' errors are replies.
 type database struct {
-	c            *conn
-	name, stored string
-	properties   bucket.Properties
-	consistency  coordinator.Consistency
-	partitions   int
-	deadline     time.Time
+	*layout
+	c          *conn
+	registry   bucket.Registry
+	partitions int
+	deadline   time.Time
 }
 
 func (c *conn) database(number int) (database, error) {
@@ -30,31 +29,47 @@ func (c *conn) database(number int) (database, error) {
 	if view == nil {
 		return database{}, tryAgain("this node has not joined its cluster yet")
 	}
-	name := c.opts.Databases[number]
-	r := c.opts.Cluster.Map().Buckets.Find(name)
-	if r.Properties.Mode != bucket.Redis {
-		return database{}, reject("NODB database %d is the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis", number, name)
-	}
 	return database{
-		c: c, name: name, stored: r.Stored(), properties: r.Properties, consistency: coordinator.Consistency{}.In(r.Properties),
+		layout: c.layouts[number], c: c, registry: c.opts.Cluster.Map().Buckets,
 		partitions: view.Ring().Config().Partitions, deadline: time.Now().Add(c.opts.Timeout),
 	}, nil
+}
+
+// declared refuses buckets of another mode. A command asks before it touches any.
+func (db *database) declared(buckets ...string) error {
+	for _, name := range buckets {
+		if db.registry.Find(name).Properties.Mode != bucket.Redis {
+			return reject("NODB database %d uses the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis", db.number, name)
+		}
+	}
+	return nil
+}
+
+// address is how a request to the coordinator names a bucket, and the consistency that it asks for.
+func (db *database) address(name string) (stored string, _ coordinator.Consistency) {
+	r := db.registry.Find(name)
+	return r.Stored(), coordinator.Consistency{}.In(r.Properties)
+}
+
+func (db *database) properties(key []byte) bucket.Properties {
+	return db.registry.Find(db.bucketOf(string(key))).Properties
 }
 
 func (c *conn) nowMS() int64 { return c.opts.Now().UnixMilli() }
 
 // defaultExpiry is that of a key which is written now without one of its own.
-func (db *database) defaultExpiry() int64 {
-	if db.properties.TTL == 0 {
+func (db *database) defaultExpiry(key []byte) int64 {
+	ttl := db.properties(key).TTL
+	if ttl == 0 {
 		return 0
 	}
-	return db.c.nowMS() + db.properties.TTL.Milliseconds()
+	return db.c.nowMS() + ttl.Milliseconds()
 }
 
-// fits refuses a value that is too large for the node or the bucket.
-func (db *database) fits(value []byte) error {
+// fits refuses a value that is too large for the node or the key's bucket.
+func (db *database) fits(key, value []byte) error {
 	limit := db.c.opts.MaxValueBytes
-	if own := int(db.properties.MaxValueBytes); own > 0 {
+	if own := int(db.properties(key).MaxValueBytes); own > 0 {
 		limit = min(limit, own)
 	}
 	if len(value) > limit {
@@ -67,7 +82,9 @@ func (db *database) fits(value []byte) error {
 func (db *database) peek(key []byte) (cell.Value, error) {
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
-	res, err := db.c.opts.KV.Get(ctx, coordinator.GetRequest{Bucket: db.stored, Key: string(key), Consistency: db.consistency})
+	req := coordinator.GetRequest{Key: string(key)}
+	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
+	res, err := db.c.opts.KV.Get(ctx, req)
 	if err != nil {
 		return cell.Value{}, db.c.failed(err, false)
 	}
@@ -113,7 +130,8 @@ var impatient = func() context.Context {
 func (db *database) put(key []byte, req coordinator.PutRequest) (cell.Result, error) {
 	ctx, cancel := context.WithDeadline(impatient, db.deadline)
 	defer cancel()
-	req.Bucket, req.Key, req.Consistency = db.stored, string(key), db.consistency
+	req.Key = string(key)
+	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Put(ctx, req)
 	if err != nil {
 		return cell.Result{}, db.c.failed(err, true)

@@ -9,7 +9,7 @@ import (
 // byName is SADD, SREM and HDEL, whose arguments are names of fields.
 func byName(verb cell.Verb, kind cell.Kind) handler {
 	return func(c *conn, args [][]byte) error {
-		e := cell.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry()}
+		e := cell.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry(args[0])}
 		for _, name := range args[1:] {
 			e.Fields = append(e.Fields, cell.Field{Name: string(name)})
 		}
@@ -22,9 +22,9 @@ func hset(c *conn, args [][]byte) error {
 	if len(args)%2 == 0 {
 		return wrongArity(c.cmd.name)
 	}
-	e := cell.Edit{Verb: cell.Add, Kind: cell.Hash, ExpiresMS: c.db.defaultExpiry()}
+	e := cell.Edit{Verb: cell.Add, Kind: cell.Hash, ExpiresMS: c.db.defaultExpiry(args[0])}
 	for pair := range slices.Chunk(args[1:], 2) {
-		if err := c.db.fits(pair[1]); err != nil {
+		if err := c.db.fits(args[0], pair[1]); err != nil {
 			return err
 		}
 		e.Fields = append(e.Fields, cell.Field{Name: string(pair[0]), Value: pair[1]})
@@ -41,7 +41,7 @@ func hincrby(c *conn, args [][]byte) error {
 	if !ok {
 		return errNotInteger
 	}
-	return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry()})
+	return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry(args[0])})
 }
 
 // forEach turns the view of one field into that of a list of them.

@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -50,44 +51,79 @@ func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 }
 
 // A cursor must be a number, and may come back through any node, so it can neither hold a key
-// nor refer to memory. Instead each SCAN returns whole partitions. Its cursor is the next
-// partition plus cursorBase times the number of partitions that are expected to fill a page.
+// nor refer to memory. Instead each SCAN returns whole partitions of one bucket.
+type cursor struct {
+	bucket int // index into the layout's
+	from   int // the next partition
+	width  int // how many partitions are expected to fill a page; 0: all
+}
+
 const cursorBase = ring.MaxPartitions
 
+func cursorOf(n uint64) cursor {
+	return cursor{from: int(n % cursorBase), width: int(n / cursorBase % cursorBase), bucket: int(min(n/cursorBase/cursorBase, cursorBase))}
+}
+
+func (at cursor) number() uint64 {
+	return (uint64(at.bucket)*cursorBase+uint64(at.width))*cursorBase + uint64(at.from)
+}
+
+// within moves a cursor on to the first of all buckets that is wanted. If none is left it returns
+// the zero cursor, which ends a scan.
+func (at cursor) within(all, wanted []string) (_ cursor, ok bool) {
+	for ; at.bucket < len(all); at = (cursor{bucket: at.bucket + 1}) {
+		if slices.Contains(wanted, all[at.bucket]) {
+			return at, true
+		}
+	}
+	return cursor{}, false
+}
+
 func scan(c *conn, args [][]byte) error {
-	cursor, f, err := parseScan(args)
+	n, f, err := parseScan(args)
 	if err != nil {
 		return err
 	}
-	total := c.db.partitions
-	from, width := int(cursor%cursorBase), int(min(cursor/cursorBase, cursorBase))
-	if cursor == 0 {
-		width = total
-	}
-	if from >= total || width == 0 {
+	at := cursorOf(n)
+	if at.bucket >= len(c.db.buckets) || at.from >= c.db.partitions || at.from > 0 && at.width == 0 {
 		return errCursor
 	}
-	parts, err := c.listable(c.db.name, f.pattern.prefix())
+	wanted, err := c.listableBuckets(f.pattern.prefix())
 	if err != nil {
 		return err
 	}
-	for ; ; width = max(1, width/4) {
+	var found []string
+	at, ok := at.within(c.db.buckets, wanted)
+	if ok {
+		if found, at, err = c.db.scanPage(at, f); err != nil {
+			return err
+		}
+		at, _ = at.within(c.db.buckets, wanted)
+	}
+	c.replyPage(at.number(), found)
+	return nil
+}
+
+// scanPage returns the keys of as many partitions as fit into a page, and of one at least.
+func (db *database) scanPage(at cursor, f filter) (found []string, next cursor, err error) {
+	bucket := db.buckets[at.bucket]
+	parts, err := db.c.listable(bucket, f.pattern.prefix())
+	if err != nil {
+		return nil, next, err
+	}
+	for width := cmp.Or(at.width, db.partitions); ; width = max(1, width/4) {
 		pages := len(parts) // each part ends a page
 		if width == 1 {
 			pages = many
 		}
-		to := min(from+width, total)
-		switch found, err := c.db.collect(coordinator.ListRequest{From: from, To: to}, f, pages); {
+		to := min(at.from+width, db.partitions)
+		switch found, err := db.collect([]string{bucket}, coordinator.ListRequest{From: at.from, To: to}, f, pages); {
 		case errors.Is(err, errMorePages):
-			continue
-		case err != nil:
-			return err
-		case to == total:
-			c.replyPage(0, found)
+		case to == db.partitions:
+			return found, cursor{bucket: at.bucket + 1}, err
 		default:
-			c.replyPage(uint64(to)+uint64(width)*cursorBase, found)
+			return found, cursor{at.bucket, to, width}, err
 		}
-		return nil
 	}
 }
 
@@ -102,7 +138,11 @@ func keys(c *conn, args [][]byte) error {
 	if err != nil {
 		return err
 	}
-	found, err := c.db.collect(coordinator.ListRequest{}, filter{pattern: pattern}, many)
+	buckets, err := c.listableBuckets(pattern.prefix())
+	if err != nil {
+		return err
+	}
+	found, err := c.db.collect(buckets, coordinator.ListRequest{}, filter{pattern: pattern}, many)
 	if err == nil {
 		c.out.texts(found)
 	}
@@ -110,8 +150,12 @@ func keys(c *conn, args [][]byte) error {
 }
 
 func dbsize(c *conn, _ [][]byte) error {
+	buckets, err := c.listableBuckets("")
+	if err != nil {
+		return err
+	}
 	n := 0
-	err := c.db.walk(coordinator.ListRequest{}, func(page coordinator.ListPage) error {
+	err = c.db.walk(buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
 		defer c.release()
 		found, err := c.db.pick(nil, page.Entries, filter{pattern: "*"})
 		n += len(found)
@@ -128,18 +172,20 @@ func flush(c *conn, args [][]byte) error {
 	if len(args) > 0 && keyword(args[0]) != "SYNC" && keyword(args[0]) != "ASYNC" {
 		return errSyntax
 	}
+	var all []database
 	for number, end := c.databases(); number < end; number++ { // before any is touched
-		if _, err := c.database(number); err != nil {
+		db, err := c.database(number)
+		if err == nil {
+			err = db.declared(db.buckets...)
+		}
+		if err != nil {
 			return err
 		}
+		all = append(all, db)
 	}
 	wrote := false
-	for number, end := c.databases(); number < end; number++ {
-		db, err := c.database(number)
-		if err != nil {
-			return partly(err, wrote)
-		}
-		err = db.walk(coordinator.ListRequest{}, func(page coordinator.ListPage) error {
+	for _, db := range all {
+		err := db.walk(db.buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
 			if err := c.authorize(args); err != nil { // it may have been revoked since
 				return err
 			}
@@ -159,10 +205,10 @@ func flush(c *conn, args [][]byte) error {
 // pageBytes is what a page counts for in the node's budget while it is gathered.
 const pageBytes = 512 << 10
 
-// list reads a page of the keys that the caller may list. Each page, with the work on it,
-// has a deadline of its own.
-func (db *database) list(req coordinator.ListRequest) (page coordinator.ListPage, err error) {
-	parts, err := db.c.listable(db.name, req.Prefix)
+// list reads a page of the keys in a bucket that the caller may list. Each page, with the work
+// on it, has a deadline of its own.
+func (db *database) list(bucket string, req coordinator.ListRequest) (page coordinator.ListPage, err error) {
+	parts, err := db.c.listable(bucket, req.Prefix)
 	if err != nil {
 		return page, err
 	}
@@ -174,25 +220,34 @@ func (db *database) list(req coordinator.ListRequest) (page coordinator.ListPage
 	db.deadline = time.Now().Add(opts.Timeout)
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
-	req.Bucket, req.Consistency, req.Limit = db.stored, db.consistency, coordinator.MaxListLimit
+	req.Bucket, req.Consistency = db.address(bucket)
+	req.Limit = coordinator.MaxListLimit
 	if page, err = coordinator.ListWithin(ctx, opts.Lists.List, parts, req); err != nil {
 		return page, db.c.failed(err, false)
 	}
+	// The bucket may have other keys too: those of another database, or from before a route.
+	page.Entries = slices.DeleteFunc(page.Entries, func(e object.Entry) bool { return db.bucketOf(e.Ref.Key) != bucket })
 	return page, nil
 }
 
-// walk visits all pages of a listing.
-func (db *database) walk(req coordinator.ListRequest, visit func(coordinator.ListPage) error) error {
-	for {
-		page, err := db.list(req)
+// walk visits all pages of a listing, bucket by bucket.
+func (db *database) walk(buckets []string, req coordinator.ListRequest, visit func(coordinator.ListPage) error) error {
+	if err := db.declared(buckets...); err != nil {
+		return err
+	}
+	for len(buckets) > 0 {
+		page, err := db.list(buckets[0], req)
 		if err != nil {
 			return err
 		}
-		if err := visit(page); err != nil || !page.More {
+		if err := visit(page); err != nil {
 			return err
 		}
-		req.After = page.Next
+		if req.After = page.Next; !page.More {
+			buckets, req.After = buckets[1:], ""
+		}
 	}
+	return nil
 }
 
 // maxListedBytes keeps one KEYS from using up the node's budget.
@@ -201,9 +256,9 @@ const maxListedBytes = 64 << 20
 var errMorePages = errors.New("resp: the listing has more pages than wanted")
 
 // collect returns all keys of a listing that pass a filter, provided it ends within so many pages.
-func (db *database) collect(req coordinator.ListRequest, f filter, pages int) (found []string, err error) {
+func (db *database) collect(buckets []string, req coordinator.ListRequest, f filter, pages int) (found []string, err error) {
 	req.Prefix = f.pattern.prefix()
-	err = db.walk(req, func(page coordinator.ListPage) (err error) {
+	err = db.walk(buckets, req, func(page coordinator.ListPage) (err error) {
 		switch pages--; {
 		case pages == 0 && page.More:
 			return errMorePages

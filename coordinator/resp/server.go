@@ -56,8 +56,10 @@ type Options struct {
 	Cluster   Cluster
 	Admission Admission
 	Guard     *access.Guard
-	// Databases names the bucket of each database, from 0 on.
+	// Databases names the bucket of each database, from 0 on. Routes are the exceptions; no
+	// two of one database may have the same prefix.
 	Databases []string
+	Routes    []Route
 	// Version is the release of this program.
 	Version string
 
@@ -101,6 +103,7 @@ func (o Options) withDefaults() (Options, error) {
 // Server serves the Redis protocol at one node. Make it with [New].
 type Server struct {
 	opts    Options
+	layouts []*layout   // by database
 	tls     *tls.Config // nil while security is off
 	metrics *metrics
 	lobby   lobby
@@ -115,6 +118,9 @@ func New(o Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{opts: o}
+	for number, own := range o.Databases {
+		s.layouts = append(s.layouts, newLayout(number, own, o.Routes))
+	}
 	if source := o.Guard.Certs(); source != nil {
 		s.tls = source.ClientPort()
 	}

@@ -44,7 +44,7 @@ func TestTheRepliesToATransactionArriveTogether(t *testing.T) {
 
 func TestABucketOfAnotherModeIsLeftAlone(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Databases = []string{"carts"} }, func(w *world) {
-		w.dial().talk("SET k v => -NODB database 0 is the bucket carts, which needs conflicts=redis…")
+		w.dial().talk("SET k v => -NODB database 0 uses the bucket carts, which needs conflicts=redis…")
 	})
 }
 

@@ -75,10 +75,10 @@ func getset(c *conn, args [][]byte) error {
 // assign carries out any form of SET: as a put, which is cheaper, unless it depends on what
 // the key holds.
 func (c *conn) assign(key []byte, e cell.Edit) error {
-	if err := c.db.fits(e.Value); err != nil {
+	if err := c.db.fits(key, e.Value); err != nil {
 		return err
 	}
-	e.ExpiresMS = cmp.Or(e.ExpiresMS, c.db.defaultExpiry())
+	e.ExpiresMS = cmp.Or(e.ExpiresMS, c.db.defaultExpiry(key))
 	switch {
 	case e.Fetch:
 		return c.edit(key, e)
@@ -96,14 +96,14 @@ func (c *conn) assign(key []byte, e cell.Edit) error {
 func mset(c *conn, args [][]byte) error {
 	last := make(map[string][][]byte, len(args)/2) // a key may be given twice
 	for pair := range slices.Chunk(args, 2) {
-		if err := c.db.fits(pair[1]); err != nil {
+		if err := c.db.fits(pair[0], pair[1]); err != nil {
 			return err
 		}
 		last[string(pair[0])] = pair
 	}
 	pairs := slices.Collect(maps.Values(last))
 	return c.okUnless(c.each(len(pairs), func(i int) error {
-		return c.db.replace(pairs[i][0], object.Sibling{Value: pairs[i][1], ExpiresMS: c.db.defaultExpiry()})
+		return c.db.replace(pairs[i][0], object.Sibling{Value: pairs[i][1], ExpiresMS: c.db.defaultExpiry(pairs[i][0])})
 	}))
 }
 
@@ -144,6 +144,6 @@ func incr(sign int64) handler {
 		case sign < 0 && by == math.MinInt64:
 			return errOverflow
 		}
-		return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: sign * by, ExpiresMS: c.db.defaultExpiry()})
+		return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: sign * by, ExpiresMS: c.db.defaultExpiry(args[0])})
 	}
 }

@@ -62,7 +62,7 @@ func TestRedis(t *testing.T) {
 
 func TestRedisWithTheCommandLine(t *testing.T) {
 	t.Parallel()
-	c := upWithRedis(t, 1, "STARLING_REDIS_DATABASES=undeclared,redis")
+	c := upWithRedis(t, 1, "STARLING_REDIS_DATABASES=undeclared,redis", "STARLING_REDIS_PREFIXES=redis/j")
 	l, err := load.New(load.Options{Target: load.Target{Redis: true, Endpoints: []string{c.redisAddress(1) + "/1"}}, Records: 5, ValueBytes: 7})
 	noError(t, err)
 	defer l.Close()
@@ -93,6 +93,9 @@ func TestRedisWithTheCommandLine(t *testing.T) {
 		if got := do(command); got != want+"<nil>" {
 			t.Errorf("%q after export and import: %q, want %q", command, got, want)
 		}
+	}
+	if got := c.redis(1, "GET", "j"); got != "[1]" {
+		t.Errorf("by its prefix in database 0: %v, want [1]", got)
 	}
 	c.do(422, "PUT", 1, "/v1/buckets/redis/keys/s", "[1]", "Content-Type", "application/vnd.starling.set+json")
 }
