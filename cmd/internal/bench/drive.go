@@ -74,17 +74,18 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 			ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(first + i), Data: value()}
 		}
 		// Millions of keys take long, and a stall of the machine must not undo all of it.
-		for giveUp := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Second) {
+		for try := 1; ; try++ {
 			results, err := c.Batch(ctx, t.bucket(), ops, nil)
 			for i, r := range results {
 				if err = cmp.Or(err, r.Err); r.Err == nil {
 					contexts[first+i] = []byte(r.Written.Context)
 				}
 			}
-			if err == nil || ctx.Err() != nil || time.Now().After(giveUp) {
+			if err == nil || ctx.Err() != nil || try == 100 {
 				return err
 			}
 			lab.Say("repeating a batch: %v", err)
+			time.Sleep(time.Second)
 		}
 	})
 }

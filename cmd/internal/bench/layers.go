@@ -24,6 +24,7 @@ var layerNames = []string{"door", "coordinating", "wire", "store", "log", "compa
 var layerRules = []struct{ prefix, layer string }{
 	{"net/http.", "door"},
 	{"starling/coordinator/api.", "door"},
+	{"starling/coordinator/resp.", "door"},
 	{"starling/coordinator.", "coordinating"},
 	{"starling/gossip/rpc.", "wire"},
 	{"starling/gossip/rpc/internal/", "wire"},
@@ -39,14 +40,21 @@ var layerRules = []struct{ prefix, layer string }{
 func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := rounds{}
 	f.DurationVar(&r.warmUp, "warm-up", 20*time.Second, "how long the cluster is written to first")
+	set := f.Bool("set", false, "also profile the SET of redis-benchmark, which must be installed")
 	return func(ctx context.Context) error {
+		b.Env = append(b.Env, "REDIS=1")
 		if err := r.ready(ctx, standard(opUpdate), b); err != nil {
 			return err
 		}
 		b.row("\t\t%s\tALL\t", strings.ToUpper(strings.Join(layerNames, "\t")))
+		if *set {
+			if err := b.profileSet(ctx); err != nil {
+				return err
+			}
+		}
 		for _, op := range operations {
-			lab.Say("profiling: %s", op)
-			if err := b.profile(ctx, standard(op)); err != nil {
+			send := func(d time.Duration) (turn, error) { return b.drive(ctx, standard(op), d) }
+			if err := b.profile(ctx, string(op), send); err != nil {
 				return err
 			}
 		}
@@ -54,16 +62,31 @@ func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-func (b *bench) profile(ctx context.Context, t traffic) error {
+func (b *bench) profileSet(ctx context.Context) error {
+	t := standard(opUpdate)
+	filling, err := b.fillRedis(ctx, t)
+	if err != nil {
+		return err
+	}
+	return b.profile(ctx, "SET", func(d time.Duration) (turn, error) {
+		return b.redisBenchmark(ctx, "set", t, int(filling.perSecond*d.Seconds()))
+	})
+}
+
+// sender loads a cluster for about so long.
+type sender func(time.Duration) (turn, error)
+
+func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	const seconds = 8
-	before, err := b.allocated(ctx, t)
+	lab.Say("profiling: %s", name)
+	before, err := b.allocated(ctx, send)
 	if err != nil {
 		return err
 	}
 	var cost turn
 	var cpu map[string]float64
 	var both errgroup.Group
-	both.Go(func() (err error) { cost, err = b.drive(ctx, t, seconds*time.Second); return err })
+	both.Go(func() (err error) { cost, err = send(seconds * time.Second); return err })
 	both.Go(func() (err error) {
 		cpu, err = b.sample(ctx, fmt.Sprint("profile?seconds=", seconds), "samples")
 		return err
@@ -71,27 +94,27 @@ func (b *bench) profile(ctx context.Context, t traffic) error {
 	if err := both.Wait(); err != nil {
 		return err
 	}
-	allocations, err := b.allocated(ctx, t)
+	allocations, err := b.allocated(ctx, send)
 	if err != nil {
 		return err
 	}
 	for layer, n := range before {
 		allocations[layer] -= n
 	}
-	b.row("%s\tCPU µs\t%s", t.op, divide(cost.cpuMicros, cpu))
-	b.row("%s\tallocations\t%s", t.op, divide(cost.allocations, allocations))
+	b.row("%s\tCPU µs\t%s", name, divide(cost.cpuMicros, cpu))
+	b.row("%s\tallocations\t%s", name, divide(cost.allocations, allocations))
 	return nil
 }
 
 // allocated counts the allocations of each layer since the start. A profile shows them as of
 // the last garbage collection, so traffic is sent until every node has had one.
-func (b *bench) allocated(ctx context.Context, t traffic) (map[string]float64, error) {
+func (b *bench) allocated(ctx context.Context, send sender) (map[string]float64, error) {
 	const collections = "go_gc_duration_seconds_count"
 	before, err := b.read(ctx, 0)
 	for i, now := 0, before; err == nil && i < len(now); {
 		if now[i][collections] > before[i][collections] {
 			i++
-		} else if _, err = b.drive(ctx, t, time.Second); err == nil {
+		} else if _, err = send(time.Second); err == nil {
 			now, err = b.read(ctx, 0)
 		}
 	}

@@ -35,9 +35,6 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.ready(ctx, puts, b, other); err != nil {
 			return err
 		}
-		if _, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/redis", `{"conflicts":"redis"}`); err != nil {
-			return err
-		}
 		var stores []*store.Store
 		for i := range 3 {
 			s, err := store.Open(store.Options{Dir: filepath.Join(b.home, fmt.Sprint("store", i)), Logger: slog.New(slog.DiscardHandler)})
@@ -47,8 +44,7 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 			defer s.Close()
 			stores = append(stores, s)
 		}
-		// Six random writes for each key leave one key in 400 absent.
-		if _, err := b.redisBenchmark(ctx, "set", puts, 6*puts.keys); err != nil {
+		if _, err := b.fillRedis(ctx, puts); err != nil {
 			return err
 		}
 		if _, err := writeStores(ctx, stores, puts, 6*puts.keys); err != nil {
@@ -64,6 +60,15 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 			{"HTTP get of " + *with, func() (turn, error) { return other.drive(ctx, gets, r.length) }},
 		}))
 	}
+}
+
+// fillRedis declares the bucket of database 0, and writes the keys of t.
+func (b *bench) fillRedis(ctx context.Context, t traffic) (turn, error) {
+	if _, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/redis", `{"conflicts":"redis"}`); err != nil {
+		return turn{}, err
+	}
+	// Six random writes for each key leave one key in 400 absent.
+	return b.redisBenchmark(ctx, "set", t, 6*t.keys)
 }
 
 // way is one way to do the same work.
@@ -108,6 +113,7 @@ func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n
 	}
 	s, err := b.sinceThen(ctx, before, 0)
 	result.cpuMicros = s.rise("process_cpu_seconds_total") * 1e6 / float64(n)
+	result.allocations = s.rise("go_memstats_mallocs_total") / float64(n)
 	return result, err
 }
 
