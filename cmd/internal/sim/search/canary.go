@@ -58,6 +58,9 @@ func (o overlay) plant(root string) error {
 
 // scenarios are the first n that the canary can show in.
 func (c canary) scenarios(n int) (list []scenario.Scenario) {
+	if s, err := load(filepath.Join(keptDir, c.name+".scenario")); err == nil {
+		return reseeded(s, n)
+	}
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
 		s := scenario.Draw(seed)
 		if text := s.String(); !slices.ContainsFunc(c.needs, func(p *regexp.Regexp) bool { return !p.MatchString(text) }) {
