@@ -45,11 +45,11 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				}
 				begun := time.Now()
 				e := &expirer{
-					rows: s, now: clock(tt.own), pressure: func() float64 { return 0 }, log: slog.New(slog.DiscardHandler),
+					rows: s, now: func() time.Time { return time.Now().Add(tt.own) }, pressure: func() float64 { return 0 }, log: slog.New(slog.DiscardHandler),
 					clocks: func(context.Context) (clocks []time.Time, alone bool) {
 						if tt.silent == 0 || time.Since(begun) < tt.silent {
 							for _, ahead := range tt.others {
-								clocks = append(clocks, clock(ahead)())
+								clocks = append(clocks, time.Now().Add(ahead))
 							}
 						}
 						return clocks, tt.others == nil
