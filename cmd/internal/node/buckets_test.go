@@ -96,7 +96,7 @@ func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
 // bucket that goes or of the empty one. What was written before a drop that was
 // answered is not read after it.
 func TestRequestsGoOnOverDrops(t *testing.T) {
-	t.Parallel()
+	// Not in parallel: a member that other tests starve for a second is rightly reported as pending.
 	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	const drops, clients = 8, 4
 	var dropped atomic.Int64 // drops that were answered
