@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator/backup/archive"
+	"starling/coordinator/quorum"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/bucket/resolve"
@@ -246,7 +247,7 @@ func (r *restoration) write(ctx context.Context, v *survey, entries []object.Ent
 	for _, e := range entries {
 		pl := v.view.Placement(int(e.Ref.Partition))
 		replicas := pl.AppendWriters(nil)
-		if err := v.require(e.Ref.Partition, replicas, len(pl.Owners)/2+1+pl.Extra()); err != nil {
+		if err := v.require(e.Ref.Partition, replicas, quorum.Majority(len(pl.Owners))+pl.Extra()); err != nil {
 			return 0, err
 		}
 		for _, id := range replicas {

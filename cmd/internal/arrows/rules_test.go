@@ -43,7 +43,7 @@ var rules = map[string]rule{
 
 	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
 
-	"coordinator/backup":         {may: []string{"client", "config/words", "coordinator/backup/archive", "coordinator/pace", "gossip/rpc", "ring", "store/*"}},
+	"coordinator/backup":         {may: []string{"client", "config/words", "coordinator/backup/archive", "coordinator/pace", "coordinator/quorum", "gossip/rpc", "ring", "store/*"}},
 	"coordinator/backup/archive": {may: []string{"client", "store/bucket", "store/object", "store/version"}},
 
 	"coordinator/api/console": {},

@@ -2,14 +2,13 @@ package node
 
 import (
 	"fmt"
-	"time"
 
 	"starling/cmd/internal/diagnosis"
 	"starling/coordinator/backup"
 	"starling/coordinator/backup/archive"
 )
 
-func (n *Node) newBackups(now func() time.Time) *backup.Service {
+func (n *Node) newBackups() *backup.Service {
 	cfg := n.cfg
 	return backup.New(backup.Options{
 		Archive: archive.Config{Targets: cfg.BackupTargets, KeyFile: cfg.BackupKeyFile,
@@ -18,7 +17,7 @@ func (n *Node) newBackups(now func() time.Time) *backup.Service {
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
 		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n},
 		Cluster:  func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
-		PeerName: n.peerName, Now: now, Logger: n.log,
+		PeerName: n.peerName, Now: n.now, Logger: n.log,
 	})
 }
 

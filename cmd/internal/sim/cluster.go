@@ -138,9 +138,6 @@ func (c *Cluster) Start(i int, settings ...string) {
 	c.await(fmt.Sprintf("n%d is ready", i), c.members[i].node.Ready)
 }
 
-// Stop ends node i as an operator does.
-func (c *Cluster) Stop(i int) { c.shutDown(i) }
-
 // Kill ends node i as SIGKILL does: its disk keeps what was written.
 func (c *Cluster) Kill(i int) {
 	c.members[i].disk = c.crash(i, vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(c.o.Seed, 1))})
@@ -240,8 +237,8 @@ func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
 	return disk
 }
 
-// shutDown stops node i as an operator does.
-func (c *Cluster) shutDown(i int) {
+// Stop ends node i as an operator does.
+func (c *Cluster) Stop(i int) {
 	m := c.member(i)
 	m.stop()
 	if <-m.done; m.err != nil && !m.host.dead {
@@ -254,7 +251,7 @@ func (c *Cluster) End() {
 	c.http.CloseIdleConnections()
 	var stopping sync.WaitGroup
 	for i := range c.members[1:] {
-		stopping.Go(func() { c.shutDown(i + 1) })
+		stopping.Go(func() { c.Stop(i + 1) })
 	}
 	stopping.Wait()
 	c.crashed.Wait()
