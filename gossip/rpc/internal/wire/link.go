@@ -42,6 +42,7 @@ func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
 	l.count = &countingReader{r: nc, bytes: opts.Metrics.readBytes}
 	l.in = newFrameReader(l.count, opts.maxPayload)
 	l.out = writer{out: nc, bound: opts.QueueBytes, fail: l.fail, metrics: opts.Metrics, wg: &l.wg}
+	l.out.workers.Open()
 }
 
 // use has the link read and write through a layer over its socket.

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"starling/gossip/rpc/workers"
 )
 
 const (
@@ -34,6 +36,7 @@ type writer struct {
 	fail    func(error) // ends the connection
 	metrics *Metrics
 	wg      *sync.WaitGroup // of the connection: holds the flusher
+	workers workers.Pool    // a new goroutine would have to grow its stack on the way through TLS
 
 	writes atomic.Uint64 // write calls that returned
 
@@ -58,7 +61,7 @@ var scratches = sync.Pool{New: func() any {
 func (w *writer) send(b *Buffer) (seq uint64, err error) {
 	seq, lead, err := w.push(b, w.bound)
 	if lead {
-		go w.flush()
+		w.workers.Go(w)
 	}
 	return seq, err
 }
@@ -74,7 +77,7 @@ func (w *writer) control(h header) error {
 func (w *writer) controlBuffer(b *Buffer) error {
 	_, lead, err := w.push(b, w.bound+controlSlackBytes)
 	if lead {
-		go w.flush()
+		go w.Run() // a ping is no reason to keep a goroutine
 	}
 	return err
 }
@@ -130,6 +133,7 @@ func (w *writer) handed(seq uint64) bool {
 // close refuses further frames and drops what is queued. Sequence numbers
 // stay what they are: dropped frames were never handed over.
 func (w *writer) close(err error) {
+	w.workers.Close()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed == nil {
@@ -146,8 +150,8 @@ func (w *writer) progress() (writes, flushers uint64, flushing bool) {
 	return w.writes.Load(), w.flushers, w.flushing
 }
 
-// flush writes until the queue is empty.
-func (w *writer) flush() {
+// Run is the flusher: it writes until the queue is empty.
+func (w *writer) Run() {
 	defer w.wg.Done()
 	// Goroutines that are about to queue a frame go first, and share the write. With
 	// nothing else to run, a yield returns at once.
