@@ -124,10 +124,7 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 			s.garbage.add(p, n)
 		}
 	}()
-	if err := s.flushUntil(ctx); err != nil {
-		return err
-	}
-	parts := slices.Sorted(maps.Keys(dead))
+	parts, flushed := slices.Sorted(maps.Keys(dead)), false
 	for len(parts) > 0 {
 		n, size, err := s.neighbours(parts)
 		if err != nil {
@@ -137,7 +134,16 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 		for _, p := range parts[:n] {
 			freed += dead[p]
 		}
-		if freed >= reclaimLeast && freed >= size/reclaimShare {
+		worth := freed >= reclaimLeast && freed >= size/reclaimShare
+		// Garbage that is not worth a compaction may stay for good, and must not cost a flush each time.
+		if !flushed && (worth || s.space.full.Load()) {
+			if err := s.flushUntil(ctx); err != nil {
+				return err
+			}
+			flushed = true
+			continue // the tables have grown
+		}
+		if worth {
 			begun := time.Now()
 			start, end := garbageRange(parts[0], parts[n-1])
 			if err := s.compact(ctx, start, end); err != nil {

@@ -136,6 +136,14 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		if n := s.garbage.total(); n < reclaimLeast {
 			t.Errorf("%d deleted bytes are remembered", n)
 		}
+		flushes := s.db.Metrics().Flush.Count
+		for i := range 5 {
+			mustPut(t, s, testRef(2, key(i)), nil, "small")
+			time.Sleep(reclaimEvery)
+		}
+		if n := s.db.Metrics().Flush.Count - flushes; n > 0 {
+			t.Errorf("%d more flushes for what is not compacted", n)
+		}
 	})
 }
 

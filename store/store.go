@@ -410,6 +410,7 @@ func (s *Store) engineOptions() *pebble.Options {
 		L0CompactionFileThreshold:   500,
 		L0StopWritesThreshold:       36,
 		LBaseMaxBytes:               64 << 20,
+		MaxManifestFileSize:         64 << 10, // or about twice what describes the tables; by default it grows to 128 MiB
 		MaxOpenFiles:                2048,
 		BytesPerSync:                512 << 10,
 		WALBytesPerSync:             512 << 10,
