@@ -114,6 +114,15 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 	}
 }
 
+// A store that cannot read which partitions it has names all that there could be.
+func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
+	t.Parallel()
+	n := form(t, 1, "STARLING_PARTITIONS=16")[0]
+	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
+		t.Errorf("got %v, want the store to be asked, and to say that it has no such damage", err)
+	}
+}
+
 // Without its own records a store cannot be used again, and the node says what to do.
 func TestDamagedRecordsOfTheStoreItself(t *testing.T) {
 	dir := t.TempDir()
