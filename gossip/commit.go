@@ -41,9 +41,6 @@ func (g *Gossip) Update(change func(*state.Member)) error {
 	if next.State > old.State && next.State >= state.Leaving {
 		next.Epoch = max(next.Epoch, cur.Epoch()+1)
 	}
-	if next.State == state.Removed {
-		g.quits.Store(true)
-	}
 	return g.commit(cur.With(g.stamp(next)), true)
 }
 

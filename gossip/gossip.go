@@ -38,7 +38,7 @@ type Gossip struct {
 	vouchMu sync.Mutex
 	elders  map[ring.NodeID]bool // the other members that this node knew when it started, and who of them has vouched
 
-	quits    atomic.Bool // this node declared itself removed
+	quits    atomic.Bool // Quit was called
 	failOnce sync.Once
 	failed   chan struct{} // closed with failure set
 	failure  error

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -327,7 +328,7 @@ func TestNodeRemovesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		eventually(t, 2*time.Second, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() })
-		if err := nodes[2].g.Update(func(m *state.Member) { m.State = state.Removed }); err != nil {
+		if err := nodes[2].g.Quit(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if err := nodes[2].wait(); !errors.Is(err, ErrRemoved) {
@@ -337,6 +338,38 @@ func TestNodeRemovesItself(t *testing.T) {
 			if r, _ := d.g.Map().Member(nodes[2].self.ID); r.State != state.Removed {
 				t.Errorf("%s was not told: %v", d.self.Name, r.State)
 			}
+		}
+		leaveAll(nodes[:2])
+	})
+}
+
+func TestANodeQuitsOnlyOnceAMemberThatStaysKnows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t)
+		nodes := cluster(t, net, 3)
+		stayer, other, leaver := nodes[0], nodes[1], nodes[2]
+		if err := other.g.Advance(other.self.ID, state.Leaving); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, 2*time.Second, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		removedAt := func(d *node) bool {
+			r, _ := d.saved().Member(leaver.self.ID)
+			return r.State == state.Removed
+		}
+
+		net.split(hostOf(stayer.self.RPC))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := leaver.g.Quit(ctx); err == nil || removedAt(leaver) {
+			t.Errorf("with only another leaver in reach: error %v, removed on its own disk: %v", err, removedAt(leaver))
+		}
+
+		time.AfterFunc(time.Minute, func() { net.split() })
+		if err := leaver.g.Quit(t.Context()); err != nil || !removedAt(stayer) || !removedAt(leaver) {
+			t.Errorf("after the split: error %v, removed on the other's disk: %v, on its own: %v", err, removedAt(stayer), removedAt(leaver))
+		}
+		if err := leaver.wait(); !errors.Is(err, ErrRemoved) {
+			t.Errorf("Run ended with %v", err)
 		}
 		leaveAll(nodes[:2])
 	})

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,10 +20,8 @@ const (
 	leaveLook = 250 * time.Millisecond
 	// leaveLog is the pause between two lines about it.
 	leaveLog = 10 * time.Second
-	// departTimeout bounds the last steps, which the API does not see any more.
-	departTimeout = time.Minute
-	// handOverTimeout bounds those of a node whose directory turned out to be an
-	// older copy.
+	// handOverTimeout bounds the last steps of a leaving node that is told to stop, and those of
+	// one whose directory turned out to be an older copy.
 	handOverTimeout = 5 * time.Second
 )
 
@@ -99,19 +98,24 @@ func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) err
 
 // depart is the end of leaving. The API has ended, so this node coordinates
 // nothing that could leave a hint here any more: the hints of the last moments
-// are handed on, and the node declares itself removed and tells its peers.
-// Where that does not work out the node is still leaving, and goes on at its
+// are handed on, and the node has a member remove it. If it is cut off it waits,
+// until shortly after running ends; then it is still leaving, and goes on at its
 // next start. drained and gossiped are closed when the parts of these names
 // have ended.
-func (n *Node) depart(ctx context.Context, drained, gossiped <-chan struct{}) error {
-	ctx, cancel := context.WithTimeout(ctx, departTimeout)
+func (n *Node) depart(running context.Context, drained, gossiped <-chan struct{}) error {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
 	defer cancel()
+	defer context.AfterFunc(running, func() { time.AfterFunc(handOverTimeout, cancel) })()
+	slow := time.AfterFunc(leaveLog, func() {
+		n.log.Warn("leaving the cluster", "waits_for", cmp.Or(n.leaveWaits(), "another member to answer"))
+	})
+	defer slow.Stop()
 	<-drained // it ends with the front
 	if waits := n.drain(ctx, n.leaveWaits); waits != "" {
 		return fmt.Errorf("node: leaving is not complete, it waits for %s: start the node again, and it goes on", waits)
 	}
-	if err := n.gossip.Load().Update(func(self *state.Member) { self.State = state.Removed }); err != nil {
-		return fmt.Errorf("node: leaving: %w", err)
+	if err := n.gossip.Load().Quit(ctx); err != nil {
+		return fmt.Errorf("node: leaving is not complete, no member has confirmed it (%w): start the node again, and it goes on", err)
 	}
 	<-gossiped // which says goodbye
 	n.log.Info("left the cluster")
