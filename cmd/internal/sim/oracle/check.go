@@ -62,14 +62,12 @@ type call struct {
 	covers, saw set
 	// session is what the client has made or seen, through all contexts up to this one.
 	session set
-	// replaces is what a write surely replaces by its context.
-	replaces set
-	// doomed is from when on a value may be gone.
-	doomed time.Duration
+	// replaces is what a write surely replaces by its context, and mayReplace all that it can.
+	replaces, mayReplace set
 }
 
 func (k *key) add(c *Call) {
-	x := &call{Call: c, index: len(k.writes), doomed: never}
+	x := &call{Call: c, index: len(k.writes)}
 	k.calls, k.byID[c.ID] = append(k.calls, x), x
 	if c.Kind != Get {
 		k.writes = append(k.writes, x)
@@ -114,17 +112,49 @@ func (k *key) wrote(w *call) {
 	from := k.context(w)
 	w.replaces = from.covers
 	w.covers, w.saw, w.session = from.covers.with(w.index), from.saw.with(w.index), from.session.with(w.index)
-	if w.TTL > 0 {
-		w.doomed = min(w.doomed, w.Began+w.TTL-k.Skew-time.Millisecond)
-	}
 	if w.Outcome == Refused {
 		return
 	}
+	w.mayReplace = from.saw
 	for _, v := range k.writes {
-		if from.saw.has(v.index) || w.Plain && v != w && v.Began <= k.over(w.Call) {
-			v.doomed = min(v.doomed, w.Began)
+		if w.Plain && v.Began <= k.over(w.Call) {
+			w.mayReplace = w.mayReplace.with(v.index)
 		}
 	}
+}
+
+// explained is the writes that a read accounts for: those that it shows, those that leave nothing
+// to show, and whatever these may have replaced. Two puts that are both gone do not excuse each other.
+func (k *key) explained(r *call) (all set) {
+	followed, lenient := make([]bool, len(k.writes)), k.mayMissSuccessor(r)
+	for more := true; more; {
+		more = false
+		for i, w := range slices.Backward(k.writes) {
+			if followed[i] || w.Began > r.Ended {
+				continue
+			}
+			if slices.Contains(r.Values, w.ID) || k.leavesNothing(w, r) {
+				all = all.with(i)
+			}
+			if all.has(i) || lenient {
+				all, followed[i], more = all.union(w.mayReplace), true, true
+			}
+		}
+	}
+	return all
+}
+
+// mayMissSuccessor reports whether r may lack both a value and the put that replaced it. The answer
+// to a write covers all that its replicas knew to be replaced, and the client's next write can
+// carry that to replicas which have yet to hear by what. Strict quorums meet, and rule this out.
+func (k *key) mayMissSuccessor(r *call) bool {
+	weak := func(c *call) bool { return c.Level != Strict }
+	return r.Level != Final && (weak(r) || slices.ContainsFunc(k.writes, weak))
+}
+
+// leavesNothing reports whether r may show nothing of a write that nobody has replaced.
+func (k *key) leavesNothing(w, r *call) bool {
+	return w.Kind == Delete || w.TTL > 0 && w.Began+w.TTL-k.Skew-time.Millisecond <= r.Ended || k.mayBeDropped(w, r)
 }
 
 // read works out what follows from a read.
@@ -267,7 +297,7 @@ func (k *key) undropped(r *call) *Violation {
 
 // current wants a read to reflect every write that it owes.
 func (k *key) current(r *call) *Violation {
-	shown, session := k.shown(r), k.context(r).session
+	shown, explained, session := k.shown(r), k.explained(r), k.context(r).session
 	for _, w := range k.writes {
 		var missing, back Rule
 		switch {
@@ -282,8 +312,8 @@ func (k *key) current(r *call) *Violation {
 		default:
 			continue
 		}
-		if w.Kind != Delete && w.doomed > r.Ended && !slices.Contains(shown, w) {
-			return k.violation(missing, fmt.Sprintf("#%d lacks #%d, which nothing can have replaced", r.ID, w.ID), w, r)
+		if !explained.has(w.index) {
+			return k.violation(missing, fmt.Sprintf("#%d lacks #%d, and shows nothing that can have replaced it", r.ID, w.ID), w, r)
 		}
 		for _, v := range shown {
 			replaced := w.replaces.has(v.index) || back != Session && k.replacesUnseen(w, v)
@@ -319,6 +349,9 @@ type set []uint64
 func (s set) has(i int) bool { return i/64 < len(s) && s[i/64]&(1<<(i%64)) != 0 }
 
 func (s set) with(i int) set {
+	if s.has(i) {
+		return s
+	}
 	one := make(set, i/64+1)
 	one[i/64] = 1 << (i % 64)
 	return s.union(one)

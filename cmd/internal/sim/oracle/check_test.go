@@ -83,6 +83,14 @@ func TestCheck(t *testing.T) {
 		"get 2, put":                 Invented,
 		"put, delete @1, get 2":      Invented,
 
+		// What replaces a value must be accounted for in its turn.
+		"put, put unknown @1, get":                          Stale,
+		"put, put unknown @1, put, get 3":                   Stale,
+		"put one, put one @1, put one, get one @1 3":        "",
+		"put, delete unknown @1, get":                       "",
+		"put plain overlaps, put plain, get final":          Lost,
+		"put, put unknown @1, get 2, put unknown @3, get 4": "",
+
 		// Who has seen a value has seen what that replaced.
 		"put, put unknown @1, get 2, delete @3, get 1": Stale,
 		"put, put unknown @1, get one 1 2":             Siblings,

@@ -8,7 +8,8 @@
 //   - a read with a context, the writes that its session has made or seen;
 //   - a final read, all of them.
 //
-// A value that is owed must be shown, unless some write may have replaced it. A value that
-// an owed write surely replaced must not be. Between "may" and "surely" lies what
-// docs/consistency.md leaves open; each such case is a named function in check.go.
+// A value that is owed must be shown, unless it may have been replaced by a chain of writes
+// that ends in a value that is shown, a delete or an expiry. A value that an owed write
+// surely replaced must not be. Between "may" and "surely" lies what docs/consistency.md
+// leaves open; each such case is a named function in check.go.
 package oracle

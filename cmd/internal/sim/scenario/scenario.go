@@ -162,6 +162,10 @@ func (s Scenario) Validate() error {
 		return errors.New("it takes a second node to tell that a copy is outdated")
 	case s.Count(Ahead, Behind) > 0 && s.Skew <= 0:
 		return errors.New(`a wrong clock needs a line such as "skew 5s"`)
+	case s.Skew > time.Minute:
+		return errors.New("the skew must be a minute or less: a tombstone from the future is not purged before its time")
+	case slices.ContainsFunc(s.Settings, func(x string) bool { return strings.HasPrefix(x, "replicas=") }):
+		return errors.New("replicas cannot be set: the oracle counts on three")
 	case slices.Contains(s.Settings, hintsOnly) && s.Count(harmless...) < len(s.Faults) && s.Count(Flip) < len(s.Faults):
 		return fmt.Errorf("without anti-entropy, owners make up only for %v, or for a flip alone", harmless)
 	}
@@ -178,6 +182,8 @@ func (s Scenario) Validate() error {
 			return fmt.Errorf("%v: with these faults the level must be one of %v", c, s.levels())
 		case c.Habit != Audit && (c.Habit == Count) != (c.Bucket == Counters):
 			return fmt.Errorf("%v: the habit %s and the bucket %s go together", c, Count, Counters)
+		case strings.Trim(c.Bucket, "abcdefghijklmnopqrstuvwxyz0123456789") != "":
+			return fmt.Errorf("%v: the bucket's name must be of small letters and digits", c)
 		case c.Every <= 0:
 			return fmt.Errorf("%v: the pause must be positive", c)
 		}
@@ -195,6 +201,10 @@ func (s Scenario) validateFault(f Fault) error {
 		return fmt.Errorf("the fault must be one of %v", kinds)
 	case f.At < 0 || f.For < 0:
 		return errors.New("its times must not be negative")
+	case len(slices.Compact(slices.Sorted(slices.Values(f.Nodes)))) < len(f.Nodes):
+		return errors.New("it names a node twice")
+	case least == most && len(f.Nodes) != least:
+		return fmt.Errorf("the number of nodes must be %d", least)
 	case len(f.Nodes) < least || len(f.Nodes) > most:
 		return fmt.Errorf("it takes %d to %d nodes", least, most)
 	case slices.ContainsFunc(f.Nodes, func(n int) bool { return n < 1 || n > last }):
@@ -252,7 +262,9 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	}
 	number := func(word string) int {
 		n, bad := strconv.ParseUint(word, 10, 31)
-		err = errors.Join(err, bad)
+		if bad != nil {
+			err = errors.Join(err, fmt.Errorf("%q is neither a number nor a node such as n1", word))
+		}
 		return int(n)
 	}
 	switch n := len(w); {

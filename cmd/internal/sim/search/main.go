@@ -19,7 +19,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"starling/cmd/internal/sim/scenario"
+	"starling/config"
 )
 
 const (
@@ -92,10 +95,24 @@ func load(name string) (scenario.Scenario, error) {
 		return scenario.Scenario{}, fmt.Errorf("a seed is a number, or a file with a scenario: %w", err)
 	}
 	s, err := scenario.Parse(string(text))
-	if err != nil {
+	if err = cmp.Or(err, checkSettings(s.Settings)); err != nil {
 		return s, fmt.Errorf("%s: %w", name, err)
 	}
 	return s, nil
+}
+
+// checkSettings reads them as flags, among which an unknown name is an error.
+func checkSettings(settings []string) error {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	config.Register(flags)
+	for _, setting := range settings {
+		name, value, _ := strings.Cut(setting, "=")
+		if flags.Set(strings.ReplaceAll(name, "_", "-"), value) != nil {
+			return fmt.Errorf("there is no setting %s; see docs/configuration.md", name)
+		}
+	}
+	_, err := config.Load(flags, nil)
+	return err
 }
 
 func drawn(n uint) (list []scenario.Scenario) {
@@ -228,6 +245,7 @@ func replay(ctx context.Context) error {
 	fmt.Println(s)
 	p.timeline = os.Stdout
 	r := p.play(ctx, s)[0]
+	fmt.Printf("\n%d calls were answered, %d failed", r.Counts["calls answered"], r.Counts["calls failed"])
 	if fmt.Printf("\n%d violations, digest %016x\n", len(r.Violations), r.Digest); len(r.Violations) > 0 {
 		return errors.New(r.Violations[0].String())
 	}
