@@ -44,7 +44,7 @@ func parseRecord(line []byte) (op client.Op, err error) {
 		return op, errors.New("there are zero bytes in it, as in UTF-16 and UTF-32: convert the input to UTF-8, for example with iconv -f UTF-16 -t UTF-8; the dump of another store needs --from")
 	}
 	if !utf8.Valid(line) {
-		return op, errors.New("it is not UTF-8: give such keys and values as key_base64 and value_base64")
+		return op, errors.New("it is not UTF-8: give such keys and values as key_base64 and value_base64; the dump of another store needs --from")
 	}
 	var doc recordDoc
 	d := json.NewDecoder(bytes.NewReader(line))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -73,6 +74,7 @@ type copier struct {
 	targets       map[string]*target
 	gathered      map[*target][]source.Record
 	records, size int
+	unmatched     map[string]string // of Rename
 
 	mu     sync.Mutex
 	report Report
@@ -82,6 +84,7 @@ type copier struct {
 // how far it got; some more keys may have been written.
 func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
 	c := &copier{Options: o, targets: map[string]*target{}, gathered: map[*target][]source.Record{}, report: Report{[]*BucketReport{}, []*NoteCount{}}}
+	c.unmatched = maps.Clone(o.Rename)
 	c.writers, ctx = errgroup.WithContext(ctx)
 	c.writers.SetLimit(max(1, o.Concurrency))
 	err := from.Read(ctx, func(r source.Record) error { return c.take(ctx, r) })
@@ -89,6 +92,9 @@ func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
 		c.flush(ctx)
 	}
 	err = cmp.Or(c.writers.Wait(), err)
+	if err == nil && len(c.unmatched) > 0 {
+		err = fmt.Errorf("--rename did nothing for %s: the source has no keys for a bucket of that name", strings.Join(slices.Sorted(maps.Keys(c.unmatched)), ", "))
+	}
 	slices.SortFunc(c.report.Buckets, func(a, b *BucketReport) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(c.report.Notes, func(a, b *NoteCount) int {
 		return cmp.Or(cmp.Compare(a.Outcome, b.Outcome), strings.Compare(a.Reason, b.Reason))
@@ -99,6 +105,7 @@ func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
 var validBucket = regexp.MustCompile(fmt.Sprintf(`^[A-Za-z0-9._-]{1,%d}$`, client.MaxBucketBytes))
 
 func (c *copier) take(ctx context.Context, r source.Record) error {
+	delete(c.unmatched, r.Bucket.Name)
 	r.Bucket.Name = cmp.Or(c.Rename[r.Bucket.Name], r.Bucket.Name)
 	switch {
 	case ctx.Err() != nil:
@@ -196,7 +203,7 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 	}
 	mode := b.Properties.Conflicts
 	if mode != want.Mode && (!keepsValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
-		return nil, fmt.Errorf("the bucket %s is in use with conflicts=%s, but %s needs %s: drop it, or choose another with --rename", b.Name, mode, want.Origin, want.Mode)
+		return nil, fmt.Errorf("the bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), or drop this one", b.Name, mode, want.Origin, want.Mode)
 	}
 	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
 	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)

@@ -166,8 +166,9 @@ func elements(array []byte) (texts []string) {
 }
 
 func sameExpiry(r *source.Record, expires time.Time) bool {
-	if r.TTL > 0 { // it has been running since an earlier import
-		return !expires.IsZero()
+	if r.TTL > 0 { // it has been running since an earlier import, and starts anew once half is over
+		left := time.Until(expires)
+		return left > r.TTL/2 && left <= r.TTL+expirySlack
 	}
 	return r.Expires.Sub(expires).Abs() <= expirySlack
 }

@@ -9,11 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -34,7 +36,9 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 		return err
 	}
 	return withKeySet(func(seen *keySet) error {
+		items, timed := 0, false
 		visit := func(it item) error {
+			items, timed = items+1, timed || it[t.TTLAttribute].N != ""
 			r, err := t.record(it)
 			if err != nil {
 				return err
@@ -49,8 +53,27 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 				return err
 			}
 		}
-		return nil
+		if t.TTLAttribute != "" && items > 0 && !timed {
+			return fmt.Errorf("no item has a number named %q, so none expires: correct --ttl-attribute or leave it out, and import again", t.TTLAttribute)
+		}
+		return t.checkCount(items)
 	})
+}
+
+// checkCount compares the number of items with that in an export's summary, if there is one.
+func (t DynamoDB) checkCount(items int) error {
+	text, err := os.ReadFile(filepath.Join(t.Path, "manifest-summary.json"))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return nil
+	}
+	var summary struct{ ItemCount int }
+	if err := cmp.Or(err, json.Unmarshal(text, &summary)); err != nil {
+		return fmt.Errorf("manifest-summary.json: %w", err)
+	}
+	if items != summary.ItemCount {
+		return fmt.Errorf("the export has %d of the %d items that its summary counts: download it again", items, summary.ItemCount)
+	}
+	return nil
 }
 
 // files returns the data files, and verifies those of an export against its manifest.

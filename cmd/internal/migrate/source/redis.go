@@ -38,7 +38,12 @@ func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 		if err != nil {
 			return err
 		}
-		if want := binary.LittleEndian.Uint64(trailer); want != uint64(sum) && want != 0 { // 0 with "rdbchecksum no"
+		// The sum is 0 with "rdbchecksum no", but also where a crash has left zeros for the file's end.
+		var last [1]byte
+		if _, err := f.ReadAt(last[:], f.Size()-9); err != nil {
+			return err
+		}
+		if want := binary.LittleEndian.Uint64(trailer); want != uint64(sum) && want != 0 || last[0] != rdbEnd {
 			return errors.New("the checksum is wrong: the file is damaged, cut short or append-only; take a dump with redis-cli --rdb FILE")
 		}
 		return d.records(s.Bucket, emit)

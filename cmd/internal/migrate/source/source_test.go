@@ -237,6 +237,9 @@ func TestDynamoDB(t *testing.T) {
 	} {
 		wantError(t, DynamoDB{Path: temp(t, []byte(dump)), Key: key}, text)
 	}
+	wantError(t, DynamoDB{export, "b", key, "Expires"}, "none expires")
+	write(t, filepath.Join(export, "manifest-summary.json"), []byte(`{"itemCount":9999}`))
+	wantError(t, DynamoDB{Path: export, Key: key}, "of the 9999 items")
 	write(t, filepath.Join(export, "data/2.json.gz"), nil)
 	if n := wantError(t, DynamoDB{Path: export, Key: key}, "2.json.gz: the checksum"); n > 0 {
 		t.Errorf("%d records of a damaged export", n)
@@ -251,7 +254,7 @@ func TestDamageIsFoundBeforeTheFirstRecord(t *testing.T) {
 	} {
 		whole, flipped := sample(name), sample(name)
 		flipped[len(whole)*3/4] ^= 1
-		for _, damaged := range [][]byte{flipped, whole[:len(whole)-32], nil} {
+		for _, damaged := range [][]byte{flipped, whole[:len(whole)-32], slices.Concat(whole[:len(whole)-32], make([]byte, 32)), nil} {
 			if path := temp(t, damaged); wantError(t, open(path), path) > 0 {
 				t.Errorf("%s has records, although it is damaged", name)
 			}
