@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -29,6 +30,16 @@ key, and does the work. See docs/backup.md.`,
 	return cmd
 }
 
+// targetArgs wants a TARGET, and no empty selection: a shell variable that is not set would select everything.
+func targetArgs(cmd *cobra.Command, args []string) error {
+	for name, empty := range map[string]string{"bucket": "[]", "backup": ""} {
+		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == empty {
+			return fmt.Errorf("--%s is empty: name a %[1]s, or leave the flag out", name)
+		}
+	}
+	return exactly("TARGET")(cmd, args)
+}
+
 func newBackupCreateCommand(a *app) *cobra.Command {
 	r := client.BackupRequest{Kind: client.JobCreate}
 	cmd := &cobra.Command{
@@ -39,7 +50,7 @@ the last backup in the target is sent, even if that one was interrupted. If the
 node that runs the backup dies, another that sees the target goes on.`,
 		Example: `  starling backup create /mnt/backups
   starling backup create s3://acme/starling --bucket carts --bucket orders`,
-		Args: exactly("TARGET"),
+		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
 	}
 	cmd.Flags().StringSliceVar(&r.Buckets, "bucket", nil, "only this `bucket`; repeatable")
@@ -54,7 +65,7 @@ func newBackupLsCommand(a *app) *cobra.Command {
 		Long: `List the backups in a target, oldest first. SIZE is that of all files that a
 backup needs, and NEW that of those which it added.`,
 		Example: `  starling backup ls /mnt/backups`,
-		Args:    exactly("TARGET"),
+		Args:    targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			list, err := askTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backups, error) { return c.Backups(ctx, args[0]) })
 			if err != nil {
@@ -95,7 +106,7 @@ func newBackupShowCommand(a *app) *cobra.Command {
 		Short:   "Show a backup and its buckets",
 		Long:    `Show when and by whom a backup was taken, and how many keys each bucket has in it.`,
 		Example: `  starling backup show /mnt/backups`,
-		Args:    exactly("TARGET"),
+		Args:    targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b, err := askTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backup, error) {
 				return c.ShowBackup(ctx, args[0], id)
@@ -140,7 +151,7 @@ func newBackupVerifyCommand(a *app) *cobra.Command {
 		Long: `Read every file of all finished backups, check it and decode its objects. Files
 that are missing or damaged are named, and the exit code is then 1.`,
 		Example: `  starling backup verify /mnt/backups`,
-		Args:    exactly("TARGET"),
+		Args:    targetArgs,
 		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
 	}
 	cmd.Flags().StringVar(&r.Backup, "backup", "", "only the backup with this `ID`")
@@ -160,7 +171,7 @@ In any case, remove what interrupted backups have left, and the files that no
 backup needs. It is safe while a backup is being taken.`,
 		Example: `  starling backup prune /mnt/backups --keep 7 --keep-for 720h --dry-run
   starling backup prune /mnt/backups --keep 7 --yes`,
-		Args: exactly("TARGET"),
+		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.KeepSeconds = int64(keepFor.Seconds())
 			if err := a.confirmJob(yes || r.DryRun, "backups in "+args[0]+" are removed for good"); err != nil {
@@ -194,7 +205,11 @@ ran last, scheduled ones included. A node forgets them when it restarts.`,
 			a.noteSilent(list.Unreachable)
 			t := newTable("JOB", "NODE", "KIND", "TARGET", "STATE", "STEPS", "ERROR")
 			for _, j := range list.Jobs {
-				t.add(plain, j.ID, j.Node, string(j.Request.Kind), j.Request.Target, string(j.State), fmt.Sprintf("%d/%d", j.Done, j.Total), j.Error)
+				kind := string(j.Request.Kind)
+				if j.Request.DryRun {
+					kind += " (dry run)"
+				}
+				t.add(plain, j.ID, j.Node, kind, j.Request.Target, string(j.State), fmt.Sprintf("%d/%d", j.Done, j.Total), j.Error)
 			}
 			return a.printEither(list, t)
 		},
@@ -246,7 +261,9 @@ func (a *app) confirmJob(confirmed bool, question string) error {
 func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest) error {
 	r.Target = target
 	cluster, err := ask(ctx, a, (*client.Client).Cluster)
-	if err != nil {
+	if p, ok := errors.AsType[*client.Problem](err); ok && p.Status == http.StatusForbidden {
+		cluster = &client.Cluster{} // the refusal of the job names the right that is needed
+	} else if err != nil {
 		return err
 	}
 	var o client.Options

@@ -50,7 +50,7 @@ func TestBackupCommands(t *testing.T) {
 		"backup create /b --bucket carts --full", "backup ls /b", "backup show /b", "backup verify /b", "backup verify /b --backup bad",
 		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes", "backup status", "backup cancel J1",
 		"restore /b --rewind", "restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
-		"restore /b --yes --backup B1 --undelete --overwrite --rewind",
+		"restore /b --yes --backup B1 --undelete --overwrite --rewind", "restore /b --yes --bucket=", "restore /b --yes --backup=",
 	} {
 		got := newCLI(t, node.URL).run(strings.Fields(line)...)
 		fmt.Fprintf(&transcript, "$ starling %s\n", line)

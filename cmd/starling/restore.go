@@ -29,7 +29,7 @@ goes on when it is run again. See docs/backup.md.`,
   starling restore s3://acme/starling --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes
   starling restore /mnt/backups --bucket carts --at 2027-01-04T09:00:00Z --rewind`,
-		Args: exactly("TARGET"),
+		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := a.confirmJob(yes || r.DryRun, restoreQuestion(r)); err != nil {
 				return err

@@ -34,8 +34,9 @@ type creation struct {
 	*cluster
 	runID string
 	// registry is that of the beginning, and only the stored names of the buckets asked for.
-	registry bucket.Registry
-	only     []string
+	registry  bucket.Registry
+	only      []string
+	inventory archive.Inventory
 
 	mu       sync.Mutex // guards what follows
 	manifest archive.Manifest
@@ -79,13 +80,24 @@ func (j *job) create(ctx context.Context) (err error) {
 		return err
 	}
 	c.conclude()
-	return j.archive.Finish(ctx, c.snapshot())
+	if err := j.archive.Finish(ctx, c.snapshot()); err != nil {
+		return err
+	}
+	for i, stored := range c.only { // a misspelt name must not pass for a success
+		if _, ok := c.totals[stored]; !ok {
+			return fmt.Errorf("the backup was taken, but there is no bucket %s: it is not declared and has no keys; see starling bucket ls", c.manifest.Only[i])
+		}
+	}
+	return nil
 }
 
 // run saves all partitions, and records its progress in the target.
 func (c *creation) run(ctx context.Context) error {
 	base, err := c.archive.Begin(ctx, c.snapshot().Backup, func(id string) bool { return !c.request.Full || id == c.request.Backup })
 	if err != nil {
+		return err
+	}
+	if c.inventory, err = c.archive.Inventory(ctx); err != nil {
 		return err
 	}
 	if len(base) != c.partitions() {
@@ -156,11 +168,6 @@ func (c *creation) conclude() {
 		m.Buckets, m.Keys = append(m.Buckets, b), m.Keys+b.Keys
 	}
 	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
-	for i, stored := range c.only {
-		if _, ok := c.totals[stored]; !ok {
-			c.note("The bucket %s is not declared and has no keys.", m.Only[i])
-		}
-	}
 	m.Missed, m.MissedAtOnce = c.missedNames(), c.missedAtOnce
 	c.noteMissed(fmt.Sprintf("The backup has every earlier write that more than %s held.", words.Count(c.missedAtOnce, "node")))
 }
@@ -224,7 +231,7 @@ func (d *draft) ref(it archive.Item) object.Ref {
 func (d *draft) inherit(ctx context.Context, base []archive.Part) (*listing, error) {
 	for _, p := range base {
 		items, err := d.archive.Index(ctx, p)
-		if archive.BadFile(err) {
+		if err = cmp.Or(err, d.inventory.Check(p)); archive.BadFile(err) {
 			d.note("%v. Its keys were backed up anew.", err)
 			continue
 		}

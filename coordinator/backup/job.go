@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/client"
+	"starling/config/words"
 	"starling/coordinator/backup/archive"
 	"starling/store/bucket"
 )
@@ -61,10 +62,27 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 		return func(ctx context.Context) error { return j.prune(ctx, all) }, nil
 	case client.JobRestore:
 		b, err := toRestore(all, j.request)
-		j.status.Backup = b.ID
+		if j.status.Backup = b.ID; err == nil {
+			j.noteChoice(all, b)
+		}
 		return func(ctx context.Context) error { return j.restore(ctx, b.ID) }, err
 	}
 	return j.create, nil
+}
+
+// noteChoice says where a restore of everything falls short of the latest state of every bucket.
+func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
+	if len(j.request.Buckets) > 0 || j.request.Backup != "" {
+		return
+	}
+	if len(chosen.Only) > 0 {
+		j.note("This backup has only %s; the target has none of all buckets.", words.List(chosen.Only))
+	}
+	for _, later := range all[:indexOf(all, chosen.ID)] {
+		if later.State == client.BackupComplete && len(later.Only) > 0 && j.request.At.IsZero() {
+			j.note("There is a later backup of only %s; --bucket restores from that.", words.List(later.Only))
+		}
+	}
 }
 
 // perform does the work, and records how it ended.

@@ -5,6 +5,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -53,7 +54,15 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 	names := slices.Sorted(maps.Keys(neededBy))
 	j.update(func(s *client.BackupJob) { s.Total = len(names) })
 	err := j.each(ctx, len(names), func(ctx context.Context, i int) error {
-		entries, err := j.archive.Objects(ctx, archive.Part{Name: names[i]})
+		part := archive.Part{Name: names[i]}
+		entries, err := j.archive.Objects(ctx, part)
+		if errors.Is(err, archive.ErrDamaged) {
+			if j.archive.Condemn(ctx, part) == nil {
+				j.note("The next backup saves the keys of damaged parts anew.")
+			} else {
+				j.note("Damaged parts could not be marked: take the next backup with --full.")
+			}
+		}
 		if err != nil {
 			return bad.count(j, fmt.Errorf("%w; it belongs to %s", err, words.List(neededBy[names[i]])))
 		}

@@ -138,7 +138,15 @@ func (r *backupRun) measure(ctx context.Context) error {
 	if r.length == 0 {
 		return nil
 	}
-	const warmUp, counted = 3, 5 // rounds
+	// The compactions that follow the filling would make "before" easy to match.
+	for busy := true; busy; {
+		s, err := r.during(ctx, 3*time.Second)
+		if err != nil {
+			return err
+		}
+		busy = s.rise("process_cpu_seconds_total") > 0.6
+	}
+	const warmUp, counted = 4, 7 // rounds
 	before, err := r.rounds(ctx, func(round int) bool { return round < warmUp+counted })
 	if err != nil {
 		return err

@@ -208,6 +208,23 @@ func TestRestoreIntoAnotherShape(t *testing.T) {
 		if job := old.job(client.JobCreate, client.BackupRequest{Full: true}); job.Keys != first.Keys {
 			t.Errorf("a full backup: %+v", job)
 		}
+
+		// Damage behind a part's index is not inherited, if it changes the size or has been found.
+		damage := func(change func([]byte) []byte) {
+			backups := old.complete()
+			parts, _ := filepath.Glob(filepath.Join(dir, "parts", backups[len(backups)-1].ID+"*"))
+			content, err := os.ReadFile(parts[0])
+			old.ok(nil, err)
+			old.ok(nil, os.WriteFile(parts[0], change(content), 0o600))
+		}
+		damage(func(b []byte) []byte { return b[:len(b)-1] })
+		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		old.fails(client.JobVerify, all, "The next backup saves")
+		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
+		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+
+		old.fails(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "no bucket typo")
 		old.dir = filepath.Dir(key)
 		old.fails(client.JobCreate, all, "does not allow that target")
 	})
@@ -236,7 +253,8 @@ func TestRestoreBesideWhatIsThere(t *testing.T) {
 		}
 		c.sim.Kill(3)
 
-		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 1 {
+		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 1 ||
+			!strings.Contains(fmt.Sprint(job.Notes), "later backup of only b") {
 			t.Errorf("only what is missing: %+v", job)
 		}
 		o.wantContents("b", "changed:new later:new purged:old same:old")

@@ -181,6 +181,7 @@ type kind struct{ folder, suffix string }
 
 var (
 	parts     = kind{"parts", ".part"}
+	condemned = kind{"parts", ".damaged"}
 	manifests = kind{"backups", ".manifest"}
 	running   = kind{"runs", ".running"}
 	abandoned = kind{"runs", ".abandoned"}

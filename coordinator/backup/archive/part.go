@@ -152,3 +152,28 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 	}
 	return entries, nil
 }
+
+// Condemn marks a part as damaged, so that no later backup inherits it.
+func (a *Archive) Condemn(ctx context.Context, p Part) error {
+	return a.put(ctx, condemned.file(p.Name), nil)
+}
+
+// Inventory is the sizes of the files among a target's parts.
+type Inventory map[string]int64
+
+// Inventory lists the parts, and reads none.
+func (a *Archive) Inventory(ctx context.Context) (Inventory, error) { return a.list(ctx, parts.folder) }
+
+// Check returns a [BadFile] error for a part that is missing, has the wrong size, or was condemned.
+func (in Inventory) Check(p Part) error {
+	size, listed := in[p.Name+parts.suffix]
+	switch _, marked := in[p.Name+condemned.suffix]; {
+	case !listed:
+		return fmt.Errorf("%s %w", parts.file(p.Name), ErrMissing)
+	case marked:
+		return damaged(parts.file(p.Name), "it has failed a verification")
+	case size != int64(p.FileBytes):
+		return damaged(parts.file(p.Name), fmt.Sprintf("it has %d bytes instead of %d", size, p.FileBytes))
+	}
+	return nil
+}

@@ -93,6 +93,7 @@ func (a *Archive) FindGarbage(ctx context.Context, removed ...client.Backup) (Ga
 		}
 		for _, p := range m.Parts() {
 			delete(sizes, p.Name+parts.suffix)
+			delete(sizes, p.Name+condemned.suffix)
 		}
 	}
 	// A run may have begun since, on a manifest that another prune removed before it was listed here.
