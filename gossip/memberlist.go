@@ -88,19 +88,9 @@ func bind(o Options) (*transport, error) {
 	if o.Transport != nil {
 		return t, nil
 	}
-	ip, port, err := bindAddr(o.Bind)
+	nt, err := Listen(o.Bind, o.Logger)
 	if err != nil {
 		return nil, err
-	}
-	c := &memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: log.New(&logWriter{logger: o.Logger}, "", 0)}
-	var nt *memberlist.NetTransport
-	for range bindTries {
-		if nt, err = memberlist.NewNetTransport(c); err == nil || port != 0 {
-			break
-		}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("gossip: listen on %s: %w", o.Bind, err)
 	}
 	t.Transport = nt
 	if t.advertised, err = advertise(nt, o.Self.Gossip); err != nil {
@@ -108,6 +98,25 @@ func bind(o Options) (*transport, error) {
 		return nil, err
 	}
 	return t, nil
+}
+
+// Listen returns the real network at a host:port, TCP and UDP, for a caller that wraps it in a [Transport] of its own.
+func Listen(addr string, logger *slog.Logger) (*memberlist.NetTransport, error) {
+	ip, port, err := bindAddr(addr)
+	if err != nil {
+		return nil, err
+	}
+	c := &memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: log.New(&logWriter{logger: logger}, "", 0)}
+	var nt *memberlist.NetTransport
+	for range bindTries {
+		if nt, err = memberlist.NewNetTransport(c); err == nil || port != 0 {
+			break
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("gossip: listen on %s: %w", addr, err)
+	}
+	return nt, nil
 }
 
 // bindAddr makes of a host:port what memberlist wants: an IP address, 0.0.0.0 for any.

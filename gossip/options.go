@@ -37,7 +37,7 @@ type Exchanger interface {
 	Exchange(ctx context.Context, rpcAddr string, mine state.Map) (theirs state.Map, err error)
 }
 
-// Transport carries memberlist's packets and streams, for tests that have no network.
+// Transport carries memberlist's packets and streams, for the simulator and the lab.
 type Transport = memberlist.Transport
 
 // Packet is what a [Transport] receives.

@@ -51,15 +51,15 @@ by --config, and defaults, in this order; "starling config show" lists them.`,
 			if err != nil {
 				return usageError{err}
 			}
-			return serve(cmd.Context(), cfg, a.err)
+			return a.serve(cmd.Context(), cfg, node.Machine{Listen: socket.Listen, Dial: socket.Dial})
 		},
 	}
 	config.Register(cmd.Flags())
 	return cmd
 }
 
-func serve(ctx context.Context, cfg config.Config, logs io.Writer) error {
-	log := newLogger(logs, cfg)
+func (a *app) serve(ctx context.Context, cfg config.Config, machine node.Machine) error {
+	log := newLogger(a.err, cfg)
 	if len(cfg.Ignored) > 0 {
 		log.Warn("variables that are no settings are ignored", "names", cfg.Ignored)
 	}
@@ -69,7 +69,6 @@ func serve(ctx context.Context, cfg config.Config, logs io.Writer) error {
 			log.Debug("not asking for huge pages", "reason", err)
 		}
 	}
-	machine := node.Machine{Listen: socket.Listen, Dial: socket.Dial}
 	n, err := node.New(node.Options{Config: cfg, Machine: machine, Version: version(), Logger: log})
 	if err != nil {
 		return err

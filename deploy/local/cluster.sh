@@ -25,6 +25,9 @@ usage: cluster.sh VERB
               goes on with that
   pause I     SIGSTOP node I
   resume I    SIGCONT node I
+  cut I J     nodes I and J no longer hear each other; clients still reach both.
+              Each is first restarted behind the lab's proxies, if it runs without
+  heal        end all cuts
   add         start one more node, which joins
   leave I     node I hands over its data, leaves the cluster for good, and
               exits; what is left of its data is put aside as data.left
@@ -41,6 +44,9 @@ reach the nodes that this call starts.
 
 With REDIS=1 in the environment nodes also serve the Redis protocol, at
 base + 10*I + 3.
+
+With LAB=1 in the environment nodes start behind the lab's proxies, so that cut
+needs no restart. That makes them slower.
 
 With MONITORING=1 in the environment up also starts Prometheus on the nodes, at
 base + 99, with the rules of deploy/monitoring, if it is installed.
@@ -71,6 +77,7 @@ case $parent in
 *) parent=$PWD/$parent ;;
 esac
 readonly home=$parent/.starling monitoring=$parent/.starling/monitoring
+readonly faults=$home/faults # see cmd/internal/lab/rig
 
 monitoring_port() { printf '%s' $((base + 99)); }
 monitoring_url() { printf 'http://127.0.0.1:%s' "$(monitoring_port)"; }
@@ -239,7 +246,7 @@ seeds() { # I MEMBER...
 # launch starts the process of node I, if it does not run, with these members
 # to join; in the place of the dead member $replaces, if the caller has set it.
 launch() { # I MEMBER...
-  local i=$1 dir=$home/n$1 join
+  local i=$1 dir=$home/n$1 join run=(serve)
   if runs "$i"; then
     signal CONT "$i"
     return
@@ -248,11 +255,15 @@ launch() { # I MEMBER...
   require_free_ports "$i"
   join=$(seeds "$@")
   mkdir -p "$dir/data"
+  if [ "${LAB:-}" = 1 ] || [ -s "$faults" ]; then
+    : >>"$faults"
+    run=(lab-node "$faults")
+  fi
   (
     unset STARLING_HOME STARLING_PORT_BASE STARLING_ENDPOINT
     trap '' HUP # the node outlives the terminal,
     set -m      # and Ctrl-C, by a process group of its own
-    "$binary" serve --name "n$i" \
+    "$binary" "${run[@]}" --name "n$i" \
       --http "127.0.0.1:$((base + 10 * i))" --rpc "127.0.0.1:$((base + 10 * i + 1))" --gossip "127.0.0.1:$((base + 10 * i + 2))" \
       ${REDIS:+--redis "127.0.0.1:$((base + 10 * i + 3))"} \
       ${join:+--join "$join"} ${replaces:+--replace "$replaces"} --data-dir "$dir/data" </dev/null >>"$dir/log" 2>&1 &
@@ -442,6 +453,7 @@ up() { # N
 down() {
   local left
   end_monitoring
+  heal
   left=$(running)
   [ -n "$left" ] || return 0
   local i
@@ -550,6 +562,27 @@ resume() { # I
   signal CONT "$1"
 }
 
+cut_link() { # I J
+  local i pid
+  [ "$1" != "$2" ] || fail "cut $1 $2: want two different nodes"
+  for i in "$@"; do require_node "$i"; done
+  for i in "$@"; do
+    if pid=$(pid_of "$i") && [[ $(command_line "$pid") != *" lab-node $faults "* ]]; then
+      say "restarting n$i behind the lab's proxies" >&2
+      stop "$i"
+      LAB=1 start "$i"
+    fi
+  done
+  printf 'cut n%s n%s\n' "$1" "$2" "$2" "$1" >>"$faults"
+  sleep 0.05 # until the nodes have read it
+}
+
+heal() {
+  [ -s "$faults" ] || return 0
+  : >"$faults"
+  sleep 0.05
+}
+
 add() {
   local before last next
   before=$(members)
@@ -589,6 +622,7 @@ status() {
       say "n$i not running"
     fi
   done
+  if [ -s "$faults" ]; then sort -u "$faults"; fi
   show_monitoring
   [ -n "$(running)" ] || fail "no node runs: see up"
   # shellcheck disable=SC2046
@@ -610,12 +644,12 @@ wipe() { # [I]
   fi
   down
   for i in $(seq 1 $max_nodes); do rm -rf "$home/n$i"; done
-  rm -rf "$monitoring"
+  rm -rf "$monitoring" "$faults"
   rmdir "$home" 2>/dev/null || true
 }
 
 main() {
-  local verb=${1:-help} i
+  local verb=${1:-help} i j
   [ $# -eq 0 ] || shift
   case $verb in
   up) up "${1:-$default_nodes}" ;;
@@ -624,11 +658,16 @@ main() {
     [ "$verb" != kill ] || verb=kill_node
     "$verb" "$i" "${2:-}"
     ;;
+  cut)
+    i=$(index "${1:-}")
+    j=$(index "${2:-}")
+    cut_link "$i" "$j"
+    ;;
   wipe)
     i=${1:+$(index "$1")}
     wipe "$i"
     ;;
-  add | down | status | endpoints) "$verb" ;;
+  add | heal | down | status | endpoints) "$verb" ;;
   help | -h | --help) usage ;;
   *)
     usage >&2

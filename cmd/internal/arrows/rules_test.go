@@ -64,8 +64,10 @@ var rules = map[string]rule{
 	"cmd/internal/e2e":    {},
 	"cmd/internal/load":   {may: []string{"client"}},
 	// They do what users of a cluster do.
-	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/load"}},
+	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/lab/rig", "cmd/internal/load"}},
 	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load", "ring", "store", "store/object", "store/version"}},
+
+	"cmd/internal/lab/rig": {may: []string{"gossip"}},
 
 	"cmd/internal/migrate":        {may: []string{"client", "cmd/internal/migrate/source", "store/bucket/cell"}},
 	"cmd/internal/migrate/source": {may: []string{"client", "store/bucket/cell"}},
@@ -90,7 +92,7 @@ var rules = map[string]rule{
 // path deciding.
 var owners = map[string][]string{
 	"github.com/cockroachdb/pebble":        {"store"},
-	"github.com/cockroachdb/pebble/v2/vfs": {"store", "cmd/internal/node", "cmd/internal/sim"},
+	"github.com/cockroachdb/pebble/v2/vfs": {"store", "cmd/internal/node", "cmd/internal/sim", "cmd/internal/lab/rig"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
 	"go.etcd.io/bbolt":                     {"cmd/internal/migrate/source"},
 	"github.com/minio/minio-go":            {"coordinator/backup/archive", "cmd/internal/bench"},

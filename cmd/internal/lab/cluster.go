@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"starling/client"
@@ -27,6 +28,8 @@ type Cluster struct {
 	Env []string
 	// Endpoints are those of the nodes that there were after the last Up.
 	Endpoints []string
+
+	injecting sync.Mutex
 }
 
 // Up starts nodes 1 to n, and waits until all are ready.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"starling/client"
+	"starling/cmd/internal/lab/rig"
 	"starling/cmd/internal/load"
 )
 
@@ -102,17 +102,6 @@ func atOnce(all ...func(context.Context) error) func(context.Context) error {
 		wg.Wait()
 		return errors.Join(errs...)
 	}
-}
-
-// self is what the node says of itself.
-func (v victim) self(ctx context.Context) (client.Member, error) {
-	doc, err := View(ctx, v.Endpoints[v.node-1])
-	for _, m := range doc.Members {
-		if m.Name == doc.Node {
-			return m, nil
-		}
-	}
-	return client.Member{}, errors.Join(err, fmt.Errorf("n%d does not know itself", v.node))
 }
 
 // awaitMetric waits until a metric of the node is not 0 any more, and calls try meanwhile:
@@ -242,40 +231,14 @@ func descriptors(v victim) steps {
 
 // cutOff takes the node after the victim for the other one.
 func cutOff(v victim) steps {
-	var f *fronts
 	other := victim{v.Cluster, v.node%len(v.Endpoints) + 1}
+	cut := rig.Fault{Kind: rig.Cut}.Between(v.node, other.node)
+	heal := func(context.Context) error { return v.Lift(cut...) }
 	return steps{
-		prepare: func(ctx context.Context) error {
-			a, err := v.self(ctx)
-			b, berr := other.self(ctx)
-			if err := errors.Join(err, berr); err != nil {
-				return err
-			}
-			if f, err = newFronts(a, b); err != nil {
-				return err
-			}
-			return atOnce(v.restart(f.nodes[0].settings()...), other.restart(f.nodes[1].settings()...))(ctx)
-		},
-		strike: func(ctx context.Context) error {
-			f.begin()
-			// The fault acts from the first lost request on.
-			return settle(ctx, 20*time.Second, func(context.Context) error {
-				if f.dropped.Load() == 0 {
-					return errors.New("the two nodes have nothing to ask each other")
-				}
-				return nil
-			})
-		},
-		repair: func(context.Context) error {
-			f.cut.Store(false)
-			return nil
-		},
-		tidy: func(ctx context.Context) error {
-			if f == nil {
-				return nil
-			}
-			return errors.Join(atOnce(v.restart(), other.restart())(ctx), f.close())
-		},
+		prepare: atOnce(v.restart(Rigged), other.restart(Rigged)),
+		strike:  func(context.Context) error { return v.Inject(cut...) },
+		repair:  heal,
+		tidy:    inTurn(heal, atOnce(v.restart(), other.restart())),
 	}
 }
 

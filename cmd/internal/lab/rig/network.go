@@ -1,0 +1,162 @@
+package rig
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"time"
+
+	"starling/gossip"
+)
+
+const (
+	// retransmit is how long a stream takes to send lost bytes again: Linux's shortest timeout.
+	retransmit = 200 * time.Millisecond
+	// linger is how long a closed connection goes on delivering what was written to it.
+	linger = 10 * time.Second
+	// window is how many segments one direction of a stream holds before its writer has to wait.
+	window, segmentBytes = 256, 16 << 10
+)
+
+// link is one direction between two nodes.
+type link struct {
+	m        *Machine
+	from, to int
+}
+
+func (l link) delay() time.Duration {
+	f, _ := l.m.find(Delay, l.from, l.to)
+	return f.By
+}
+
+// drops decides whether one transmission is lost.
+func (l link) drops() bool {
+	_, cut := l.m.find(Cut, l.from, l.to)
+	loss, _ := l.m.find(Loss, l.from, l.to)
+	return cut || rand.N(100) < loss.Percent
+}
+
+// carry waits until a segment that was sent at some time has got through, or ctx ends.
+func (l link) carry(ctx context.Context, sent time.Time) error {
+	for wait := l.delay() - time.Since(sent); ; wait = retransmit {
+		if wait > 0 {
+			select {
+			case <-time.After(wait):
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		if !l.drops() {
+			return nil
+		}
+	}
+}
+
+// relay carries a stream from src to dst, and then its end. Both must be closed when ctx ends.
+func (l link) relay(ctx context.Context, dst, src net.Conn) {
+	type segment struct {
+		data []byte
+		sent time.Time
+	}
+	inFlight := make(chan segment, window)
+	go func() {
+		defer close(inFlight)
+		for buf := make([]byte, segmentBytes); ; {
+			n, err := src.Read(buf)
+			inFlight <- segment{bytes.Clone(buf[:n]), time.Now()}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	var err error
+	for s := range inFlight { // to the end even after an error, or the reader would be stuck
+		if err == nil {
+			err = l.carry(ctx, s.sent)
+		}
+		if err == nil && len(s.data) > 0 {
+			_, err = dst.Write(s.data)
+		}
+	}
+	_ = dst.Close()
+}
+
+// Dial connects to another node through a proxy. Like a socket in the kernel, the proxy outlives
+// the connection's Close while it has something to deliver, by ten seconds at most.
+func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	peer := m.NodeAt(addr)
+	there, back := link{m, m.Node, peer}, link{m, peer, m.Node}
+	for _, l := range []link{there, back} { // the handshake
+		if err := l.carry(ctx, time.Now()); err != nil {
+			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+		}
+	}
+	far, err := m.Connect(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	own, near := net.Pipe()
+	life, end := context.WithCancel(context.Background())
+	go there.relay(life, far, near)
+	go back.relay(life, near, far)
+	return proxied{own, far, sync.OnceFunc(func() {
+		time.AfterFunc(linger, func() {
+			end()
+			_, _ = near.Close(), far.Close()
+		})
+	})}, nil
+}
+
+// proxied is the node's end of a connection through a proxy.
+type proxied struct {
+	net.Conn
+	far    net.Conn
+	closed func()
+}
+
+// RemoteAddr implements [net.Conn].
+func (c proxied) RemoteAddr() net.Addr { return c.far.RemoteAddr() }
+
+// Close implements [net.Conn].
+func (c proxied) Close() error {
+	c.closed()
+	return c.Conn.Close()
+}
+
+// ListenGossip listens for gossip at a host:port, and sends it through the proxies.
+func (m *Machine) ListenGossip(addr string, log *slog.Logger) (gossip.Transport, error) {
+	t, err := gossip.Listen(addr, log)
+	if err != nil {
+		return nil, err
+	}
+	return transport{t, m}, nil
+}
+
+type transport struct {
+	gossip.Transport
+	m *Machine
+}
+
+// WriteTo implements [gossip.Transport].
+func (t transport) WriteTo(packet []byte, addr string) (time.Time, error) {
+	l := link{t.m, t.m.Node, t.m.NodeAt(addr)}
+	switch delay := l.delay(); {
+	case l.drops():
+	case delay > 0:
+		packet = bytes.Clone(packet)
+		time.AfterFunc(delay, func() { _, _ = t.Transport.WriteTo(packet, addr) }) // packets may get lost
+	default:
+		return t.Transport.WriteTo(packet, addr)
+	}
+	return time.Now(), nil
+}
+
+// DialTimeout implements [gossip.Transport].
+func (t transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return t.m.Dial(ctx, addr)
+}
