@@ -79,6 +79,7 @@ var rules = map[string]rule{
 	// The oracle stands outside of what it judges.
 	"cmd/internal/sim/oracle":   {pure: true},
 	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
+	"cmd/internal/sim/clients":  {may: []string{"client", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
 	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config"}},
 	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/object", "store/version"}},
 

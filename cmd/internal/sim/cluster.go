@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -20,6 +19,7 @@ import (
 
 	"starling/client"
 	"starling/cmd/internal/node"
+	"starling/cmd/internal/sim/clients"
 	"starling/config"
 )
 
@@ -360,48 +360,21 @@ func (c *Cluster) agree(key string) error {
 	return err
 }
 
-// answer is what a node said. Status is 0 where none came.
-type answer struct {
-	status int
-	header http.Header
-	body   []byte
-}
-
 // request asks node i. header holds names and values in turns.
-func (c *Cluster) request(i int, method, path, body string, header ...string) answer {
+func (c *Cluster) request(i int, method, path, body string, header ...string) clients.Answer {
 	return c.requestWithin(patience, i, method, path, body, header...)
 }
 
-func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) answer {
+func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) clients.Answer {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, c.URL(i)+path, strings.NewReader(body))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	req.GetBody = nil // or net/http would repeat some writes by itself
-	if body == "" && method != "GET" {
-		req.Body = io.NopCloser(req.Body)
-	}
-	for h := header; len(h) > 0; h = h[2:] {
-		req.Header.Set(h[0], h[1])
-	}
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return answer{body: []byte(err.Error())}
-	}
-	defer resp.Body.Close()
-	a := answer{status: resp.StatusCode, header: resp.Header}
-	if a.body, err = io.ReadAll(resp.Body); err != nil {
-		return answer{body: []byte(err.Error())}
-	}
-	return a
+	return clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.URL(i) + path, Body: body, Header: header})
 }
 
 func (c *Cluster) getJSON(i int, path string, into any) error {
 	a := c.request(i, "GET", path, "")
-	if a.status != http.StatusOK {
-		return fmt.Errorf("n%d answers %s with %d: %s", i, path, a.status, a.body)
+	if a.Status != http.StatusOK {
+		return fmt.Errorf("n%d answers %s with %d: %s", i, path, a.Status, a.Body)
 	}
-	return json.Unmarshal(a.body, into)
+	return json.Unmarshal(a.Body, into)
 }

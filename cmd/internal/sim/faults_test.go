@@ -34,8 +34,9 @@ type site struct {
 func (r *run) strike(f scenario.Fault) {
 	r.Notef("%v", f)
 	defer r.Notef("over: %v", f)
-	r.changes.Add(1)
-	defer r.changes.Add(1)
+	change := func() { r.changed.Store(int64(r.now())) }
+	change()
+	defer change()
 	if len(f.Links()) > 0 {
 		r.Count(string(f.Kind), 1)
 		r.troubleLinks(f, +1)
@@ -355,14 +356,14 @@ func (r *run) dropScratch(i int) {
 	if r.sites[i].hidden.Load() {
 		return
 	}
-	c := r.begin(oracle.Call{Client: "operator", Kind: oracle.Drop, Level: oracle.One, Bucket: scenario.Scratch})
+	c := r.ledger.Begin(oracle.Call{Client: "operator", Kind: oracle.Drop, Level: oracle.One, Bucket: scenario.Scratch})
 	a := r.request(i, "DELETE", "/v1/buckets/"+c.Bucket, "")
 	c.Tries = []oracle.Try{{Node: i, Answer: a.String()}}
 	outcome := oracle.Unknown
 	switch {
-	case a.status == http.StatusNoContent:
+	case a.Status == http.StatusNoContent:
 		outcome, c.Level = oracle.Acknowledged, oracle.Strict
-	case a.status/100 == 2 && !r.s.Loses() && r.s.Count(scenario.Drop) == 1: // two that do not know of each other are one
+	case a.Status/100 == 2 && !r.s.Loses() && r.s.Count(scenario.Drop) == 1: // two that do not know of each other are one
 		outcome = oracle.Acknowledged
 	}
 	r.Recorder.End(c, outcome)

@@ -34,7 +34,7 @@ var findingSeries = regexp.MustCompile(`(?m)^starling_finding\{finding="(\w+)",s
 func (c *Cluster) wantFindings(i int, want ...string) {
 	c.t.Helper()
 	var exposed, answered []string
-	for _, m := range findingSeries.FindAllStringSubmatch(string(c.request(i, "GET", "/metrics", "").body), -1) {
+	for _, m := range findingSeries.FindAllStringSubmatch(string(c.request(i, "GET", "/metrics", "").Body), -1) {
 		exposed = append(exposed, strings.TrimSpace(m[1]+" "+m[2]))
 	}
 	for _, f := range document[api.Health](c, i, "/v1/health").Findings {
@@ -133,8 +133,8 @@ func TestAnOrdinaryTimeIsSilent(t *testing.T) {
 		work := func(d time.Duration, look func()) {
 			for end := time.Now().Add(d); time.Now().Before(end); key++ {
 				for _, r := range [][3]string{{"PUT", "jobs/keys/%d", "x"}, {"DELETE", "jobs/keys/%d"}, {"PUT", "sessions/keys/%d?ttl=10s", "x"}} {
-					if a := c.request(1+key%nodes, r[0], "/v1/buckets/"+fmt.Sprintf(r[1], key), r[2]); a.status != 204 {
-						t.Fatalf("%s: %d %s", r, a.status, a.body)
+					if a := c.request(1+key%nodes, r[0], "/v1/buckets/"+fmt.Sprintf(r[1], key), r[2]); a.Status != 204 {
+						t.Fatalf("%s: %d %s", r, a.Status, a.Body)
 					}
 				}
 				time.Sleep(max(day/2880, time.Second))
@@ -156,8 +156,8 @@ func TestAnOrdinaryTimeIsSilent(t *testing.T) {
 			c.Add()
 			work(day/4, func() {})
 			extra := len(c.members) - 1
-			if a := c.request(extra, "POST", "/v1/cluster/leave", ""); a.status != 202 {
-				t.Fatalf("leave: %d %s", a.status, a.body)
+			if a := c.request(extra, "POST", "/v1/cluster/leave", ""); a.Status != 202 {
+				t.Fatalf("leave: %d %s", a.Status, a.Body)
 			}
 			work(day/4, func() {})
 			<-c.members[extra].done
@@ -193,7 +193,7 @@ func (c *Cluster) wantSilence(i int, left string) {
 			c.t.Errorf("the events of n%d should have %q: %v, but are %s", i, text, want, events)
 		}
 	}
-	metrics := string(c.request(i, "GET", "/metrics", "").body)
+	metrics := string(c.request(i, "GET", "/metrics", "").Body)
 	for text, want := range map[string]bool{
 		`peer="` + left + `"`: false, "\nstarling_store_purged_total 0\n": false,
 		`starling_quorum_failures_total{op="put",reason="timeout"} 0`:                         true,
@@ -217,8 +217,8 @@ func TestHintSpaceWarnsBeforeWritesFail(t *testing.T) {
 		defer c.End()
 		c.Kill(3)
 		for key := range 8 {
-			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.status != 204 {
-				t.Fatalf("%d %s", a.status, a.body)
+			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.Status != 204 {
+				t.Fatalf("%d %s", a.Status, a.Body)
 			}
 		}
 		time.Sleep(5 * time.Second)

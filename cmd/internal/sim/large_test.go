@@ -45,7 +45,7 @@ func TestLargeCluster(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&mem)
 		t.Logf("memory: %.1f MB and %d goroutines", float64(mem.HeapAlloc+mem.StackInuse)/1e6/float64(n), runtime.NumGoroutine()/n)
-		t.Logf("a scrape: %d lines", strings.Count(string(c.request(1, "GET", "/metrics", "").body), "\n"))
+		t.Logf("a scrape: %d lines", strings.Count(string(c.request(1, "GET", "/metrics", "").Body), "\n"))
 		c.wantFindings(1)
 
 		c.measure("a death is a finding", func() {
@@ -99,7 +99,7 @@ func (c *Cluster) startGrown(n, partitions int) {
 
 // exposes is nil if the metrics of node i contain the text.
 func (c *Cluster) exposes(i int, text string) error {
-	if !strings.Contains(string(c.request(i, "GET", "/metrics", "").body), text) {
+	if !strings.Contains(string(c.request(i, "GET", "/metrics", "").Body), text) {
 		return fmt.Errorf("the metrics of n%d lack %q", i, text)
 	}
 	return nil

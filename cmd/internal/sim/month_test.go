@@ -91,10 +91,10 @@ func daysFaults(s scenario.Scenario) (faults []scenario.Fault) {
 
 // deleteAll deletes the keys of the last scenario, and forgets its history.
 func (r *run) deleteAll() {
-	for _, key := range r.ledger.keys {
+	for _, key := range r.ledger.Keys() {
 		r.eventually("a key is deleted", r.succeeds("DELETE", fmt.Sprintf("/v1/buckets/%s/keys/%s?consistency=all", key[0], key[1]), ""))
 	}
-	r.ledger = nil
+	r.ledger, r.receipts = nil, nil
 }
 
 // resources are those of all nodes together. The heap includes their disks.

@@ -2,12 +2,14 @@ package sim
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -19,6 +21,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/cmd/internal/sim/clients"
 	"starling/cmd/internal/sim/cores"
 	"starling/cmd/internal/sim/oracle"
 	"starling/cmd/internal/sim/scenario"
@@ -89,13 +92,14 @@ type run struct {
 	sites [scenario.MaxNodes + 1]site // by number
 	// restoring is held while an outdated copy runs: two of them might believe each other.
 	restoring sync.Mutex
-	// changes counts the beginnings and ends of faults.
-	changes atomic.Int64
+	// changed is when a fault last began or ended.
+	changed atomic.Int64
 	// rolledBack says that a node has silently forgotten writes: strict reads may miss them.
 	rolledBack atomic.Bool
 
-	s      scenario.Scenario
-	ledger *ledger
+	s        scenario.Scenario
+	ledger   *clients.Ledger
+	receipts *receipts
 }
 
 // simulate starts the nodes of a scenario in virtual time.
@@ -142,12 +146,17 @@ func (l nodeLog) Write(line []byte) (int, error) {
 
 // play has the clients work while the faults strike, lets the cluster heal, and judges.
 func (r *run) play(s scenario.Scenario) {
-	r.s, r.ledger = s, &ledger{History: s.History(), contexts: map[int]string{}, adds: map[string][]int{}}
+	r.s, r.receipts = s, &receipts{}
+	r.ledger = clients.New(clients.Options{
+		History: s.History(), Recorder: r.Recorder, HTTP: r.http, URL: r.URL, RolledBack: r.rolledBack.Load, Acknowledged: r.receipts.keep,
+		Stalled: func(i int, since time.Duration) bool { return r.sites[i].stalledSince(since) },
+		Changed: func(since time.Duration) bool { return r.changed.Load() >= int64(since) },
+	})
 	var all sync.WaitGroup
 	end := r.now() + s.For
 	all.Go(func() { r.eachBallast(oracle.Put, oracle.Strict, r.anyNode) })
 	for _, u := range s.Users() {
-		all.Go(func() { r.use(u, end) })
+		all.Go(func() { r.ledger.Use(r.t.Context(), u, end, r.anyNode) })
 	}
 	for _, f := range s.Faults {
 		all.Go(func() {
@@ -159,13 +168,34 @@ func (r *run) play(s scenario.Scenario) {
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout) // and so are all requests
 	if r.eventually("the cluster has healed", r.healed) {
-		for _, key := range r.ledger.keys {
-			if !r.eventually("the owners of a key agree and answer", func() error { return r.readOwners(key) }) {
+		for _, key := range r.ledger.Keys() {
+			if !r.eventually("the owners of a key agree and answer", func() error {
+				ctx, cancel := context.WithTimeout(r.t.Context(), healTime)
+				defer cancel()
+				return r.ledger.ReadOwners(ctx, key, r.anyNode(), min(3, len(r.staying())))
+			}) {
 				break
 			}
 		}
 	}
-	r.Report(r.ledger.Check()...)
+	r.Report(r.ledger.History.Check()...)
+}
+
+// anyNode picks a node that clients know of. It may be down.
+func (r *run) anyNode() int {
+	nodes := slices.DeleteFunc(r.staying(), func(i int) bool { return r.sites[i].hidden.Load() })
+	if len(nodes) == 0 {
+		return 0 // nobody
+	}
+	return nodes[rand.N(len(nodes))]
+}
+
+// eachBallast makes a call for every key of the ballast.
+func (r *run) eachBallast(kind oracle.Kind, level oracle.Level, node func() int) {
+	for k := range 16 {
+		c := r.ledger.Begin(oracle.Call{Client: clients.Ballast, Kind: kind, Level: level, Bucket: clients.Ballast, Key: fmt.Sprint(r.s.Seed, "-", k)})
+		r.ledger.Call(r.t.Context(), c, node)
+	}
 }
 
 // healTime is how long anything may take once the faults are over.
@@ -191,7 +221,7 @@ func (r *run) eventually(what string, holds func() error) bool {
 func (r *run) succeeds(method, path, body string) func() error {
 	return func() error {
 		at := r.anyNode()
-		if a := r.requestWithin(scenario.Patience, at, method, path, body); a.status/100 != 2 {
+		if a := r.requestWithin(scenario.Patience, at, method, path, body); a.Status/100 != 2 {
 			return fmt.Errorf("n%d answers %s %s with %v", at, method, path, a)
 		}
 		return nil
@@ -230,7 +260,7 @@ func (r *run) healed() error {
 			return fmt.Errorf("n%d knows %d of %d members, partitions move: %v", i, len(doc.Members), len(nodes), moving(doc))
 		}
 	}
-	if r.ledger.HintsOnly {
+	if r.ledger.History.HintsOnly {
 		return nil
 	}
 	var doc client.Convergence

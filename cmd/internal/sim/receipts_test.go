@@ -1,12 +1,16 @@
 package sim
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/client"
+	"starling/cmd/internal/sim/clients"
 	"starling/cmd/internal/sim/oracle"
 	"starling/cmd/internal/sim/scenario"
 	"starling/ring"
@@ -27,8 +31,14 @@ type receipt struct {
 	at   time.Time
 }
 
-func (l *ledger) keepReceipt(c *oracle.Call, a answer) {
-	doc := a.reply()
+type receipts struct {
+	mu  sync.Mutex
+	all []receipt
+}
+
+func (l *receipts) keep(c *oracle.Call, a clients.Answer) {
+	var doc client.Receipt
+	_ = json.Unmarshal(a.Body, &doc) // any other answer has no dot
 	x := receipt{call: c.ID, ref: object.Ref{Bucket: c.Bucket, Key: c.Key}, at: time.Now()}
 	if _, err := fmt.Sscanf(doc.Dot, "%x:%d", &x.dot.Actor, &x.dot.Seq); err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
 		return // nothing was written, or it is stored under another name
@@ -37,7 +47,7 @@ func (l *ledger) keepReceipt(c *oracle.Call, a answer) {
 	defer l.mu.Unlock()
 	for _, replica := range doc.Replicas {
 		if x.node = replica.Node; replica.Outcome == "acked" {
-			l.receipts = append(l.receipts, x)
+			l.all = append(l.all, x)
 		}
 	}
 }
@@ -47,11 +57,11 @@ func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
 	if r.s.Loses() || r.s.Count(scenario.Join, scenario.Leave, scenario.Behind) > 0 {
 		return // it may have given the write up since, or purged it
 	}
-	r.ledger.mu.Lock()
-	receipts := slices.DeleteFunc(slices.Clone(r.ledger.receipts), func(x receipt) bool {
+	r.receipts.mu.Lock()
+	receipts := slices.DeleteFunc(slices.Clone(r.receipts.all), func(x receipt) bool {
 		return x.node != fmt.Sprint("n", i) || time.Since(x.at) > time.Second
 	})
-	r.ledger.mu.Unlock()
+	r.receipts.mu.Unlock()
 	s, err := store.Open(store.Options{Dir: "/data", FS: disk.CrashClone(vfs.CrashCloneCfg{}), CacheBytes: 1 << 20})
 	if err != nil {
 		return // nor will the node start, which is reported then

@@ -158,7 +158,7 @@ func TestClosingAClusterThatRuns(t *testing.T) {
 				stop = c.load(quorum, c.client(c.ca.Dir, c.token(1).Secret, 1, 2, 3))
 			}
 			open := slices.ContainsFunc(must(c.admin(1).Health(t.Context())).Findings, func(f api.Finding) bool { return f.Name == "Insecure" })
-			if plain := c.request(1, "GET", "/v1/cluster", "").status; (plain == 200) != (level < certs.Require) || open != (plain == 200) {
+			if plain := c.request(1, "GET", "/v1/cluster", "").Status; (plain == 200) != (level < certs.Require) || open != (plain == 200) {
 				t.Errorf("at %v a plain request gets %d, and the finding Insecure is there: %v", level, plain, open)
 			}
 		}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
+
+	"starling/cmd/internal/sim/clients"
 )
 
 // Stories that a search has once found, told by themselves.
@@ -57,10 +59,10 @@ func (s *story) hears(a int, others ...int) {
 func (s *story) do(i int, method, value, context string, want int, header ...string) string {
 	s.t.Helper()
 	a := s.request(i, method, storyPath+strict, value, append(header, "X-Starling-Context", context)...)
-	if a.status != want {
-		s.t.Fatalf("n%d answers a %s of %q with %d %s, want %d", i, method, value, a.status, a.body, want)
+	if a.Status != want {
+		s.t.Fatalf("n%d answers a %s of %q with %d %s, want %d", i, method, value, a.Status, a.Body, want)
 	}
-	return a.header.Get("X-Starling-Context")
+	return a.Header.Get("X-Starling-Context")
 }
 
 // leaves waits until all is well and the replicas are equal, and wants a value at
@@ -71,18 +73,18 @@ func (s *story) leaves(want string) {
 	s.await("all nodes hold what they own", s.settled)
 	s.await("the replicas are equal", func() error { return s.agree("k") })
 	for i := range s.members[1:] {
-		var a answer
+		var a clients.Answer
 		s.await("every node reads", func() error {
-			if a = s.request(i+1, "GET", storyPath+strict, ""); a.status == 0 || a.status >= 500 {
-				return fmt.Errorf("n%d answers with %d: %s", i+1, a.status, a.body)
+			if a = s.request(i+1, "GET", storyPath+strict, ""); a.Status == 0 || a.Status >= 500 {
+				return fmt.Errorf("n%d answers with %d: %s", i+1, a.Status, a.Body)
 			}
 			return nil
 		})
-		if a.status == http.StatusNotFound {
-			a.body = nil
+		if a.Status == http.StatusNotFound {
+			a.Body = nil
 		}
-		if string(a.body) != want {
-			s.t.Errorf("n%d shows %s, want %q", i+1, a.body, want)
+		if string(a.Body) != want {
+			s.t.Errorf("n%d shows %s, want %q", i+1, a.Body, want)
 		}
 	}
 }
@@ -90,7 +92,7 @@ func (s *story) leaves(want string) {
 // placedAnew is how many requests a node has placed by another ring than at first.
 func (s *story) placedAnew(i int) string {
 	const name = "\nstarling_requests_placed_anew_total "
-	_, rest, found := strings.Cut(string(s.request(i, "GET", "/metrics", "").body), name)
+	_, rest, found := strings.Cut(string(s.request(i, "GET", "/metrics", "").Body), name)
 	if !found {
 		s.t.Fatalf("n%d has no metric%s", i, name)
 	}
@@ -139,8 +141,8 @@ func TestWritesThatMeetANewRing(t *testing.T) {
 		for k := range keys {
 			writes.Go(func() {
 				s.await("a write is acknowledged", func() error {
-					if a := s.request(far, "PUT", fmt.Sprintf("/v1/buckets/b/keys/%d%s", k, strict), "v"); a.status != 204 {
-						return fmt.Errorf("%d: %s", a.status, a.body)
+					if a := s.request(far, "PUT", fmt.Sprintf("/v1/buckets/b/keys/%d%s", k, strict), "v"); a.Status != 204 {
+						return fmt.Errorf("%d: %s", a.Status, a.Body)
 					}
 					return nil
 				})

@@ -35,6 +35,9 @@ func NewRecorder(timeline io.Writer, now func() time.Duration) *Recorder {
 	return &Recorder{now: now, out: io.MultiWriter(digest, timeline), digest: digest, result: Result{Counts: map[string]int{}}}
 }
 
+// Now is the time since the run began.
+func (r *Recorder) Now() time.Duration { return r.now() }
+
 // Notef adds a line to the timeline.
 func (r *Recorder) Notef(format string, args ...any) {
 	r.mu.Lock()
