@@ -95,6 +95,11 @@ sim-month: ## a simulated month of an idle cluster and one of a busy one: nothin
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy
 
+.PHONY: chaos
+chaos: build ## starling lab chaos with CHAOSFLAGS; with CANARY=NAME, on a build with that mistake planted
+	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
+	$(if $(CANARY),CANARY='$(CANARY)' bin/starling-with-canaries,bin/starling) lab chaos $(CHAOSFLAGS)
+
 # On one thread, so that idle threads that spin do not count as CPU time of the nodes.
 .PHONY: sim-large sim-gossip bench-ring
 sim-large: ## NODES (100) whole nodes in virtual time: what one costs when idle, and when members change

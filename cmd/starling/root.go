@@ -17,6 +17,7 @@ import (
 var commands = []func(*app) *cobra.Command{
 	newServeCommand,
 	newDemoCommand,
+	newLabCommand,
 	newLabNodeCommand,
 	newPutCommand,
 	newGetCommand,

@@ -64,10 +64,12 @@ var rules = map[string]rule{
 	"cmd/internal/e2e":    {},
 	"cmd/internal/load":   {may: []string{"client"}},
 	// They do what users of a cluster do.
-	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/lab/rig", "cmd/internal/load"}},
+	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/lab/rig", "cmd/internal/load", "deploy/local"}},
 	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load", "ring", "store", "store/object", "store/version"}},
 
-	"cmd/internal/lab/rig": {may: []string{"gossip"}},
+	"deploy/local":           {},
+	"cmd/internal/lab/chaos": {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config/words"}},
+	"cmd/internal/lab/rig":   {may: []string{"gossip"}},
 
 	"cmd/internal/migrate":        {may: []string{"client", "cmd/internal/migrate/source", "store/bucket/cell"}},
 	"cmd/internal/migrate/source": {may: []string{"client", "store/bucket/cell"}},

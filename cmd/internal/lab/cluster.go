@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -30,6 +30,7 @@ type Cluster struct {
 	Endpoints []string
 
 	injecting sync.Mutex
+	scratch
 }
 
 // Up starts nodes 1 to n, and waits until all are ready.
@@ -44,12 +45,12 @@ func (c *Cluster) Up(ctx context.Context, n int) error {
 // Call runs a verb of the script and gives what it printed; settings are added
 // to the environment.
 func (c *Cluster) Call(ctx context.Context, settings []string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, c.Script, args...)
-	cmd.Env = slices.Concat(os.Environ(), c.Env, settings)
+	cmd := c.bash(ctx, append([]string{c.Script}, args...)...)
+	cmd.Env = append(cmd.Env, settings...)
 	var out, problems strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &problems
 	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("%s: %w: %s", strings.Join(cmd.Args, " "), err, strings.TrimSpace(problems.String()))
+		return "", fmt.Errorf("cluster.sh %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(problems.String()))
 	}
 	return out.String(), nil
 }
@@ -114,6 +115,19 @@ func GetJSON(ctx context.Context, target string, doc any) error {
 // View is the cluster as the node at an endpoint sees it.
 func View(ctx context.Context, endpoint string) (doc client.Cluster, err error) {
 	return doc, GetJSON(ctx, endpoint+"/v1/cluster", &doc)
+}
+
+// Declare sets how a bucket resolves conflicts. It is an error if some member has not heard of that yet.
+func Declare(ctx context.Context, endpoint, bucket, mode string) error {
+	text, err := Do(ctx, http.MethodPut, endpoint+"/v1/buckets/"+url.PathEscape(bucket), fmt.Sprintf(`{"conflicts":%q}`, mode))
+	if err != nil {
+		return err
+	}
+	var b client.Bucket
+	if err = json.Unmarshal(text, &b); err == nil && len(b.Pending) > 0 {
+		err = fmt.Errorf("%s is declared, but that has not reached %s yet", bucket, strings.Join(b.Pending, " and "))
+	}
+	return err
 }
 
 // Metrics are a node's, by name and labels as they stand in /metrics. Those of a node that

@@ -1,6 +1,7 @@
 // Package lab runs local clusters of real processes by way of deploy/local/cluster.sh, and
 // strikes one node of them, in each way that a single node can fail. cmd/internal/bench
-// measures with it, and cmd/internal/e2e tests.
+// measures with it, and cmd/internal/e2e tests. The commands of the lab get their clusters
+// from [Start].
 //
 // What must hold: with any single fault of [Faults], 99.9 % of the gets and puts at quorum
 // through the other nodes succeed, from two seconds after the fault on. Once it is repaired,

@@ -86,7 +86,7 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 			return r, err
 		}
 	}
-	if err := settle(ctx, settlesWithin, func(ctx context.Context) error { return healthy(ctx, c) }); err != nil {
+	if err := settle(ctx, settlesWithin, func(ctx context.Context) error { return Healthy(ctx, c.Endpoints) }); err != nil {
 		return r, err
 	}
 	others := slices.Delete(slices.Clone(c.Endpoints), o.Node-1, o.Node)
@@ -237,9 +237,9 @@ func (r *FaultResult) judge() (missed []string) {
 	return missed
 }
 
-// healthy wants each node to be ready, to see all others, and to keep nothing for them.
-func healthy(ctx context.Context, c *Cluster) error {
-	for _, endpoint := range c.Endpoints {
+// Healthy is nil if each of these nodes is ready, sees all others, and keeps nothing for them.
+func Healthy(ctx context.Context, endpoints []string) error {
+	for _, endpoint := range endpoints {
 		if _, err := Do(ctx, http.MethodGet, endpoint+"/readyz", ""); err != nil {
 			return err
 		}

@@ -3,6 +3,8 @@ package scenario
 import (
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -78,10 +80,9 @@ func (r *Recorder) Report(violations ...oracle.Violation) {
 	r.result.Violations = append(r.result.Violations, violations...)
 }
 
-// Result is to be called when the run is over.
+// Result is how the run has gone so far.
 func (r *Recorder) Result() Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.result.Digest = r.digest.Sum64()
-	return r.result
+	return Result{slices.Clone(r.result.Violations), r.digest.Sum64(), maps.Clone(r.result.Counts)}
 }

@@ -46,6 +46,8 @@ var (
 	mutant = flag.String("canary", "", "with -seed: the `name` of a canary to plant")
 	seeds  = flag.Uint("seeds", 0, "with -seed: search that scenario with so many `seeds`, instead of printing a timeline")
 
+	product = flag.String("product", "", "do not search: build starling with the canaries into this `file`")
+
 	month = flag.String("month", "", "do not search: run a cluster that is `idle` or busy for a month")
 	days  = flag.Uint("days", 30, "with -month: how long a month is")
 )
@@ -54,6 +56,8 @@ func main() {
 	flag.Parse()
 	do := searchAll
 	switch {
+	case *product != "":
+		do = buildProduct
 	case *seed != "":
 		do = replay
 	case *seeds > 0 || *mutant != "":
@@ -82,7 +86,23 @@ func build(ctx context.Context, planted bool) (binary string, err error) {
 		}
 	}
 	fmt.Fprintf(os.Stderr, "building %s; the first time that takes minutes\n", binary)
-	return binary, o.build(ctx, binary)
+	return binary, o.build(ctx, binary, "test", "-c", "-tags", "seeded", "-vet=off", "./"+simDir)
+}
+
+// buildProduct makes starling itself with the canaries, for the lab.
+func buildProduct(ctx context.Context) error {
+	o := overlay{}
+	if err := errors.Join(checkCanary(), o.plant(".")); err != nil {
+		return err
+	}
+	return o.build(ctx, *product, "build", "-buildvcs=false", "./cmd/starling")
+}
+
+func checkCanary() error {
+	if *mutant != "" && !slices.ContainsFunc(canaries(), func(c canary) bool { return c.name == *mutant }) {
+		return fmt.Errorf("there is no canary %q in %s/search/testdata/canaries.edits", *mutant, simDir)
+	}
+	return nil
 }
 
 // load draws the scenario of a seed, or reads that of a file.
@@ -224,13 +244,11 @@ func report(ctx context.Context, p player, s scenario.Scenario, r scenario.Resul
 
 func replay(ctx context.Context) error {
 	s, err := load(*seed)
-	switch {
+	switch err := errors.Join(err, checkCanary()); {
 	case err != nil:
 		return err
 	case *layer != cores && *layer != nodes:
 		return fmt.Errorf("the layer is %s or %s, not %q", cores, nodes, *layer)
-	case *mutant != "" && !slices.ContainsFunc(canaries(), func(c canary) bool { return c.name == *mutant }):
-		return fmt.Errorf("there is no canary %q in %s/search/testdata/canaries.edits", *mutant, simDir)
 	}
 	p := player{layer: *layer}
 	if p.binary, err = build(ctx, *mutant != ""); err != nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -97,8 +98,8 @@ func seededRuntime(ctx context.Context) (overlay, error) {
 	return o, nil
 }
 
-// build compiles the tests of package sim, which can play scenarios, to a file.
-func (o overlay) build(ctx context.Context, binary string) error {
+// build runs the go command with these arguments, the last of them a package, to make a binary.
+func (o overlay) build(ctx context.Context, binary string, args ...string) error {
 	dir, err := os.MkdirTemp("", "starling-sim")
 	if err != nil {
 		return err
@@ -116,7 +117,7 @@ func (o overlay) build(ctx context.Context, binary string) error {
 	if err := os.WriteFile(index, b, 0o600); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-overlay", index, "-tags", "seeded", "-trimpath", "-vet=off", "-ldflags=-w", "./"+simDir)
+	cmd := exec.CommandContext(ctx, "go", slices.Insert(args, 1, "-o", binary, "-overlay", index, "-trimpath", "-ldflags=-w")...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", binary, err, out)

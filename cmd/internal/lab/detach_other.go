@@ -1,0 +1,7 @@
+//go:build !unix
+
+package lab
+
+import "syscall"
+
+var detached *syscall.SysProcAttr
