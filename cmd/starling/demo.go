@@ -5,119 +5,100 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"os"
-	"path/filepath"
-	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/node"
-	"starling/config"
+	"starling/cmd/internal/lab"
+	"starling/cmd/internal/lab/demo"
 )
 
-// maxDemoNodes bounds a demo: all nodes share one process.
-const maxDemoNodes = 9
-
-// newDemoCommand runs a whole cluster in one process.
+// newDemoCommand runs a scratch cluster with a prompt.
 func newDemoCommand(a *app) *cobra.Command {
-	nodes := 5
+	var nodes, rate int
+	var sample bool
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a whole cluster in this process, on free ports, until Ctrl-C",
-		Long: `Run a cluster in one process to try things out. The nodes listen on free
-loopback ports, keep their data in a temporary directory, and leave nothing
-behind.`,
-		Example: "  starling demo\n  starling demo --nodes 3",
+		Short: "Run a cluster to play with, until Ctrl-C",
+		Long: `Run a cluster to try things out. At its prompt, or with the buttons of its console,
+you can read and write, kill, pause and cut off nodes, and follow a request from
+node to node. Each node is a process on free loopback ports, with its data in a
+temporary directory. Nothing is left behind. It needs bash.
+
+Commands can be piped in. The cluster runs on at the end of the input, until
+"quit" or a signal.`,
+		Example: "  starling demo\n  starling demo --nodes 3 --sample --load 20",
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if nodes < 1 || nodes > maxDemoNodes {
-				return usagef("--nodes %d: 1 to %d", nodes, maxDemoNodes)
+			if nodes < 1 || nodes > lab.MaxNodes {
+				return usagef("--nodes %d: 1 to %d", nodes, lab.MaxNodes)
 			}
-			return demo(endAtSignal(cmd.Context(), func() {}), nodes, a.out, a.err)
+			if rate < 0 || rate > demo.MaxRate {
+				return usagef("--load %d: 0 to %d", rate, demo.MaxRate)
+			}
+			var first []string
+			if sample {
+				first = append(first, "sample")
+			}
+			if rate > 0 {
+				first = append(first, fmt.Sprint("load ", rate))
+			}
+			return withConsole(cmd.Context(), func(ctx context.Context, console *demo.Console) error {
+				d, err := demo.Start(ctx, lab.Options{Nodes: nodes})
+				if err != nil {
+					return err
+				}
+				console.Attach(d)
+				for i, endpoint := range d.Endpoints() {
+					fmt.Fprintf(a.out, "n%d  %s\n", i+1, endpoint)
+				}
+				fmt.Fprintf(a.out, demoWelcome, console.URL, d.Endpoints()[0])
+				return errors.Join(a.converse(ctx, d, first), d.Close())
+			})
 		},
 	}
-	cmd.Flags().IntVar(&nodes, "nodes", nodes, "number of nodes, at most 9")
+	cmd.Flags().IntVar(&nodes, "nodes", 5, "number of nodes, at most 9")
+	cmd.Flags().BoolVar(&sample, "sample", false, "begin with some carts, a set and a counter")
+	cmd.Flags().IntVar(&rate, "load", 0, "send so many `requests` a second in the background")
 	return cmd
 }
 
-func demo(ctx context.Context, count int, out, logs io.Writer) (err error) {
-	dir, err := os.MkdirTemp("", "starling-demo-")
+const demoWelcome = `
+The console, with buttons that break things: %s
+From another terminal: curl -X PUT -d world %s/v1/buckets/demo/keys/hello
+
+Or type here: "put demo/hello world", then "kill n1", then "get demo/hello".
+"help" lists the commands, and Ctrl-C ends the demo.
+
+`
+
+// withConsole serves the lab's console while use runs. A signal is the usual way to end that.
+func withConsole(ctx context.Context, use func(context.Context, *demo.Console) error) error {
+	ctx = endAtSignal(ctx, func() {})
+	console, err := demo.OpenConsole()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var running sync.WaitGroup
-	defer running.Wait()
-	log := slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	if err = use(ctx, console); errors.Is(context.Cause(ctx), errSignal) {
+		err = nil
+	}
+	return errors.Join(err, console.Close())
+}
 
-	var nodes []*node.Node
-	for i := range count {
-		n, err := demoNode(i+1, dir, nodes, log)
-		if err != nil {
-			cancel(err)
+// converse carries out some first commands, and then those of the input.
+func (a *app) converse(ctx context.Context, d *demo.Demo, first []string) error {
+	p := demo.NewPrompt(a.in, a.out)
+	for _, line := range first {
+		p.Show(d.Run(ctx, line))
+	}
+	for {
+		switch line, err := p.Read(ctx, "> "); {
+		case errors.Is(err, io.EOF):
+			<-ctx.Done()
+			return nil
+		case err != nil || line == "quit":
 			return err
-		}
-		nodes = append(nodes, n)
-		running.Go(func() {
-			if err := n.Run(ctx); err != nil {
-				cancel(err)
-			}
-		})
-	}
-	if err := awaitReady(ctx, nodes); err != nil {
-		return err
-	}
-	for i, n := range nodes {
-		fmt.Fprintf(out, "n%d  http://%s\n", i+1, n.HTTPAddr())
-	}
-	fmt.Fprintf(out, "\nready; try:\n  curl -X PUT http://%[1]s/v1/buckets/demo/keys/hello -d world\n  curl http://%[2]s/v1/buckets/demo/keys/hello\nCtrl-C ends it.\n",
-		nodes[0].HTTPAddr(), nodes[len(nodes)-1].HTTPAddr())
-	<-ctx.Done()
-	return failure(ctx)
-}
-
-// failure is why a demo ended, nil if it was asked to.
-func failure(ctx context.Context) error {
-	if cause := context.Cause(ctx); !errors.Is(cause, errSignal) {
-		return cause
-	}
-	return nil
-}
-
-func demoNode(i int, dir string, earlier []*node.Node, log *slog.Logger) (*node.Node, error) {
-	name := fmt.Sprint("n", i)
-	env := []string{
-		"STARLING_NAME=" + name, "STARLING_DATA_DIR=" + filepath.Join(dir, name),
-		"STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0", "STARLING_CACHE_BYTES=16MiB",
-		"STARLING_MAX_CONNECTIONS=256", // all nodes share the descriptors of one process
-	}
-	if len(earlier) > 0 {
-		env = append(env, "STARLING_JOIN="+earlier[0].RPCAddr())
-	}
-	cfg, err := config.Load(nil, env)
-	if err != nil {
-		return nil, err
-	}
-	return node.New(node.Options{Config: cfg, Version: version(), Logger: log.With("node", name)})
-}
-
-// awaitReady returns when every node is an active member and owns all that it
-// is to own.
-func awaitReady(ctx context.Context, nodes []*node.Node) error {
-	poll := time.NewTicker(20 * time.Millisecond)
-	defer poll.Stop()
-	for _, n := range nodes {
-		for n.Ready() != nil || n.Pending() > 0 {
-			select {
-			case <-ctx.Done():
-				return failure(ctx)
-			case <-poll.C:
-			}
+		case line != "":
+			p.Show(d.Run(ctx, line))
 		}
 	}
-	return nil
 }

@@ -18,12 +18,12 @@ func (c *Cluster) Injected() ([]rig.Fault, error) { return rig.Read(c.faultFile(
 
 // Inject adds faults, which are in force when it returns. They outlast restarts of their nodes.
 func (c *Cluster) Inject(faults ...rig.Fault) error {
-	return c.changeFaults(func(all []rig.Fault) []rig.Fault { return append(all, faults...) })
+	return c.ChangeFaults(func(all []rig.Fault) []rig.Fault { return append(all, faults...) })
 }
 
 // Lift undoes one call of [Cluster.Inject]: a fault that was injected twice has to be lifted twice.
 func (c *Cluster) Lift(faults ...rig.Fault) error {
-	return c.changeFaults(func(all []rig.Fault) []rig.Fault {
+	return c.ChangeFaults(func(all []rig.Fault) []rig.Fault {
 		for _, f := range faults {
 			if i := slices.Index(all, f); i >= 0 {
 				all = slices.Delete(all, i, i+1)
@@ -33,7 +33,8 @@ func (c *Cluster) Lift(faults ...rig.Fault) error {
 	})
 }
 
-func (c *Cluster) changeFaults(change func([]rig.Fault) []rig.Fault) error {
+// ChangeFaults replaces the faults that are in force, in one step.
+func (c *Cluster) ChangeFaults(change func([]rig.Fault) []rig.Fault) error {
 	c.injecting.Lock()
 	defer c.injecting.Unlock()
 	all, err := c.Injected()

@@ -248,6 +248,12 @@ func Healthy(ctx context.Context, endpoints []string) error {
 			return err
 		}
 		for _, m := range doc.Members {
+			if m.State == "removed" {
+				continue
+			}
+			if m.Peer != nil && m.Name != doc.Node && !m.Usable {
+				return fmt.Errorf("%s does not call %s", doc.Node, m.Name)
+			}
 			if !m.Alive || m.Pending > 0 || m.Hints > 0 {
 				return fmt.Errorf("%s sees %s alive: %v, with %d partitions pending and %d hints", doc.Node, m.Name, m.Alive, m.Pending, m.Hints)
 			}

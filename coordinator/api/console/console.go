@@ -1,12 +1,15 @@
 package console
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
 	"io/fs"
+	"maps"
 	"net/http"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -40,12 +43,38 @@ type file struct {
 	etag        string
 }
 
+func newFile(body []byte, contentType string) file {
+	sum := sha256.Sum256(body)
+	return file{body, contentType, `"` + hex.EncodeToString(sum[:8]) + `"`}
+}
+
+// A Site is the page and its files.
+type Site map[string]file
+
 var files = mustLoad(assets)
+
+// With returns the console with further scripts and style sheets, those in the directory assets of
+// more. The demo adds its panel that way; what [Serve] serves stays as it is.
+func With(more fs.FS) Site {
+	site := mustLoad(more)
+	var tags string
+	for _, name := range slices.Sorted(maps.Keys(site)) {
+		switch path.Ext(name) {
+		case ".js":
+			tags += `<script type="module" src="console/` + name + `"></script>`
+		case ".css":
+			tags += `<link rel="stylesheet" href="console/` + name + `">`
+		}
+	}
+	maps.Copy(site, files)
+	site[page] = newFile(bytes.Replace(files[page].body, []byte("</head>"), []byte(tags+"</head>"), 1), types[".html"])
+	return site
+}
 
 // mustLoad reads all files; that one cannot be read, or has no media type, is
 // a defect of the binary.
-func mustLoad(from fs.FS) map[string]file {
-	all := make(map[string]file)
+func mustLoad(from fs.FS) Site {
+	all := Site{}
 	err := fs.WalkDir(from, "assets", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
@@ -58,8 +87,7 @@ func mustLoad(from fs.FS) map[string]file {
 		if !ok {
 			panic("console: no media type for " + name)
 		}
-		sum := sha256.Sum256(body)
-		all[strings.TrimPrefix(name, "assets/")] = file{body, contentType, `"` + hex.EncodeToString(sum[:8]) + `"`}
+		all[strings.TrimPrefix(name, "assets/")] = newFile(body, contentType)
 		return nil
 	})
 	if err != nil {
@@ -70,7 +98,10 @@ func mustLoad(from fs.FS) map[string]file {
 
 // Serve answers a GET or HEAD of / or of a file below [Prefix]. It reports
 // false, and has written nothing, where there is no such file.
-func Serve(w http.ResponseWriter, r *http.Request) bool {
+func Serve(w http.ResponseWriter, r *http.Request) bool { return files.Serve(w, r) }
+
+// Serve is [Serve] for this site.
+func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 	name := page
 	if r.URL.Path != "/" {
 		name = strings.TrimPrefix(r.URL.Path, Prefix)
@@ -78,7 +109,7 @@ func Serve(w http.ResponseWriter, r *http.Request) bool {
 			return false
 		}
 	}
-	f, ok := files[name]
+	f, ok := s[name]
 	if !ok {
 		return false
 	}
