@@ -100,6 +100,15 @@ chaos: build ## starling lab chaos with CHAOSFLAGS; with CANARY=NAME, on a build
 	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
 	$(if $(CANARY),CANARY='$(CANARY)' bin/starling-with-canaries,bin/starling) lab chaos $(CHAOSFLAGS)
 
+LABTEST = $(GOTEST) ./cmd/internal/e2e -count 1 -lab
+.PHONY: test-lab test-tour tour-page
+test-lab: ## the lab on real processes: a short chaos, cuts, the demo's buttons, and that nothing is left behind
+	$(LABTEST) -run '^TestLab' $(TESTFLAGS)
+test-tour: ## play every lesson of the tour, and check what it claims
+	$(LABTEST) -run '^TestTour' $(TESTFLAGS)
+tour-page: ## record docs/tour.md and its pictures anew; needs Chromium
+	CONSOLE_SHOTS=$(abspath docs/tour) $(LABTEST) -run '^TestRecordTheTour$$' -v
+
 # On one thread, so that idle threads that spin do not count as CPU time of the nodes.
 .PHONY: sim-large sim-gossip bench-ring
 sim-large: ## NODES (100) whole nodes in virtual time: what one costs when idle, and when members change

@@ -23,9 +23,9 @@ func newLabCommand(a *app) *cobra.Command {
 		Long: `The lab runs real nodes on loopback, and kills, pauses and partitions them. It
 needs bash, but no privileges. It always starts a cluster of its own, and cannot
 touch any other. Ctrl-C leaves no process and no data behind.`,
-		Example: "  starling lab chaos --duration 10m",
+		Example: "  starling lab tour\n  starling lab chaos --duration 10m",
 	}
-	cmd.AddCommand(newChaosCommand(a), newCheckCommand(a))
+	cmd.AddCommand(newTourCommand(a), newChaosCommand(a), newCheckCommand(a))
 	return cmd
 }
 

@@ -70,6 +70,7 @@ var rules = map[string]rule{
 	"deploy/local":           {},
 	"cmd/internal/lab/chaos": {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config/words"}},
 	"cmd/internal/lab/demo":  {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "config/nearest", "config/words", "coordinator/api/console"}},
+	"cmd/internal/lab/tour":  {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/demo"}},
 	"cmd/internal/lab/rig":   {may: []string{"gossip"}},
 
 	"cmd/internal/migrate":        {may: []string{"client", "cmd/internal/migrate/source", "store/bucket/cell"}},

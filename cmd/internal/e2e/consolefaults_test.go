@@ -111,15 +111,21 @@ func TestConsolePicture(t *testing.T) {
 	b.seeSteps(12)
 	b.see("that n3 is down", text("#headline", "n3 is down"))
 	b.emulate(desk, "light")
-	full, err := png.Decode(bytes.NewReader(b.photograph()))
+	b.keepSmall("console", b.photograph())
+}
+
+// keepSmall keeps a picture that is to be checked in.
+func (b *browser) keepSmall(name string, picture []byte) {
+	b.t.Helper()
+	full, err := png.Decode(bytes.NewReader(picture))
 	if err != nil {
-		t.Fatal(err)
+		b.t.Fatal(err)
 	}
 	var small bytes.Buffer
 	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, paletted(full)); err != nil {
-		t.Fatal(err)
+		b.t.Fatal(err)
 	}
-	b.keep("console", small.Bytes())
+	b.keep(name, small.Bytes())
 }
 
 // paletted reduces a picture to its 256 most frequent colours.

@@ -1,11 +1,13 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -216,8 +218,29 @@ func (c *call) metrics(ctx context.Context) error {
 	if len(all) == 0 {
 		c.printf("No such series is above zero at %v.", c.via)
 	}
-	for _, series := range slices.Sorted(maps.Keys(all)) {
-		c.printf("%s\t%.6g", series, all[series])
+	var previous string
+	for _, series := range slices.SortedFunc(maps.Keys(all), bySeries) {
+		name, _ := bucketOf(series)
+		if before, _ := bucketOf(previous); name != before || all[series] != all[previous] { // else the bucket adds nothing
+			c.printf("%s %.10g", series, all[series])
+		}
+		previous = series
 	}
 	return nil
+}
+
+// bucketOf splits a bucket of a histogram into the histogram and the bound. Other series stay whole.
+func bucketOf(series string) (name string, bound float64) {
+	name, rest, _ := strings.Cut(series, `le="`)
+	bound, err := strconv.ParseFloat(strings.TrimSuffix(rest, `"}`), 64)
+	if err != nil {
+		return series, 0
+	}
+	return name, bound
+}
+
+func bySeries(a, b string) int {
+	a, x := bucketOf(a)
+	b, y := bucketOf(b)
+	return cmp.Or(cmp.Compare(a, b), cmp.Compare(x, y))
 }

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"starling/cmd/internal/lab/demo"
+	"starling/cmd/internal/lab/tour"
+)
+
+func newTourCommand(a *app) *cobra.Command {
+	var list bool
+	cmd := &cobra.Command{
+		Use:   "tour [LESSON]",
+		Short: "Learn how a distributed store works, in lessons of five minutes",
+		Long: `Each lesson starts a small cluster, breaks something, has you guess what will
+happen, and shows you. You can type commands of your own at any point.
+
+Without the number or name of a lesson, the tour goes on where you left it. It
+keeps your place in starling/tour, in your user's configuration directory.`,
+		Example: "  starling lab tour\n  starling lab tour --list\n  starling lab tour quorums",
+		Args:    upToOne("LESSON"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			g := tour.Guide{Prompt: demo.NewPrompt(a.in, a.out), Bold: a.colourful()}
+			if dir, err := os.UserConfigDir(); err == nil {
+				g.Bookmark = filepath.Join(dir, "starling", "tour")
+			}
+			from := tour.Bookmarked(g.Bookmark)
+			if list {
+				for _, l := range tour.Lessons() {
+					if l.Number == from.Lesson.Number {
+						l.Title += "  (you are here)"
+					}
+					fmt.Fprintf(a.out, "%2d  %-10s  %s\n", l.Number, l.Name, l.Title)
+				}
+				return nil
+			}
+			if len(args) > 0 {
+				l, ok := tour.Find(args[0])
+				if !ok {
+					return usagef("there is no lesson %q: --list shows them", args[0])
+				}
+				from = tour.Place{Lesson: l}
+			}
+			return withConsole(cmd.Context(), func(ctx context.Context, console *demo.Console) error {
+				g.Console = console
+				return g.Run(ctx, from)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&list, "list", false, "list the lessons")
+	return cmd
+}
