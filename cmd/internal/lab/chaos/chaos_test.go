@@ -13,9 +13,14 @@ import (
 func TestPlan(t *testing.T) {
 	for seed := range uint64(14) {
 		asked := Faults()[seed%6:]
-		s, err := Plan(Options{Seed: seed, Nodes: 3 + int(seed%7), Duration: 2 * time.Minute, Rate: 100, Faults: asked})
+		o := Options{Seed: seed, Nodes: 3 + int(seed%7), Duration: 2 * time.Minute, Rate: 100, Faults: asked}
+		s, err := Plan(o)
 		if err != nil {
 			t.Fatal(err)
+		}
+		slices.Reverse(asked)
+		if again, _ := Plan(o); again.String() != s.String() {
+			t.Errorf("seed %d: the order of the faults changes the plan", seed)
 		}
 		for name, kinds := range families {
 			if n := s.Count(kinds...); n > 0 != slices.Contains(asked, name) {

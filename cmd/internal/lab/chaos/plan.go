@@ -81,17 +81,18 @@ func Plan(o Options) (scenario.Scenario, error) {
 	upTo := func(most time.Duration) time.Duration {
 		return scenario.Between(rng, time.Second, most).Round(100 * time.Millisecond)
 	}
+	asked := slices.Sorted(slices.Values(o.Faults)) // their order must not change what a seed means
 	var turns []int
 	busyUntil := make([]time.Duration, o.Nodes)
-	for at := time.Second; at < s.For-time.Second && len(o.Faults) > 0; at += upTo(7 * time.Second) {
+	for at := time.Second; at < s.For-time.Second && len(asked) > 0; at += upTo(7 * time.Second) {
 		free := slices.DeleteFunc(rng.Perm(o.Nodes), func(i int) bool { return busyUntil[i] > at })
 		if len(free) < 2 {
 			continue
 		}
 		if len(turns) == 0 {
-			turns = rng.Perm(len(o.Faults))
+			turns = rng.Perm(len(asked))
 		}
-		kinds := families[o.Faults[turns[0]]]
+		kinds := families[asked[turns[0]]]
 		f := scenario.Fault{At: at, For: min(upTo(12*time.Second), s.For-at), Kind: kinds[rng.IntN(len(kinds))]}
 		victims := 1
 		if f.Kind == scenario.Cut || (f.Kind == scenario.Split || f.Kind == scenario.Crash) && rng.IntN(2) == 0 {
