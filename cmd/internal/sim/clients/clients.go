@@ -176,7 +176,11 @@ func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 	for outcome != oracle.Acknowledged && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.Patience {
 		at, began, header := node(), l.Recorder.Now(), slices.Clip(header)
 		if c.Kind != oracle.Get {
-			header = append(header, "Idempotency-Age", fmt.Sprint(max((began-c.Began).Milliseconds(), int64(len(c.Tries)))))
+			var age int64 // any other age makes a first try pass for a repetition
+			if len(c.Tries) > 0 {
+				age = max((began - c.Began).Milliseconds(), int64(len(c.Tries)))
+			}
+			header = append(header, "Idempotency-Age", fmt.Sprint(age))
 		}
 		try, cancel := context.WithTimeout(ctx, scenario.Patience)
 		a := Send(try, l.HTTP, Request{method, l.URL(at) + path, body, header})
