@@ -243,6 +243,17 @@ seeds() { # I MEMBER...
   printf '%s' "$list"
 }
 
+# settings prints a checksum of what a node would take from this environment.
+settings() {
+  local name
+  for name in REDIS "${!STARLING_@}"; do
+    case $name in
+    STARLING_HOME | STARLING_PORT_BASE | STARLING_ENDPOINT) ;;
+    *) say "$name=${!name:-}" ;;
+    esac
+  done | cksum
+}
+
 # launch starts the process of node I, if it does not run, with these members
 # to join; in the place of the dead member $replaces, if the caller has set it.
 launch() { # I MEMBER...
@@ -255,6 +266,7 @@ launch() { # I MEMBER...
   require_free_ports "$i"
   join=$(seeds "$@")
   mkdir -p "$dir/data"
+  settings >"$dir/settings"
   if [ "${LAB:-}" = 1 ] || [ -s "$faults" ]; then
     : >>"$faults"
     run=(lab-node "$faults")
@@ -563,11 +575,14 @@ resume() { # I
 }
 
 cut_link() { # I J
-  local i pid
+  local i pid answer
   [ "$1" != "$2" ] || fail "cut $1 $2: want two different nodes"
   for i in "$@"; do require_node "$i"; done
   for i in "$@"; do
     if pid=$(pid_of "$i") && [[ $(command_line "$pid") != *" lab-node $faults "* ]]; then
+      [ "$(settings)" = "$(cat "$home/n$i/settings")" ] ||
+        fail "cut has to restart n$i, which was started with other settings: give the same here, or start it with LAB=1"
+      ready "$i" || fail "cut has to restart n$i, which is paused or not ready: resume it or wait, or start it with LAB=1"
       say "restarting n$i behind the lab's proxies" >&2
       stop "$i"
       LAB=1 start "$i"
@@ -667,7 +682,11 @@ main() {
     i=${1:+$(index "$1")}
     wipe "$i"
     ;;
-  add | heal | down | status | endpoints) "$verb" ;;
+  heal)
+    [ $# -eq 0 ] || fail "heal takes no nodes: it ends all cuts"
+    heal
+    ;;
+  add | down | status | endpoints) "$verb" ;;
   help | -h | --help) usage ;;
   *)
     usage >&2

@@ -114,6 +114,13 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+func TestLabNodeStaysOnLoopback(t *testing.T) {
+	out, err := labCommand(t, t.TempDir(), "", "lab-node", "faults", "--name=n1", "--http=:4700", "--insecure").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "loopback only") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
 	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=4", "--rate=40", "--seed=1", "--keep=kept"), "healed.*\nCLEAN")
@@ -131,6 +138,10 @@ func TestLabCutsTheLocalCluster(t *testing.T) {
 		})
 	}
 	c.wantRefusedVerb("two different nodes", "cut", "1", "n1")
+	c.wantRefusedVerb("ends all cuts", "heal", "1", "2")
+	if out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2"); err == nil || !strings.Contains(out, "other settings") {
+		t.Errorf("a cut that would change a node's settings: %v, %q", err, out)
+	}
 	c.run("cut", "1", "2")
 	if out := c.run("cut", "1", "2"); out != "" {
 		t.Errorf("a second cut says %q", out)
