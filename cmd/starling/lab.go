@@ -46,7 +46,10 @@ func newChaosCommand(a *app) *cobra.Command {
 
 Calls may fail meanwhile, but no answer may be wrong. In the end the cluster must
 heal, and the whole history is checked. A violation is printed with the calls that
-show it, and the exit code is 1. The history and the nodes' logs are kept.`,
+show it, and the exit code is 1. The history and the nodes' logs are kept.
+
+Ctrl-C judges the calls so far, also with exit code 1. They are kept only if they
+show a violation, or if the faults were already over.`,
 		Example: "  starling lab chaos\n  starling lab chaos --duration 10m --faults kill,pause,cut,slow,disk,clock",
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -72,10 +75,15 @@ show it, and the exit code is 1. The history and the nodes' logs are kept.`,
 			if report == nil {
 				return cmp.Or(context.Cause(ctx), err)
 			}
-			if err = errors.Join(err, os.Mkdir(dir, 0o755), report.Save(dir)); err == nil {
+			v := report.Judge()
+			if ctx.Err() != nil && time.Since(report.Began) < o.Duration && (len(v.Violations) == 0 || v.Writes == 0) {
+				fmt.Fprintln(timeline) // nothing is worth keeping
+			} else if unsaved := errors.Join(os.Mkdir(dir, 0o755), report.Save(dir)); unsaved != nil {
+				err = errors.Join(err, unsaved)
+			} else {
 				fmt.Fprintf(timeline, "\nThe history and the logs are kept. To check again: starling lab check %s\n\n", words.Shell(dir))
 			}
-			return errors.Join(err, a.printVerdict(report.Judge()))
+			return errors.Join(err, a.printVerdict(v))
 		},
 	}
 	f := cmd.Flags()
@@ -111,8 +119,11 @@ func (a *app) printVerdict(v chaos.Verdict) (err error) {
 	} else {
 		_, err = fmt.Fprintln(a.out, v)
 	}
-	if err == nil && len(v.Violations) > 0 {
-		err = errors.New("the cluster broke a promise")
+	switch {
+	case len(v.Violations) > 0:
+		return errors.New("the cluster broke a promise")
+	case v.Unread > 0:
+		return errors.New("the run is incomplete")
 	}
 	return err
 }

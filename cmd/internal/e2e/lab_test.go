@@ -123,7 +123,8 @@ func TestLabNodeStaysOnLoopback(t *testing.T) {
 
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
-	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=4", "--rate=40", "--seed=1", "--keep=kept"), "healed.*\nCLEAN")
+	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
+		`healed.* [1-9]\d* failed calls?\.\nCLEAN`) // faults that do nothing would be clean too
 	wantOutput(t, labCommand(t, dir, "", "lab", "check", "kept"), "\nCLEAN")
 }
 

@@ -47,6 +47,7 @@ func TestASavedReportIsJudgedAgain(t *testing.T) {
 		"\nCLEAN":                       func(*Report) {},
 		"lost: #2 lacks #1":             func(r *Report) { r.History.Calls[1].Values = nil },
 		"stuck: for ever":               func(r *Report) { r.Observed = []oracle.Violation{{Rule: oracle.Stuck, Text: "for ever"}} },
+		"INCOMPLETE":                    func(r *Report) { r.History.Calls = r.History.Calls[:1] },
 		"not one write":                 func(r *Report) { r.History.Calls = nil },
 		"holds no history":              func(r *Report) { r.History = nil },
 		"call #1 is missing or damaged": func(r *Report) { r.History.Calls = r.History.Calls[1:] },

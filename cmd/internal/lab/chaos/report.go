@@ -75,6 +75,8 @@ type Verdict struct {
 	Writes int `json:"writes"`
 	Reads  int `json:"reads"`
 	Failed int `json:"failed"`
+	// Unread counts the keys that were written, but not read in the end: the run was cut short.
+	Unread int `json:"unread"`
 	// Violations each name a rule, and have a line for each call that shows it.
 	Violations []string `json:"violations"`
 }
@@ -82,16 +84,22 @@ type Verdict struct {
 // Judge applies the oracle.
 func (r *Report) Judge() Verdict {
 	v := Verdict{Violations: []string{}}
+	unread := map[[2]string]bool{}
 	for _, c := range r.History.Calls {
+		key := [2]string{c.Bucket, c.Key}
 		switch {
 		case c.Outcome != oracle.Acknowledged:
 			v.Failed++
 		case c.Kind == oracle.Get:
-			v.Reads++
+			if v.Reads++; c.Level == oracle.Final {
+				delete(unread, key)
+			}
 		default:
 			v.Writes++
+			unread[key] = true
 		}
 	}
+	v.Unread = len(unread)
 	found := slices.Concat(r.History.Check(), r.Observed)
 	if v.Writes == 0 { // a store that refuses everything loses nothing
 		found = append(found, oracle.Violation{Rule: oracle.Failed, Text: "not one write was acknowledged"})
@@ -105,6 +113,9 @@ func (r *Report) Judge() Verdict {
 // String is the verdict for people, with its first few violations.
 func (v Verdict) String() string {
 	text := fmt.Sprintf("Checked %s, %s and %s.\n", words.Count(v.Writes, "acknowledged write"), words.Count(v.Reads, "read"), words.Count(v.Failed, "failed call"))
+	if len(v.Violations) == 0 && v.Unread > 0 {
+		return text + fmt.Sprintf("INCOMPLETE: no violation so far, but the final reads of %s are missing.", words.Count(v.Unread, "key"))
+	}
 	if len(v.Violations) == 0 {
 		return text + "CLEAN: no acknowledged write was lost, nothing deleted came back, no read was\nolder than promised, and all copies agree."
 	}

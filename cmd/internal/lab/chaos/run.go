@@ -39,7 +39,7 @@ type run struct {
 }
 
 // Run plays a scenario of [Plan] on a scratch cluster, and prints the timeline as it goes. An error
-// means that the run was not completed; what the cluster did wrong is in the report.
+// means that the run was not completed; if it had begun, there is a report of that part.
 func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Report, err error) {
 	c, err := lab.Start(ctx, lab.Options{Nodes: s.Nodes, Settings: []string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}})
 	if err != nil {
@@ -61,18 +61,13 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 		URL:  func(node int) string { return c.Endpoints[node-1] },
 	})
 	defer r.ledger.HTTP.CloseIdleConnections()
-	if err := r.play(ctx, s); err != nil {
-		return nil, err
-	}
+	err = r.play(ctx, s)
 	report.Observed = r.Result().Violations
 	for i := range s.Nodes {
-		log, err := os.ReadFile(filepath.Join(c.Dir(i+1), "log"))
-		if err != nil {
-			return nil, err
-		}
-		report.logs = append(report.logs, log)
+		log, unread := os.ReadFile(filepath.Join(c.Dir(i+1), "log"))
+		report.logs, err = append(report.logs, log), errors.Join(err, unread)
 	}
-	return report, nil
+	return report, err
 }
 
 func (r *run) play(ctx context.Context, s scenario.Scenario) error {
@@ -122,10 +117,10 @@ func (r *run) tell(format string, args ...any) {
 
 // eventually waits for a condition, and reports a violation if it does not come.
 func (r *run) eventually(ctx context.Context, what string, holds func(context.Context) error) bool {
-	ctx, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("waited %v until %s", healTime, what))
+	waiting, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("waited %v until %s", healTime, what))
 	defer cancel()
-	err := lab.Until(ctx, 500*time.Millisecond, holds)
-	if err != nil {
+	err := lab.Until(waiting, 500*time.Millisecond, holds)
+	if err != nil && ctx.Err() == nil {
 		r.Violatef(oracle.Stuck, "%v", err)
 	}
 	return err == nil
