@@ -53,7 +53,7 @@ func TestTourIsTakenUpAgain(t *testing.T) {
 		wantOutput(t, labCommand(t, dir, input, append([]string{"lab", "tour"}, args...)...), want)
 	}
 	visit("\nring\n\nquit\n", `Lesson 1 .*> put .*32 partitions.*> get .*See you soon`)
-	visit("\n\n\n\n\n\nc\n\n\n", `replay.*> put .*You guessed it.*On paper`)
+	visit("\n\n\n\n\n\nz\nc\n\n\n\n", `replay.*> put .*from a to c.*You guessed it.*On paper.*Lesson 2`)
 	visit("", `timeouts[^\n]*you are here`, "--list")
 }
 

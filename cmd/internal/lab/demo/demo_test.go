@@ -11,7 +11,7 @@ import (
 
 // idle has nodes, but no processes.
 func idle() *Demo {
-	return &Demo{nodes: []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: gone}}}
+	return &Demo{changing: map[int]bool{}, nodes: []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: gone}}}
 }
 
 func TestMistakesAreExplained(t *testing.T) {
@@ -27,6 +27,8 @@ func TestMistakesAreExplained(t *testing.T) {
 		"cut n1 1":        "two different nodes",
 		"delay n1 n2":     "not a time from 1ms to 5s",
 		"lose n1 n2 101%": "not a number from 1 to 100",
+		"join":            "needs all nodes",
+		"resume n2":       "use start n2",
 		"remove n1":       "not dead",
 	} {
 		if out, err := idle().Run(t.Context(), line); err == nil || !strings.Contains(err.Error(), want) {

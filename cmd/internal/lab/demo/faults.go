@@ -23,6 +23,9 @@ func verb(state, result string) func(*call, context.Context) error {
 			return err
 		}
 		defer release()
+		if n.State == killed && state != killed {
+			return fmt.Errorf("%v is dead: use start %[1]v", n)
+		}
 		if err := c.cluster.Node(ctx, c.name, n.Number); err != nil {
 			return err
 		}
@@ -82,16 +85,25 @@ func (c *call) start(ctx context.Context) error {
 }
 
 func (c *call) join(ctx context.Context) error {
+	if err := c.needWhole(); err != nil {
+		return err
+	}
 	release, err := c.claim(0)
 	if err != nil {
 		return err
 	}
 	defer release()
-	out, err := c.cluster.Call(ctx, nil, "add")
+	// A node that does not get ready in time is there all the same, so ask the script what it has.
+	before, err := c.cluster.Call(ctx, nil, "endpoints")
 	if err != nil {
 		return err
 	}
-	endpoint := strings.TrimSpace(out)
+	_, late := c.cluster.Call(ctx, nil, "add")
+	after, err := c.cluster.Call(context.WithoutCancel(ctx), nil, "endpoints")
+	endpoint := strings.TrimSpace(strings.TrimPrefix(after, before))
+	if endpoint == "" {
+		return errors.Join(late, err)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := slices.IndexFunc(c.nodes, func(n node) bool { return n.URL == endpoint }) // one that has left
@@ -99,6 +111,9 @@ func (c *call) join(ctx context.Context) error {
 		i, c.nodes = len(c.nodes), append(c.nodes, node{})
 	}
 	c.nodes[i] = node{i + 1, endpoint, running}
+	if late != nil {
+		return fmt.Errorf("%v was started, but is not ready: %w", c.nodes[i], late)
+	}
 	c.printf("%v has joined, and holds its share of the data.", c.nodes[i])
 	return nil
 }
@@ -228,13 +243,21 @@ func (c *call) heal(context.Context) error {
 // poll is how often a command looks at what it waits for.
 const poll = 200 * time.Millisecond
 
-func (c *call) wait(ctx context.Context) error {
-	faults, err := c.cluster.Injected()
-	if err != nil {
-		return err
+// needWhole refuses what cannot end while some node is out of reach.
+func (c *call) needWhole() error {
+	if len(c.nodesIn(killed, paused)) > 0 {
+		return fmt.Errorf("%s needs all nodes: use start or resume first", c.name)
 	}
-	if len(c.nodesIn(killed, paused)) > 0 || slices.ContainsFunc(faults, func(f rig.Fault) bool { return f.Kind == rig.Cut }) {
-		return errors.New("the cluster cannot settle while a node is down or cut off: use start, resume or heal")
+	faults, err := c.cluster.Injected()
+	if slices.ContainsFunc(faults, func(f rig.Fault) bool { return f.Kind == rig.Cut }) {
+		return fmt.Errorf("%s needs all links: use heal first", c.name)
+	}
+	return err
+}
+
+func (c *call) wait(ctx context.Context) error {
+	if err := c.needWhole(); err != nil {
+		return err
 	}
 	if err := lab.Until(ctx, poll, func(ctx context.Context) error { return lab.Healthy(ctx, c.Endpoints()) }); err != nil {
 		return err

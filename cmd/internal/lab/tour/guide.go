@@ -143,7 +143,6 @@ func (g *Guide) teach(ctx context.Context, from Place) error {
 			return err
 		}
 	}
-	g.mark(Place{Lesson: Lessons()[from.Lesson.Number%len(Lessons())]})
 	_, err = g.listen(ctx, "[Your turn. Enter ends the lesson] ", 0)
 	return err
 }
@@ -174,6 +173,10 @@ func (g *Guide) listen(ctx context.Context, prompt string, letters int) (int, er
 				fmt.Fprintln(g.Prompt.Out)
 				return i, nil
 			}
+		}
+		if letters > 0 && len(line) == 1 {
+			g.say(fmt.Sprintf("Choose a letter from a to %s, or just press Enter to see the answer.", letter(letters-1)))
+			continue
 		}
 		for _, leave := range []error{errQuit, errAgain, errNext} {
 			if line == leave.Error() {
