@@ -22,6 +22,19 @@ type Cluster struct {
 	Node     string   `json:"node"`
 	WaitsFor string   `json:"waits_for,omitempty"`
 	Members  []Member `json:"members"`
+	// Features are those that the node which answered has, oldest first.
+	Features []Feature `json:"features,omitempty"`
+}
+
+// Feature is an ability that earlier releases lack.
+type Feature struct {
+	Name string `json:"name"`
+	// Permanent reports that its first use makes it Required: from then on a release
+	// without it cannot run in the cluster.
+	Permanent bool `json:"permanent"`
+	Required  bool `json:"required"`
+	// Lacking names the members that must be upgraded before it can be used.
+	Lacking []string `json:"lacking,omitempty"`
 }
 
 // Member is one node of a [Cluster].

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"starling/gossip/state"
 	"starling/store/bucket"
 )
 
@@ -13,7 +14,7 @@ import (
 // bucket.ErrInvalid if the next is no step forward, see bucket.Step; no change is nil. If saving fails the change may be
 // found done after a restart. change must not call Gossip.
 //
-// A cluster there is: New makes no Gossip without one.
+// A bucket that needs a feature makes it required in the same change, or is refused with state.ErrFeatureOff.
 func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
@@ -30,6 +31,9 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 	}
 	if slices.Equal(next, m.Buckets) {
 		return m.Buckets, nil
+	}
+	if m, err = m.Require(state.FeaturesOf(next) &^ state.FeaturesOf(m.Buckets)); err != nil {
+		return nil, err
 	}
 	m.Buckets = next
 	if err := g.commit(m, true); err != nil {

@@ -164,8 +164,8 @@ func (g *Gossip) rpcAddr(id ring.NodeID) (string, bool) {
 	return r.RPC, ok
 }
 
-// Run gossips until ctx ends, then says goodbye and returns nil; or until this node must stop, and returns ErrLostTime
-// or ErrRemoved. All goroutines it started have then ended.
+// Run gossips until ctx ends, then says goodbye and returns nil; or until this node must stop, and returns ErrLostTime,
+// ErrRemoved or state.ErrNewerRelease. All goroutines it started have then ended.
 func (g *Gossip) Run(ctx context.Context) error {
 	if !g.started.CompareAndSwap(false, true) {
 		return fmt.Errorf("%w: Run may be called once", ErrStopped)

@@ -62,7 +62,7 @@ type JoinOptions struct {
 // that cluster's map. It changes nothing there: the caller saves the map and gives it to New, which adds the node. Where
 // all of them are new, one founds the cluster, by its JoinOptions.Found. Join gives up at once where waiting cannot help:
 // state.ErrSettings if the cluster has other Partitions or Replicas, or this build cannot serve it; state.ErrNameTaken;
-// state.ErrForeignCluster; ErrRemoved; ErrLostTime if the node is a member already, and its directory does not know;
+// state.ErrNewerRelease; state.ErrForeignCluster; ErrRemoved; ErrLostTime if the node is a member already, and its directory does not know;
 // state.ErrUnknownMember or state.ErrInvalid if the node cannot replace whom it is to replace.
 func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	if o.Fetch == nil {
@@ -89,6 +89,9 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 			return m, nil
 		}
 		err := errors.Join(answers...)
+		if errors.Is(err, state.ErrNewerRelease) {
+			return state.Map{}, err
+		}
 		if o.Found != nil && o.turn(targets, answers) {
 			m, err = o.Found(ctx, func(ctx context.Context) error { return o.alone(ctx, targets, answers) })
 			if err == nil {

@@ -217,6 +217,9 @@ func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, e
 	defer cancel()
 	askOnly := !g.began()
 	theirs, err = courier{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().outlined, askOnly)
+	if errors.Is(err, state.ErrNewerRelease) {
+		return state.Map{}, g.fail(err)
+	}
 	if err != nil {
 		if errors.Is(err, state.ErrForeignCluster) || errors.Is(err, state.ErrSettings) {
 			g.metrics.exchangeRefused.Inc()

@@ -28,7 +28,7 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 	}
 	var err error
 	if *m, err = state.Decode(b); err != nil {
-		c.Fail("%v", err)
+		c.Fail("%w", err)
 	}
 }
 

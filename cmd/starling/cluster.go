@@ -17,7 +17,7 @@ func newClusterCommand(a *app) *cobra.Command {
 		Use:   "cluster",
 		Short: "Plan and make changes to the members, and limit the transfers",
 	}
-	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newPaceCommand(a), newKeysCommand(a))
+	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newPaceCommand(a), newKeysCommand(a), newFeaturesCommand(a))
 	return cmd
 }
 

@@ -54,7 +54,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe):
 		return exitUnhealthy
-	case errors.Is(err, errSiblings), errors.Is(err, errLeftOut):
+	case errors.Is(err, errSiblings), errors.Is(err, errLeftOut), errors.Is(err, errTooOld):
 		return exitPrecondition
 	case errors.As(err, &problem):
 		switch problem.Status {

@@ -163,6 +163,11 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
 		doc.Partitions, doc.Replicas = int(m.Settings.Partitions), int(m.Settings.Replicas)
 		owns, waits = l.owns, l.waits
+		for f := range state.Supported.All() {
+			doc.Features = append(doc.Features, client.Feature{
+				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), Lacking: m.Lacking(f),
+			})
+		}
 	}
 	for i, mem := range m.Members {
 		status, answered := statuses[mem.ID]

@@ -29,6 +29,7 @@ var (
 	kindSiblings   = kind{409, "too-many-siblings", "The key has too many siblings", false}
 	kindObjectSize = kind{409, "siblings-too-large", "The key's siblings are too large together", false}
 	kindRepairRuns = kind{409, "repair-running", "A repair is running", true}
+	kindFeatureOff = kind{409, "feature-off", "Not all members have this feature", false}
 	// A change of the members: what forbids it may end, as a transfer does.
 	kindPrecondition = kind{409, "precondition", "The cluster does not allow this change now", true}
 	kindBatchFull    = kind{413, "batch-answer-too-large", "The answer to the batch is too large", false}
@@ -72,6 +73,7 @@ var errorTable = []errorRow{
 	{state.ErrUnknownMember, &kindNoNode, "There is no such member.", true, false},
 	{state.ErrInvalid, &kindPrecondition, "This change of the members is not possible.", true, false},
 	{state.ErrTooManyMembers, &kindPrecondition, "This change of the members is not possible.", true, false},
+	{state.ErrFeatureOff, &kindFeatureOff, "Some members run an older release. Nothing changed.", true, false},
 	{store.ErrInvalid, &kindInvalid, "A replica cannot store this.", true, false},
 	{object.ErrTooManySiblings, &kindSiblings,
 		"The key has reached its limit of concurrent values, so nothing was written. Read it, and write one value with the context of that answer: that replaces them all.", false, false},

@@ -3049,7 +3049,8 @@ components:
     TargetRefused:
       description: |
         `target-not-allowed`: it is not within `backup_targets`. `target-unusable`:
-        the storage, the credentials or the key do not work.
+        the storage, the credentials or the key do not work. `feature-off`: some
+        members run a release without backups.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3136,7 +3137,8 @@ components:
     ConflictsDiffer:
       description: |
         `conflicts-differ`: what was written under the bucket's present `conflicts`
-        cannot be read under the new one. Nothing has changed.
+        cannot be read under the new one. `feature-off`: some members run a release
+        without such buckets. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3817,6 +3819,18 @@ components:
         members:
           type: array
           items: {$ref: '#/components/schemas/ClusterMember'}
+        features:
+          type: array
+          description: What the node that answers can do, and earlier releases cannot.
+          items:
+            type: object
+            required: [name, permanent, required]
+            additionalProperties: false
+            properties:
+              name: {type: string}
+              permanent: {type: boolean, description: Whether its first use makes it required.}
+              required: {type: boolean, description: Whether releases without it can no longer run in this cluster.}
+              lacking: {type: array, items: {type: string}, description: The members that must be upgraded before it can be used; missing if it is on.}
     ClusterMember:
       type: object
       required: [name, id, state, alive, http, rpc, gossip, zone, weight, boot, version, settled, pending, answered, hints]
@@ -4450,6 +4464,7 @@ components:
             - /problems/target-unusable
             - /problems/precondition
             - /problems/conflicts-differ
+            - /problems/feature-off
             - /problems/too-many-siblings
             - /problems/siblings-too-large
             - /problems/stamp-in-future

@@ -41,7 +41,7 @@ func inWorld(t *testing.T, story func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t}
 		o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
-			Replica: replica.New(ring.NodeID{9}, nil), Peers: w, Membership: w, Buckets: w, Cluster: func() string { return "c" },
+			Replica: replica.New(ring.NodeID{9}, nil), Peers: w, Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
 			PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
 		w.runner = New(o)
 		w.runner.setOpen(true)

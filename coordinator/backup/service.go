@@ -49,6 +49,8 @@ type Options struct {
 	Peers      rpc.Caller
 	Membership Membership
 	Buckets    Buckets
+	// Available returns an error while some member's release cannot take part in a backup or a restore.
+	Available func() error
 	// Cluster is the ID of the cluster, once Run is called.
 	Cluster  func() string
 	PeerName func(ring.NodeID) string
@@ -172,6 +174,11 @@ func (s *Service) Start(ctx context.Context, r client.BackupRequest) (client.Bac
 func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled bool) (started *job, err error) {
 	if err := check(r); err != nil {
 		return nil, err
+	}
+	if r.Kind == client.JobCreate || r.Kind == client.JobRestore {
+		if err := s.opts.Available(); err != nil {
+			return nil, err
+		}
 	}
 	a, all, err := s.openTarget(ctx, r.Target)
 	if err != nil {

@@ -20,7 +20,7 @@ var ErrMalformed = errors.New("rpc: malformed message")
 
 // Malformed is [ErrMalformed] with what is wrong.
 func Malformed(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrMalformed, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %w", ErrMalformed, fmt.Errorf(format, args...))
 }
 
 // Codec goes through a message in either direction: it appends each field, or

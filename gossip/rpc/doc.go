@@ -50,6 +50,7 @@
 // # Versions
 //
 // A field is never given another meaning, and no number of a method or an error is given
-// anew. A message that an older node must not misread raises wire.MaxVersion; MinVersion
-// follows a release later, so that a cluster can be upgraded node by node.
+// anew. A message that an older node must not misread waits for a feature (state.Features).
+// A change of the framing raises wire.MaxVersion; MinVersion follows a release later, so that
+// a cluster can be upgraded node by node.
 package rpc

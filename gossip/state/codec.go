@@ -13,13 +13,14 @@ import (
 
 // The encoding is a format byte and protobuf fields in ascending order, zero values left out. It is a wire and disk
 // format: testdata/map.golden freezes it. New fields of a record or of the settings get higher numbers, which older
-// builds keep; anything else needs a new format byte.
+// builds keep; anything else must wait for a required feature (see [Map.Require]).
 const formatV1 = 1
 
 const (
 	mapSettings = 1 // message
 	mapMember   = 2 // message, repeated, ascending by ID
 	mapBuckets  = 3 // message, as package bucket encodes it
+	mapRequired = 4 // varint
 
 	settingsCluster     = 1 // 16 bytes
 	settingsPartitions  = 2 // varint
@@ -41,9 +42,10 @@ const (
 	memberEpoch     = 12 // varint
 	memberSuccessor = 13 // 16 bytes
 	// 14 stays free: the frozen file has it, as a field that this release does not know.
-	memberForced = 15 // varint, 1
-	memberStarts = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
-	memberSaved  = 17 // varint
+	memberForced   = 15 // varint, 1
+	memberStarts   = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
+	memberSaved    = 17 // varint
+	memberFeatures = 18 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -68,6 +70,7 @@ func (m Map) encode(write func([]byte)) {
 	if len(m.Buckets) > 0 {
 		write(appendBytes(part[:0], mapBuckets, m.Buckets.Append(nil)))
 	}
+	write(appendNumber(part[:0], mapRequired, uint64(m.Required)))
 }
 
 func (s Settings) append(dst []byte) []byte {
@@ -104,6 +107,7 @@ func (r Member) append(dst []byte) []byte {
 		dst = appendBytes(dst, memberStarts, appendStarts(nil, r.Starts))
 	}
 	dst = appendNumber(dst, memberSaved, r.Saved)
+	dst = appendNumber(dst, memberFeatures, uint64(r.Features))
 	return append(dst, r.extra...)
 }
 
@@ -126,8 +130,11 @@ func appendNumber(dst []byte, field protowire.Number, n uint64) []byte {
 }
 
 // Decode is the inverse of Append. Bytes that Append would not write, and maps beyond their bounds, are ErrMalformed.
-// The map does not alias b.
+// A map that requires a feature beyond [Supported] is ErrNewerRelease. The map does not alias b.
 func Decode(b []byte) (Map, error) {
+	if err := checkRequired(b); err != nil {
+		return Map{}, err
+	}
 	m, err := decode(b)
 	if err != nil {
 		return Map{}, fmt.Errorf("%w: %w", ErrMalformed, err)
@@ -184,6 +191,9 @@ func (m *Map) decodeField(f field) error {
 		var err error
 		m.Buckets, err = bucket.Decode(f.bytes)
 		return err
+	case mapRequired:
+		m.Required = Features(f.value)
+		return f.want(protowire.VarintType)
 	}
 	return errUnknown
 }
@@ -258,6 +268,9 @@ func (r *Member) decode(b []byte) error {
 			return err
 		case memberSaved:
 			r.Saved = f.value
+			return f.want(protowire.VarintType)
+		case memberFeatures:
+			r.Features = Features(f.value)
 			return f.want(protowire.VarintType)
 		}
 		return errUnknown

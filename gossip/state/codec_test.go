@@ -131,7 +131,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"nothing":                {},
 		"another format":         {2},
 		"cut off":                goldenMap().Append(nil)[:40],
-		"map-wide field":         msg(mapBuckets+1, []byte("x")),
+		"map-wide field":         msg(mapRequired+1, []byte("x")),
 		"order":                  two.Append(nil),
 		"a record twice":         double.Append(nil),
 		"settings of zero":       msg(mapSettings, Settings{Partitions: 8}.append(nil)),

@@ -35,4 +35,6 @@
 //  7. No two members have one slot in the ring, whoever replaced whom, and whichever maps met.
 //  8. What changes the members of a map leaves its buckets as they are, and buckets change neither ring nor view.
 //  9. An [Abridged] map expands to exactly the map that it was made of, or not at all.
+//  10. A feature becomes required only while all members have it, and stays so. No build decodes a map that requires a
+//     feature which it lacks, so it can neither open such a data directory nor take part in such a cluster.
 package state

@@ -95,6 +95,8 @@ type Member struct {
 	Starts []Start
 	// Saved is an epoch that the member is known to have on disk: nobody else purges a key before. Anyone raises it.
 	Saved uint64
+	// Features are those of the release that the member last ran.
+	Features Features
 
 	// extra holds the encoded fields of a newer release.
 	extra string
@@ -140,6 +142,8 @@ type Map struct {
 	Members  []Member
 	// Buckets is what is known of buckets, nil if that is nothing. Placement does not depend on it.
 	Buckets bucket.Registry
+	// Required are the [Permanent] features that have been used. The set only grows.
+	Required Features
 }
 
 // NewCluster is the map of a brand-new cluster: its first member is active and holds every partition. A zero Version

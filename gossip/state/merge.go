@@ -15,7 +15,7 @@ import (
 
 // Merge is the map that knows all that a and b know: of each record the furthest State, the highest Epoch, the
 // Successor of the highest ID, the mark of a forced removal if either has it, the latest of all Starts, the highest Saved, and
-// the owner's latest Version; of the buckets what [bucket.Merge] says.
+// the owner's latest Version; of the buckets what [bucket.Merge] says; and the features that either requires.
 // Two contents under one Version, which only a copied data directory can produce, are settled by comparing their
 // bytes. Zero settings take the other's; others must be equal, else ErrForeignCluster or ErrSettings. Merge is
 // idempotent, commutative and associative. The result shares memory with a and b.
@@ -24,7 +24,7 @@ func Merge(a, b Map) (Map, error) {
 	if err != nil {
 		return Map{}, err
 	}
-	m := Map{Settings: s, Members: mergeMembers(a.Members, b.Members), Buckets: bucket.Merge(a.Buckets, b.Buckets)}
+	m := Map{Settings: s, Members: mergeMembers(a.Members, b.Members), Buckets: bucket.Merge(a.Buckets, b.Buckets), Required: a.Required | b.Required}
 	if err := m.check(); err != nil {
 		return Map{}, err
 	}
@@ -126,6 +126,7 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.Gossip, b.Gossip),
 		cmp.Compare(a.Zone, b.Zone),
 		cmp.Compare(a.Weight, b.Weight),
+		cmp.Compare(a.Features, b.Features),
 		cmp.Compare(a.extra, b.extra),
 	)
 }

@@ -41,12 +41,13 @@ func randomMember(r *rand.Rand, n byte) Member {
 		m.Starts = mergeStarts(m.Starts, []Start{start})
 	}
 	m.Saved = uint64(r.IntN(2))
+	m.Features = Features(r.IntN(2))
 	m.extra = []string{"", "\xf0\x01\x07"}[r.IntN(2)]
 	return m.normal()
 }
 
 func randomMap(r *rand.Rand) Map {
-	var m Map
+	m := Map{Required: Features(r.IntN(4))}
 	if r.IntN(4) > 0 {
 		m.Settings = settings()
 	}

@@ -18,8 +18,7 @@ var ErrMalformed = errors.New("bucket: malformed registry")
 // record get higher numbers, which older builds keep.
 //
 // A new mode or level, or a wider bound, is no new field: builds without it
-// refuse the whole registry. It must be known to every node of a cluster before
-// one may be set.
+// refuse the whole registry. It needs a feature: see state.FeaturesOf.
 const (
 	registryRecord = 1 // message, repeated, ascending by name
 

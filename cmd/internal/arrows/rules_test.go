@@ -78,7 +78,7 @@ var rules = map[string]rule{
 
 	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/certs", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
-	"cmd/starling":      {may: []string{"cmd/internal/*", "coordinator/access/registry", "config", "config/certs", "config/words", "client"}},
+	"cmd/starling":      {may: []string{"cmd/internal/*", "coordinator/access/registry", "config", "config/certs", "config/words", "client", "gossip/state"}},
 
 	// The oracle stands outside of what it judges.
 	"cmd/internal/sim/oracle":   {pure: true},

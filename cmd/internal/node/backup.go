@@ -6,6 +6,7 @@ import (
 	"starling/cmd/internal/diagnosis"
 	"starling/coordinator/backup"
 	"starling/coordinator/backup/archive"
+	"starling/gossip/state"
 )
 
 func (n *Node) newBackups() *backup.Service {
@@ -16,8 +17,9 @@ func (n *Node) newBackups() *backup.Service {
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
 		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n},
-		Cluster:  func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
-		PeerName: n.peerName, Now: n.now, Logger: n.log,
+		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
+		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
+		PeerName:  n.peerName, Now: n.now, Logger: n.log,
 	})
 }
 

@@ -1,0 +1,26 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"starling/client"
+)
+
+func TestFeatures(t *testing.T) {
+	f := newFakeNode(t)
+	features := []client.Feature{
+		{Name: "redis-buckets", Permanent: true, Required: true},
+		{Name: "backups", Lacking: []string{"n2", "n3"}},
+		{Name: "telepathy", Permanent: true},
+	}
+	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}
+	got := newCLI(t, f.URL).run("cluster", "features")
+	if golden(t, "features.txt", got.out); got.code != exitDone {
+		t.Errorf("%+v", got)
+	}
+	features[2].Required = true
+	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != exitPrecondition || !strings.Contains(got.err, "lacks telepathy") {
+		t.Errorf("with a feature of a later release: %+v", got)
+	}
+}

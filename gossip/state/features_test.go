@@ -1,0 +1,67 @@
+package state
+
+import (
+	"encoding/hex"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/store/bucket"
+)
+
+func having(n byte, f Features) Member {
+	r := member(n)
+	r.Features = f
+	return r
+}
+
+func TestAFeatureIsOnWhileAllMembersHaveIt(t *testing.T) {
+	for s, want := range map[Lifecycle]error{Joining: ErrFeatureOff, Active: ErrFeatureOff, Leaving: ErrFeatureOff, Removed: nil} {
+		old := having(2, Backups)
+		old.State = s
+		m := Map{}.With(having(1, Supported)).With(old)
+		if _, err := m.Require(RedisBuckets); !errors.Is(err, want) {
+			t.Errorf("a member without it is %v: got %v, want %v", s, err, want)
+		}
+		if err := m.CheckFeatures(Backups); err != nil {
+			t.Errorf("a feature that both have: %v", err)
+		}
+	}
+}
+
+func TestADowngradeTurnsOffOnlyWhatIsNotRequired(t *testing.T) {
+	m, err := Map{}.With(having(1, Supported)).Require(RedisBuckets)
+	if err != nil {
+		t.Fatal(err)
+	}
+	older := having(1, 0)
+	older.Version++
+	m = mustMerge(t, Map{}.With(older), m)
+	if m.Lacking(RedisBuckets) != nil || !slices.Equal(m.Lacking(Backups), []string{older.Name}) {
+		t.Errorf("%v lack the required feature, %v the other", m.Lacking(RedisBuckets), m.Lacking(Backups))
+	}
+}
+
+func TestMapsOfLaterReleases(t *testing.T) {
+	const later Features = 1 << 40
+	m := Map{Settings: settings()}.With(having(1, Supported|later))
+	if _, err := Decode(m.Append(nil)); err != nil {
+		t.Fatalf("a feature that is only announced: %v", err)
+	}
+	m.Required = later
+	m.Buckets = bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: 200}, id(1))}
+	if _, err := Decode(m.Append(nil)); !errors.Is(err, ErrNewerRelease) || !strings.Contains(err.Error(), "feature 41") {
+		t.Errorf("a feature that is required: %v", err)
+	}
+}
+
+func TestFeaturesAreFrozen(t *testing.T) {
+	if names := Supported.String(); !strings.HasPrefix(names, "redis-buckets, backups") || strings.Contains(names, "feature ") {
+		t.Errorf("a feature has moved, or has no name: %s", names)
+	}
+	m := Map{Required: RedisBuckets}.With(having(1, Backups))
+	if got := hex.EncodeToString(m.Append(nil)); !strings.HasSuffix(got, "900102"+"2001") {
+		t.Errorf("the encoding has changed: %s", got)
+	}
+}
