@@ -44,6 +44,7 @@ var commands = []func(*app) *cobra.Command{
 	newSafeToStopCommand,
 	newDoctorCommand,
 	newDiagCommand,
+	newProbeCommand,
 	newConfigCommand,
 	newBenchCommand,
 	newBenchEchoCommand,

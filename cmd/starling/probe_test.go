@@ -1,0 +1,35 @@
+package main
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+)
+
+func TestProbe(t *testing.T) {
+	var asked atomic.Int32
+	node := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) <= 2 {
+			problem(w, http.StatusServiceUnavailable, "not-ready", "")
+			return
+		}
+		_, _ = io.WriteString(w, `{"status":"ready","node":"n1","version":"v1.2.0"}`)
+	}))
+	_, port, _ := net.SplitHostPort(node.Listener.Addr().String())
+	probe := func(wait string) outcome {
+		return newCLI(t).run("probe", "--http", ":"+port, "--certs-dir", "unreadable", "--wait", wait)
+	}
+	if got := probe("0s"); got.code != exitFailed {
+		t.Errorf("not ready: %+v", got)
+	}
+	if got := probe("1m"); got.code != exitDone || got.out != "n1 is ready, and runs v1.2.0\n" {
+		t.Errorf("ready at the second try: %+v", got)
+	}
+	node.Close()
+	if got := probe("0s"); got.code != exitUnreachable {
+		t.Errorf("stopped: %+v", got)
+	}
+}
