@@ -109,7 +109,7 @@ func (d Dashboard) JSON() ([]byte, error) {
 		"time": object{"from": "now-1h", "to": "now"}, "panels": panels, "templating": object{"list": d.variables()},
 		"annotations": object{"list": []any{}},
 		"links": []object{{"type": "dashboards", "title": "Starling", "tags": []string{"starling"}, "asDropdown": false,
-			"includeVars": true, "keepTime": true}},
+			"includeVars": true, "keepTime": true, "icon": "dashboard", "targetBlank": false, "tooltip": ""}},
 	})
 	return b.Bytes(), err
 }
@@ -174,7 +174,7 @@ func panelOptions(kind string) object {
 	case "table":
 		return object{"showHeader": true, "sortBy": []object{{"displayName": "severity", "desc": false}}}
 	default:
-		return object{"legend": object{"displayMode": "list", "placement": "bottom", "showLegend": true},
+		return object{"legend": object{"displayMode": "list", "placement": "bottom", "showLegend": true, "calcs": []string{}},
 			"tooltip": object{"mode": "multi", "sort": "desc"}}
 	}
 }
