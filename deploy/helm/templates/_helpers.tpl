@@ -1,0 +1,55 @@
+{{- define "starling.name" -}}
+{{- ternary .Release.Name (print .Release.Name "-starling") (contains "starling" .Release.Name) | trunc 50 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "starling.selector" -}}
+app.kubernetes.io/name: starling
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "starling.labels" -}}
+{{ include "starling.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* The host of the Service for clients, and the domain of the pods. */}}
+{{- define "starling.host" }}{{ include "starling.name" . }}.{{ .Release.Namespace }}.svc{{ end }}
+{{- define "starling.domain" }}{{ include "starling.name" . }}-peers.{{ .Release.Namespace }}.svc{{ end }}
+
+{{- define "starling.scheme" }}{{ ternary "https" "http" .Values.tls.enabled }}{{ end }}
+{{- define "starling.secret" }}{{ .Values.tls.secretName | default (print (include "starling.name" .) "-tls") }}{{ end }}
+
+{{/* The DNS names of the certificate. A wildcard would not do: it is no member's name. */}}
+{{- define "starling.hosts" -}}
+{{- $name := include "starling.name" . }}
+{{- $host := include "starling.host" . }}
+{{- $hosts := concat (list $host (print $host ".cluster.local") (print $name "." .Release.Namespace) $name "localhost") .Values.tls.extraHosts }}
+{{- range until (int .Values.tls.maxReplicas) }}
+{{- $hosts = append $hosts (printf "%s-%d.%s" $name . (include "starling.domain" $)) }}
+{{- end }}
+{{- toYaml $hosts }}
+{{- end }}
+
+{{/* The settings that the chart decides. None depends on replicas, so scaling restarts no pod. */}}
+{{- define "starling.ownConfig" -}}
+join:
+{{- range until 3 }}
+  - {{ include "starling.name" $ }}-{{ . }}.{{ include "starling.domain" $ }}:4701
+{{- end }}
+replicas: {{ int .Values.copies }}
+partitions: {{ int .Values.partitions }}
+drain_delay: {{ int .Values.drainSeconds }}s
+shutdown_grace: {{ int .Values.shutdownSeconds }}s
+insecure: {{ not .Values.tls.enabled }}
+{{- if .Values.tls.enabled }}
+node_names: ["{{ include "starling.name" . }}-*.{{ include "starling.domain" . }}"]
+{{- end }}
+{{- if .Values.service.redis }}
+redis: ":6379"
+{{- end }}
+{{- end }}
+
+{{- define "starling.config" -}}
+{{ merge (include "starling.ownConfig" . | fromYaml) (.Values.config | default dict) | toYaml }}
+{{- end }}
