@@ -1,6 +1,7 @@
 # Starling. `make help` lists the targets. Works with GNU make 3.81 and a BSD
 # userland. Variables: FUZZTIME, SEED, SEEDS, LAYER, CANARY and SIMFLAGS (of make sim), TESTFLAGS (more flags of go test),
-# BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots), NODES (of make sim-large and sim-gossip).
+# BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots), NODES (of make sim-large and sim-gossip),
+# VERSION and PLATFORMS (of make release).
 
 GO          ?= go
 FUZZTIME    ?= 30s
@@ -10,7 +11,7 @@ NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-SCRIPTS     := deploy/local/*.sh findings/*.sh .ci/run
+SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh cmd/internal/deployment/testdata/*.sh findings/*.sh .ci/run
 
 .PHONY: help
 help: ## list the targets
@@ -73,8 +74,8 @@ race-stories: ## the end-to-end stories in virtual time, with the race detector
 .PHONY: lint
 lint: ## gofmt, go vet, staticcheck, and shellcheck where it is installed
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
-	$(GO) vet ./...
-	$(GO) run $(STATICCHECK) ./...
+	$(GO) vet -tags deployment ./...
+	$(GO) run $(STATICCHECK) -tags deployment ./...
 	@if command -v shellcheck >/dev/null; then echo "shellcheck $(SCRIPTS)"; shellcheck $(SCRIPTS); else echo "shellcheck is not installed: skipped"; fi
 
 .PHONY: fuzz
@@ -182,6 +183,62 @@ console-shots: ## make each fault; check status, doctor, alerts and the console,
 console-picture: ## take docs/console.png, the README's picture, anew
 	CONSOLE_SHOTS=$(abspath docs) $(GO) test ./cmd/internal/e2e -run '^TestConsolePicture$$' -count 1 -v
 
+# "Releases" in CONTRIBUTING.md says what the next targets need.
+RELEASE = release -version '$(VERSION)' -platforms '$(PLATFORMS)'
+.PHONY: release test-reproducible
+release: ## dist/: binaries, packages, image, chart, bills of materials, checksums; PLATFORMS=linux/amd64 builds fewer
+	CGO_ENABLED=0 $(GO) build -C cmd/internal/release -trimpath -buildvcs=false -o ../../../bin/release .
+	rm -rf dist
+	bin/$(RELEASE)
+test-reproducible: release ## release the commit again, in another directory and with an empty build cache, and compare
+	again=$$(mktemp -d) && trap 'rm -rf "$$again"' EXIT && umask 077 && git clone -q . "$$again/tree" && cd "$$again/tree" && \
+		TZ=Asia/Tokyo GOCACHE="$$again/cache" '$(CURDIR)'/bin/$(RELEASE) && diff '$(CURDIR)/dist/SHA256SUMS' dist/SHA256SUMS
+
+# The release that this one must serve beside. A shallow clone fetches just that commit.
+PREVIOUS := 92db32c8e8d7286c31aad3c0bf61add963071e82
+.PHONY: previous-commit
+previous-commit:
+	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
+bin/previous/$(PREVIOUS): | previous-commit
+	rm -rf $(@D) && mkdir -p $(@D)/.source
+	git archive $(PREVIOUS) | tar -xf - -C $(@D)/.source
+	CGO_ENABLED=0 $(GO) build -C $(@D)/.source -trimpath -buildvcs=false -o ../starling ./cmd/starling
+	rm -rf $(@D)/.source && touch $@
+
+# mmdebstrap mounts /proc and /sys in there. In a namespace of its own, no rm can meet them.
+bin/.debian:
+	rm -rf $@.new && mkdir -p bin
+	unshare --mount mmdebstrap --variant=minbase --include=systemd,dbus,logrotate,rpm --format=directory bookworm $@.new
+	mv $@.new $@
+
+# What the API server needs to judge the chart's ServiceMonitor, PrometheusRule and Certificate.
+MODULE_DIR = $$(cd / && $(GO) mod download -json $(1) | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
+bin/crds:
+	rm -rf $@.new && mkdir -p $@.new
+	dir=$(call MODULE_DIR,github.com/prometheus-operator/prometheus-operator@v0.85.0)/example/prometheus-operator-crd && \
+		cp "$$dir"/*_servicemonitors.yaml "$$dir"/*_prometheusrules.yaml $@.new
+	cp "$(call MODULE_DIR,github.com/cert-manager/cert-manager@v1.21.3)"/deploy/crds/*_certificates.yaml $@.new
+	mv $@.new $@
+
+DEPLOYMENT = $(GO) test ./cmd/internal/deployment -tags deployment -count 1 -timeout 30m -v
+ISOLATED   = $(DEPLOYMENT) -exec 'unshare --net --pid --mount-proc --kill-child'
+.PHONY: test-upgrade test-packages test-image test-chart test-dashboards
+test-upgrade: build bin/previous/$(PREVIOUS) ## roll five loaded nodes behind HAProxy from the previous release to this one, and back
+	$(DEPLOYMENT) -run '^TestUpgrade' $(TESTFLAGS)
+test-packages test-image test-chart: PLATFORMS = linux/$(shell $(GO) env GOARCH)
+test-packages: release bin/.debian ## install, upgrade and remove the packages on three clean Debians under systemd; needs root
+	$(ISOLATED) -run '^TestPackages' $(TESTFLAGS)
+test-image: release ## run the image as deploy/compose says, unprivileged and read-only; needs root
+	$(ISOLATED) -run '^TestImage' $(TESTFLAGS)
+test-chart: release bin/crds ## install, upgrade, scale and drain the chart under a real control plane, under load; needs root
+	$(ISOLATED) -run '^TestChart' $(TESTFLAGS)
+
+test-dashboards: ## hold the dashboards against the schema that Grafana publishes; needs npm
+	mkdir -p bin/.grafana && cp cmd/internal/monitoring/testdata/grafana.ts bin/.grafana
+	cd bin/.grafana && npm install --prefix . --silent --ignore-scripts @grafana/schema@13.2.3 ts-json-schema-generator@2.4.0 && \
+		npx ts-json-schema-generator --path grafana.ts --type Schemas --no-type-check --out schema.json
+	$(GO) test ./cmd/internal/monitoring -run '^TestGrafanaSchema$$' -count 1 -v -grafana-schema $(abspath bin/.grafana/schema.json)
+
 .PHONY: cover
 cover: ## test coverage per function, coverage.out for go tool cover
 	$(GO) test -timeout 20m -coverpkg=./... -coverprofile=coverage.out $(TESTFLAGS) ./...
@@ -189,4 +246,4 @@ cover: ## test coverage per function, coverage.out for go tool cover
 
 .PHONY: clean
 clean: ## remove what the other targets built; the local cluster's data stays
-	rm -rf bin coverage.out
+	rm -rf bin dist coverage.out

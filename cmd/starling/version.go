@@ -1,11 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
 )
+
+// release is set by make release.
+var release string
 
 // versionDoc is the JSON of version.
 type versionDoc struct {
@@ -53,9 +57,7 @@ func readVersion() versionDoc {
 	if !ok {
 		return d
 	}
-	if info.Main.Version != "" {
-		d.Version = info.Main.Version
-	}
+	d.Version = cmp.Or(release, info.Main.Version, d.Version)
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":

@@ -80,6 +80,9 @@ var rules = map[string]rule{
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
 	"cmd/starling":      {may: []string{"cmd/internal/*", "coordinator/access/registry", "config", "config/certs", "config/words", "client", "gossip/state"}},
 
+	"cmd/internal/release":    {}, // a module of its own
+	"cmd/internal/deployment": {},
+
 	// The oracle stands outside of what it judges.
 	"cmd/internal/sim/oracle":   {pure: true},
 	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
@@ -224,7 +227,7 @@ var topLevel = []string{
 }
 
 // built is what the project itself makes there and version control ignores.
-var built = []string{"bin", "coverage.out", "starling-data"}
+var built = []string{"bin", "dist", "coverage.out", "starling-data"}
 
 // checkLayout says which entries of the top level are too many and which lack.
 func checkLayout(names []string) []string {
