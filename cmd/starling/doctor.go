@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,10 +19,15 @@ type doctorDoc struct {
 	// Unreachable has the members that are up, but that this machine cannot ask at their
 	// HTTP address, each with the reason. No node can know that.
 	Unreachable map[string]string `json:"unreachable"`
+	// Checklist is there with --production.
+	Checklist []pointDoc `json:"checklist,omitempty"`
+
+	answers map[string]*client.Node // by name
 }
 
 func newDoctorCommand(a *app) *cobra.Command {
-	return &cobra.Command{
+	var production bool
+	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Say what is wrong, since when, and what to do",
 		Long: `Show the version, uptime, clock and disk of every member, and all findings in
@@ -35,24 +41,41 @@ are the same as in starling status, the console and the alerts. The severities:
 
 It also tries the HTTP address of every member from this machine.
 
-The exit code is 4 if there is a finding that is not a note.`,
+With --production it goes through the checklist of docs/deploy.md as well.
+
+The exit code is 4 if there is a finding that is not a note, or a point of the
+checklist that is not met.`,
 		Example: `  starling doctor
+  starling doctor --production
   starling doctor -o json | jq -r '.findings[] | select(.severity == "critical") | .summary'`,
 		Args: exactly(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := a.examine(cmd.Context())
-			if err != nil {
-				return err
-			}
-			if err := a.printDoctor(doc); err != nil {
-				return err
-			}
-			if !doc.Healthy {
-				return errUnhealthy
-			}
-			return nil
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.doctor(cmd.Context(), production) },
 	}
+	cmd.Flags().BoolVar(&production, "production", false, "also verify the production checklist")
+	return cmd
+}
+
+func (a *app) doctor(ctx context.Context, production bool) error {
+	doc, err := a.examine(ctx)
+	if err != nil {
+		return err
+	}
+	if production && len(doc.Nodes) > 0 {
+		cluster, err := ask(ctx, a, (*client.Client).Cluster)
+		if err != nil {
+			return err
+		}
+		doc.Checklist = (&evidence{doc.Health, cluster, doc.answers}).verify()
+	}
+	switch err := a.printDoctor(doc); {
+	case err != nil:
+		return err
+	case !doc.Healthy:
+		return errUnhealthy
+	case slices.ContainsFunc(doc.Checklist, func(p pointDoc) bool { return !p.Met }):
+		return errNotForProduction
+	}
+	return nil
 }
 
 // examine asks one member for its judgement, and tries to reach all that are up.
@@ -70,13 +93,15 @@ func (a *app) examine(ctx context.Context) (*doctorDoc, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	answers, err := askMembers(ctx, a, up, (*client.Client).Node)
-	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}}
+	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, answers: map[string]*client.Node{}}
 	for _, answer := range answers {
 		switch m := answer.member; {
 		case answer.err != nil:
 			doc.Unreachable[m.Name] = message(answer.err)
 		case !strings.HasPrefix(m.Name+"-", answer.doc.Name+"-"): // a member's name may have been given a number
 			doc.Unreachable[m.Name] = answer.doc.Name + " answers there; check advertise_http"
+		default:
+			doc.answers[m.Name] = answer.doc
 		}
 	}
 	return doc, err
@@ -113,6 +138,7 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 		text.add(plain, "")
 		text.add(green, "healthy: %s up, no fault found", words.Count(len(doc.Nodes), "node"))
 	}
+	text.checklist(doc.Checklist)
 	if err := a.printTable(t); err != nil {
 		return err
 	}

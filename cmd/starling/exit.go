@@ -52,7 +52,7 @@ func exitCode(err error) int {
 		return exitDone
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):
 		return exitUsage
-	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe):
+	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
 		return exitUnhealthy
 	case errors.Is(err, errSiblings), errors.Is(err, errLeftOut), errors.Is(err, errTooOld):
 		return exitPrecondition
