@@ -88,6 +88,8 @@ type Config struct {
 	// ShutdownGrace is how long a stop waits for running requests, DrainDelay
 	// how long it goes on taking them before that.
 	ShutdownGrace, DrainDelay time.Duration
+	// Readiness is "active" or "rollout".
+	Readiness string
 
 	ReadRepairEnabled bool
 	HintsEnabled      bool

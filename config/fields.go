@@ -150,6 +150,8 @@ var fields = []field{
 		"How long a stop waits for running requests."),
 	bind("drain_delay", "0s", duration(0, time.Hour), func(c *Config) *time.Duration { return &c.DrainDelay },
 		"How long a stopping node still accepts client requests while /readyz reports that it is not ready, so that load balancers stop using it first."),
+	bind("readiness", "active", choice("active", "rollout"), func(c *Config) *string { return &c.Readiness },
+		"When /readyz succeeds. active: while the node is an active member. rollout, for tools that restart nodes by it: only once it has reached another member since its start, if there is one, and also while it is leaving."),
 
 	bind("read_repair_enabled", "true", boolean(), func(c *Config) *bool { return &c.ReadRepairEnabled },
 		"Whether a read that finds a stale replica updates it."),

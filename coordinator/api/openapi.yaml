@@ -2052,7 +2052,8 @@ paths:
       summary: Whether the node has joined and is not draining.
       description: |
         It does not depend on a quorum. A node that drains is not ready and
-        serves all the same; its answers bear `Connection: close`.
+        serves all the same; its answers bear `Connection: close`. The setting
+        `readiness` decides about a node that leaves, or has met no other member yet.
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
