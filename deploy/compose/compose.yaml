@@ -3,10 +3,11 @@
 name: starling
 
 x-node: &node
-  image: ${STARLING_IMAGE:?set it to the image of make release, such as starling:0.1.0}
+  image: ${IMAGE:?set it to the image of make release, such as starling:0.1.0}
   environment:
     STARLING_JOIN: n1:4701,n2:4701,n3:4701
     STARLING_INSECURE: "true"
+  healthcheck: {test: [CMD, starling, probe], interval: 5s, start_period: 1m}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

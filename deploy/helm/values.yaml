@@ -82,5 +82,5 @@ env: []
 volumes: []
 volumeMounts: []
 
-# Turns off the checks that compare an upgrade with what is running.
-skipChecks: false
+# Skips the checks of replicas for this one revision of the release. Their errors name it.
+forceScaleAtRevision: 0

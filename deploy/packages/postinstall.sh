@@ -13,7 +13,8 @@ done
 
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
-if ! systemctl --quiet is-active starling.service; then
+# A node that keeps crashing is neither active nor inactive, and must not pass for a new one.
+if [ "$(systemctl show --value -p ActiveState starling.service)" = inactive ]; then
   echo "To start this node, edit $config and run: systemctl enable --now starling"
   exit 0
 fi
@@ -22,12 +23,13 @@ if [ -x /usr/sbin/policy-rc.d ] && ! /usr/sbin/policy-rc.d starling restart; the
   exit 0
 fi
 
-# In an empty environment, for the node does not see the STARLING_ variables of whoever installs.
-starling() { env -i /usr/bin/starling "$@" --config $config; }
+# As the node's user, and without the STARLING_ variables of whoever installs.
+starling() { runuser -u starling -- env -i /usr/bin/starling "$@" --config $config; }
 if ! starling config check >/dev/null; then
   echo "This release refuses $config, so the old one keeps running." >&2
+  echo "It cannot start again until you correct that file or reinstall the old package." >&2
   exit 1
 fi
 echo "Draining and restarting the node."
 systemctl restart starling.service
-starling probe --wait 5m
+starling probe --wait 2m

@@ -33,6 +33,10 @@ audit_log: /var/log/starling/audit.log
 # load balancer enough time to notice.
 drain_delay: 5s
 
+# After a start the node is ready only once it has reached another member, so an upgrade
+# that cuts it off fails.
+readiness: rollout
+
 # The node needs twice this much memory, plus 150 MiB and room for bursts.
 #cache_bytes: 256MiB
 

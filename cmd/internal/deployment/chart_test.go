@@ -74,6 +74,7 @@ func TestChart(t *testing.T) {
 		run(t, append([]string{"kubectl", "uncordon"}, machines...)...)
 	})
 	r.step("scale up", 5, 2, 2, func() { run(t, r.helm("replicas=5")...) })
+	wantMatch(t, "- starling-peers."+namespace, run(t, "kubectl", "get", "configmap", "starling", "-o", "yaml"))
 	r.step("upgrade", 5, 5, 1, func() { run(t, r.helm("image.tag=next")...) })
 	r.step("an upgrade that fails is rolled back", 5, 2, 1, func() {
 		refused(t, "UPGRADE FAILED", r.helm("config.no_such=setting", "--timeout", "15s")...)
@@ -102,6 +103,7 @@ func TestChart(t *testing.T) {
 	value := run(t, r.starling("get", "load", "0-0")...)
 	r.step("uninstall, and install on the same disks", 4, 4, 4, func() {
 		run(t, "helm", "uninstall", "starling", "--wait", "--cascade", "foreground")
+		refused(t, "the cluster had more pods", r.helm(values)...)
 		run(t, r.helm(values+",replicas=4")...)
 	})
 	await(t, "^"+value+"$", r.starling("get", "load", "0-0", "--consistency", "all")...)

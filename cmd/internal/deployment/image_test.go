@@ -28,7 +28,7 @@ type composeFile struct {
 func TestImage(t *testing.T) {
 	net, img := newNetwork(t), unpackImage(t)
 	var compose composeFile
-	check(json.Unmarshal([]byte(run(t, "env", "STARLING_IMAGE=starling", "docker-compose", "-f", root+"/deploy/compose/compose.yaml", "config", "--format", "json")), &compose))
+	check(json.Unmarshal([]byte(run(t, "env", "IMAGE=starling", "docker-compose", "-f", root+"/deploy/compose/compose.yaml", "config", "--format", "json")), &compose))
 
 	nodes, volumes := map[string]*container{}, t.TempDir()
 	for name, s := range compose.Services {

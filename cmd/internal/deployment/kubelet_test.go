@@ -136,7 +136,8 @@ func (k *kubelet) syncEndpoints() {
 			switch {
 			case !e.Conditions.Ready:
 			case e.Hostname != "":
-				names[e.Hostname+"."+service+"."+namespace+".svc"] = e.Addresses[0]
+				domain := service + "." + namespace + ".svc"
+				names[e.Hostname+"."+domain+" "+domain] = e.Addresses[0]
 			default:
 				ready = append(ready, e.Addresses[0])
 			}

@@ -58,6 +58,9 @@ func TestPackages(t *testing.T) {
 		servers = append(servers, m.name+":4700 ssl ca-file "+home+"/certs/ca.crt")
 		run(t, m.sh(m.install)...)
 		refused(t, "starling.service failed", m.sh("systemctl start starling")...)
+		if m.install == deb { // a node that keeps failing fails the installation too
+			refused(t, "post-installation script", m.sh(deb)...)
+		}
 		run(t, m.sh(`
 			install -D -m 0640 -g starling -t /etc/starling/certs /certs/*
 			sed -i -e 's/^#join/join/' -e 's/^#certs_dir/certs_dir/' /etc/starling/starling.yaml

@@ -41,6 +41,7 @@ replicas: {{ int .Values.copies }}
 partitions: {{ int .Values.partitions }}
 drain_delay: {{ int .Values.drainSeconds }}s
 shutdown_grace: {{ int .Values.shutdownSeconds }}s
+readiness: rollout
 insecure: {{ not .Values.tls.enabled }}
 {{- if .Values.tls.enabled }}
 node_names: ["{{ include "starling.name" . }}-*.{{ include "starling.domain" . }}"]
@@ -52,4 +53,21 @@ redis: ":6379"
 
 {{- define "starling.config" -}}
 {{ merge (include "starling.ownConfig" . | fromYaml) (.Values.config | default dict) | toYaml }}
+{{- end }}
+
+{{/*
+Once the cluster exists, new pods also ask all other pods. With a name of several nodes in their
+list they cannot create another cluster, even if the first three have lost their disks together.
+Members do not need that name, so it is not in the checksum that restarts them.
+*/}}
+{{- define "starling.configFile" -}}
+{{- $name := include "starling.name" . }}
+{{- $config := include "starling.config" . | fromYaml }}
+{{- $all := print (include "starling.domain" .) ":4701" }}
+{{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 }}
+{{- $before := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "starling.yaml" "join: []" | fromYaml }}
+{{- if or $ready (has $all $before.join) }}
+{{- $_ := set $config "join" (append $config.join $all) }}
+{{- end }}
+{{- toYaml $config }}
 {{- end }}

@@ -12,7 +12,7 @@
 {{- if and .Values.tls.secretName .Values.tls.issuerRef }}
   {{- fail "set tls.secretName or tls.issuerRef, not both" }}
 {{- end }}
-{{- range concat (keys $own) (list "name" "zone" "data_dir" "http" "rpc" "gossip" "redis" "advertise_http" "advertise_rpc" "advertise_gossip" "certs_dir" "bootstrap") }}
+{{- range concat (keys $own) (list "name" "zone" "data_dir" "http" "rpc" "gossip" "redis" "advertise_http" "advertise_rpc" "advertise_gossip" "certs_dir" "bootstrap" "replace" "security") }}
   {{- if hasKey ($.Values.config | default dict) . }}
     {{- fail (printf "config.%s is set by the chart: see values.yaml" .) }}
   {{- end }}
@@ -20,27 +20,36 @@
 
 {{- /* lookup finds nothing under helm template. */}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- if and $running (not .Values.skipChecks) }}
+{{- $checkScale := ne (int .Values.forceScaleAtRevision) .Release.Revision }}
+{{- $force := printf "(to override this check: --set forceScaleAtRevision=%d)" .Release.Revision }}
+{{- if $running }}
   {{- $before := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "starling.yaml" "" | fromYaml }}
   {{- range $setting, $value := dict "replicas" "copies" "partitions" "partitions" "insecure" "tls.enabled" }}
     {{- if and $before (ne (get $before $setting) (get $own $setting)) }}
       {{- fail (printf "%s cannot be changed once the cluster exists" $value) }}
     {{- end }}
   {{- end }}
+{{- end }}
 
+{{- if and $checkScale (not $running) }}
+  {{- $claim := printf "data-%s-%d" $name $replicas }}
+  {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim }}
+    {{- fail (printf "the claim %s shows that the cluster had more pods: set replicas to their number %s" $claim $force) }}
+  {{- end }}
+{{- else if $checkScale }}
   {{- /* Surplus pods stop all at once. One that has left is restarted, and exits saying so. */}}
   {{- range untilStep $replicas (int $running.spec.replicas) 1 }}
     {{- $pod := printf "%s-%d" $name . }}
     {{- $status := lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list | toJson }}
     {{- if not (contains "was removed from the cluster" $status) }}
-      {{- fail (printf "%s has not left the cluster: run \"starling cluster leave %s --yes --wait\", and wait until the pod has been restarted" $pod $pod) }}
+      {{- fail (printf "%s has not left the cluster: run \"starling cluster leave %s --yes --wait\", and wait until the pod has been restarted %s" $pod $pod $force) }}
     {{- end }}
   {{- end }}
 
   {{- range untilStep (int $running.spec.replicas) $replicas 1 }}
     {{- $claim := printf "data-%s-%d" $name . }}
     {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
-      {{- fail (printf "the claim %s is left from an earlier pod: delete it if that member has left the cluster, else set skipChecks" $claim) }}
+      {{- fail (printf "the claim %s is left from an earlier pod: delete it if that member has left the cluster %s" $claim $force) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -6,7 +6,7 @@ metadata:
   labels: {{- include "starling.labels" . | nindent 4 }}
 data:
   starling.yaml: |
-    {{- include "starling.config" . | nindent 4 }}
+    {{- include "starling.configFile" . | nindent 4 }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
