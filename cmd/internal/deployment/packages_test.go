@@ -10,14 +10,15 @@ import (
 	"testing"
 )
 
-// boot starts systemd on a copy of bin/.debian.
+// boot starts systemd on an overlay of bin/.debian.
 func boot(t *testing.T, net *network, hostname string, mounts map[string]string) *container {
 	hierarchy, _, _ := strings.Cut(run(t, "findmnt", "--noheadings", "--types", "cgroup2", "--output", "TARGET"), "\n")
 	cgroup := must(os.MkdirTemp(hierarchy, "starling-test"))
 	t.Cleanup(func() { await(t, "", "find", cgroup, "-type", "d", "-delete") })
 	c := &container{hostname: hostname, ip: net.attach(), rootfs: t.TempDir() + "/root", user: "0:0", mounts: mounts,
 		env: []string{"container=test", "CGROUP=" + cgroup, "PATH=/usr/sbin:/usr/bin"}, argv: []string{"/lib/systemd/systemd"}}
-	run(t, "cp", "-a", root+"/bin/.debian", c.rootfs)
+	run(t, "sh", "-ec", `mkdir "$1" "$1.upper" "$1.work"; mount -t overlay -o "lowerdir=$0,upperdir=$1.upper,workdir=$1.work" debian "$1"`, root+"/bin/.debian", c.rootfs)
+	t.Cleanup(func() { run(t, "umount", "--lazy", c.rootfs) })
 	write(c.rootfs+"/etc/hostname", hostname)
 	c.start(net)
 	await(t, "active", c.sh("systemctl is-active multi-user.target")...)
