@@ -80,7 +80,8 @@ func (c *Client) do(ctx context.Context, k *call) (*answer, error) {
 			k.began = start
 		}
 		fail.Attempts++
-		fail.MaybeApplied = fail.MaybeApplied || out.maybe
+		// A refusal settles the earlier attempts too.
+		fail.MaybeApplied = (fail.MaybeApplied || out.maybe) && !errors.Is(out.err, ErrConditionFailed)
 		if out.err == nil {
 			return out.answer, nil
 		}
@@ -135,7 +136,12 @@ func (c *Client) pause(ctx context.Context, k *call, turn uint64, tried []*endpo
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= wait {
 		return false
 	}
-	t := time.NewTimer(wait)
+	return sleep(ctx, wait)
+}
+
+// sleep waits, and reports false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:

@@ -42,7 +42,7 @@ type BucketUsage struct {
 // default.
 type BucketProperties struct {
 	// Conflicts says what becomes of concurrent writes of one key: "siblings",
-	// "lww", "max", "min", "union", "json-merge", "counter" or "redis".
+	// "lww", "max", "min", "union", "json-merge", "counter", "redis" or "linearizable".
 	Conflicts string
 	// Consistency is that of requests that name none. R and W, 1 up to the
 	// replicas of a key, win over it.

@@ -68,6 +68,10 @@ type PutOptions struct {
 	// [Written] that it follows, or [NoContext]. Empty: all that is there, seen
 	// or not.
 	Context string
+	// IfMatch and IfNoneMatch are conditions, for buckets with conflicts "linearizable": the key
+	// must, or must not, have this ETag, where "*" is any value. There a Context is a condition
+	// too: that nothing has changed. If one does not hold, the error is [ErrConditionFailed].
+	IfMatch, IfNoneMatch string
 	// ContentType is kept with the value. Empty: application/octet-stream.
 	ContentType string
 	// Meta is kept with the value. Names are header tokens without regard to
@@ -95,6 +99,8 @@ type DeleteOptions struct {
 	Timeout time.Duration
 	// Context is what the delete supersedes.
 	Context string
+	// IfMatch is a condition, as in [PutOptions].
+	IfMatch string
 	// IdempotencyKey names this delete. Empty: drawn at random.
 	IdempotencyKey string
 }
@@ -328,6 +334,8 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	k.body = data
 	k.header.Set("Content-Type", "application/octet-stream")
 	k.set("Content-Type", o.ContentType)
+	k.set("If-Match", o.IfMatch)
+	k.set("If-None-Match", o.IfNoneMatch)
 	k.set(headerContext, o.Context)
 	k.idempotent(o.IdempotencyKey)
 	for name, value := range o.Meta {
@@ -364,6 +372,7 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 		return nil, err
 	}
 	k.set(headerContext, o.Context)
+	k.set("If-Match", o.IfMatch)
 	k.idempotent(o.IdempotencyKey)
 	a, err := c.do(ctx, k)
 	if err != nil {

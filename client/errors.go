@@ -14,6 +14,9 @@ import (
 var (
 	// ErrNotFound: the key has no value. The error is a [*NotFoundError].
 	ErrNotFound = errors.New("client: not found")
+	// ErrConditionFailed: the condition of a write did not hold, and no attempt of it was
+	// applied. The [*Problem] has the ETag of what is there.
+	ErrConditionFailed = errors.New("client: the condition does not hold")
 	// ErrUnreachable: no attempt got an answer from its endpoint.
 	ErrUnreachable = errors.New("client: endpoint unreachable")
 	// ErrInvalid: the arguments of the call are wrong; nothing was sent.
@@ -119,6 +122,9 @@ type Problem struct {
 	// quorum: the first thousand, where there are more.
 	LostPartitions   []int `json:"lost_partitions,omitempty"`
 	AtRiskPartitions []int `json:"at_risk_partitions,omitempty"`
+	// ETag and Fence are those of the value that failed a condition, if there is one.
+	ETag  string `json:"etag,omitempty"`
+	Fence uint64 `json:"fence,omitempty,string"`
 	// RetryAfter is how long the server asked to wait; 0 if it did not.
 	RetryAfter time.Duration `json:"-"`
 }
@@ -155,6 +161,11 @@ func (p *Problem) Error() string {
 		fmt.Fprintf(&b, " (%d of %d required replicas)", p.Received, p.Required)
 	}
 	return b.String()
+}
+
+// Is makes errors.Is(err, ErrConditionFailed) hold for that problem.
+func (p *Problem) Is(target error) bool {
+	return target == ErrConditionFailed && p.Type == "/problems/condition-failed"
 }
 
 // ProblemPrecondition is the type of the answer to a change of the members that

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 )
 
@@ -17,7 +18,10 @@ const updateRounds = 4
 // or change it, and may be called again. An error of fn ends the update and is
 // returned; nothing was written then.
 //
-// Update is no compare-and-swap: a leaderless store has none. Two updates that
+// In a linearizable bucket Update is a compare-and-swap: if the key has changed
+// since the read it starts over, until ctx ends.
+//
+// In other buckets it is not. Two updates that
 // run at once both succeed and leave two siblings, which the next read merges.
 // Where the server refuses the write because the key has too many siblings
 // (409), or the read because what it asks for is not yet visible (412),
@@ -30,8 +34,11 @@ func (c *Client) Update(ctx context.Context, bucket, key string, fn func(current
 	}
 	for round := 1; ; round++ {
 		w, err := c.updateOnce(ctx, bucket, key, fn)
+		if errors.Is(err, ErrConditionFailed) && sleep(ctx, rand.N(c.opts.Backoff)) {
+			continue
+		}
 		var p *Problem
-		if err == nil || round == updateRounds || MaybeApplied(err) || !errors.As(err, &p) {
+		if err == nil || round >= updateRounds || MaybeApplied(err) || !errors.As(err, &p) {
 			return w, err
 		}
 		if p.Status != http.StatusConflict && p.Status != http.StatusPreconditionFailed {

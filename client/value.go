@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -18,6 +19,7 @@ const (
 	headerReplicas    = "X-Starling-Replicas"
 	headerCoordinator = "X-Starling-Coordinator"
 	headerExpires     = "Starling-Expires-At"
+	headerFence       = "Starling-Fence"
 )
 
 // Limits of what is stored beside a value.
@@ -49,6 +51,9 @@ type Value struct {
 	Expires time.Time
 	// ETag is a digest of Context.
 	ETag string
+	// Fence is 0 unless the bucket is linearizable. There it grows whenever the key is created or
+	// gets other bytes, and stays when the same are written again.
+	Fence uint64
 	// Siblings are the concurrent values, two or more; nil for a single one.
 	Siblings []Sibling
 	// Replicas tells who answered, for example "acked=2 hinted=0 required=2"; those
@@ -90,6 +95,8 @@ type Written struct {
 	// ETag is a digest of Context; empty where the bucket merges values, and after
 	// a delete or an increment.
 	ETag string
+	// Fence is as in [Value].
+	Fence uint64
 	// Replicas counts acknowledgements, for example
 	// "acked=2 hinted=1 required=2".
 	Replicas string
@@ -159,7 +166,7 @@ func (a *answer) value(resolve Resolver) (*Value, error) {
 		}
 		return v, v.resolve(resolve)
 	}
-	v.Data = a.body
+	v.Data, v.Fence = a.body, a.fence()
 	v.ContentType = a.header.Get("Content-Type")
 	v.Meta = readMeta(a.header)
 	v.Modified = readTime(a.header.Get("Last-Modified"))
@@ -245,11 +252,19 @@ func (v *Value) resolve(r Resolver) error {
 
 func (a *answer) written() *Written {
 	return &Written{
+		Fence:       a.fence(),
 		Context:     a.header.Get(headerContext),
 		ETag:        a.header.Get("Etag"),
 		Replicas:    a.header.Get(headerReplicas),
 		Coordinator: a.header.Get(headerCoordinator),
 	}
+}
+
+func (a *answer) fence() (n uint64) {
+	if text := a.header.Get(headerFence); text != "" {
+		n, _ = strconv.ParseUint(text, 10, 64)
+	}
+	return n
 }
 
 // receipt reads the body of a put that was asked for one. It is nil where the

@@ -57,6 +57,11 @@ type Options struct {
 	// are dropped and counted. RepairWorkers is how many run at once
 	// (default 2).
 	RepairQueue, RepairWorkers int
+	// NextEpoch raises the epoch of the cluster map above the given one, when a register has used
+	// up its ballots. Default: that is an error.
+	NextEpoch func(above uint64) error
+	// MaxObjectBytes bounds what edits may grow a register to; 0 is no bound.
+	MaxObjectBytes int
 	// Now is the wall clock that stamps values; default time.Now.
 	Now func() time.Time
 	// Tracer continues the traces of forwarded puts; it may be nil.
@@ -78,6 +83,9 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.RepairWorkers, 2)
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.NextEpoch == nil {
+		o.NextEpoch = func(uint64) error { return errors.New("coordinator: the epoch cannot be raised") }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -114,6 +122,7 @@ type Coordinator struct {
 	batches     batches
 	compactions compactions
 	tries       tries
+	turns       *turns
 	tasks       tasks
 }
 
@@ -123,7 +132,7 @@ func New(o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pulse: newPulse(), tries: newTries(o.Replica.Self())}
+	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pulse: newPulse(), tries: newTries(o.Replica.Self()), turns: newTurns()}
 	c.metrics, err = newMetrics(o.Metrics, peerCollector{c})
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: metrics: %w", err)

@@ -60,6 +60,8 @@
 //     and writes the copy of the replica that mints its dot; everybody else merges
 //     whole objects. See buckets.go. No increment is minted by a fallback, and a
 //     counter forgets one only with the copies of all members. See counter.go.
+//  11. A key of a linearizable bucket is read and written only by rounds among its replicas,
+//     each under one stamp: there are no fallbacks, hints or read repairs. See register.go.
 //
 // Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe
 // the scheme, hinted handoff included; the put's dotted version vectors are those of Preguiça et al.,

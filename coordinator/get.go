@@ -22,6 +22,9 @@ import (
 // [*QuorumError], [ErrNotVisible], [rpc.ErrNotReady], and what this node's own
 // store said if too few others answered.
 func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error) {
+	if req.Consistency.linearizable {
+		return c.getRegister(ctx, req)
+	}
 	for try := 1; ; try++ {
 		before := c.replica.Changes()
 		res, err := c.getOnce(ctx, req)

@@ -99,6 +99,19 @@ func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (Li
 	return page, err
 }
 
+// Empty reports whether a listing at quorum finds no key in a bucket, named as it is stored.
+func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string) (bool, error) {
+	for req := (ListRequest{Bucket: bucket, Limit: 1}); ; {
+		page, err := list(ctx, req)
+		if err != nil || len(page.Entries) > 0 {
+			return false, err
+		}
+		if req.After = page.Next; !page.More {
+			return true, nil
+		}
+	}
+}
+
 // ScanRequest asks one owner for its rows of some partitions.
 type ScanRequest struct {
 	Bucket, Prefix, After string

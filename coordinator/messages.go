@@ -11,6 +11,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket/cell"
+	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -28,6 +29,8 @@ var (
 	claimMethod      = rpc.NewMethod(24, "claim", rpc.Interactive, rpc.Message(codeClaimRequest), rpc.Message(codeClaimReply))
 	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk, rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
 	countMethod      = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
+	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
+	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
 
 	// The answers to a batch are those to the first of its entries, in order and at least
 	// one: what is not answered was not begun, and may be asked for again.
@@ -43,7 +46,7 @@ var (
 func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.Handle(c.HandleReplicate), forwardMethod.Handle(c.HandleForward),
-		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations),
+		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations), proposeMethod.Handle(c.handlePropose), voteMethod.Handle(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
@@ -63,11 +66,11 @@ func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Han
 func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
-		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: resolve.ErrBusy,
+		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: resolve.ErrBusy, 50: ErrContended,
 	})
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
 		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: resolve.ErrUnfit, 24: resolve.ErrFuture, 25: resolve.ErrRange,
-		36: cell.ErrWrongKind, 37: cell.ErrNotInteger, 38: cell.ErrOverflow,
+		36: cell.ErrWrongKind, 37: cell.ErrNotInteger, 38: cell.ErrOverflow, 51: register.ErrForgotten,
 	})
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
 	rpc.SendAs(rpc.ErrInvalid, store.ErrInvalid)
@@ -130,6 +133,22 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	}
 	c.Vector(6, &p.Context)
 	c.Flag(7, &p.ReadFirst)
+	codeSibling(c, s)
+	c.Flag(16, &p.Increment)
+	c.Signed(17, &p.Delta)
+	c.Flag(18, &p.Plain)
+	rpc.Number(c, 19, &s.Run, uint64(object.RunAgain))
+	rpc.Number(c, 20, &p.Age, math.MaxInt64) // nanoseconds
+	if c.Filled(21, q.Trace != (trace.Parent{})) {
+		in := c.Open(21)
+		trace.CodeParent(c, &q.Trace)
+		c.Close(in)
+	}
+	rpc.Pointer(c, 22, &p.Edit, codeEdit)
+}
+
+// codeSibling takes the fields 8 to 15 of a message.
+func codeSibling(c *rpc.Codec, s *object.Sibling) {
 	c.ID(8, (*ring.NodeID)(&s.Op))
 	c.Flag(9, &s.Tombstone)
 	c.Text(10, &s.ContentType, maxTextBytes)
@@ -143,17 +162,49 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	rpc.Number(c, 13, &s.ExpiresMS, math.MaxUint64)
 	c.Dot(14, &s.Dot)
 	c.Bytes(15, &s.Value, math.MaxInt)
-	c.Flag(16, &p.Increment)
-	c.Signed(17, &p.Delta)
-	c.Flag(18, &p.Plain)
-	rpc.Number(c, 19, &s.Run, uint64(object.RunAgain))
-	rpc.Number(c, 20, &p.Age, math.MaxInt64) // nanoseconds
-	if c.Filled(21, q.Trace != (trace.Parent{})) {
-		in := c.Open(21)
-		trace.CodeParent(c, &q.Trace)
-		c.Close(in)
-	}
-	rpc.Pointer(c, 22, &p.Edit, codeEdit)
+}
+
+func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
+	codePlaced(c, &q.Ref, &q.Stamp)
+	rpc.Optional(c, 5, &q.Change.If.Match, codeMatch)
+	rpc.Optional(c, 6, &q.Change.If.NoneMatch, codeMatch)
+	rpc.Pointer(c, 7, &q.Change.Edit, codeEdit)
+	codeSibling(c, &q.Change.Value)
+	rpc.Number(c, 16, &q.Change.Value.Run, uint64(object.RunAgain))
+	rpc.Number(c, 17, &q.Change.Age, math.MaxInt64) // nanoseconds
+	rpc.Optional(c, 18, &q.Trace, trace.CodeParent)
+}
+
+func codeMatch(c *rpc.Codec, m *register.Match) {
+	c.Flag(1, &m.Any)
+	rpc.Packed(c, 2, &m.Versions, register.MaxVersions)
+}
+
+func codeDecision(c *rpc.Codec, d *Decision) {
+	c.Flag(1, &d.Refused)
+	rpc.Number(c, 2, &d.Version, math.MaxUint64)
+	rpc.Number(c, 3, &d.Fence, math.MaxUint64)
+	rpc.Number(c, 4, &d.ModifiedMS, math.MaxUint64)
+	c.Object(5, &d.Value)
+	c.ID(6, &d.Proposer)
+	rpc.List(c, 7, &d.Voters, rpc.MaxReplicas, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
+	c.Signed(8, &d.Edited.N)
+	c.Flag(9, &d.Edited.Existed)
+	c.Bytes(10, &d.Edited.Old, math.MaxInt)
+}
+
+func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
+	codePlaced(c, &q.Ref, &q.Stamp)
+	c.Object(5, &q.Merge)
+	c.Flag(6, &q.Fetch)
+	rpc.Number(c, 7, &q.Have, math.MaxUint64)
+}
+
+func codeVoteReply(c *rpc.Codec, a *register.Reply) {
+	rpc.Number(c, 1, &a.Promised, math.MaxUint64)
+	rpc.Number(c, 2, &a.Accepted, math.MaxUint64)
+	c.Flag(3, &a.Changed)
+	c.Object(4, &a.Object)
 }
 
 func codeEdit(c *rpc.Codec, e *cell.Edit) {

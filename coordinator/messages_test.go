@@ -18,6 +18,7 @@ import (
 	"starling/gossip/rpc/rpctest"
 	"starling/ring"
 	"starling/store/bucket/cell"
+	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -179,12 +180,21 @@ func testScanned() ScanReply {
 func messages() []rpctest.Message {
 	hint := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
+	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
 	return []rpctest.Message{
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-hint", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
+		rpctest.Of("propose-request", proposeRequest{Ref: testRef, Stamp: 1, Trace: tracedForward().Trace, Change: register.Change{
+			Value: testForward().Put.Sibling, Age: 7, Edit: editForward().Put.Edit, If: register.Condition{Match: match, NoneMatch: match},
+		}}, proposeMethod.Request),
+		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
+			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
+		}}, proposeMethod.Reply),
+		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
+		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},

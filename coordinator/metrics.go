@@ -64,7 +64,20 @@ func resultOf(err error) int {
 	}
 }
 
+// roundKind is a kind of [register.Round].
+type roundKind int
+
+const (
+	roundPrepare roundKind = iota
+	roundAccept
+	roundConfirm
+	numRounds
+)
+
+var roundNames = [numRounds]string{"prepare", "accept", "confirm"}
+
 type metrics struct {
+	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }
 	failures *prometheus.CounterVec
 
 	placedAnew, hedges, hedgesDenied           prometheus.Counter
@@ -122,11 +135,17 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 			m.failures.WithLabelValues(op, reason) // a counter that first appears above 0 has no rate
 		}
 	}
+	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_register_rounds_total",
+		Help: "Rounds of messages that this node began for keys of linearizable buckets, by kind and result."}, []string{"round", "result"})
+	for kind, name := range roundNames {
+		r := &m.rounds[kind]
+		r.won, r.outvoted, r.failed = rounds.WithLabelValues(name, "won"), rounds.WithLabelValues(name, "outvoted"), rounds.WithLabelValues(name, "failed")
+	}
 	if reg == nil {
 		return m, nil
 	}
 	for _, c := range []prometheus.Collector{peers, m.failures, m.placedAnew, m.hedges, m.hedgesDenied,
-		m.hintsPlaced, m.hintsLost, m.stoodIn, m.extended, m.standstills, m.listRows, repairs} {
+		m.hintsPlaced, m.hintsLost, m.stoodIn, m.extended, m.standstills, m.listRows, repairs, rounds} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
@@ -181,10 +200,21 @@ func (pc peerCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+func (m *metrics) round(kind roundKind, err error) {
+	switch r := &m.rounds[kind]; {
+	case err == nil:
+		r.won.Inc()
+	case errors.Is(err, ErrContended):
+		r.outvoted.Inc()
+	default:
+		r.failed.Inc()
+	}
+}
+
 // failure counts a request that failed and hands its error on.
 func (m *metrics) failure(op string, err error) error {
-	if err == nil {
-		return nil
+	if _, refused := errors.AsType[*ConditionError](err); err == nil || refused {
+		return err
 	}
 	var q *QuorumError
 	reason := resultNames[resultOf(err)]

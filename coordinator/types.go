@@ -11,6 +11,7 @@ import (
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/bucket/cell"
+	"starling/store/bucket/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -60,11 +61,14 @@ type Consistency struct {
 	PR, PW int
 	// Strict forbids fallbacks (sloppy=false).
 	Strict bool
+	// linearizable is the mode of the bucket, under which nothing else counts. It comes with
+	// the request, because a caller may know of a new bucket before the coordinator does.
+	linearizable bool
 }
 
-// In is c with a bucket's defaults, unless it names a level of its own.
+// In is c with a bucket's mode, and with its defaults unless it names a level of its own.
 func (c Consistency) In(p bucket.Properties) Consistency {
-	if c.Level != LevelDefault {
+	if c.linearizable = p.Mode == bucket.Linearizable; c.Level != LevelDefault {
 		return c
 	}
 	if c.R == 0 {
@@ -94,7 +98,9 @@ type GetRequest struct {
 type GetResult struct {
 	// Object holds every sibling and tombstone; zero when no replica has the
 	// key. Its vector is the context that the reader has now seen.
+	// Of a register it is the [register.Outcome.Value], and Fence goes with it.
 	Object object.Object
+	Fence  register.Ballot
 	// Required and Received are replica answers; Hinted of Received came
 	// from the hints of fallbacks.
 	Required, Received, Hinted int
@@ -134,6 +140,9 @@ type PutRequest struct {
 	// Edit, unless nil, changes a key of a bucket with conflicts=redis; only Bucket, Key
 	// and Consistency count beside it. An owner must be up. See cell.go.
 	Edit *cell.Edit
+	// If is the condition of a write to a linearizable bucket, where Context, ReadFirst and Plain
+	// do not count. If it does not hold, the error is a [*ConditionError].
+	If register.Condition `rpc:"-"`
 }
 
 // PutResult says what became of a write that was done.
@@ -155,6 +164,8 @@ type PutResult struct {
 	Count int64
 	// Edited is the answer to an edit. If that had nothing to do, all else may be zero.
 	Edited cell.Result
+	// Fence is that of a value in a linearizable bucket; see [register.Outcome].
+	Fence register.Ballot `rpc:"-"`
 }
 
 // Receipt is the outcome of a write at one replica.

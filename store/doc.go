@@ -7,7 +7,8 @@
 //
 //   - A write is visible when Put, Update or Merge returns, and under [Sync] it
 //     survives a crash of the machine once its Wait has returned nil. That
-//     holds for a write that changed nothing too, and for hints.
+//     holds for a write that changed nothing too, and for hints. For a register
+//     it holds whatever the durability.
 //   - A hint stays until DropHint deletes it as it is; one that has changed
 //     since it was delivered is not deleted. Hints never take more room than
 //     they were given: what does not fit is refused.

@@ -327,7 +327,12 @@ func (s *Store) commit(r *row, next object.Object) (wait func() error, err error
 	if err != nil {
 		return nil, err
 	}
-	seq, wait := s.apply(b)
+	var seq uint64
+	if next.IsRegister() { // a vote must outlast a crash, whatever the durability of puts
+		seq, wait = s.applySynced(b)
+	} else {
+		seq, wait = s.apply(b)
+	}
 	s.applied(r, seq, change)
 	if r.hint() {
 		s.counts.hintsStored.Add(1)

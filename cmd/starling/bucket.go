@@ -69,7 +69,7 @@ has the defaults.`,
 	return cmd
 }
 
-var conflictModes = []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis"}
+var conflictModes = []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis", "linearizable"}
 
 func newBucketCreateCommand(a *app) *cobra.Command {
 	var p client.BucketProperties
@@ -83,8 +83,10 @@ the default, whatever it was before. Buckets need not be declared to be used.
 --conflicts says what becomes of concurrent writes of one key: siblings keeps all
 values until one replaces them, lww shows the newest, and max, min (numbers),
 union (JSON arrays), json-merge (JSON objects) and counter (increments) merge
-them; redis is for the keys of Redis clients. Of a declared bucket it can only
-change between siblings and lww: for another, drop the bucket first (exit code 5).`,
+them; redis is for the keys of Redis clients. With linearizable, which only an
+empty bucket can get, the owners of a key agree on every read and write: that is
+for conditional writes and locks. The mode of a declared bucket can only change
+between siblings and lww: for another, drop the bucket first (exit code 5).`,
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
   starling bucket create carts --conflicts union --consistency quorum`,
 		Args: exactly("BUCKET"),

@@ -48,7 +48,7 @@ are written meanwhile may stay. To empty a whole bucket, use bucket drop.`,
 			a.output = outputJSON
 		}
 		if cmd.Flags().Changed("prefix") {
-			if err := refuseFlags(cmd, "a single key", "context", "idempotency-key"); err != nil {
+			if err := refuseFlags(cmd, "a single key", "context", "if-match", "idempotency-key"); err != nil {
 				return err
 			}
 			many.consistency = o.Consistency
@@ -80,6 +80,7 @@ are written meanwhile may stay. To empty a whole bucket, use bucket drop.`,
 	f := cmd.Flags()
 	quorum.add(cmd, true, true)
 	f.StringVar(&o.Context, "context", "", "`token` of what this delete supersedes")
+	addIfMatch(cmd, &o.IfMatch)
 	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "name of this delete (default drawn at random)")
 	f.BoolVar(&asJSON, "json", false, "the same as -o json")
 	f.StringVar(&many.prefix, "prefix", "", "delete all keys that begin with this `text`")

@@ -19,7 +19,7 @@ const maxInputBytes = 256 << 20
 func newPutCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.PutOptions
-	var asJSON bool
+	var asJSON, ifAbsent bool
 	cmd := &cobra.Command{
 		Use:   "put BUCKET KEY VALUE|-|@FILE",
 		Short: "Write a value",
@@ -30,7 +30,10 @@ By default a put replaces whatever is there, or is merged with it if the bucket'
 conflicts property says so. With --context it replaces only what that context has
 seen, and stays beside what others have written since. Take the context from
 get -o json; none replaces nothing. With -o json the answer shows the outcome at
-each replica.`,
+each replica.
+
+In a linearizable bucket --if-absent, --if-match and --context are conditions. If
+one does not hold, nothing is written and the exit code is 5.`,
 		Example: `  starling put carts alice '2 apples'
   tar c photos | starling put backups photos - --content-type application/x-tar
   starling put carts alice @cart.json --consistency all --ttl 24h
@@ -46,6 +49,9 @@ each replica.`,
 		}
 		if o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0 {
 			return usagef("--ttl %v: it must be positive", o.TTL)
+		}
+		if ifAbsent {
+			o.IfNoneMatch = "*"
 		}
 		o.Timeout = a.timeout
 		o.Receipt = asJSON || a.output == outputJSON
@@ -69,6 +75,8 @@ each replica.`,
 	f := cmd.Flags()
 	quorum.add(cmd, false, true)
 	f.StringVar(&o.Context, "context", "", "`token` of what this write replaces, or none")
+	f.BoolVar(&ifAbsent, "if-absent", false, "only if the key has no value")
+	addIfMatch(cmd, &o.IfMatch)
 	f.StringVar(&o.ContentType, "content-type", "", "media `type` to keep with the value")
 	f.StringToStringVar(&o.Meta, "meta", nil, "`name=value` to keep with the value; repeatable")
 	f.DurationVar(&o.TTL, "ttl", 0, "how long the value lives, for example 1h (default forever)")
@@ -142,6 +150,16 @@ func replicaCounts(s string) map[string]int {
 		}
 	}
 	return counts
+}
+
+// addIfMatch defines --if-match, which takes an ETag with or without its quotes.
+func addIfMatch(cmd *cobra.Command, etag *string) {
+	cmd.Flags().Func("if-match", "only if the key has this `etag`, or for * any value", func(given string) error {
+		if *etag = given; given != "*" {
+			*etag = `"` + strings.Trim(given, `"`) + `"`
+		}
+		return nil
+	})
 }
 
 // checkContext refuses an empty --context: it is what is left of a command that was

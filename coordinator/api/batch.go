@@ -55,7 +55,7 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 		return p
 	}
 	s.lookUp(q)
-	if p = refuseUnsupported(q.r.Header, q.op); p != nil {
+	if p = cmp.Or(refuseUnsupported(q.r.Header, q.op), q.readCondition()); p != nil {
 		return p
 	}
 	for _, name := range [...]string{hContext, hIdempotencyKey} {
@@ -359,7 +359,7 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 }
 
 func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given bool) *problem {
-	put := &coordinator.PutRequest{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Context: c}
+	put := &coordinator.PutRequest{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Context: c, If: b.q.contextCondition(c, given)}
 	idempotency, p := doc.idempotency()
 	if p != nil {
 		return p
@@ -388,7 +388,7 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 			return p
 		}
 	}
-	sib.Op = operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)
+	sib.Op = under(put.If, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl))
 	o.carried.Put = put
 	return nil
 }

@@ -96,6 +96,13 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+	var empty string // the incarnation that was found to be
+	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == bucket.Linearizable && !was.Declared {
+		if p := s.mayBecomeLinearizable(r.Context(), was); p != nil {
+			return p
+		}
+		empty = was.Stored()
+	}
 	changed := false
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
 		was := g.Find(name)
@@ -104,6 +111,8 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 			return was, &modeError{was.Properties.Mode, properties.Mode}
 		case was.Declared && was.Properties == properties:
 			return was, nil
+		case !was.Declared && properties.Mode == bucket.Linearizable && was.Stored() != empty:
+			return was, replica.ErrGone
 		}
 		changed = true
 		return g.Declare(name, properties, s.opts.Self), nil
@@ -248,6 +257,9 @@ func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p buc
 	if _, err := d.Token(); err != io.EOF {
 		return p, noProperties()
 	}
+	if p.Mode == bucket.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0) {
+		return p, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w and max_siblings.")
+	}
 	return p, nil
 }
 
@@ -310,7 +322,7 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 	}
 	mode, err := bucket.ParseMode(text)
 	if err != nil {
-		return errors.New("allowed are siblings, lww, max, min, union, json-merge, counter and redis")
+		return errors.New("allowed are siblings, lww, max, min, union, json-merge, counter, redis and linearizable")
 	}
 	p.Mode = mode
 	return nil
@@ -406,6 +418,9 @@ type view struct {
 
 // view is that of a key in the bucket, now.
 func (s *Server) view(b *inBucket, o object.Object) view {
+	if b.linearizable() { // its owners have decided whether it has expired
+		return view{resolve.View{Live: o.Siblings}, dotsOf(o.Siblings)}
+	}
 	m, nowMS := b.record.Properties.Mode, s.opts.Now().UnixMilli()
 	v := view{View: resolve.Read(m, o, nowMS)}
 	v.made = dotsOf(v.Live)
@@ -413,7 +428,9 @@ func (s *Server) view(b *inBucket, o object.Object) view {
 }
 
 // merges reports whether a mode makes values of its own from those that were put.
-func merges(m bucket.Mode) bool { return m != bucket.Siblings && m != bucket.LWW }
+func merges(m bucket.Mode) bool {
+	return m != bucket.Siblings && m != bucket.LWW && m != bucket.Linearizable
+}
 
 // keeps reports whether a value that was put is read as it was written. If not,
 // the answer to the put has no ETag: the writer does not have what that is of.

@@ -18,6 +18,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
+	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -83,6 +84,8 @@ var errorTable = []errorRow{
 	{resolve.ErrRange, &kindCount, "A counter holds 64-bit integers. Nothing was added.", true, false},
 	{resolve.ErrFuture, &kindFuture, "A value of this key was written by a clock far ahead, so nothing was written. Read the key, write with the context of that answer, and check the clocks of the nodes.", true, false},
 	{resolve.ErrBusy, &kindCounterBusy, "The counter has reached its limit of increments that a node which is gone may have counted. It forgets them once all nodes are up or removed: try again then.", false, false},
+	{register.ErrForgotten, &kindForgotten, "An earlier try of this write may have been applied, but the key has been written too often since to tell. This try changed nothing.", false, true},
+	{coordinator.ErrContended, &kindContended, "Other requests for the key came first until the deadline. Try again.", false, false},
 	{store.ErrDiskFull, &kindDiskFull, "A replica's disk is full, and accepts no new values until there is space again. Deleting values makes room.", false, false},
 	{store.ErrHintsFull, &kindHintsFull, "A replica is down, and its fallbacks have no space left for hints. Try again when it is back, or with a lower consistency.", false, false},
 	{store.ErrCorrupt, &kindCorrupt, "A replica cannot read its copy of the key; the node's log says more. Other replicas may still answer: try again.", false, false},
@@ -123,6 +126,9 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 	if errors.As(err, &pre) {
 		return preconditionProblem(pre, m)
 	}
+	if found, ok := errors.AsType[*coordinator.ConditionError](err); ok {
+		return conditionFailed(found)
+	}
 	row := rowOf(err)
 	if row == nil {
 		s.opts.Logger.Error("api: unexpected error", "err", err)
@@ -136,6 +142,9 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 		p.detail += " It said: " + named(m, plainText(err)) + "."
 	}
 	if row.kind.status < 500 {
+		if row.open {
+			p.maybeApplied = &write
+		}
 		return p
 	}
 	maybe := write && (row.open || errors.Is(err, rpc.ErrUnknown))
@@ -168,6 +177,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 		k = &kindDiskFull
 	case errors.Is(q, store.ErrHintsFull):
 		k = &kindHintsFull
+	case errors.Is(q, coordinator.ErrContended):
+		k = &kindContended
 	}
 	maybe := write && q.MaybeApplied
 	report := &client.QuorumFailure{Required: q.Required, Received: q.Received, Replicas: []client.ReplicaError{}}
@@ -251,7 +262,7 @@ func withoutPackages(text string) string {
 	kept := parts[:0]
 	for _, p := range parts {
 		switch p {
-		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "resolve", "backup":
+		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "resolve", "register", "backup":
 		default:
 			kept = append(kept, p)
 		}

@@ -26,6 +26,9 @@ const (
 	hDot            = "X-Starling-Dot"
 	hMetaPrefix     = "X-Starling-Meta-"
 	hExpires        = "Starling-Expires-At"
+	hFence          = "Starling-Fence"
+	hIfMatch        = "If-Match"
+	hIfNoneMatch    = "If-None-Match"
 	hIdempotencyKey = "Idempotency-Key"
 	hIdempotencyAge = "Idempotency-Age"
 )
@@ -76,17 +79,8 @@ func one(h http.Header, name string) (string, *problem) {
 // refuseUnsupported refuses headers that would change what a request means
 // and that this store cannot honour. To ignore them would be worse.
 func refuseUnsupported(h http.Header, o op) *problem {
-	const conditional = " is not supported: with replicas that take writes independently no node can check it. Give the X-Starling-Context of the last read: a concurrent write is then kept as a sibling."
-	for _, name := range [...]string{"If-Match", "If-Unmodified-Since"} {
-		if _, ok := h[name]; ok {
-			return badHeader(name, name+conditional)
-		}
-	}
-	if !o.write() {
-		return nil
-	}
-	if _, ok := h["If-None-Match"]; ok {
-		return badHeader("If-None-Match", "If-None-Match on a write"+conditional)
+	if _, ok := h["If-Unmodified-Since"]; ok {
+		return badHeader("If-Unmodified-Since", "If-Unmodified-Since is not supported: clocks do not order writes. Use If-Match, in a bucket with conflicts=linearizable.")
 	}
 	if o != opPut {
 		return nil

@@ -13,6 +13,7 @@ import (
 	"starling/gossip/rpc/workers"
 	"starling/gossip/state"
 	"starling/store/bucket"
+	"starling/store/bucket/register"
 	"starling/store/version"
 )
 
@@ -30,6 +31,8 @@ type keyRequest struct {
 	// context is what the caller has seen; given tells an empty token from none.
 	context version.Vector
 	given   bool
+	// condition is what the request asks of a register.
+	condition register.Condition
 
 	delta int64         // of an increment
 	age   time.Duration // of a write's first run, where this may be another
@@ -107,6 +110,9 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 		return p
 	}
 	if p = q.openContext(); p != nil {
+		return p
+	}
+	if p = q.readCondition(); p != nil {
 		return p
 	}
 	longest := s.opts.MaxTimeout

@@ -15,6 +15,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/store/bucket/register"
 	"starling/store/object"
 )
 
@@ -389,8 +390,12 @@ func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument,
 	if !q.want.values {
 		return doc, true
 	}
-	doc.Context = q.sealToken(e.Ref.Key, e.Object.Vector)
-	live := siblingDocs(s.view(&q.inBucket, e.Object).Live)
+	o := e.Object
+	if q.linearizable() {
+		o = register.Shown(o)
+	}
+	doc.Context = q.sealToken(e.Ref.Key, o.Vector)
+	live := siblingDocs(s.view(&q.inBucket, o).Live)
 	if len(live) == 1 {
 		doc.SiblingDocument = &live[0]
 	} else {

@@ -13,6 +13,8 @@ info:
     largest or smallest number (`max`, `min`), the union of arrays (`union`), the
     merge of objects (`json-merge`), or the sum of increments (`counter`).
     A bucket with `redis` holds the keys of the Redis protocol.
+    In one that is `linearizable` the owners of a key agree on every read and
+    write, whatever consistency is asked for, and writes may have conditions.
 
     **The context.** Every answer about a key bears an `X-Starling-Context`
     that stands for what the caller has now seen. Pass it back with the next
@@ -230,6 +232,8 @@ paths:
         between `siblings` and `lww`; else the answer is a 409: drop the bucket
         first. The change is durable at the node that answers, and in force at
         every member that is not in `pending`; these learn of it later.
+        Only an empty bucket can become `linearizable`, which takes no
+        `consistency`, `r`, `w` or `max_siblings`.
       requestBody:
         required: false
         content:
@@ -349,6 +353,7 @@ paths:
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/sessionContext'
+        - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
         '200': {$ref: '#/components/responses/Value'}
@@ -359,7 +364,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KeyNotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
-        '412': {$ref: '#/components/responses/NotVisible'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -379,6 +384,7 @@ paths:
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/sessionContext'
+        - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
         '200': {$ref: '#/components/responses/Value'}
@@ -389,7 +395,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KeyNotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
-        '412': {$ref: '#/components/responses/NotVisible'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -409,7 +415,9 @@ paths:
         case) are kept with the value and given back with it. A merged value is
         always read as `application/json`.
 
-        `If-Match`, `If-None-Match`, `If-Unmodified-Since`, `Content-Range` and
+        With `conflicts=linearizable` a context is a condition, that the key is
+        unchanged, as `If-Match` and `If-None-Match` are. Other buckets refuse these two.
+        `If-Unmodified-Since`, `Content-Range` and
         `Content-Encoding` are refused, because they could not be honoured.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
@@ -421,6 +429,8 @@ paths:
         - $ref: '#/components/parameters/ttl'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/writeIfNoneMatch'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/idempotencyAge'
         - $ref: '#/components/parameters/prefer'
@@ -440,6 +450,7 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
         '411': {$ref: '#/components/responses/LengthRequired'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
         '413': {$ref: '#/components/responses/TooLarge'}
         '422': {$ref: '#/components/responses/Unfit'}
         '429': {$ref: '#/components/responses/TooManyTries'}
@@ -471,6 +482,8 @@ paths:
         - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/writeIfNoneMatch'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/idempotencyAge'
       responses:
@@ -479,6 +492,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -2273,7 +2287,7 @@ components:
       description: |
         What the caller takes the bucket's `conflicts` for. Where the bucket has
         another one the answer is 400, and nothing is done.
-      schema: {type: string, enum: [siblings, lww, max, min, union, json-merge, counter, redis]}
+      schema: {type: string, enum: [siblings, lww, max, min, union, json-merge, counter, redis, linearizable]}
     sessionContext:
       name: X-Starling-Context
       in: header
@@ -2297,6 +2311,18 @@ components:
       description: Entity tags that the caller has, or `*`; compared weakly.
       schema: {type: string}
       example: '"9a1c5b7de0442f13"'
+    ifMatch:
+      name: If-Match
+      in: header
+      description: With `conflicts=linearizable`, up to 64 entity tags of which the key must have one, or `*` for any value.
+      schema: {type: string}
+      example: '"4294967552"'
+    writeIfNoneMatch:
+      name: If-None-Match
+      in: header
+      description: With `conflicts=linearizable`, `*` if the key must have no value, or up to 64 entity tags that it must not have.
+      schema: {type: string}
+      example: '*'
     idempotencyKey:
       name: Idempotency-Key
       in: header
@@ -2400,13 +2426,21 @@ components:
     ETag:
       description: A digest of the context and of the values shown.
       required: true
-      schema: {type: string, pattern: '^(W/)?"[0-9a-f]{16}"$'}
+      schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
     ValueETag:
       description: A digest of the context and of the values shown; missing with `previous=true`.
-      schema: {type: string, pattern: '^(W/)?"[0-9a-f]{16}"$'}
+      schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
     PutETag:
       description: A digest of the context and of the value; missing where the bucket's `conflicts` merge, as what was written may not be what is read.
-      schema: {type: string, pattern: '^"[0-9a-f]{16}"$'}
+      schema: {type: string, pattern: '^"([0-9a-f]{16}|[0-9]+)"$'}
+    Version:
+      description: With `conflicts=linearizable` every ETag is the value's version, a number that only grows. Missing if the key has no value.
+      schema: {type: string, pattern: '^"[0-9]+"$'}
+    Fence:
+      description: |
+        With `conflicts=linearizable`, the version since which the key has had these
+        bytes without a break: the fencing number of a lease. It has up to 64 bits.
+      schema: {type: string, pattern: '^[0-9]+$'}
     ValueModified:
       description: When the value, or the newest of what it was made of, was written; missing with `previous=true`.
       schema: {type: string}
@@ -2438,7 +2472,7 @@ components:
     FileETag:
       description: A digest of the file.
       required: true
-      schema: {type: string, pattern: '^"[0-9a-f]{16}"$'}
+      schema: {type: string, pattern: '^"([0-9a-f]{16}|[0-9]+)"$'}
     Vary:
       required: true
       schema: {type: string, const: Accept}
@@ -2477,6 +2511,7 @@ components:
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         ETag: {$ref: '#/components/headers/ValueETag'}
+        Starling-Fence: {$ref: '#/components/headers/Fence'}
         Last-Modified: {$ref: '#/components/headers/ValueModified'}
         Starling-Expires-At: {$ref: '#/components/headers/ExpiresAt'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -2537,6 +2572,7 @@ components:
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         ETag: {$ref: '#/components/headers/PutETag'}
+        Starling-Fence: {$ref: '#/components/headers/Fence'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
     Receipt:
       description: The value is on disk at the required replicas.
@@ -2545,6 +2581,7 @@ components:
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         ETag: {$ref: '#/components/headers/PutETag'}
+        Starling-Fence: {$ref: '#/components/headers/Fence'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         Preference-Applied: {$ref: '#/components/headers/PreferenceApplied'}
       content:
@@ -3290,6 +3327,9 @@ components:
         value that was stamped more than 24 hours ahead of the coordinator's
         clock. Read the key and write with the context of the answer. Nothing was
         written.
+
+        `outcome-forgotten`: with `conflicts=linearizable`, an earlier try may have been
+        applied, but more than 64 writes ago. This try changed nothing.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3322,9 +3362,14 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
-    NotVisible:
-      description: '`context-not-visible`: no replica that was reached has what the context saw.'
+    ConditionFailed:
+      description: |
+        `context-not-visible`: no replica that was reached has what the context of a
+        read saw. `condition-failed`: the key of a linearizable bucket is not as the
+        request demands, and no try with this `Idempotency-Key` was applied.
       headers:
+        ETag: {$ref: '#/components/headers/Version'}
+        Starling-Fence: {$ref: '#/components/headers/Fence'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -3353,7 +3398,7 @@ components:
         The node or too many replicas cannot serve now: `quorum-not-reached`,
         `hints-full`, `overloaded`, `not-ready`, `ring-changing`, `unreachable`,
         `outcome-unknown`, `canceled`, `not-live`, `bucket-dropping`,
-        `counter-busy`. `maybe_applied` says whether a write may have happened all
+        `counter-busy`, `contended`. `maybe_applied` says whether a write may have happened all
         the same.
 
         `counter-busy`: nodes went away while they counted increments that then
@@ -3619,7 +3664,7 @@ components:
       properties:
         conflicts:
           type: [string, 'null']
-          enum: [siblings, lww, max, min, union, json-merge, counter, redis, null]
+          enum: [siblings, lww, max, min, union, json-merge, counter, redis, linearizable, null]
           default: siblings
           description: |
             What becomes of concurrent writes of one key: all are kept for a
@@ -4416,7 +4461,7 @@ components:
       properties:
         status: {type: integer, minimum: 200, maximum: 599}
         context: {$ref: '#/components/schemas/Context'}
-        etag: {type: string, pattern: '^(W/)?"[0-9a-f]{16}"$'}
+        etag: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
         replicas: {type: string, pattern: '^acked=[0-9]+ hinted=[0-9]+ required=[0-9]+$'}
         coordinator: {type: string, description: The node that coordinated the write.}
         dot: {$ref: '#/components/schemas/Dot'}
@@ -4472,6 +4517,9 @@ components:
             - /problems/value-does-not-fit
             - /problems/counter-out-of-range
             - /problems/counter-busy
+            - /problems/condition-failed
+            - /problems/outcome-forgotten
+            - /problems/contended
             - /problems/length-required
             - /problems/context-not-visible
             - /problems/value-too-large
@@ -4496,6 +4544,8 @@ components:
         retryable: {type: boolean, description: 'Whether the same request, unchanged, may succeed later.'}
         parameter: {type: string, description: 'The query parameter, or the field of a batch''s operation, that is wrong.'}
         header: {type: string, description: The header that is wrong.}
+        etag: {type: string, description: That of the value which failed a condition.}
+        fence: {type: string, description: Its fencing number.}
         maybe_applied: {type: boolean, description: Whether a write may have been applied all the same.}
         required: {type: integer, minimum: 0, description: Replicas that had to answer.}
         received: {type: integer, minimum: 0, description: Replicas that did.}

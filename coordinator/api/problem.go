@@ -7,6 +7,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator/access"
+	"starling/store/bucket/register"
 )
 
 // kind is one sort of problem. Its slug and status are part of the API; the
@@ -53,6 +54,9 @@ type problem struct {
 	quorum *client.QuorumFailure
 	// lost and atRisk are what a refused change of the members would cost.
 	lost, atRisk []int
+	// etag and fence are those of the value that failed a condition.
+	etag  string
+	fence register.Ballot
 	// audited marks a refusal that is in the audit log already.
 	audited bool
 }
@@ -62,7 +66,7 @@ func (p *problem) doc() *client.Problem {
 		Type: "/problems/" + p.kind.slug, Title: p.kind.title, Status: p.kind.status,
 		Detail: p.detail, Retryable: p.kind.retryable,
 		Parameter: p.parameter, Header: p.header, MaybeApplied: p.maybeApplied, QuorumFailure: p.quorum,
-		LostPartitions: p.lost, AtRiskPartitions: p.atRisk,
+		LostPartitions: p.lost, AtRiskPartitions: p.atRisk, ETag: p.etag, Fence: uint64(p.fence),
 	}
 }
 
@@ -79,6 +83,10 @@ func (p *problem) write(w http.ResponseWriter) {
 	h["Cache-Control"] = noStore
 	h["X-Content-Type-Options"] = noSniff
 	h.Set("Content-Length", strconv.Itoa(len(body)))
+	if p.etag != "" {
+		h.Set("Etag", p.etag)
+		setFence(h, p.fence)
+	}
 	switch p.kind.status {
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", retryAfterSeconds)

@@ -18,6 +18,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/store/bucket/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -54,6 +55,12 @@ func (s *Server) answerRead(q *keyRequest, res *coordinator.GetResult) *problem 
 	}
 	if len(live) == 0 {
 		return absent()
+	}
+	if q.linearizable() {
+		if found := register.BallotsOf(seen).Accepted; !q.condition.Holds(found) {
+			return conditionFailed(&coordinator.ConditionError{Version: found, Fence: res.Fence})
+		}
+		setFence(h, res.Fence)
 	}
 	h["Cache-Control"] = noCache
 	h["X-Content-Type-Options"] = noSniff
@@ -163,7 +170,11 @@ func dotsOf(siblings []object.Sibling) []version.Dot {
 // etagOf is a digest of what a caller has seen and of the versions that it is
 // shown, or that what it is shown was made of.
 // The vector alone would not do: when a sibling expires it stays the same.
+// The tag of a register is its version.
 func etagOf(seen version.Vector, shown ...version.Dot) string {
+	if len(shown) == 1 && shown[0].Actor == object.Accepted {
+		return versionTag(register.Ballot(shown[0].Seq))
+	}
 	b := version.AppendVector(make([]byte, 0, 128), seen)
 	for _, d := range shown {
 		b = version.AppendDot(b, d)

@@ -55,10 +55,15 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 	if q.op == opPut || q.op == opAdd {
 		sib.ExpiresMS = s.expiresMS(q, q.params.ttl)
 	}
+	condition := q.condition
+	if !condition.Given() {
+		condition = q.contextCondition(q.context, q.given)
+	}
+	sib.Op = under(condition, sib.Op)
 	return s.opts.KV.Put(ctx, coordinator.PutRequest{
 		Bucket: q.stored, Key: q.key, Consistency: q.consistency(),
 		Context: q.context, Plain: q.op == opPut && !q.given, ReadFirst: q.op == opDelete && !q.given, Sibling: sib, Age: q.age,
-		Increment: q.op == opAdd, Delta: q.delta,
+		Increment: q.op == opAdd, Delta: q.delta, If: condition,
 	})
 }
 
@@ -195,6 +200,7 @@ func (q *keyRequest) answerWrite(res *coordinator.PutResult) {
 	h["Cache-Control"] = noStore
 	if q.op == opPut && q.keeps() {
 		set.add(h, "Etag", etagOf(res.Context, res.Dot))
+		setFence(h, res.Fence)
 	}
 	if q.op != opPut || !prefersRepresentation(q.r.Header) {
 		q.WriteHeader(http.StatusNoContent)

@@ -17,7 +17,8 @@ type Mode uint8
 // The modes. Siblings keeps all values until a writer resolves them; LWW shows
 // the newest; the others merge: the largest or smallest number, the union of
 // JSON arrays, the merge of JSON objects, the sum of increments. Redis holds
-// the strings, counters, sets and hashes of the Redis protocol.
+// the strings, counters, sets and hashes of the Redis protocol. Linearizable has no
+// concurrent writes: the owners of a key agree on their order.
 const (
 	Siblings Mode = iota
 	LWW
@@ -27,10 +28,11 @@ const (
 	JSONMerge
 	Counter
 	Redis
+	Linearizable
 	numModes
 )
 
-var modeNames = [numModes]string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis"}
+var modeNames = [numModes]string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis", "linearizable"}
 
 // String is the mode's name in the API.
 func (m Mode) String() string {
@@ -47,7 +49,7 @@ func ParseMode(s string) (Mode, error) {
 			return Mode(m), nil
 		}
 	}
-	return 0, fmt.Errorf("%w: conflicts %q: siblings, lww, max, min, union, json-merge, counter or redis", ErrInvalid, s)
+	return 0, fmt.Errorf("%w: conflicts %q: siblings, lww, max, min, union, json-merge, counter, redis or linearizable", ErrInvalid, s)
 }
 
 // Bounds of [Properties].

@@ -8,7 +8,7 @@ import (
 )
 
 func TestModes(t *testing.T) {
-	names := "siblings lww max min union json-merge counter redis"
+	names := "siblings lww max min union json-merge counter redis linearizable"
 	for m, name := range strings.Fields(names) {
 		got, err := ParseMode(name)
 		if err != nil || got != Mode(m) || got.String() != name {
@@ -18,12 +18,12 @@ func TestModes(t *testing.T) {
 	if len(strings.Fields(names)) != int(numModes) {
 		t.Errorf("%d modes", numModes)
 	}
-	for _, bad := range []string{"", "LWW", "mode(8)"} {
+	for _, bad := range []string{"", "LWW", "mode(9)"} {
 		if m, err := ParseMode(bad); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%q: %v, %v", bad, m, err)
 		}
 	}
-	if got := numModes.String(); got != "mode(8)" {
+	if got := numModes.String(); got != "mode(9)" {
 		t.Errorf("an unknown mode is %s", got)
 	}
 }

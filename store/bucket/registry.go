@@ -304,9 +304,14 @@ func (g Registry) Last() (last uint64) {
 	return last
 }
 
-// Declare is the record of a bucket once a writer gave it properties.
+// Declare is the record of a bucket once a writer gave it properties. One that becomes
+// linearizable is dropped first, so that nobody who is unaware of the mode can write to its
+// keys. The caller has made sure that it is empty.
 func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	r := g.Find(name)
+	if p.Mode == Linearizable && r.Properties.Mode != Linearizable {
+		r = g.Drop(name, writer)
+	}
 	r.Version = g.Last()
 	return r.Declare(p, writer)
 }

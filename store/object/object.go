@@ -137,6 +137,18 @@ type Written struct {
 // holds tombstones alone is not absent.
 func (o Object) Absent() bool { return len(o.Vector) == 0 && len(o.Siblings) == 0 }
 
+// The actors in the vector of a register, whose entries are ballots; see package register. They
+// spell their names in ASCII.
+const (
+	Accepted version.Actor = 0x6163636570746564
+	Promised version.Actor = 0x70726f6d69736564
+)
+
+// IsRegister reports whether o is a key of a linearizable bucket, as a replica keeps it.
+func (o Object) IsRegister() bool {
+	return len(o.Vector) > 0 && o.Vector[len(o.Vector)-1].Actor == Promised
+}
+
 // EndsMS is from when on nobody reads anything of o, Unix milliseconds and not before
 // 1970: the end of the sibling that lasts longest.
 func (o Object) EndsMS() int64 {
@@ -176,10 +188,10 @@ func (o Object) Bare() Object {
 const dropLeast = 128
 
 // DropsMS is when o ends, if a value in it is large enough to be dropped then;
-// [math.MaxInt64] if none is, or if one never expires.
+// [math.MaxInt64] if none is, or if one never expires. A register changes only by agreement.
 func (o Object) DropsMS() int64 {
 	for i := range o.Siblings {
-		if s := &o.Siblings[i]; !s.Tombstone && s.content() >= dropLeast {
+		if s := &o.Siblings[i]; !s.Tombstone && s.content() >= dropLeast && !o.IsRegister() {
 			return o.EndsMS()
 		}
 	}
@@ -191,7 +203,7 @@ func (o Object) DropsMS() int64 {
 // expired is read on with those that live. The tombstones keep the dots and all else
 // that a put or a merge goes by, so the result is equal to o.
 func (o Object) DropExpired(beforeMS int64) Object {
-	if o.EndsMS() >= beforeMS {
+	if o.EndsMS() >= beforeMS || o.IsRegister() {
 		return o
 	}
 	o.Siblings = slices.Clone(o.Siblings)

@@ -75,11 +75,7 @@ type epoch struct{ n *Node }
 func (f epoch) Bump(ctx context.Context) (uint64, error) {
 	g := f.n.gossip.Load()
 	bumped := g.Map().Epoch() + 1
-	err := g.Update(func(self *state.Member) { self.Epoch = max(self.Epoch, bumped) })
-	if err == nil {
-		err = f.n.apply()
-	}
-	if err != nil {
+	if err := f.n.nextEpoch(bumped - 1); err != nil {
 		return 0, err
 	}
 	saved, err := f.spread(ctx)
@@ -93,6 +89,14 @@ func (f epoch) Bump(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	return bumped, nil
+}
+
+// nextEpoch publishes an epoch above the given one, and routes by it.
+func (n *Node) nextEpoch(above uint64) error {
+	if err := n.gossip.Load().Update(func(self *state.Member) { self.Epoch = max(self.Epoch, above+1) }); err != nil {
+		return err
+	}
+	return n.apply()
 }
 
 // spread exchanges maps with every member and lists them all.

@@ -13,6 +13,7 @@ import (
 	"starling/gossip/rpc/rpctest"
 	"starling/gossip/state"
 	"starling/store"
+	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/replica"
@@ -37,6 +38,7 @@ func TestMethods(t *testing.T) {
 		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk}, {Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
+		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 	}
 	got := rpc.Endpoints()
 	if len(got) != len(want) {
@@ -97,6 +99,8 @@ func TestErrorsTravel(t *testing.T) {
 		"too few owners":    {coordinator.ErrTooFewOwners, 21, true, false},
 		"gone":              {replica.ErrGone, 22, false, false},
 		"unfit":             {resolve.ErrUnfit, 23, false, false},
+		"contended":         {coordinator.ErrContended, 50, true, false},
+		"forgotten":         {register.ErrForgotten, 51, false, false},
 		"future":            {resolve.ErrFuture, 24, false, false},
 		"range":             {resolve.ErrRange, 25, false, false},
 		"busy":              {resolve.ErrBusy, 26, true, false},

@@ -121,7 +121,7 @@ func (m *Message) cuts(t *testing.T, b []byte) {
 }
 
 // full finds fields that are not set: one that is new in a message, and forgotten
-// where that is described.
+// where that is described. The tag rpc:"-" marks a field that never travels.
 func full(t *testing.T, path string, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -135,7 +135,7 @@ func full(t *testing.T, path string, v reflect.Value) {
 		}
 		for i := range v.NumField() {
 			f := v.Type().Field(i)
-			if !f.IsExported() {
+			if !f.IsExported() || f.Tag.Get("rpc") == "-" {
 				continue
 			}
 			if v.Field(i).IsZero() {

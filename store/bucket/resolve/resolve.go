@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/store/bucket"
+	"starling/store/bucket/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -53,6 +54,8 @@ func Read(m bucket.Mode, o object.Object, nowMS int64) View {
 		return readCount(o, nowMS)
 	case m == bucket.Redis:
 		return readCell(o, nowMS)
+	case m == bucket.Linearizable:
+		return View{Live: living(register.Shown(o).Siblings, nowMS)}
 	case folds(m):
 		return readFold(m, o, nowMS)
 	}
@@ -85,6 +88,8 @@ func Put(m bucket.Mode, o object.Object, c version.Vector, s object.Sibling, now
 		return putNewest(o, c, s, nowMS)
 	case m == bucket.Redis:
 		return putCell(o, c, s, nowMS)
+	case m == bucket.Linearizable:
+		return c, s, fmt.Errorf("%w: a register changes only by agreement", ErrUnfit)
 	case s.Tombstone:
 		return c, s, nil
 	case m == bucket.Counter:

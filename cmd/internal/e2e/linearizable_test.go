@@ -1,0 +1,135 @@
+package e2e
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"starling/client"
+)
+
+const linearizable = `{"conflicts":"linearizable"}`
+
+func (a answer) etag() string { return a.Header.Get("ETag") }
+
+func (a answer) fence() uint64 {
+	n, _ := strconv.ParseUint(a.Header.Get("Starling-Fence"), 10, 64)
+	return n
+}
+
+// dial is a client of some nodes, and of no others.
+func (c *cluster) dial(nodes ...int) *client.Client {
+	o := client.Options{HTTPClient: c.http, DisableRing: true}
+	for _, i := range nodes {
+		o.Endpoints = append(o.Endpoints, c.url(i, ""))
+	}
+	cl, err := client.New(o)
+	noError(c.t, err)
+	c.t.Cleanup(cl.Close)
+	return cl
+}
+
+func wantIn(t *testing.T, a answer, text string) {
+	t.Helper()
+	if !strings.Contains(string(a.body), text) {
+		t.Errorf("%s lacks %s", a.body, text)
+	}
+}
+
+func TestLinearizableBuckets(t *testing.T) {
+	simulate(t, 4, []string{"STARLING_PARTITIONS=8"}, func(t *testing.T, c *cluster) {
+		onlyAnEmptyBucketBecomesLinearizable(t, c)
+		conditionsOverHTTP(t, c)
+		registersInBatchesAndListings(t, c)
+		updateIsACompareAndSwap(t, c)
+	})
+}
+
+func onlyAnEmptyBucketBecomesLinearizable(t *testing.T, c *cluster) {
+	const key = "/v1/buckets/b/keys/early"
+	wantIn(t, c.do(400, "PUT", 1, key, "v", "If-None-Match", "*"), "conflicts=linearizable")
+	c.do(204, "PUT", 1, key, "v")
+	wantIn(t, c.do(409, "PUT", 2, "/v1/buckets/b", linearizable), "has keys")
+	c.do(204, "DELETE", 1, key, "")
+	c.do(400, "PUT", 2, "/v1/buckets/b", `{"conflicts":"linearizable","w":1}`)
+	c.do(200, "PUT", 2, "/v1/buckets/b", linearizable)
+	c.do(204, "PUT", 1, key, "v", "If-None-Match", "*")
+	c.do(200, "PUT", 3, "/v1/buckets/b", `{"conflicts":"linearizable","max_value_bytes":1000}`)
+	c.do(409, "PUT", 3, "/v1/buckets/b", `{"conflicts":"lww"}`)
+	c.do(200, "GET", 4, key, "")
+}
+
+func conditionsOverHTTP(t *testing.T, c *cluster) {
+	const key = "/v1/buckets/b/keys/name"
+	c.do(412, "PUT", 1, key, "ada", "If-Match", "*")
+	created := c.do(204, "PUT", 1, key, "ada", "If-None-Match", "*", "Idempotency-Key", "once")
+	tag := created.etag()
+	for i := 1; i <= c.n; i++ {
+		for _, a := range []answer{c.do(412, "PUT", i, key, "bob", "If-None-Match", "*"), c.do(200, "GET", i, key, "", "If-Match", tag)} {
+			if a.etag() != tag || a.fence() != created.fence() || a.fence() == 0 {
+				t.Errorf("n%d shows %v, want the tag and fence of %v", i, a.Header, created.Header)
+			}
+		}
+	}
+	c.do(304, "GET", 2, key, "", "If-None-Match", tag)
+	c.do(400, "PUT", 2, key, "bob", "If-Match", strings.Trim(tag, `"`))
+	c.do(400, "PUT", 2, key, "bob", "If-Match", "")
+	c.do(400, "PUT", 2, key, "bob", "If-Match", tag, "X-Starling-Context", created.context())
+	c.do(412, "PUT", 2, key, "bob", "If-Match", "W/"+tag)
+	changed := c.do(204, "PUT", 2, key, "bob", "If-Match", `"other", `+tag)
+	c.do(412, "GET", 3, key, "", "If-Match", tag)
+	c.do(412, "PUT", 3, key, "eve", "X-Starling-Context", created.context())
+	c.do(412, "DELETE", 3, key, "", "If-Match", tag)
+	c.do(204, "DELETE", 3, key, "", "If-Match", changed.etag())
+	if retry := c.do(204, "PUT", 4, key, "ada", "If-None-Match", "*", "Idempotency-Key", "once"); retry.etag() != tag {
+		t.Errorf("the retry gets %s, and the first try got %s", retry.etag(), tag)
+	}
+	c.do(412, "PUT", 4, key, "ada", "If-Match", "*", "Idempotency-Key", "once") // another write
+	c.do(404, "GET", 1, key, "")
+}
+
+func registersInBatchesAndListings(t *testing.T, c *cluster) {
+	cl := c.dial(1)
+	results, err := cl.Batch(t.Context(), "b", []client.Op{
+		{Kind: client.OpPut, Key: "early", Data: []byte("w"), Context: client.NoContext},
+		{Kind: client.OpPut, Key: "fresh", Data: []byte("w"), Context: client.NoContext},
+		{Kind: client.OpGet, Key: "early"},
+	}, nil)
+	if err != nil || !errors.Is(results[0].Err, client.ErrConditionFailed) || results[1].Err != nil || string(results[2].Value.Data) != "v" {
+		t.Fatalf("%+v, %v", results, err)
+	}
+	wantIn(t, c.do(200, "GET", 2, "/v1/buckets/b/keys", ""), `[{"key":"early"},{"key":"fresh"}]`)
+	var listed string
+	for key, err := range cl.Keys(t.Context(), "b", &client.KeysOptions{Values: true}) {
+		noError(t, err)
+		listed += string(key.Value.Data)
+		c.do(204, "DELETE", 3, "/v1/buckets/b/keys/"+key.Name, "", "X-Starling-Context", key.Value.Context)
+	}
+	if listed != "vw" {
+		t.Errorf("the values are listed as %q", listed)
+	}
+}
+
+func updateIsACompareAndSwap(t *testing.T, c *cluster) {
+	const clients = 20
+	var all sync.WaitGroup
+	for i := range clients {
+		cl := c.dial(1 + i%c.n)
+		all.Go(func() {
+			_, err := cl.Update(t.Context(), "b", "tally", func(v *client.Value) ([]byte, error) {
+				return fmt.Appendf(nil, "%s|", cmp.Or(v, new(client.Value)).Data), nil
+			})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	if n := len(c.do(200, "GET", 1, "/v1/buckets/b/keys/tally", "").body); n != clients {
+		t.Errorf("%d updates count as %d", clients, n)
+	}
+}

@@ -1,0 +1,324 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"starling/coordinator/quorum"
+	"starling/coordinator/trace"
+	"starling/gossip/rpc"
+	"starling/ring"
+	"starling/store/bucket/register"
+	"starling/store/object"
+	"starling/store/replica"
+)
+
+// proposer is one change of a register, at the owner that proposes it.
+type proposer struct {
+	register.Proposer
+	c   *Coordinator
+	ref object.Ref
+	// highest is the highest promise heard of. Ballots below confirmFrom are not worth confirming.
+	highest, confirmFrom register.Ballot
+
+	// Of the present attempt:
+	epoch  uint64
+	pl     ring.Placement
+	own    object.Object
+	voters []ring.NodeID
+}
+
+// Bounds of the pause after an attempt that was outvoted.
+const (
+	leastBackoff = time.Millisecond
+	mostBackoff  = 250 * time.Millisecond
+)
+
+// propose has a change decided.
+func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change register.Change) (Decision, error) {
+	if _, ok := ctx.Deadline(); !ok {
+		return Decision{}, fmt.Errorf("%w: a request for a register needs a deadline", rpc.ErrInvalid)
+	}
+	p := &proposer{c: c, ref: ref, Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes}}
+	if own := int(c.properties(ref.Bucket).MaxValueBytes); own > 0 {
+		p.MaxBytes = min(own, cmp.Or(p.MaxBytes, own))
+	}
+	chosen, err := p.run(ctx)
+	if err == nil {
+		return Decision{Outcome: chosen.Outcome, Proposer: c.self, Voters: p.voters}, chosen.Err
+	}
+	if p.MaybeApplied() && errors.Is(err, replica.ErrStaleRing) {
+		// That error invites its receiver to send the request again.
+		err = fmt.Errorf("%w: the ring changed meanwhile", rpc.ErrUnknown)
+	}
+	return Decision{}, withMaybeApplied(err, p.MaybeApplied(), c.self)
+}
+
+// run makes attempts until a proposal is chosen.
+func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
+	if p.Reads() { // most need not wait for their turn
+		if chosen, err := p.attempt(ctx, false); !p.mayWinLater(err) {
+			return chosen, err
+		}
+	}
+	if !p.c.turns.take(ctx, p.ref) {
+		return register.Proposal{}, ErrContended
+	}
+	defer p.c.turns.pass(p.ref)
+	for lost := 1; ; lost++ {
+		began := time.Now()
+		chosen, err := p.attempt(ctx, true)
+		if !p.mayWinLater(err) {
+			return chosen, err
+		}
+		if p.MaybeApplied() {
+			lost = min(lost, 2) // it must learn its fate while the register remembers
+		}
+		// A rival needs about as long for an attempt as this node does.
+		longest := min(max(time.Since(began), leastBackoff)<<min(lost, 8), mostBackoff)
+		select {
+		case <-time.After(rand.N(longest)):
+		case <-ctx.Done():
+			return chosen, err
+		}
+	}
+}
+
+func (p *proposer) mayWinLater(err error) bool {
+	return errors.Is(err, ErrContended) || errors.Is(err, replica.ErrStaleRing) && p.pl.Keeps(p.c.self)
+}
+
+// attempt takes the shortest way that this node's copy suggests. It writes only if it has the turn.
+func (p *proposer) attempt(ctx context.Context, hasTurn bool) (next register.Proposal, err error) {
+	if err := p.look(); err != nil {
+		return next, err
+	}
+	own := register.BallotsOf(p.own.Vector)
+	if p.highest = max(p.highest, own.Promised); own.Backs(p.highest) {
+		step, inTerm := own.Accepted.NextStep()
+		switch next, err = p.Propose(p.own, step, p.c.nowMS()); {
+		case err != nil:
+			return next, err
+		case !next.Differs && own.Accepted >= p.confirmFrom:
+			p.confirmFrom = own.Accepted + 1
+			return next, p.poll(ctx, roundConfirm, register.Confirm(own.Accepted), nil)
+		case hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Stamp}):
+			return next, p.accept(ctx, next)
+		}
+	}
+	if !hasTurn {
+		return next, ErrContended
+	}
+	ballot, ok := p.highest.NextTerm(p.epoch)
+	if !ok {
+		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRing(p.ref.Partition))
+	}
+	prepare := register.Prepare(ballot, p.own)
+	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
+		return next, err
+	}
+	if next, err = p.Propose(prepare.Base, ballot, p.c.nowMS()); err != nil {
+		return next, err
+	}
+	return next, p.accept(ctx, next)
+}
+
+// look places the key and reads this node's copy.
+func (p *proposer) look() (err error) {
+	v := p.c.replica.View()
+	p.epoch, p.pl = v.Epoch(), v.Placement(int(p.ref.Partition))
+	p.own, err = p.c.replica.Read(p.ref, p.pl.Stamp)
+	return err
+}
+
+func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
+	p.highest = max(p.highest, next.Ballot)
+	err := p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) })
+	if err == nil {
+		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Stamp})
+	}
+	return err
+}
+
+// votesNeeded is the ring's quorum for writes. All rounds need it, since all rely on each other.
+func votesNeeded(pl ring.Placement) int { return quorum.Majority(len(pl.Owners)) + pl.Extra() }
+
+// vote is one replica's answer.
+type vote struct {
+	from  ring.NodeID
+	reply register.Reply
+	err   error
+}
+
+// poll carries out a round, and returns nil if it is won. sent, unless nil, is called once a
+// replica has the request.
+func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) error {
+	fail := &QuorumError{Op: opOf(&p.Change), Required: votesNeeded(p.pl)}
+	replicas := p.pl.AppendWriters(nil)
+	if up := slices.DeleteFunc(slices.Clone(replicas), func(id ring.NodeID) bool { return !p.c.usable(id) }); len(up) >= fail.Required {
+		replicas = up
+	}
+	if !p.c.tasks.start(len(replicas)) {
+		return rpc.ErrNotReady
+	}
+	req := voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}
+	own, err := p.c.mergeVote(req)
+	if err != nil {
+		p.c.tasks.done(len(replicas))
+		return err
+	}
+	if sent != nil {
+		sent()
+	}
+	err = p.count(ctx, r, p.c.canvass(ctx, kind, replicas, &req, own), fail)
+	p.highest = max(p.highest, r.Highest)
+	p.c.metrics.round(kind, err)
+	return err
+}
+
+// canvass starts a task for each replica, and returns a channel with room for all their votes.
+// They go on after the round is over, until the deadline of ctx.
+func (c *Coordinator) canvass(ctx context.Context, kind roundKind, replicas []ring.NodeID, req *voteRequest, own object.Written) <-chan vote {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	votes := make(chan vote, len(replicas))
+	var ended atomic.Int32
+	for _, id := range replicas {
+		span := trace.From(ctx).Call(roundNames[kind], id)
+		c.tasks.spawn(func() {
+			defer c.tasks.done(1)
+			v := vote{from: id}
+			if id == c.self {
+				v.reply, v.err = req.answer(own)
+			} else {
+				v.err = c.placed(ctx, id, opReplicate, req.Ref, req.Stamp, func() (err error) {
+					v.reply, err = voteMethod.Call(ctx, c.opts.Peers, id, *req)
+					return err
+				})
+			}
+			endSpan(span, v.err)
+			votes <- v
+			if int(ended.Add(1)) == len(replicas) {
+				cancel()
+			}
+		})
+	}
+	return votes
+}
+
+// count waits for a quorum of votes. If there is none it completes fail, and returns that.
+func (p *proposer) count(ctx context.Context, r *register.Round, votes <-chan vote, fail *QuorumError) error {
+	p.voters = p.voters[:0]
+	var impatient <-chan time.Time
+	for fail.Received < fail.Required {
+		if cap(votes)-len(fail.Causes) < fail.Required {
+			return fail
+		}
+		select {
+		case v := <-votes:
+			switch {
+			case errors.Is(v.err, replica.ErrGone):
+				return v.err
+			case v.err == nil && r.Take(v.reply):
+				p.voters = append(p.voters, v.from)
+				fail.Received++
+			default:
+				fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
+				fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
+				if impatient == nil && p.mayWinLater(fail) { // which beats waiting for a replica that may hang
+					impatient = time.After(stragglersWait)
+				}
+			}
+		case <-impatient:
+			return fail
+		case <-ctx.Done():
+			fail.Timeout = true
+			return fail
+		}
+	}
+	return nil
+}
+
+// turns lets this node's requests for a register propose one after another, so that they do not
+// outvote each other, and hands the term that one has won to the next.
+type turns struct {
+	mu sync.Mutex
+	// waiting has an entry for each key whose turn is taken.
+	waiting map[object.Ref][]chan struct{}
+	terms   map[object.Ref]term
+}
+
+// term is a ballot under which a proposal of this node was chosen, and the stamp at that time.
+type term struct {
+	ballot register.Ballot
+	stamp  uint64
+}
+
+// maxTerms bounds the terms that a node remembers. Forgetting one costs a round.
+const maxTerms = 1 << 16
+
+func newTurns() *turns {
+	return &turns{waiting: map[object.Ref][]chan struct{}{}, terms: map[object.Ref]term{}}
+}
+
+// take waits for the turn, which must be passed on, and reports false if ctx ends first.
+func (t *turns) take(ctx context.Context, ref object.Ref) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if _, taken := t.waiting[ref]; !taken {
+		t.waiting[ref] = nil
+		return true
+	}
+	mine := make(chan struct{})
+	t.waiting[ref] = append(t.waiting[ref], mine)
+	t.mu.Unlock()
+	select {
+	case <-mine:
+	case <-ctx.Done():
+	}
+	t.mu.Lock()
+	i := slices.Index(t.waiting[ref], mine)
+	if i >= 0 {
+		t.waiting[ref] = slices.Delete(t.waiting[ref], i, i+1)
+	}
+	return i < 0
+}
+
+func (t *turns) pass(ref object.Ref) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if queue := t.waiting[ref]; len(queue) > 0 {
+		close(queue[0])
+		t.waiting[ref] = queue[1:]
+	} else {
+		delete(t.waiting, ref)
+	}
+}
+
+func (t *turns) keep(ref object.Ref, won term) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.terms) >= maxTerms {
+		for other := range t.terms {
+			delete(t.terms, other)
+			break
+		}
+	}
+	t.terms[ref] = won
+}
+
+// resume reports, once, whether this node may propose the step that follows last.
+func (t *turns) resume(ref object.Ref, last term) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	won := t.terms[ref]
+	delete(t.terms, ref)
+	return won == last
+}

@@ -1,0 +1,194 @@
+package coordinator
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+
+	"starling/coordinator/trace"
+	"starling/gossip/rpc"
+	"starling/ring"
+	"starling/store/bucket"
+	"starling/store/bucket/register"
+	"starling/store/object"
+	"starling/store/replica"
+	"starling/store/version"
+)
+
+// The keys of a linearizable bucket are registers. This file brings a request to an owner, and
+// is the replicas' side of a vote; propose.go is what that owner does.
+
+// ErrContended says that other requests for a register won every round until the deadline.
+var ErrContended = errors.New("coordinator: other requests for the key came first")
+
+// ConditionError says that a write was refused, because its condition did not hold.
+type ConditionError struct {
+	// Version and Fence are those of the value that is there; 0 if there is none.
+	Version, Fence register.Ballot
+}
+
+// Error implements error.
+func (e *ConditionError) Error() string { return "coordinator: the condition does not hold" }
+
+// Decision is the outcome of a change, and who agreed on it.
+type Decision struct {
+	register.Outcome
+	Proposer ring.NodeID
+	// Voters are the quorum of the last round.
+	Voters []ring.NodeID
+}
+
+// proposeRequest hands a change to an owner.
+type proposeRequest struct {
+	Ref    object.Ref
+	Stamp  uint64
+	Change register.Change
+	Trace  trace.Parent
+}
+
+// voteRequest asks one replica for its vote.
+type voteRequest struct {
+	Ref   object.Ref
+	Stamp uint64
+	register.Request
+}
+
+func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
+	d, err := c.Decide(ctx, req.Bucket, req.Key, register.Change{})
+	return GetResult{Object: d.Value, Fence: d.Fence, Required: len(d.Voters), Received: len(d.Voters)}, c.metrics.failure("get", err)
+}
+
+func (c *Coordinator) putRegister(ctx context.Context, req PutRequest) (PutResult, error) {
+	change := register.Change{Value: req.Sibling, Age: req.Age, If: req.If, Edit: req.Edit}
+	if req.Edit != nil {
+		_, _ = rand.Read(change.Value.Op[:]) // it never fails
+	}
+	d, err := c.Decide(ctx, req.Bucket, req.Key, change)
+	switch {
+	case err != nil:
+		return PutResult{}, err
+	case d.Refused:
+		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence}
+	}
+	res := PutResult{ModifiedMS: d.ModifiedMS, Acked: len(d.Voters), Required: len(d.Voters), Coordinator: d.Proposer, Edited: d.Edited}
+	if !req.Sibling.Tombstone && d.Version != 0 {
+		res.Dot, res.Context, res.Fence = d.Version.Dot(), version.Vector{d.Version.Dot()}, d.Fence
+	}
+	for _, id := range d.Voters {
+		res.Replicas = append(res.Replicas, Receipt{Node: id, Outcome: OutcomeAcked})
+	}
+	return res, nil
+}
+
+// Decide reads or changes a key of a linearizable bucket, named as it is stored. ctx must have a
+// deadline. The errors are those of [Coordinator.Put], [ErrContended] and [register.ErrForgotten].
+func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
+	if batchOf(ctx) != nil {
+		ctx = withoutBatch(ctx)
+	}
+	for try := 1; ; try++ {
+		before := c.replica.Changes()
+		ref, pl, err := c.place(bucket, key)
+		if err != nil {
+			return Decision{}, err
+		}
+		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, Stamp: pl.Stamp, Change: change})
+		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.again(ctx, err, try, before) {
+			return d, err
+		}
+	}
+}
+
+// decideAtOwner asks one owner after another to propose a change: this node if it is one, then
+// in an order that is the same everywhere, so that few compete. A write that may have been
+// proposed goes no further, because only its proposer can always tell what became of it.
+func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req proposeRequest) (Decision, error) {
+	fail := &QuorumError{Op: opOf(&req.Change), Required: votesNeeded(pl)}
+	self := ownerIndex(pl, c.self)
+	if self >= 0 {
+		d, err := c.propose(ctx, req.Ref, req.Change)
+		if !localFault(err) {
+			return d, err
+		}
+		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
+	}
+	order := slices.DeleteFunc(c.inRingOrder(pl.Owners), func(i int) bool { return i == self })
+	for n, i := range order {
+		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n)
+		if err == nil || !triesElsewhere(err) {
+			return d, err
+		}
+		fail.Causes = append(fail.Causes, ReplicaError{pl.Owners[i], err})
+		fail.Timeout = ctx.Err() != nil
+		fail.MaybeApplied = !req.Change.Reads() && errors.Is(err, rpc.ErrUnknown)
+		if fail.Timeout || fail.MaybeApplied || c.replica.Stamp(req.Ref.Partition) != pl.Stamp {
+			break
+		}
+	}
+	return Decision{}, fail
+}
+
+func opOf(change *register.Change) string {
+	if change.Reads() {
+		return "get"
+	}
+	return "put"
+}
+
+// proposeAt asks the first of so many owners that are left.
+func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req proposeRequest, left int) (d Decision, err error) {
+	if req.Change.Reads() {
+		var cancel context.CancelFunc
+		ctx, cancel = shareOfDeadline(ctx, left)
+		defer cancel()
+	}
+	span := trace.From(ctx).Call("forward", to)
+	req.Trace = span.Propagate()
+	err = c.placed(ctx, to, opForward, req.Ref, req.Stamp, func() (err error) {
+		d, err = proposeMethod.Call(ctx, c.opts.Peers, to, req)
+		return err
+	})
+	endSpan(span, err)
+	return d, err
+}
+
+func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (Decision, error) {
+	if c.draining.Load() {
+		return Decision{}, fmt.Errorf("%w: it is stopping", rpc.ErrNotReady)
+	}
+	if _, err := c.replica.Check(req.Ref, req.Stamp); err != nil {
+		return Decision{}, err
+	}
+	if err := c.awake(); err != nil && !req.Change.Reads() {
+		return Decision{}, err
+	}
+	span := c.opts.Tracer.Continue("coordinate", req.Trace)
+	d, err := c.propose(trace.With(ctx, span), req.Ref, req.Change)
+	endSpan(span, err)
+	return d, err
+}
+
+func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, error) {
+	c.asked.Add(1)
+	w, err := c.mergeVote(req)
+	if err != nil {
+		return register.Reply{}, err
+	}
+	return req.answer(w)
+}
+
+// mergeVote is the first half of a vote. A node takes part only once it knows the bucket's mode,
+// because that is what makes it tell the others when it loses rows.
+func (c *Coordinator) mergeVote(req voteRequest) (object.Written, error) {
+	if c.properties(req.Ref.Bucket).Mode != bucket.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
+		return object.Written{}, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
+	}
+	return c.replica.Merge(req.Ref, req.Stamp, req.Merge)
+}
+
+// answer is the second half, which waits for the disk.
+func (req *voteRequest) answer(w object.Written) (register.Reply, error) {
+	return req.Reply(w), durable(w)
+}

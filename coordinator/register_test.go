@@ -1,0 +1,178 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"starling/ring"
+	"starling/store/bucket"
+	"starling/store/bucket/cell"
+	"starling/store/bucket/register"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+var agreed = Consistency{}.In(bucket.Properties{Mode: bucket.Linearizable})
+
+// withRegisters runs a test on five nodes whose bucket "b" is linearizable.
+func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).withHints()
+		for _, n := range c.nodes {
+			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: bucket.Linearizable}}})
+		}
+		test(t, c, c.owners("k"))
+	})
+}
+
+func (c *cluster) wantRegister(at ring.NodeID, want ...string) {
+	c.t.Helper()
+	c.wantValues(at, GetRequest{Key: "k", Consistency: agreed}, want...)
+}
+
+func (c *cluster) rounds() (sum float64) {
+	synctest.Wait()
+	for _, n := range c.nodes {
+		for _, r := range n.metrics.rounds {
+			sum += testutil.ToFloat64(r.won) + testutil.ToFloat64(r.outvoted) + testutil.ToFloat64(r.failed)
+		}
+	}
+	return sum
+}
+
+func TestRoundsOfARegister(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		write := func(at ring.NodeID) func() { return func() { c.mustPut(at, putReq("k", "v", agreed)) } }
+		for _, step := range []struct {
+			what   string
+			do     func()
+			rounds float64
+		}{
+			{"a read of nothing", func() { c.wantRegister(owners[1]) }, 1},
+			{"the first write", write(owners[0]), 2},
+			{"the next", write(owners[0]), 1},
+			{"a read elsewhere", func() { c.wantRegister(owners[1], "v") }, 1},
+			{"a forwarded write", write(c.others("k")[0]), 1},
+			{"another owner's", write(owners[2]), 2},
+			{"the first owner's again", write(owners[0]), 2},
+		} {
+			before := c.rounds()
+			if step.do(); c.rounds()-before != step.rounds {
+				t.Errorf("%s took %v rounds, want %v", step.what, c.rounds()-before, step.rounds)
+			}
+		}
+	})
+}
+
+func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.credulous.Store(true)
+		c.mustPut(owners[0], putReq("k", "old", agreed))
+		synctest.Wait()
+		c.setFault(owners[0], refused)
+		c.mustPut(owners[1], putReq("k", "new", agreed))
+		synctest.Wait()
+		c.setFault(owners[0], healthy)
+		c.setFault(owners[1], hung)
+		c.wantRegister(owners[0], "new")
+
+		c.setFault(owners[2], refused)
+		if res, err := c.get(owners[0], GetRequest{Key: "k", Consistency: agreed}); err == nil {
+			t.Errorf("one owner reads %+v", res)
+		}
+		_, err := c.put(owners[0], putReq("k", "proposed", agreed))
+		wantQuorumError(t, err, 2, 1, true)
+		_, err = c.put(owners[0], putReq("k", "not even prepared", agreed))
+		wantQuorumError(t, err, 2, 1, false)
+		if n := c.held(owners[1]) + c.held(owners[2]); n > 0 {
+			t.Errorf("%d hints", n)
+		}
+	})
+}
+
+func TestAPendingNodeIsNoSubstituteForAnOwner(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		settled := []ring.NodeID{owners[0], owners[1], c.others("k")[0]}
+		c.latest = ring.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
+		c.nodes[owners[0]].replica.SetView(c.latest)
+		c.setFault(settled[1], refused)
+		c.mustPut(owners[0], putReq("k", "three of four", agreed))
+		c.setFault(settled[2], refused)
+		if _, err := c.put(owners[0], putReq("k", "two of four", agreed)); err == nil {
+			t.Error("an owner and a pending node are a quorum")
+		}
+	})
+}
+
+func TestContentionEnds(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		var all sync.WaitGroup
+		for i := range register.Remembered {
+			all.Go(func() {
+				req := PutRequest{Bucket: "b", Key: "k", Consistency: agreed, Edit: &cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: 1}}
+				if _, err := c.put(c.ids[i%len(c.ids)], req); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		c.wantRegister(owners[0], fmt.Sprint(register.Remembered))
+	})
+}
+
+func TestAForwardedWriteWhoseAnswerIsLost(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.credulous.Store(true)
+		c.setFault(owners[0], lostReply)
+		first, second := putReq("k", "first", agreed), putReq("k", "second", agreed)
+		first.If, second.If = register.Unchanged(0), register.Unchanged(0)
+		_, err := c.put(c.others("k")[0], first)
+		wantQuorumError(t, err, 2, 0, true)
+		_, err = c.put(owners[1], second)
+		refusal, ok := errors.AsType[*ConditionError](err)
+		if res := c.mustPut(owners[2], first); !ok || res.Dot != refusal.Version.Dot() {
+			t.Errorf("the retry gets %v, and another write %v", res.Dot, err)
+		}
+	})
+}
+
+func TestARegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		n, r := c.nodes[owners[0]], c.latest.Ring()
+		n.opts.NextEpoch = func(above uint64) error {
+			c.latest = ring.NewViewIn(r, above+1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+			n.replica.SetView(c.latest)
+			return nil
+		}
+		if _, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: 1<<32 - 256}}}); err != nil {
+			t.Fatal(err)
+		}
+		if fence := c.mustPut(owners[0], putReq("k", "v", agreed)).Fence; fence.String() != "1.1.0" {
+			t.Errorf("the version is %v", fence)
+		}
+	})
+}
+
+func TestATurnSkipsWhoGaveUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns, ref := newTurns(), refOf("k")
+		brief, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if !turns.take(brief, ref) || turns.take(brief, ref) {
+			t.Fatal("the first must get the turn, and the second must not")
+		}
+		time.AfterFunc(time.Second, func() { turns.pass(ref) })
+		turns.take(t.Context(), ref)
+		if turns.pass(ref); len(turns.waiting) > 0 {
+			t.Errorf("left over: %v", turns.waiting)
+		}
+	})
+}

@@ -1,0 +1,286 @@
+package register
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/store/bucket/cell"
+	"starling/store/object"
+)
+
+func put(op int, value string, c Condition) Change {
+	change := Change{Value: object.Sibling{Value: []byte(value)}, If: c}
+	binary.BigEndian.PutUint64(change.Value.Op[:], uint64(op))
+	return change
+}
+
+func del(op int, c Condition) Change {
+	change := put(op, "", c)
+	change.Value.Tombstone = true
+	return change
+}
+
+func again(c Change, age time.Duration) Change {
+	c.Value.Run, c.Age = object.RunAgain, age
+	return c
+}
+
+func expiring(c Change, ms int64) Change {
+	c.Value.ExpiresMS = ms
+	return c
+}
+
+func text(value object.Object) string {
+	if value.Absent() {
+		return ""
+	}
+	return string(value.Siblings[0].Value)
+}
+
+// key is a register all of whose proposals are chosen, under the ballots 1, 2, 3 and so on.
+type key struct {
+	t     *testing.T
+	o     object.Object
+	nowMS int64
+}
+
+func (k *key) propose(p *Proposer) Proposal {
+	k.t.Helper()
+	next, err := p.Propose(k.o, BallotsOf(k.o.Vector).Accepted+1, k.nowMS)
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	if next.Differs {
+		p.Sent(next)
+		k.o = Accept(next).Request.Merge
+	}
+	return next
+}
+
+// want checks the answer to a change: "version/fence", perhaps with "refused" or the value read.
+func (k *key) want(c Change, want string) {
+	k.t.Helper()
+	next := k.propose(&Proposer{Change: c, BeganMS: k.nowMS})
+	got := fmt.Sprintf("%d/%d %s", next.Outcome.Version, next.Outcome.Fence, text(next.Outcome.Value))
+	if next.Outcome.Refused {
+		got += "refused"
+	}
+	if errors.Is(next.Err, ErrForgotten) {
+		got = "forgotten"
+	}
+	if got = strings.TrimSpace(got); got != want {
+		k.t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+var (
+	read           Change
+	always, absent = Condition{}, Unchanged(0)
+)
+
+func TestConditions(t *testing.T) {
+	k := key{t: t}
+	k.want(put(1, "a", Condition{Match: Match{Any: true}}), "0/0 refused")
+	k.want(put(2, "a", Condition{Match: Match{Versions: []Ballot{0}}}), "0/0 refused")
+	k.want(del(3, always), "0/0")
+	k.want(put(4, "a", absent), "1/1")
+	k.want(put(5, "b", absent), "1/1 refused")
+	k.want(put(6, "b", Condition{NoneMatch: Match{Versions: []Ballot{7, 1}}}), "1/1 refused")
+	k.want(put(7, "b", Unchanged(1)), "2/2")
+	k.want(del(8, Unchanged(1)), "2/2 refused")
+	k.want(read, "2/2 b")
+	k.want(del(9, Unchanged(2)), "3/3")
+	k.want(put(10, "c", Unchanged(3)), "0/0 refused")
+}
+
+func TestALease(t *testing.T) {
+	k := key{t: t}
+	k.want(expiring(put(1, "ada", absent), 10), "1/1")
+	k.want(expiring(put(2, "ada", Unchanged(1)), 20), "2/1")
+	k.nowMS = 19
+	k.want(put(3, "bob", absent), "2/1 refused")
+	k.nowMS = 20
+	k.want(read, "0/0")
+	k.nowMS = 5 // a slower clock
+	k.want(put(4, "ada", Unchanged(2)), "0/0 refused")
+	k.want(put(5, "ada", absent), "4/4")
+}
+
+func TestARetryLearnsTheOutcome(t *testing.T) {
+	k := key{t: t}
+	won, late := put(1, "a", absent), put(2, "b", absent)
+	k.want(won, "1/1")
+	k.want(again(late, 0), "1/1 refused")
+	k.want(del(3, always), "3/3")
+	k.want(again(won, 0), "1/1")
+	k.want(late, "0/0 refused")
+
+	k.want(again(del(4, always), 0), "4/4")
+	k.want(put(5, "c", always), "5/5")
+	k.want(del(4, always), "4/4")
+	k.want(read, "5/5 c")
+}
+
+func TestWhatIsForgottenIsNotRepeated(t *testing.T) {
+	k := key{t: t}
+	first := &Proposer{Change: put(1, "a", always)}
+	for i := range Remembered {
+		if next := k.propose(first); next.Err != nil || next.Outcome.Version != 1 {
+			t.Fatalf("after %d other writes: %+v", i, next)
+		}
+		k.propose(&Proposer{Change: put(100+i, "x", always)})
+	}
+	if next := k.propose(first); !errors.Is(next.Err, ErrForgotten) || next.Differs {
+		t.Errorf("its proposer gets %+v", next)
+	}
+	k.nowMS = 5000
+	k.want(again(first.Change, 5*time.Second), "forgotten")
+	k.want(again(put(2, "b", Unchanged(1)), 5*time.Second), "forgotten")
+	k.want(again(put(3, "b", Unchanged(65)), 5*time.Second), "66/66")
+	k.want(again(put(4, "c", always), time.Second), "67/67")
+}
+
+func TestAnEditThatIsProposedAgainCountsOnce(t *testing.T) {
+	k := key{t: t}
+	increment := func(op int) *Proposer {
+		c := put(op, "", always)
+		c.Edit = &cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: 5}
+		return &Proposer{Change: c}
+	}
+	first := increment(1)
+	k.propose(first)
+	k.propose(increment(2))
+	if n := k.propose(first).Outcome.Edited.N; n != 5 {
+		t.Errorf("it answers %d, want 5", n)
+	}
+	k.want(read, "2/2 10")
+}
+
+func TestBallots(t *testing.T) {
+	for _, c := range []struct {
+		after Ballot
+		epoch uint64
+		want  string
+	}{{0, 0, "0.1.0"}, {3<<32 | 2<<8 | 9, 3, "3.3.0"}, {3<<32 | 2<<8, 5, "5.1.0"}, {4<<32 - 256, 3, ""}, {0, 1 << 32, ""}} {
+		if got, ok := c.after.NextTerm(c.epoch); ok != (c.want != "") || ok && got.String() != c.want {
+			t.Errorf("after %v in epoch %d: %v, %v, want %q", c.after, c.epoch, got, ok, c.want)
+		}
+	}
+	if next, ok := Ballot(511).NextStep(); ok {
+		t.Errorf("a step leads into the term of %v", next)
+	}
+}
+
+// network is three acceptors, and messages that arrive late, twice or never.
+type network struct {
+	rng       *rand.Rand
+	acceptors [3]object.Object
+	underWay  []func()
+}
+
+func (n *network) round(r *Round, won func()) {
+	voters := map[int]bool{}
+	for i := range n.acceptors {
+		n.underWay = append(n.underWay, func() {
+			before := n.acceptors[i]
+			n.acceptors[i] = object.Merge(before, r.Request.Merge)
+			reply := r.Request.Reply(object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])})
+			if len(voters) < 2 && r.Take(reply) {
+				if voters[i] = true; len(voters) == 2 {
+					won()
+				}
+			}
+		})
+	}
+}
+
+func (n *network) deliver() {
+	i := n.rng.IntN(len(n.underWay))
+	message := n.underWay[i]
+	if n.rng.IntN(10) > 0 {
+		n.underWay = append(n.underWay[:i], n.underWay[i+1:]...)
+	}
+	if n.rng.IntN(10) > 0 {
+		message()
+	}
+}
+
+// Each proposal appends to its base, so the chosen ones must be prefixes of each other.
+func TestChosenProposalsFormALine(t *testing.T) {
+	answers := 0
+	for seed := range uint64(300) {
+		n := &network{rng: rand.New(rand.NewPCG(seed, 0))}
+		latest, ops := "", 0
+		answer := func(got, atStart string) {
+			if !strings.HasPrefix(got, atStart) || !strings.HasPrefix(got, latest) && !strings.HasPrefix(latest, got) {
+				t.Fatalf("seed %d: %q is chosen beside %q, and after %q", seed, got, latest, atStart)
+			}
+			latest, answers = max(latest, got), answers+1
+		}
+		var accept func(base object.Object, b Ballot, atStart string)
+		accept = func(base object.Object, b Ballot, atStart string) {
+			ops++
+			value := fmt.Sprint(text(Shown(base)), ops, ",")
+			next, _ := (&Proposer{Change: put(ops, value, always)}).Propose(base, b, 0)
+			r := Accept(next)
+			n.round(r, func() {
+				if answer(value, atStart); n.rng.IntN(2) == 0 {
+					accept(r.Request.Merge, b+1, latest)
+				}
+			})
+		}
+		for range 300 {
+			own, atStart := n.acceptors[n.rng.IntN(3)], latest
+			switch dice := n.rng.IntN(16); {
+			case dice == 0 || len(n.underWay) == 0:
+				b, _ := BallotsOf(own.Vector).Promised.NextTerm(0)
+				r := Prepare(b, own)
+				n.round(r, func() { accept(r.Base, b, atStart) })
+			case dice == 1:
+				n.round(Confirm(BallotsOf(own.Vector).Accepted), func() { answer(text(Shown(own)), atStart) })
+			case dice == 2: // an exchange
+				to := &n.acceptors[n.rng.IntN(3)]
+				*to = object.Merge(*to, own)
+			default:
+				n.deliver()
+			}
+		}
+	}
+	if answers < 3000 {
+		t.Errorf("only %d rounds were won", answers)
+	}
+}
+
+const frozen = "010201" + "0000000000000001" + "8004d00f00" + "0000000000000002" + "020102" + "0000000000000003" + "76"
+
+func TestFormat(t *testing.T) {
+	s := state{value: object.Sibling{Value: []byte("v")}, writes: []write{{1, 256, 256, 1000}, {2, 257, 256, 999}}, refusals: []uint64{3}}
+	o, err := object.Decode(s.object(257).Append(nil))
+	if err != nil || !o.IsRegister() || hex.EncodeToString(o.Siblings[0].Value) != frozen {
+		t.Errorf("%+v, %v", o, err)
+	}
+}
+
+func FuzzState(f *testing.F) {
+	b, _ := hex.DecodeString(frozen)
+	for n := range b {
+		f.Add(b[:n+1])
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		o := new(state).object(1)
+		o.Siblings[0].Value = b
+		if s, err := stateOf(o); err == nil {
+			s.shown()
+			if back, err := stateOf(s.object(1)); err != nil || !reflect.DeepEqual(back, s) {
+				t.Errorf("%+v comes back as %+v, %v", s, back, err)
+			}
+		}
+	})
+}

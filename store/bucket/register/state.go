@@ -1,0 +1,153 @@
+package register
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// ErrMalformed says that an object is not a register that this release can read.
+var ErrMalformed = errors.New("register: malformed state")
+
+// Remembered is how many writes a register remembers, and how many refusals.
+const Remembered = 64
+
+// state is what a proposal proposes.
+type state struct {
+	value object.Sibling // a tombstone if there is none
+	// Both lists begin with the oldest. The last write is that of the value.
+	writes   []write
+	refusals []uint64
+}
+
+// write is a change that took effect.
+type write struct {
+	op             uint64
+	version, fence Ballot
+	ms             int64
+}
+
+// tag is as much of an operation's ID as a register keeps.
+func tag(op object.OpID) uint64 {
+	return binary.BigEndian.Uint64(op[:]) ^ binary.BigEndian.Uint64(op[8:])
+}
+
+// remember appends to a list, and drops its oldest entry if it is full.
+func remember[T any](list []T, x T) []T { return append(list[max(0, len(list)+1-Remembered):], x) }
+
+// current is the write that made the value; zero if there is no value.
+func (s *state) current() write {
+	if s.value.Tombstone {
+		return write{}
+	}
+	return s.writes[len(s.writes)-1]
+}
+
+// shown is the value as an object without ballots or memory, named by its version.
+func (s *state) shown() object.Object {
+	if s.value.Tombstone {
+		return object.Object{}
+	}
+	value := s.value
+	value.Dot = s.current().version.Dot()
+	return object.Object{Vector: version.Vector{value.Dot}, Siblings: []object.Sibling{value}}
+}
+
+// Dot names a version in contexts and documents.
+func (b Ballot) Dot() version.Dot { return version.Dot{Actor: object.Accepted, Seq: uint64(b)} }
+
+// Shown is the value in a stored register, as in [Outcome.Value]. It may have expired, and
+// nothing says that it was chosen. An object that came without its values is returned as it is.
+func Shown(o object.Object) object.Object {
+	s, err := stateOf(o)
+	if err != nil {
+		return o
+	}
+	return s.shown()
+}
+
+const format = 1
+
+// object is the proposal of s under a ballot. The bytes of its sibling are:
+//
+//	format (1 byte), number of writes (1), number of refusals (1)
+//	each write:   operation (8), then as varints: version and time, both less those of
+//	              the write before, and version less fence
+//	each refusal: operation (8)
+//	the value
+func (s *state) object(b Ballot) object.Object {
+	buf := make([]byte, 0, 16+16*len(s.writes)+8*len(s.refusals)+len(s.value.Value))
+	buf = append(buf, format, byte(len(s.writes)), byte(len(s.refusals)))
+	var last write
+	for _, w := range s.writes {
+		buf = binary.BigEndian.AppendUint64(buf, w.op)
+		buf = binary.AppendVarint(buf, int64(w.version-last.version))
+		buf = binary.AppendVarint(buf, w.ms-last.ms)
+		buf = binary.AppendVarint(buf, int64(w.version-w.fence))
+		last = w
+	}
+	for _, op := range s.refusals {
+		buf = binary.BigEndian.AppendUint64(buf, op)
+	}
+	sibling := s.value
+	sibling.Dot, sibling.Value = b.Dot(), append(buf, s.value.Value...)
+	return object.Object{Vector: version.Vector{b.Dot(), {Actor: object.Promised, Seq: uint64(b)}}, Siblings: []object.Sibling{sibling}}
+}
+
+// stateOf is the inverse of [state.object]. The value shares its memory with o.
+func stateOf(o object.Object) (state, error) {
+	accepted := BallotsOf(o.Vector).Accepted
+	if accepted == 0 && len(o.Siblings) == 0 {
+		return state{value: object.Sibling{Tombstone: true}}, nil
+	}
+	if len(o.Siblings) != 1 || o.Siblings[0].Dot != accepted.Dot() {
+		return state{}, fmt.Errorf("%w: the key was written in another mode", ErrMalformed)
+	}
+	s := state{value: o.Siblings[0]}
+	b := s.value.Value
+	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > Remembered || b[1] == 0 && !s.value.Tombstone {
+		return state{}, ErrMalformed
+	}
+	s.writes, s.refusals = make([]write, b[1], b[1]+1), make([]uint64, b[2])
+	d := decoder{rest: b[3:]}
+	var w write
+	for i := range s.writes {
+		w.op = d.fixed()
+		w.version += Ballot(d.varint())
+		w.ms += d.varint()
+		w.fence = w.version - Ballot(d.varint())
+		s.writes[i] = w
+	}
+	for i := range s.refusals {
+		s.refusals[i] = d.fixed()
+	}
+	s.value.Value = d.rest
+	return s, d.err
+}
+
+type decoder struct {
+	rest []byte
+	err  error
+}
+
+func (d *decoder) fixed() (x uint64) {
+	if len(d.rest) < 8 {
+		d.err = ErrMalformed
+		return 0
+	}
+	x, d.rest = binary.BigEndian.Uint64(d.rest), d.rest[8:]
+	return x
+}
+
+func (d *decoder) varint() int64 {
+	x, n := binary.Varint(d.rest)
+	if n <= 0 {
+		d.err = ErrMalformed
+		return 0
+	}
+	d.rest = d.rest[n:]
+	return x
+}
