@@ -156,6 +156,20 @@ func (c *Client) Replace(ctx context.Context, node, by string, force bool) (*Cha
 	}{node, by, force})
 }
 
+// AcceptedLoss is the answer to [Client.AcceptLoss].
+type AcceptedLoss struct {
+	// Partitions is how many were in doubt.
+	Partitions int `json:"partitions"`
+	// Pending names the members that have not confirmed it. They learn of it later.
+	Pending []string `json:"pending,omitempty"`
+}
+
+// AcceptLoss makes the keys of linearizable buckets available again where two owners were lost at
+// once. They go on from what is left, which may be older.
+func (c *Client) AcceptLoss(ctx context.Context) (*AcceptedLoss, error) {
+	return ask[AcceptedLoss](ctx, c, &call{op: "accept-loss", method: http.MethodPost, path: "/v1/cluster/accept-loss", write: true, timeout: changeTimeout})
+}
+
 func (c *Client) change(ctx context.Context, op, node string, body any) (*Change, error) {
 	if node == "" {
 		return nil, fmt.Errorf("%w: %s: the member must be named", ErrInvalid, op)

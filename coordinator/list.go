@@ -197,6 +197,9 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // must have a deadline. Where it passes, or owners fail, after part of the page
 // was gathered, that part is the page.
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
+	if v := l.c.replica.View(); req.Consistency.linearizable && v != nil && len(v.Doubts()) > 0 {
+		return ListPage{}, ErrInDoubt
+	}
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
 		return ListPage{}, fmt.Errorf("%w: a listing needs a deadline, a bucket and a limit of 1 to %d", rpc.ErrInvalid, MaxListLimit)
 	}

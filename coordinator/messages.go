@@ -66,7 +66,7 @@ func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Han
 func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
-		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: resolve.ErrBusy, 50: ErrContended,
+		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: resolve.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
 	})
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
 		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: resolve.ErrUnfit, 24: resolve.ErrFuture, 25: resolve.ErrRange,

@@ -134,6 +134,9 @@ func (p *proposer) attempt(ctx context.Context, hasTurn bool) (next register.Pro
 func (p *proposer) look() (err error) {
 	v := p.c.replica.View()
 	p.epoch, p.pl = v.Epoch(), v.Placement(int(p.ref.Partition))
+	if v.InDoubt(p.pl.Partition) {
+		return ErrInDoubt
+	}
 	p.own, err = p.c.replica.Read(p.ref, p.pl.Stamp)
 	return err
 }

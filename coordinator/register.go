@@ -23,6 +23,9 @@ import (
 // ErrContended says that other requests for a register won every round until the deadline.
 var ErrContended = errors.New("coordinator: other requests for the key came first")
 
+// ErrInDoubt says that the latest write of a register may have been lost with its owners.
+var ErrInDoubt = errors.New("coordinator: the key may have lost its latest write")
+
 // ConditionError says that a write was refused, because its condition did not hold.
 type ConditionError struct {
 	// Version and Fence are those of the value that is there; 0 if there is none.
@@ -83,7 +86,8 @@ func (c *Coordinator) putRegister(ctx context.Context, req PutRequest) (PutResul
 }
 
 // Decide reads or changes a key of a linearizable bucket, named as it is stored. ctx must have a
-// deadline. The errors are those of [Coordinator.Put], [ErrContended] and [register.ErrForgotten].
+// deadline. The errors are those of [Coordinator.Put], [ErrContended], [ErrInDoubt] and
+// [register.ErrForgotten].
 func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
 	if batchOf(ctx) != nil {
 		ctx = withoutBatch(ctx)
@@ -93,6 +97,9 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 		ref, pl, err := c.place(bucket, key)
 		if err != nil {
 			return Decision{}, err
+		}
+		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // there is no owner to say so
+			return Decision{}, ErrInDoubt
 		}
 		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, Stamp: pl.Stamp, Change: change})
 		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.again(ctx, err, try, before) {

@@ -35,6 +35,12 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 	if m, err = m.Require(state.FeaturesOf(next) &^ state.FeaturesOf(m.Buckets)); err != nil {
 		return nil, err
 	}
+	if had := len(m.Buckets.Linearizable()); len(next.Linearizable()) > had {
+		m = m.RaiseEpoch(g.self.ID, 1) // its versions are above those of a dropped bucket with its name
+		if had == 0 {
+			m = m.AcceptLosses() // none was of a register
+		}
+	}
 	m.Buckets = next
 	if err := g.commit(m, true); err != nil {
 		return nil, err

@@ -138,7 +138,8 @@ func advanced(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, error
 	return m.With(r), nil
 }
 
-// Remove moves a member to its last state, as Advance does. By force it marks the removal, in the same change, where
+// Remove moves a member to its last state, as Advance does, and notes that its copies are lost.
+// By force it marks the removal, in the same change, where
 // partitions are left without a complete copy, also that of a member that was removed before; see [state.Map.Force].
 func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 	g.commitMu.Lock()
@@ -149,6 +150,11 @@ func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 	m, err := advanced(g.current.Load().Map, id, state.Removed)
 	if err != nil {
 		return err
+	}
+	if was, _ := g.current.Load().Member(id); was.State != state.Removed {
+		r, _ := m.Member(id)
+		r.LoseCopies()
+		m = m.With(r)
 	}
 	if force {
 		m = m.Force(id)
@@ -180,6 +186,20 @@ func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 		m = m.Force(dead)
 	}
 	return g.commitChange(m)
+}
+
+// epochsUnheardOf is how far lost members may have raised the epoch after they were last heard. Cut off, they do so only
+// when they heal or are told to change the members: a purge needs everybody.
+const epochsUnheardOf = 1000
+
+// AcceptLosses ends the doubt about all partitions, in an epoch above every ballot that was lost.
+func (g *Gossip) AcceptLosses() error {
+	g.commitMu.Lock()
+	defer g.commitMu.Unlock()
+	if err := g.stopped(); err != nil {
+		return err
+	}
+	return g.commitChange(g.current.Load().AcceptLosses().RaiseEpoch(g.self.ID, epochsUnheardOf))
 }
 
 // Merge takes in another node's map and returns the merged one: it serves a peer's exchange. The first that has members

@@ -63,6 +63,7 @@ type View struct {
 	epoch      uint64
 	settled    []bitset // the partitions of each member
 	placements []Placement
+	doubts     []int
 }
 
 // NewView is NewViewIn without an epoch.
@@ -159,6 +160,25 @@ func (r *Ring) voters(settled, settledTargets int) int {
 }
 
 func (v *View) isSettled(p, member int) bool { return v.settled[member].get(p) }
+
+// WithDoubts is the view with these partitions, ascending, in doubt; v itself if they are already.
+func (v *View) WithDoubts(partitions []int) *View {
+	if slices.Equal(v.doubts, partitions) {
+		return v
+	}
+	next := *v
+	next.doubts = partitions
+	return &next
+}
+
+// Doubts lists the partitions that have lost so many owners that a write to a majority may be gone. It must not be modified.
+func (v *View) Doubts() []int { return v.doubts }
+
+// InDoubt reports whether partition p is among [View.Doubts].
+func (v *View) InDoubt(p int) bool {
+	_, found := slices.BinarySearch(v.doubts, p)
+	return found
+}
 
 // Ring is the ring of the view.
 func (v *View) Ring() *Ring { return v.ring }

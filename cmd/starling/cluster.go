@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/config/words"
 )
 
 // newClusterCommand is about who is a member of the cluster.
@@ -17,7 +18,7 @@ func newClusterCommand(a *app) *cobra.Command {
 		Use:   "cluster",
 		Short: "Plan and make changes to the members, and limit the transfers",
 	}
-	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newPaceCommand(a), newKeysCommand(a), newFeaturesCommand(a))
+	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newAcceptLossCommand(a), newPaceCommand(a), newKeysCommand(a), newFeaturesCommand(a))
 	return cmd
 }
 
@@ -103,7 +104,10 @@ directory is refused from then on. A node that runs should leave instead.
 The cluster refuses, with exit code 5, while the node is alive, and where a
 partition would be left without a complete copy: the plan of --dry-run shows
 which. Bring the node back, or wait until what moves has moved. --force removes
-it all the same, and what it alone holds is lost.`,
+it all the same, and what it alone holds is lost.
+
+A partition that loses two owners at once, even without --force, stops serving
+its linearizable keys: see starling cluster accept-loss.`,
 		Example: `  starling cluster remove n3 --dry-run
   starling cluster remove n3 --yes`,
 		Args: exactly("NODE"),
@@ -118,6 +122,45 @@ it all the same, and what it alone holds is lost.`,
 			question: node + " is taken out of the cluster for ever, with all that it alone holds",
 			make:     func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Remove(ctx, node, force) },
 		}, &o)
+	}
+	return cmd
+}
+
+func newAcceptLossCommand(a *app) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "accept-loss",
+		Short: "Serve linearizable keys again that may have lost writes",
+		Long: `Where a partition has lost two owners at once, its keys in linearizable buckets are
+unavailable, because their latest writes may be gone. This command has them go on
+from what is left: a key may show an older value or none, and a lease may be
+forgotten while it is held. Versions and fencing numbers still grow.
+
+First make sure that the removed nodes are stopped, and that nothing moves any more.`,
+		Example: `  starling cluster accept-loss --yes`,
+		Args:    exactly(),
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if !yes {
+			const question = "Linearizable keys may go back to older values"
+			if !isTerminal(a.in) || !isTerminal(a.err) {
+				return usagef("--yes is missing. %s", question)
+			}
+			if err := askYes(a.in, a.err, question); err != nil {
+				return err
+			}
+		}
+		switch doc, err := ask(cmd.Context(), a, (*client.Client).AcceptLoss); {
+		case err != nil:
+			return err
+		case a.output == outputJSON:
+			return a.printJSON(doc)
+		case doc.Partitions == 0:
+			return a.printLine(plain, "nothing is in doubt")
+		default:
+			return a.printLine(plain, "accepted the loss in %s", words.Count(doc.Partitions, "partition"))
+		}
 	}
 	return cmd
 }

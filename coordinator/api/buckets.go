@@ -38,6 +38,8 @@ type Buckets interface {
 	// told, until ctx ends: pending are those that have not confirmed by then
 	// that they obey, and learn of it later.
 	ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
+	// AcceptLoss makes the keys that are in doubt available again, and counts their partitions.
+	AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error)
 }
 
 // kindMode is a change of how a bucket's values merge.

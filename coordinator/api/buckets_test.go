@@ -25,6 +25,8 @@ type fakeBuckets struct {
 	changes int
 }
 
+func (*fakeBuckets) AcceptLoss(context.Context) (int, []ring.NodeID, error) { return 2, nil, nil }
+
 func (f *fakeBuckets) ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, []ring.NodeID, error) {
 	wantDeadline(f.t, ctx)
 	if f.refuse != nil {

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"starling/client"
+	"starling/config/words"
 	"starling/coordinator"
 	"starling/store/bucket"
 	"starling/store/bucket/register"
@@ -20,6 +22,7 @@ import (
 var (
 	kindCondition = kind{412, "condition-failed", "The condition does not hold", false}
 	kindForgotten = kind{409, "outcome-forgotten", "The outcome of an earlier try is no longer known", false}
+	kindInDoubt   = kind{503, "in-doubt", "The latest write may have been lost", true}
 	kindContended = kind{503, "contended", "Too many requests compete for the key", true}
 )
 
@@ -126,4 +129,31 @@ func (s *Server) mayBecomeLinearizable(ctx context.Context, was bucket.Record) *
 			"The bucket %s has keys, and only an empty one can become linearizable: drop it first, or import its export into another. Nothing changed.", was.Name)}
 	}
 	return nil
+}
+
+func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
+	switch {
+	case crossOrigin.Check(r) != nil:
+		return &problem{kind: &kindOrigin, detail: "A page of another origin must not accept a loss. Nothing changed."}
+	case s.opts.Cluster.View() == nil:
+		return s.notReady(opAdmin)
+	case s.opts.Buckets == nil:
+		return notOffered()
+	}
+	done, p := s.diagnose()
+	if p != nil {
+		return p
+	}
+	defer done()
+	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
+	defer cancel()
+	partitions, pending, err := s.opts.Buckets.AcceptLoss(ctx)
+	if err != nil {
+		return s.problemOf(err, false, s.opts.Cluster.Map())
+	}
+	if partitions > 0 {
+		s.opts.Logger.Warn("api: a loss of linearizable keys was accepted", "partitions", partitions, "from", r.RemoteAddr)
+		s.acted(r, "accepted the loss in %s", words.Count(partitions, "partition"))
+	}
+	return answerFresh(w, client.AcceptedLoss{Partitions: partitions, Pending: nodeNames(s.opts.Cluster.Map(), pending)})
 }

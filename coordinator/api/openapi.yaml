@@ -913,6 +913,26 @@ paths:
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
 
+  /v1/cluster/accept-loss:
+    post:
+      operationId: acceptLoss
+      tags: [cluster]
+      x-access: [admin]
+      summary: Serve linearizable keys again that may have lost writes.
+      description: |
+        Where a partition has lost two owners at once, its keys in linearizable
+        buckets answer `in-doubt`. After this they go on from what is left, which may
+        be older; later writes get higher versions than all that were lost. If
+        nothing is in doubt, nothing is done.
+      responses:
+        '200': {$ref: '#/components/responses/AcceptedLoss'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/explain/{bucket}/{key}:
     parameters:
       - $ref: '#/components/parameters/bucket'
@@ -3168,6 +3188,20 @@ components:
                 description: The names of the members that have not confirmed.
                 items: {type: string}
           example: {pending: [n2]}
+    AcceptedLoss:
+      description: Nothing is in doubt any more.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [partitions]
+            additionalProperties: false
+            properties:
+              partitions: {type: integer, minimum: 0, description: How many were in doubt.}
+              pending: {$ref: '#/components/schemas/PendingMembers'}
     BucketGone:
       description: The bucket is empty, and every member has confirmed it.
       headers:
@@ -3398,7 +3432,8 @@ components:
         The node or too many replicas cannot serve now: `quorum-not-reached`,
         `hints-full`, `overloaded`, `not-ready`, `ring-changing`, `unreachable`,
         `outcome-unknown`, `canceled`, `not-live`, `bucket-dropping`,
-        `counter-busy`, `contended`. `maybe_applied` says whether a write may have happened all
+        `counter-busy`, `contended`, `in-doubt`.
+        `maybe_applied` says whether a write may have happened all
         the same.
 
         `counter-busy`: nodes went away while they counted increments that then
@@ -4520,6 +4555,7 @@ components:
             - /problems/condition-failed
             - /problems/outcome-forgotten
             - /problems/contended
+            - /problems/in-doubt
             - /problems/length-required
             - /problems/context-not-visible
             - /problems/value-too-large

@@ -78,6 +78,7 @@ func (s *Server) routes() {
 	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
 		s.router.Post("/v1/cluster/"+string(kind), s.admin(forAdmins, s.changeMembers(kind)))
 	}
+	s.router.Post("/v1/cluster/accept-loss", s.admin(forAdmins, s.acceptLoss))
 	s.get("/v1/node", s.admin(forOperators, s.getHost))
 	s.get("/v1/node/peers", s.admin(forOperators, s.getReach))
 	s.get(paceRoute, s.admin(forOperators, s.getPace))

@@ -42,10 +42,14 @@ const (
 	memberEpoch     = 12 // varint
 	memberSuccessor = 13 // 16 bytes
 	// 14 stays free: the frozen file has it, as a field that this release does not know.
-	memberForced   = 15 // varint, 1
-	memberStarts   = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
-	memberSaved    = 17 // varint
-	memberFeatures = 18 // varint
+	memberForced    = 15 // varint, 1
+	memberStarts    = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
+	memberSaved     = 17 // varint
+	memberFeatures  = 18 // varint
+	memberLost      = 19 // varint
+	memberAccepted  = 20 // varint
+	memberDoubted   = 21 // bytes
+	memberDoubtedAt = 22 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -108,6 +112,12 @@ func (r Member) append(dst []byte) []byte {
 	}
 	dst = appendNumber(dst, memberSaved, r.Saved)
 	dst = appendNumber(dst, memberFeatures, uint64(r.Features))
+	dst = appendNumber(dst, memberLost, r.Losses.Lost)
+	dst = appendNumber(dst, memberAccepted, r.Losses.Accepted)
+	if len(r.Losses.Doubted) > 0 {
+		dst = appendBytes(dst, memberDoubted, r.Losses.Doubted)
+	}
+	dst = appendNumber(dst, memberDoubtedAt, r.Losses.DoubtedAt)
 	return append(dst, r.extra...)
 }
 
@@ -269,6 +279,18 @@ func (r *Member) decode(b []byte) error {
 		case memberSaved:
 			r.Saved = f.value
 			return f.want(protowire.VarintType)
+		case memberLost:
+			r.Losses.Lost = f.value
+			return f.want(protowire.VarintType)
+		case memberAccepted:
+			r.Losses.Accepted = f.value
+			return f.want(protowire.VarintType)
+		case memberDoubtedAt:
+			r.Losses.DoubtedAt = f.value
+			return f.want(protowire.VarintType)
+		case memberDoubted:
+			r.Losses.Doubted = bytes.Clone(f.bytes)
+			return f.want(protowire.BytesType)
 		case memberFeatures:
 			r.Features = Features(f.value)
 			return f.want(protowire.VarintType)

@@ -28,24 +28,29 @@ type Features uint64
 const (
 	RedisBuckets Features = 1 << iota
 	Backups
+	LinearizableBuckets
 
 	// Supported are all features of this build.
 	Supported Features = 1<<iota - 1
 	// Permanent are those that leave data which a release without them would misread. Their
 	// first use is recorded by [Map.Require].
-	Permanent = RedisBuckets
+	Permanent = RedisBuckets | LinearizableBuckets
 )
 
 var featureNames = map[Features]string{
-	RedisBuckets: "redis-buckets",
-	Backups:      "backups",
+	RedisBuckets:        "redis-buckets",
+	Backups:             "backups",
+	LinearizableBuckets: "linearizable-buckets",
 }
 
 // FeaturesOf returns the features that a node needs to serve these buckets. All are [Permanent].
 func FeaturesOf(buckets bucket.Registry) (f Features) {
 	for _, r := range buckets {
-		if r.Properties.Mode == bucket.Redis {
+		switch r.Properties.Mode {
+		case bucket.Redis:
 			f |= RedisBuckets
+		case bucket.Linearizable:
+			f |= LinearizableBuckets
 		}
 	}
 	return f

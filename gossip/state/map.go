@@ -97,6 +97,8 @@ type Member struct {
 	Saved uint64
 	// Features are those of the release that the member last ran.
 	Features Features
+	// Losses are what puts the keys of linearizable buckets in doubt.
+	Losses Losses
 
 	// extra holds the encoded fields of a newer release.
 	extra string
@@ -374,6 +376,7 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 		return Map{}, fmt.Errorf("%w: %s (%v) replaced %v already", ErrInvalid, next.Name, successor, before)
 	}
 	old.State, old.Successor, old.Epoch = Removed, successor, m.Epoch()+1
+	old.LoseCopies()
 	return m.With(old), nil
 }
 
@@ -423,10 +426,11 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 			return nil, err
 		}
 	}
-	return ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) []byte {
+	v := ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) []byte {
 		i, _ := m.index(id)
 		return m.Members[i].Settled
-	}), nil
+	})
+	return v.WithDoubts(m.inDoubt(v)), nil
 }
 
 // SameRing says whether both maps place partitions alike, whatever their settled bits.

@@ -97,6 +97,7 @@ func mergeMember(a, b Member) Member {
 	}
 	r.State, r.Epoch = max(a.State, b.State), max(a.Epoch, b.Epoch)
 	r.Forced = a.Forced || b.Forced
+	r.Losses.Lost, r.Losses.Accepted = max(a.Losses.Lost, b.Losses.Lost), max(a.Losses.Accepted, b.Losses.Accepted)
 	r.Starts, r.Saved = mergeStarts(a.Starts, b.Starts), max(a.Saved, b.Saved)
 	if r.Successor = a.Successor; r.Successor.Compare(b.Successor) < 0 {
 		r.Successor = b.Successor
@@ -127,6 +128,8 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.Zone, b.Zone),
 		cmp.Compare(a.Weight, b.Weight),
 		cmp.Compare(a.Features, b.Features),
+		cmp.Compare(a.Losses.DoubtedAt, b.Losses.DoubtedAt),
+		bytes.Compare(a.Losses.Doubted, b.Losses.Doubted),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
@@ -204,6 +207,8 @@ func (r Member) check() error {
 		return fmt.Errorf("%d bytes of unknown fields: at most %d", len(r.extra), MaxExtraBytes)
 	case r.Settled.end() > ring.MaxPartitions:
 		return fmt.Errorf("settled partition %d: at most %d partitions", r.Settled.end()-1, ring.MaxPartitions)
+	case len(r.Losses.Doubted) > ring.MaxPartitions/8:
+		return fmt.Errorf("doubts about more than %d partitions", ring.MaxPartitions)
 	case len(r.Settled) != len(r.Settled.trim()):
 		return fmt.Errorf("settled bits end in zero bytes")
 	case r.State == Removed && len(r.Settled) > 0:

@@ -127,6 +127,16 @@ func (g Registry) Gone(stored string) bool {
 	}
 }
 
+// Linearizable lists the stored names of the buckets with that mode.
+func (g Registry) Linearizable() (stored []string) {
+	for i := range g {
+		if g[i].Properties.Mode == Linearizable {
+			stored = append(stored, g[i].Stored())
+		}
+	}
+	return stored
+}
+
 // With is g with r merged in. It is ErrInvalid, wrapped, for a record out of
 // bounds, [ErrFull] for one more than [MaxRecords], and [ErrClosing] for a bucket
 // that is about to be forgotten.

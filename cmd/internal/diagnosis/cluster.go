@@ -84,6 +84,14 @@ func (j *judge) quorums() {
 	}
 }
 
+func (j *judge) doubts() {
+	if n := len(j.View.Doubts()); n > 0 && len(j.Map.Buckets.Linearizable()) > 0 {
+		j.find(keysInDoubt, "", "%s of the keys in linearizable buckets may have lost their latest write with their owners.", percent(n, j.View.Ring().Config().Partitions)).
+			means("They can be neither read nor written. Other buckets are served.").
+			do("Once nothing moves, and their users know that older values may come back:", "starling cluster accept-loss")
+	}
+}
+
 // without counts the partitions that have no quorum of able nodes, and those among them that
 // have no able owner. While a partition moves, a write needs one more node for each that is
 // pending or outgoing.

@@ -13,6 +13,7 @@ import (
 	"starling/coordinator/traffic"
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/store/bucket"
 )
 
 var update = flag.Bool("update", false, "write the golden file anew")
@@ -179,6 +180,10 @@ var situations = []struct {
 	{"two dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4", func(w *world, n *machine) {
 		n.away, w.nodes[4].away = Refused, Refused
 		w.nodes[1].Total.Traffic[traffic.Failed] += 100
+	}},
+	{"filled from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
+		w.m.Buckets = bucket.Registry{{Name: "locks", Properties: bucket.Properties{Mode: bucket.Linearizable}}}
+		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{Doubted: state.FullBits(4), DoubtedAt: 1} })
 	}},
 	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {
 		for _, n := range w.nodes[2:] {

@@ -143,6 +143,7 @@ func (j *judge) all() {
 	if !isolated {
 		j.quorums()
 	}
+	j.doubts()
 	j.requests()
 	for _, n := range j.nodes {
 		switch {

@@ -133,3 +133,56 @@ func updateIsACompareAndSwap(t *testing.T, c *cluster) {
 		t.Errorf("%d updates count as %d", clients, n)
 	}
 }
+
+func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_ANTIENTROPY_ENABLED=false"}, func(t *testing.T, c *cluster) {
+		const key = "/v1/buckets/b/keys/k"
+		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
+		c.do(204, "PUT", 1, key, "old")
+		c.run("stop", "1")
+		lost := c.do(204, "PUT", 2, key, "new")
+		c.run("start", "1")
+		for _, node := range []string{"2", "3"} {
+			c.run("kill", node)
+			c.do(202, "POST", 1, "/v1/cluster/remove", `{"force":true,"node":"n`+node+`"}`)
+		}
+		wantIn(t, c.do(503, "GET", 1, key, ""), "in-doubt")
+		c.run("wipe", "2")
+		c.run("start", "2")
+		wantIn(t, c.do(503, "PUT", 2, key, "v"), "in-doubt")
+		wantIn(t, c.do(503, "GET", 2, "/v1/buckets/b/keys", ""), "in-doubt")
+		c.do(204, "PUT", 2, "/v1/buckets/other/keys/k", "v")
+
+		if accepted, err := c.dial(1).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
+			t.Fatalf("%+v, %v", accepted, err)
+		}
+		wantIn(t, c.do(200, "GET", 2, key, ""), "old")
+		if next := c.do(204, "PUT", 2, key, "next"); next.fence() <= lost.fence() {
+			t.Errorf("the fencing number went from %d to %d", lost.fence(), next.fence())
+		}
+	})
+}
+
+func TestFencingNumbersOutliveTheirKey(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_TOMBSTONES_MIN_AGE=1s", "STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_DURABILITY=interval"}, func(t *testing.T, c *cluster) {
+		const key = "/v1/buckets/b/keys/k"
+		var last uint64
+		create := func(when string) {
+			fence := c.do(204, "PUT", 1, key, "v", "If-None-Match", "*").fence()
+			if fence <= last {
+				t.Errorf("%s the fencing number went from %d to %d", when, last, fence)
+			}
+			last = fence
+		}
+		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
+		create("at first")
+		c.do(204, "DELETE", 2, key, "")
+		eventually(t, "the key is purged", func() bool {
+			return strings.Contains(string(c.do(200, "GET", 1, "/v1/explain/b/k", "").body), "3 of 3 owners hold no version")
+		})
+		create("after a purge")
+		c.do(204, "DELETE", 2, "/v1/buckets/b", "")
+		c.do(200, "PUT", 3, "/v1/buckets/b", linearizable)
+		create("after a drop")
+	})
+}

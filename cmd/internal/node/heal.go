@@ -115,7 +115,11 @@ func (n *Node) heal(ctx context.Context, group []uint32) error {
 			return err
 		}
 	}
-	return n.copies.DropDamaged(group)
+	if err := n.copies.DropDamaged(group); err != nil || len(n.copies.Buckets().Linearizable()) == 0 {
+		return err
+	}
+	// The votes that it cast as a pending node are gone too, so their rounds must end.
+	return n.nextEpoch(n.copies.View().Epoch())
 }
 
 // otherOwners are the owners of a partition but for this node.

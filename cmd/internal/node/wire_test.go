@@ -101,6 +101,7 @@ func TestErrorsTravel(t *testing.T) {
 		"unfit":             {resolve.ErrUnfit, 23, false, false},
 		"contended":         {coordinator.ErrContended, 50, true, false},
 		"forgotten":         {register.ErrForgotten, 51, false, false},
+		"in doubt":          {coordinator.ErrInDoubt, 52, true, false},
 		"future":            {resolve.ErrFuture, 24, false, false},
 		"range":             {resolve.ErrRange, 25, false, false},
 		"busy":              {resolve.ErrBusy, 26, true, false},
