@@ -47,9 +47,14 @@ func exitCode(err error) int {
 	var usage usageError
 	var problem *client.Problem
 	var network *net.OpError
+	var command commandError
 	switch {
 	case err == nil:
 		return exitDone
+	case errors.As(err, &command):
+		return command.code()
+	case errors.Is(err, client.ErrLocked), errors.Is(err, client.ErrLeaseLost), errors.Is(err, client.ErrNoLease):
+		return exitPrecondition
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):
 		return exitUsage
 	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):

@@ -24,6 +24,8 @@ var commands = []func(*app) *cobra.Command{
 	newDeleteCommand,
 	newAddCommand,
 	newLsCommand,
+	newLockCommand,
+	newLeaseCommand,
 	newImportCommand,
 	newExportCommand,
 	newBucketCommand,

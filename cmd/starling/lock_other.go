@@ -1,0 +1,13 @@
+//go:build !unix
+
+package main
+
+import (
+	"os/exec"
+	"syscall"
+)
+
+func ownGroup(*exec.Cmd) {}
+
+// sendSignal can only kill a command here.
+func sendSignal(cmd *exec.Cmd, _ syscall.Signal) { _ = cmd.Process.Kill() }

@@ -1,0 +1,40 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"testing"
+	"time"
+
+	"starling/client"
+)
+
+type onWrite func()
+
+func (f onWrite) Write(b []byte) (int, error) {
+	f()
+	return len(b), nil
+}
+
+// supervise returns only when the pipe is closed, which the child's child holds too.
+func TestALostLeaseStopsEvenAStubbornCommand(t *testing.T) {
+	lease, lose := context.WithCancelCause(t.Context())
+	child := exec.Command("sh", "-c", `trap "" TERM; sleep 3600 & echo running; wait`)
+	child.Stdout = onWrite(func() { lose(client.ErrLeaseLost) })
+	ownGroup(child)
+	if err := supervise(lease, child, time.Millisecond); exitCode(err) != exitPrecondition {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestTheExitCodeOfALockIsItsCommands(t *testing.T) {
+	for script, want := range map[string]int{"exit 42": 42, "kill -9 $$": 137} {
+		exit, ok := errors.AsType[*exec.ExitError](supervise(t.Context(), exec.Command("sh", "-c", script), 0))
+		if !ok || exitCode(commandError{exit}) != want {
+			t.Errorf("%s: %v, want the exit code %d", script, exit, want)
+		}
+	}
+}
