@@ -128,6 +128,10 @@ type ExplainedReplica struct {
 	// Vector has for each actor the last write that the copy has seen.
 	Vector   map[string]uint64  `json:"vector"`
 	Siblings []ExplainedSibling `json:"siblings"`
+	// Promised and Accepted are ballots, EPOCH.TERM.STEP. In a linearizable bucket they take
+	// the place of Vector.
+	Promised string `json:"promised,omitempty"`
+	Accepted string `json:"accepted,omitempty"`
 	// Hints counts the hints that the node keeps of the key, HeldFor says for
 	// whom.
 	Hints   int       `json:"hints"`

@@ -17,6 +17,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
+	"starling/store/bucket/register"
 )
 
 const (
@@ -105,8 +106,12 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 		shown, d.Hinted = r.Reply.Hints[0].Copy, true
 	}
 	d.Hash = copyHash(shown.Hash)
-	for _, dot := range shown.Vector {
-		d.Vector[dot.Actor.String()] = dot.Seq
+	if b := register.BallotsOf(shown.Vector); b.Promised != 0 {
+		d.Promised, d.Accepted = b.Promised.String(), b.Accepted.String()
+	} else {
+		for _, dot := range shown.Vector {
+			d.Vector[dot.Actor.String()] = dot.Seq
+		}
 	}
 	for _, sib := range shown.Siblings {
 		d.Siblings = append(d.Siblings, explainValue(sib))
@@ -144,6 +149,9 @@ func verdict(e *coordinator.Explanation, mode bucket.Mode, m state.Map) string {
 	v.compareOwners()
 	v.compareOthers()
 	v.namePromises()
+	if mode == bucket.Linearizable {
+		v.countBackers()
+	}
 	return strings.Join(v.clauses, "; ")
 }
 
@@ -209,6 +217,8 @@ func describe(stored []coordinator.SiblingInfo, mode bucket.Mode) string {
 		expired = expired || s.Tombstone && s.ExpiresMS != 0
 	}
 	switch {
+	case len(stored) == 0 && mode == bucket.Linearizable:
+		return ", a promise without a value"
 	case live == 0 && expired:
 		return ", expired"
 	case live == 0:
@@ -247,6 +257,30 @@ func (v *verdictOf) compareOthers() {
 		default:
 			v.say("%s holds a version that has seen other writes", name)
 		}
+	}
+}
+
+// countBackers says whether the latest proposal for a register is known to be chosen.
+func (v *verdictOf) countBackers() {
+	var latest register.Ballot
+	for _, r := range v.e.Replicas {
+		latest = max(latest, register.BallotsOf(r.Reply.Copy.Vector).Accepted)
+	}
+	owners, others := 0, 0
+	for _, r := range v.e.Replicas {
+		if r.Role == coordinator.RoleOwner {
+			owners++
+		}
+		if r.Role != coordinator.RoleFallback && !register.BallotsOf(r.Reply.Copy.Vector).Backs(latest) {
+			others++
+		}
+	}
+	switch {
+	case latest == 0:
+	case 2*others < owners:
+		v.say("ballot %v is chosen", latest)
+	default:
+		v.say("ballot %v may not be chosen yet: the next request for the key settles that", latest)
 	}
 }
 

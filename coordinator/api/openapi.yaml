@@ -4070,6 +4070,8 @@ components:
           enum: [owner, pending, outgoing, fallback]
         hash: {type: string, pattern: '^([0-9a-f]{16})?$', description: Equal for equal copies; empty where nothing is held.}
         hinted: {type: boolean, description: 'What is shown is not a copy of the node''s own but its first hint; `held_for` has all.'}
+        promised: {type: string, description: 'In a linearizable bucket, where `vector` is empty, the highest ballot promised: EPOCH.TERM.STEP.'}
+        accepted: {type: string, description: The ballot of what the copy holds.}
         vector:
           type: object
           description: For each actor, in hexadecimal, the last write of it that the copy has seen.

@@ -144,7 +144,7 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 	began := time.Now()
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
 		err := call()
-		passing := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.As(err, new(*memberError))
+		passing := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
 		if pause == lastPause { // what passes sooner is not worth showing
 			j.update(func(s *client.BackupJob) {
 				if s.Error = ""; passing {

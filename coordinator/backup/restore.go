@@ -15,6 +15,7 @@ import (
 	"starling/coordinator/quorum"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
 )
@@ -37,6 +38,9 @@ func (j *job) restore(ctx context.Context, id string) error {
 	_, _ = rand.Read(r.restorer.Salt[:]) // it never fails
 	if m.Cluster == j.opts.Cluster() {
 		r.restorer.EarliestMS = r.restorer.NowMS
+	}
+	if err := r.checkEmpty(ctx); err != nil {
+		return err
 	}
 	if _, err := j.changeBuckets(ctx, r.declare); err != nil {
 		return err
@@ -66,17 +70,26 @@ func renaming(s string) (from, to string) {
 	return from, to
 }
 
-// declare decides where each bucket goes, and returns the registry with their properties.
-func (r *restoration) declare(known bucket.Registry) (g bucket.Registry, err error) {
-	names := r.request.Buckets
-	if len(names) == 0 {
-		for _, b := range r.manifest.Buckets {
-			if r.manifest.Cluster == r.opts.Cluster() && known.Gone(r.manifest.Registry.Find(b.Name).Stored()) && !r.undeletes() {
-				r.note("The bucket %s was dropped since, and is left out: name it to restore it.", b.Name)
-				continue
-			}
+// chosen lists the buckets to restore, as NAME or NAME=NEW, and those that are left out.
+func (r *restoration) chosen(known bucket.Registry) (names, dropped []string) {
+	if len(r.request.Buckets) > 0 {
+		return r.request.Buckets, nil
+	}
+	for _, b := range r.manifest.Buckets {
+		if r.manifest.Cluster == r.opts.Cluster() && known.Gone(r.manifest.Registry.Find(b.Name).Stored()) && !r.undeletes() {
+			dropped = append(dropped, b.Name)
+		} else {
 			names = append(names, b.Name)
 		}
+	}
+	return names, dropped
+}
+
+// declare decides where each bucket goes, and returns the registry with their properties.
+func (r *restoration) declare(known bucket.Registry) (g bucket.Registry, err error) {
+	names, dropped := r.chosen(known)
+	for _, name := range dropped {
+		r.note("The bucket %s was dropped since, and is left out: name it to restore it.", name)
 	}
 	g, r.into = known, map[string]*bucket.Record{}
 	for _, name := range names {
@@ -166,16 +179,14 @@ const (
 	deleted
 )
 
-// decide is the table in docs/backup.md.
-func (r *restoration) decide(k savedKey, present object.Object) outcome {
-	mode, nowMS := k.into.Properties.Mode, r.restorer.NowMS
-	want, have := resolve.Read(mode, k.object, nowMS), resolve.Read(mode, present, nowMS)
+// decide is the table in docs/backup.md. known says whether the cluster has anything of the key.
+func (r *restoration) decide(want, have resolve.View, known bool) outcome {
 	switch {
 	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind:
 		return deleted
 	case len(want.Live) == 0:
 		return ignored
-	case present.Absent():
+	case !known:
 		return restored
 	case have.Same(want):
 		return equal
@@ -225,10 +236,16 @@ func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedK
 		return 0, 0, err
 	}
 	var writes []object.Entry
+	var registers []int
 	for i, o := range present.objects {
-		outcome := r.decide(keys[i], o)
+		mode, nowMS := keys[i].into.Properties.Mode, r.restorer.NowMS
+		if mode == bucket.Linearizable && !r.request.DryRun {
+			registers = append(registers, i)
+			continue
+		}
+		outcome := r.decide(resolve.Read(mode, keys[i].object, nowMS), resolve.Read(mode, o, nowMS), !o.Absent())
 		if outcomes[i] = max(outcomes[i], outcome); outcome >= restored {
-			if o, err = r.restorer.Restore(keys[i].into.Properties.Mode, o, keys[i].object); err != nil {
+			if o, err = r.restorer.Restore(mode, o, keys[i].object); err != nil {
 				return 0, 0, err
 			}
 		}
@@ -237,7 +254,15 @@ func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedK
 			writes = append(writes, object.Entry{Ref: refs[i], Object: o})
 		}
 	}
-	cost, err = r.write(ctx, v, writes)
+	if cost, err = r.write(ctx, v, writes); err != nil {
+		return 0, 0, err
+	}
+	err = concurrently(ctx, len(registers), func(ctx context.Context, n int) error {
+		i := registers[n]
+		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.Written(present.objects[i]))
+		outcomes[i] = max(outcomes[i], outcome)
+		return err
+	})
 	return len(present.objects), present.cost + cost, err
 }
 

@@ -49,6 +49,7 @@ type Options struct {
 	Peers      rpc.Caller
 	Membership Membership
 	Buckets    Buckets
+	Registers  Registers
 	// Available returns an error while some member's release cannot take part in a backup or a restore.
 	Available func() error
 	// Cluster is the ID of the cluster, once Run is called.

@@ -61,6 +61,7 @@ var table = []command{
 	{name: "strlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.String, strlen)},
 	{name: "mget", least: 1, most: many, does: reads, on: everyKey, run: mget},
 	{name: "set", least: 2, most: many, does: writes, on: firstKey, run: set}, // see rightsFor
+	{name: "setnx", least: 2, most: 2, does: writes, on: firstKey, run: setnx},
 	{name: "setex", least: 3, most: 3, does: writes, on: firstKey, run: setex(inSeconds)},
 	{name: "psetex", least: 3, most: 3, does: writes, on: firstKey, run: setex(inMillis)},
 	{name: "mset", least: 2, most: many, does: writes, on: pairedKeys, run: mset},
@@ -139,7 +140,7 @@ const (
 // refused lists, by the reason, commands that an eventually consistent store cannot honour.
 var refused = map[string]string{
 	noTransactions: "watch unwatch",
-	noLocks:        "setnx msetnx hsetnx spop",
+	noLocks:        "msetnx hsetnx spop",
 	"a script must run atomically, and replicas accept writes independently": "eval evalsha eval_ro evalsha_ro script function fcall fcall_ro",
 	"keys live on different nodes, so two cannot change in one step":         "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
 	"concurrent changes of this kind cannot be merged; use SET or INCRBY":    "append setrange setbit bitfield incrbyfloat hincrbyfloat",

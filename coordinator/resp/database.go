@@ -12,6 +12,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/store/bucket"
 	"starling/store/bucket/cell"
+	"starling/store/bucket/register"
 	"starling/store/object"
 )
 
@@ -38,11 +39,19 @@ func (c *conn) database(number int) (database, error) {
 // declared refuses buckets of another mode. A command asks before it touches any.
 func (db *database) declared(buckets ...string) error {
 	for _, name := range buckets {
-		if db.registry.Find(name).Properties.Mode != bucket.Redis {
+		if m := db.registry.Find(name).Properties.Mode; m != bucket.Redis && m != bucket.Linearizable {
 			return reject("NODB database %d uses the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis", db.number, name)
 		}
 	}
 	return nil
+}
+
+// decides refuses a command that promises a single winner, unless the key's owners agree on one.
+func (db *database) decides(command string, key []byte) error {
+	if db.properties(key).Mode == bucket.Linearizable {
+		return nil
+	}
+	return unsupported(command, noLocks+", unless redis_prefixes sends the key to a bucket with conflicts=linearizable")
 }
 
 // address is how a request to the coordinator names a bucket, and the consistency that it asks for.
@@ -87,6 +96,9 @@ func (db *database) peek(key []byte) (cell.Value, error) {
 	res, err := db.c.opts.KV.Get(ctx, req)
 	if err != nil {
 		return cell.Value{}, db.c.failed(err, false)
+	}
+	if res.Fence != 0 { // a register, whose owners have decided that it has not expired
+		return cell.Read(register.Cell(res.Object), 0), nil
 	}
 	return cell.Read(res.Object, db.c.nowMS()), nil
 }

@@ -58,7 +58,7 @@ func wrongArity(name string) *failure {
 // notApplied are the errors after which a write is known to have had no effect.
 var notApplied = []error{
 	store.ErrDiskFull, store.ErrHintsFull, store.ErrCorrupt, store.ErrClosed, replica.ErrGone, replica.ErrStaleRing,
-	rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, coordinator.ErrTooFewOwners,
+	rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt,
 }
 
 // failureOf is the reply to a read or write that ended with err. It names causes by their

@@ -32,15 +32,18 @@ func mget(c *conn, keys [][]byte) error {
 	return nil
 }
 
-// set is SET key value [XX] [GET] [KEEPTTL | EX n | PX n | EXAT n | PXAT n].
+// set is SET key value [NX | XX] [GET] [KEEPTTL | EX n | PX n | EXAT n | PXAT n].
 func set(c *conn, args [][]byte) (err error) {
 	e := cell.Edit{Verb: cell.Assign, Value: args[1]}
 	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
 		option, timed := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
 		switch form, isTime := timeOptions[option]; {
-		case option == "NX":
-			return unsupported("SET NX", noLocks)
-		case option == "XX":
+		case option == "NX" && e.If != cell.IfExists:
+			if err := c.db.decides("SET NX", args[0]); err != nil {
+				return err
+			}
+			e.If = cell.IfAbsent
+		case option == "XX" && e.If != cell.IfAbsent:
 			e.If = cell.IfExists
 		case option == "GET":
 			e.Fetch, e.Kind = true, cell.String
@@ -56,6 +59,13 @@ func set(c *conn, args [][]byte) (err error) {
 		}
 	}
 	return c.assign(args[0], e)
+}
+
+func setnx(c *conn, args [][]byte) error {
+	if err := cmp.Or(c.db.decides("SETNX", args[0]), c.db.fits(args[0], args[1])); err != nil {
+		return err
+	}
+	return c.edit(args[0], cell.Edit{Verb: cell.Assign, If: cell.IfAbsent, Value: args[1], ExpiresMS: c.db.defaultExpiry(args[0])})
 }
 
 func setex(form timeForm) handler {

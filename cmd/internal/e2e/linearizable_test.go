@@ -41,11 +41,15 @@ func wantIn(t *testing.T, a answer, text string) {
 }
 
 func TestLinearizableBuckets(t *testing.T) {
-	simulate(t, 4, []string{"STARLING_PARTITIONS=8"}, func(t *testing.T, c *cluster) {
+	dir := t.TempDir()
+	simulate(t, 4, []string{"STARLING_PARTITIONS=8", "STARLING_REDIS_DATABASES=b", "STARLING_BACKUP_TARGETS=" + dir}, func(t *testing.T, c *cluster) {
 		onlyAnEmptyBucketBecomesLinearizable(t, c)
 		conditionsOverHTTP(t, c)
 		registersInBatchesAndListings(t, c)
 		updateIsACompareAndSwap(t, c)
+		wantIn(t, c.do(200, "GET", 1, "/v1/explain/b/tally", ""), "is chosen")
+		registersOverRedis(t, c)
+		registersAreRestored(t, c, operate(t, c.sim.Cluster, c.n, dir))
 	})
 }
 
@@ -132,6 +136,43 @@ func updateIsACompareAndSwap(t *testing.T, c *cluster) {
 	if n := len(c.do(200, "GET", 1, "/v1/buckets/b/keys/tally", "").body); n != clients {
 		t.Errorf("%d updates count as %d", clients, n)
 	}
+}
+
+func registersOverRedis(t *testing.T, c *cluster) {
+	for i, step := range [][2]string{
+		{"SET k a XX", "<nil>"}, {"SET k a NX EX 100", "OK"}, {"SET k b NX", "<nil>"}, {"SETNX k b", "0"}, {"SET k 1 XX GET KEEPTTL", "a"},
+		{"INCR k", "2"}, {"TTL k", "100"}, {"PERSIST k", "1"}, {"GET k", "2"}, {"EXPIRE k -1", "1"}, {"SETNX k c", "1"}, {"SET k d", "OK"},
+		{"HSET h f 1 g 2", "2"}, {"HINCRBY h f 2", "3"}, {"HDEL h g", "1"}, {"HGETALL h", "[f 3]"}, {"TYPE h", "hash"}, {"KEYS ?", "[h k]"},
+		{"DEL k h none tally", "3"}, {"EXISTS k h", "0"},
+	} {
+		if got := fmt.Sprint(c.redis(1+i%c.n, strings.Fields(step[0])...)); got != step[1] {
+			t.Errorf("%s: got %s, want %s", step[0], got, step[1])
+		}
+	}
+}
+
+func registersAreRestored(t *testing.T, c *cluster, o *operator) {
+	o.put("b", "changed", "old", "")
+	o.put("b", "deleted", "old", "")
+	o.job(client.JobCreate, client.BackupRequest{})
+	later := c.do(204, "PUT", 1, keys+"changed", "new")
+	o.put("b", "added", "new", "")
+	c.do(204, "DELETE", 1, keys+"deleted", "")
+	o.job(client.JobRestore, client.BackupRequest{})
+	o.wantContents("b", "added:new changed:new")
+	o.job(client.JobRestore, client.BackupRequest{Rewind: true})
+	o.wantContents("b", "changed:old deleted:old")
+	if restored := c.do(200, "GET", 2, keys+"changed", ""); restored.fence() <= later.fence() {
+		t.Errorf("the fencing number went from %d to %d", later.fence(), restored.fence())
+	}
+	o.put("used", "k", "v", "")
+	o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "has keys")
+	for _, dry := range []bool{true, false} {
+		if job := o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry}); job.Keys != 2 {
+			t.Errorf("%+v", job)
+		}
+	}
+	c.do(412, "PUT", 1, "/v1/buckets/copy/keys/changed", "v", "If-None-Match", "*")
 }
 
 func TestRegistersAreUnavailableAfterALoss(t *testing.T) {

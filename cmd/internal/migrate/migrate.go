@@ -226,4 +226,6 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) err
 }
 
 // keepsValues reports whether a mode takes any value, and returns it as it was written.
-func keepsValues(mode string) bool { return mode == "siblings" || mode == "lww" }
+func keepsValues(mode string) bool {
+	return mode == "siblings" || mode == "lww" || mode == "linearizable"
+}

@@ -1,12 +1,15 @@
 package node
 
 import (
+	"context"
 	"fmt"
 
 	"starling/cmd/internal/diagnosis"
+	"starling/coordinator"
 	"starling/coordinator/backup"
 	"starling/coordinator/backup/archive"
 	"starling/gossip/state"
+	"starling/store/bucket/register"
 )
 
 func (n *Node) newBackups() *backup.Service {
@@ -16,11 +19,23 @@ func (n *Node) newBackups() *backup.Service {
 			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile},
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
-		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n},
+		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},
 		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
 		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
 		PeerName:  n.peerName, Now: n.now, Logger: n.log,
 	})
+}
+
+// registers implements [backup.Registers].
+type registers struct{ n *Node }
+
+func (r registers) Decide(ctx context.Context, bucket, key string, c register.Change) (register.Outcome, error) {
+	d, err := r.n.coord.Decide(ctx, bucket, key, c)
+	return d.Outcome, err
+}
+
+func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
+	return coordinator.Empty(ctx, r.n.lister.List, bucket)
 }
 
 func (n *Node) sampleBackups(s *diagnosis.Sample) {

@@ -44,6 +44,7 @@ const (
 	IfPersistent           // it has none
 	IfLater                // the edit's expiry is later than the key's
 	IfEarlier              // it is earlier
+	IfAbsent
 )
 
 // MaxFields bounds the fields of a set or hash, and so the memory that reading one takes. Only
@@ -143,7 +144,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 // applies reports whether the edit's conditions hold, and it has something to work on.
 func (e *Edit) applies(old Value) bool {
 	if old.Kind == None {
-		return e.If == 0 && (e.Verb == Assign || e.Verb == Increment || e.Verb == Add)
+		return e.If&^IfAbsent == 0 && (e.Verb == Assign || e.Verb == Increment || e.Verb == Add)
 	}
 	holds := IfExists | IfExpiring
 	if old.ExpiresMS == 0 {

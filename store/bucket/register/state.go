@@ -69,6 +69,13 @@ func Shown(o object.Object) object.Object {
 	return s.shown()
 }
 
+// Written reports whether a stored register remembers any write. Attempts that failed leave
+// registers that do not.
+func Written(o object.Object) bool {
+	s, _ := stateOf(o)
+	return len(s.writes) > 0
+}
+
 const format = 1
 
 // object is the proposal of s under a ballot. The bytes of its sibling are:

@@ -16,8 +16,10 @@ export function explanation(doc) {
       h('thead', null, h('tr', null, ['Node', 'Role', 'Copy', 'Values in it', 'Has seen', 'Hints', 'Merkle leaf'].map((c) => h('th', { scope: 'col' }, c)))),
       h('tbody', null, replicas.filter(worthARow).map((r) => row(r, names)))),
     idle(replicas),
-    h('p', { class: 'note' }, 'Copies with the same letter are equal. For each actor (a node, while it owns the partition), a copy has seen the writes up to a number. A copy that has seen more replaces one that has seen less. If each has seen something that the other has not, they are merged, and both values are kept: as siblings, unless the bucket resolves conflicts itself.'));
+    h('p', { class: 'note' }, replicas.some((r) => r.promised) ? ballotsNote : 'Copies with the same letter are equal. For each actor (a node, while it owns the partition), a copy has seen the writes up to a number. A copy that has seen more replaces one that has seen less. If each has seen something that the other has not, they are merged, and both values are kept: as siblings, unless the bucket resolves conflicts itself.'));
 }
+
+const ballotsNote = 'Copies with the same letter are equal. The bucket is linearizable: a value is chosen once a majority of the owners has accepted its ballot, and a node that has promised a ballot votes for no lower one.';
 
 // agreement tells copies that differ from copies that are not known.
 function agreement(doc, replicas) {
@@ -69,7 +71,7 @@ function row(r, names) {
   return h('tr', null, head, cell('Role', r.role),
     cell('Copy', r.hash ? [copy(r.hash, names), r.hinted ? h('span', { class: 'quiet' }, ' in a hint') : null] : h('span', { class: 'quiet' }, 'none')),
     cell('Values in it', values(r.siblings ?? [])),
-    cell('Has seen', vector(r.vector ?? {})),
+    cell('Has seen', r.promised ? `accepted ${r.accepted}, promised ${r.promised}` : vector(r.vector ?? {})),
     cell('Hints', r.hints > 0 ? h('ul', { class: 'plain' }, (r.held_for ?? []).map((f) => h('li', null, `for ${f.node}: `, copy(f.hash, names)))) : '–'),
     cell('Merkle leaf', r.leaf ? h('span', { title: `Sum of the leaf: ${r.leaf.sum}` }, `${number(r.leaf.number)}, ${count(r.leaf.keys, 'key', 'keys')}`) : '–'));
 }

@@ -198,7 +198,7 @@ export class ValueCard {
   }
 
   explainReplace() {
-    this.replaceNote.textContent = this.replace.checked ? '' : 'A write will be kept beside whatever is there, as a sibling.';
+    this.replaceNote.textContent = this.replace.checked ? '' : 'A write will be kept beside whatever is there, as a sibling. A linearizable bucket refuses it if there is a value.';
   }
 
   write() {

@@ -1,0 +1,79 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+
+	"starling/store/bucket"
+	"starling/store/bucket/register"
+	"starling/store/bucket/resolve"
+	"starling/store/object"
+)
+
+// Registers is how a restore reaches linearizable buckets, by their stored names. It may not
+// merge anything into them: the ballots in a backup mean nothing now.
+type Registers interface {
+	Decide(ctx context.Context, bucket, key string, c register.Change) (register.Outcome, error)
+	// Empty reports whether a bucket of any mode has no keys.
+	Empty(ctx context.Context, bucket string) (bool, error)
+}
+
+// checkEmpty refuses to make buckets linearizable that have keys, for that would drop them.
+func (r *restoration) checkEmpty(ctx context.Context) error {
+	if len(r.manifest.Registry.Linearizable()) == 0 {
+		return nil
+	}
+	known, err := r.changeBuckets(ctx, unchanged)
+	if err != nil {
+		return err
+	}
+	names, _ := r.chosen(known)
+	for _, name := range names {
+		from, to := renaming(name)
+		if r.manifest.Registry.Find(from).Properties.Mode != bucket.Linearizable || known.Find(to).Declared {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).Stored())
+		if cancel(); err != nil {
+			return err
+		}
+		if !empty {
+			return fmt.Errorf("the bucket %s has keys, and %s in the backup is linearizable: drop it, or restore under another name; nothing was changed", to, from)
+		}
+	}
+	return nil
+}
+
+// errUndecided is worth another try, like the lack of a quorum.
+var errUndecided = errors.New("a linearizable key could not be restored")
+
+// restoreRegister reads a key as a client would, and writes it on the condition that it is
+// unchanged. known says whether its replicas remember a write of it, such as a delete.
+func (r *restoration) restoreRegister(ctx context.Context, ref object.Ref, k savedKey, known bool) (outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	present, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, register.Change{})
+	if err != nil {
+		return ignored, fmt.Errorf("%w: %w", errUndecided, err)
+	}
+	want := resolve.Read(bucket.Linearizable, k.object, r.restorer.NowMS)
+	result := r.decide(want, resolve.View{Live: present.Value.Siblings}, known || present.Version != 0)
+	if result < restored {
+		return result, nil
+	}
+	change := register.Change{Value: object.Sibling{Tombstone: true}, If: register.Unchanged(present.Version)}
+	if result == restored {
+		change.Value = want.Live[0]
+	}
+	_, _ = rand.Read(change.Value.Op[:]) // it never fails
+	switch written, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, change); {
+	case err != nil:
+		return result, fmt.Errorf("%w: %w", errUndecided, err)
+	case written.Refused:
+		return ignored, fmt.Errorf("%w: it keeps changing", errUndecided)
+	}
+	return result, nil
+}
