@@ -89,9 +89,11 @@ fuzz: ## every fuzz target in turn, each for FUZZTIME (30s)
 
 # docs/simulation.md says more; SIMFLAGS=-help lists the flags.
 SEARCH = $(GO) run ./cmd/internal/sim/search $(SIMFLAGS)
-.PHONY: sim sim-month
+.PHONY: sim sim-registers sim-month
 sim: ## search 5,000 seeds of the cores and 100 of whole nodes, and hunt the canaries; SEED=7 or SEED=FILE replays one
 	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -canary '$(CANARY)'
+sim-registers: ## 200 seeds of linearizable buckets, checked by porcupine, and their canaries
+	@$(GO) run ./cmd/internal/sim/search -registers 200 $(SIMFLAGS)
 sim-month: ## a simulated month of an idle cluster and one of a busy one: nothing may grow; over an hour
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy
@@ -140,7 +142,7 @@ redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes a
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
-MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-faults bench-grow bench-import bench-list bench-converge bench-backup bench-backup-faults soak quiet-day
+MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-etcd bench-linearizable bench-faults bench-grow bench-import bench-list bench-converge bench-backup bench-backup-faults soak quiet-day
 .PHONY: $(MEASUREMENTS)
 bench: ## measure against a bare net/http echo server on this machine; CPU time of a request, latency at fixed rates
 bench-versus: ## this tree and another commit in turns: BENCHFLAGS='-with COMMIT' (HEAD)
@@ -148,6 +150,8 @@ bench-layers: ## CPU time and allocations of a put and a get, layer by layer
 bench-scale: ## from 10 thousand to 5 million keys, 1 to 1,024 connections, 16 B to 1 MiB; needs 25 GB of disk
 bench-redis: ## redis-benchmark, HTTP of a commit (BENCHFLAGS='-with COMMIT') and the stores alone, in turns
 bench-tls: ## a cluster with TLS on all paths and a token on each request, and a plain one, in turns
+bench-etcd: ## a linearizable bucket, strict quorums and etcd, in turns (needs etcd)
+bench-linearizable: ## 20 histories under faults and changes of the members, checked by porcupine; 100 clients create one name
 bench-faults: ## make each fault of one node of five, at a third of what they can do; print what clients saw
 soak: ## an hour of mixed load while nodes come and go, then delete everything; print what it took
 quiet-day: ## two hours of ordinary load, restarts, joins and leaves under Prometheus: no alert may fire

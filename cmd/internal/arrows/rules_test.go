@@ -66,7 +66,7 @@ var rules = map[string]rule{
 	"cmd/internal/load":   {may: []string{"client"}},
 	// They do what users of a cluster do.
 	"cmd/internal/lab":   {may: []string{"client", "cmd/internal/lab/rig", "cmd/internal/load", "deploy/local"}},
-	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/load", "ring", "store", "store/object", "store/version"}},
+	"cmd/internal/bench": {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/load", "cmd/internal/sim/clients", "cmd/internal/sim/linear", "cmd/internal/sim/scenario", "ring", "store", "store/object", "store/version"}},
 
 	"deploy/local":           {},
 	"cmd/internal/lab/chaos": {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config/words"}},
@@ -86,6 +86,7 @@ var rules = map[string]rule{
 
 	// The oracle stands outside of what it judges.
 	"cmd/internal/sim/oracle":   {pure: true},
+	"cmd/internal/sim/linear":   {may: []string{"client", "cmd/internal/sim/clients", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
 	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
 	"cmd/internal/sim/clients":  {may: []string{"client", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
 	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config"}},
@@ -103,6 +104,7 @@ var owners = map[string][]string{
 	"github.com/cockroachdb/pebble":        {"store"},
 	"github.com/cockroachdb/pebble/v2/vfs": {"store", "cmd/internal/node", "cmd/internal/sim", "cmd/internal/lab/rig"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
+	"github.com/anishathalye/porcupine":    {"cmd/internal/sim/linear"},
 	"go.etcd.io/bbolt":                     {"cmd/internal/migrate/source"},
 	"github.com/minio/minio-go":            {"coordinator/backup/archive", "cmd/internal/bench"},
 	"github.com/spf13/viper":               {"config"},

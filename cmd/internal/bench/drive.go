@@ -37,6 +37,7 @@ type traffic struct {
 	op                            operation
 	keys, connections, valueBytes int
 	rate                          float64 // requests a second; 0: as many as are answered
+	mode, query                   string  // of the bucket and of each request; empty for the defaults
 }
 
 // standard is the traffic that goals are stated for.
@@ -44,7 +45,7 @@ func standard(op operation) traffic {
 	return traffic{op: op, keys: 10_000, connections: 32, valueBytes: 1024}
 }
 
-func (t traffic) bucket() string { return "bytes-" + strconv.Itoa(t.valueBytes) }
+func (t traffic) bucket() string { return "bytes-" + strconv.Itoa(t.valueBytes) + t.mode }
 
 // values returns a source of values that do not compress.
 func (t traffic) values() func() []byte {
@@ -122,7 +123,7 @@ func (t turn) String() string {
 // drive sends traffic for a time. Any request that does not succeed is an error.
 func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, error) {
 	callers, value := make([]*caller, t.connections), t.values()
-	dial, head := new(net.Dialer).DialContext, " HTTP/1.1\r\nHost: bench\r\n"
+	dial, head := new(net.Dialer).DialContext, t.query+" HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
 		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext, head+"Authorization: "+b.access.Authorization()+"\r\n"
 	}

@@ -36,6 +36,8 @@ var scenarios = []scenario{
 	{"scale", "more keys, more connections, larger values", scale},
 	{"redis", "redis-benchmark beside HTTP, and beside three stores without a network", redis},
 	{"tls", "a secure cluster and a plain one, in turns", tlsCost},
+	{"etcd", "a linearizable bucket, strict quorums and etcd, in turns", agreement},
+	{"linearizable", "histories of a linearizable bucket under faults and changes of the members", linearizable},
 	{"faults", "what clients of the other nodes notice while one node of five fails", faults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "how replicas become equal after a node was away, and at what cost", converge},

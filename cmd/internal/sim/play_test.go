@@ -23,6 +23,7 @@ import (
 	"starling/client"
 	"starling/cmd/internal/sim/clients"
 	"starling/cmd/internal/sim/cores"
+	"starling/cmd/internal/sim/linear"
 	"starling/cmd/internal/sim/oracle"
 	"starling/cmd/internal/sim/scenario"
 )
@@ -69,6 +70,7 @@ func TestAScenarioOnTheOrdinaryRuntime(t *testing.T) {
 		client own strict a every 60ms
 		client careful strict a every 60ms
 		client session sloppy b every 60ms
+		registers 2
 		at 500ms for 2s split n1
 		at 1s for 0s join
 		at 3s for 500ms crash n2`)
@@ -120,6 +122,9 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		r.began = r.began.Add(setUpTime)
 		r.Cluster = New(t, o)
 		r.eventually("the counters are declared", r.succeeds("PUT", "/v1/buckets/"+scenario.Counters, `{"conflicts":"counter"}`))
+		if s.Registers > 0 {
+			r.eventually("the registers are declared", r.succeeds("PUT", "/v1/buckets/"+linear.Bucket, `{"conflicts":"linearizable"}`))
+		}
 		time.Sleep(time.Until(r.began))
 		use(r)
 	})
@@ -154,7 +159,17 @@ func (r *run) play(s scenario.Scenario) {
 	})
 	var all sync.WaitGroup
 	end := r.now() + s.For
-	all.Go(func() { r.eachBallast(oracle.Put, oracle.Strict, r.anyNode) })
+	if s.HasBallast() {
+		all.Go(func() { r.eachBallast(oracle.Put, oracle.Strict, r.anyNode) })
+	}
+	registers := linear.New(linear.Options{Recorder: r.Recorder, HTTP: r.http, Keys: s.Keys, AnyNode: func() string { return r.URL(r.anyNode()) }})
+	for i := range uint64(s.Registers) {
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(r.t.Context(), s.For)
+			defer cancel()
+			registers.Use(ctx, rand.New(rand.NewPCG(s.Seed, 200+i)))
+		})
+	}
 	for _, u := range s.Users() {
 		all.Go(func() { r.ledger.Use(r.t.Context(), u, end, r.anyNode) })
 	}
@@ -168,6 +183,7 @@ func (r *run) play(s scenario.Scenario) {
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout) // and so are all requests
 	if r.eventually("the cluster has healed", r.healed) {
+		registers.Finish(r.t.Context())
 		for _, key := range r.ledger.Keys() {
 			if !r.eventually("the owners of a key agree and answer", func() error {
 				ctx, cancel := context.WithTimeout(r.t.Context(), healTime)
@@ -179,6 +195,7 @@ func (r *run) play(s scenario.Scenario) {
 		}
 	}
 	r.Report(r.ledger.History.Check()...)
+	r.Report(registers.Check()...)
 }
 
 // anyNode picks a node that clients know of. It may be down.

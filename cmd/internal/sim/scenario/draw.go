@@ -46,6 +46,34 @@ func Draw(seed uint64) Scenario {
 	return s
 }
 
+// DrawRegisters makes the scenario of a seed for ten clients of a linearizable bucket. They notice
+// only what happens while they work, so its faults are shorter than those of [Draw], and of more kinds.
+func DrawRegisters(seed uint64) Scenario {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	s := Scenario{
+		Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 4, 4, 4, 5), For: 10 * time.Second, Registers: 10,
+		Keys: pick(rng, 200*ms, 500*ms, 1000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
+		Settings: []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")},
+	}
+	choices := slices.Concat(kinds, []Kind{Crash, Crash, Split, Split, Join, Join, Leave, Replace})
+	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
+		f := s.drawFault(rng, pick(rng, choices...))
+		f.For = min(f.For, 4*time.Second)
+		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == Drop {
+			s.Faults = s.Faults[:len(s.Faults)-1]
+		}
+	}
+	if rng.IntN(2) == 0 && !s.HasBallast() {
+		s.Settings = append(s.Settings, "durability=interval")
+	}
+	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	return s
+}
+
+// HasBallast reports whether large values are written beside what the clients do. Registers need
+// them only as something for a bit to flip in.
+func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(Flip) > 0 }
+
 func (s *Scenario) drawFault(rng *rand.Rand, kind Kind) Fault {
 	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
 	f := Fault{Kind: kind, At: Between(rng, 0, s.For-time.Second), For: Between(rng, longest/4, longest)}

@@ -25,7 +25,9 @@ type Scenario struct {
 	Skew     time.Duration
 	Settings []string // name=value
 	Clients  []Client
-	Faults   []Fault
+	// Registers is how many further clients use a linearizable bucket. The cores have none.
+	Registers int
+	Faults    []Fault
 }
 
 // A Fault is something that happens to some nodes, numbered from 1, for a while.
@@ -158,6 +160,8 @@ func (s Scenario) Validate() error {
 		return fmt.Errorf("there must be 1 to %d nodes at all times", MaxNodes)
 	case s.Count(losses...) > 1 || s.Loses() && staying < 3:
 		return fmt.Errorf("a quorum survives only one of %v, and only if three nodes stay", losses)
+	case s.Registers > 0 && s.Count(Rollback) > 0:
+		return errors.New("registers do not survive a node that silently forgets its votes")
 	case s.Count(Restore) > 0 && staying < 2:
 		return errors.New("it takes a second node to tell that a copy is outdated")
 	case s.Count(Ahead, Behind) > 0 && s.Skew <= 0:
@@ -235,6 +239,9 @@ func (s Scenario) String() string {
 	for _, c := range s.Clients {
 		fmt.Fprintln(&b, c)
 	}
+	if s.Registers > 0 {
+		fmt.Fprintln(&b, "registers", s.Registers)
+	}
 	for _, f := range s.Faults {
 		fmt.Fprintln(&b, f)
 	}
@@ -272,6 +279,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Seed, err = strconv.ParseUint(w[1], 10, 64)
 	case w[0] == "nodes" && n == 2:
 		s.Nodes = number(w[1])
+	case w[0] == "registers" && n == 2:
+		s.Registers = number(w[1])
 	case w[0] == "for" && n == 2:
 		s.For = duration(w[1])
 	case w[0] == "keys" && n == 2:
@@ -289,7 +298,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		}
 		s.Faults = append(s.Faults, f)
 	default:
-		return errors.New(`want "seed N", "nodes N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
+		return errors.New(`want "seed N", "nodes N", "registers N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
 			`"client HABIT LEVEL BUCKET every TIME" or "at TIME for TIME FAULT NODE…"`)
 	}
 	return err

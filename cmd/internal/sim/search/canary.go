@@ -12,12 +12,13 @@ import (
 	"sync"
 	"text/tabwriter"
 
+	"starling/cmd/internal/sim/linear"
 	"starling/cmd/internal/sim/oracle"
 	"starling/cmd/internal/sim/scenario"
 )
 
 // bounds are the numbers of seeds within which a canary must be caught.
-var bounds = map[string]int{cores: 5000, nodes: 100}
+var bounds = map[string]int{cores: 5000, nodes: 100, registers: 50}
 
 // A canary is a mistake that is planted in the product; see testdata/canaries.edits.
 type canary struct {
@@ -62,7 +63,7 @@ func (c canary) scenarios(n int) (list []scenario.Scenario) {
 		return reseeded(s, n)
 	}
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
-		s := scenario.Draw(seed)
+		s := draw(c.layer, seed)
 		if text := s.String(); !slices.ContainsFunc(c.needs, func(p *regexp.Regexp) bool { return !p.MatchString(text) }) {
 			list = append(list, s)
 		}
@@ -77,7 +78,7 @@ func (c canary) hunt(ctx context.Context, binary string) (tried int, seed uint64
 	for batch := range slices.Chunk(c.scenarios(bounds[c.layer]), max(1, planted.batch()/5)) {
 		for i, r := range planted.play(ctx, batch...) {
 			tried++
-			if len(r.Violations) > 0 && r.Violations[0].Rule != crashed && len(clean.play(ctx, batch[i])[0].Violations) == 0 {
+			if len(r.Violations) > 0 && r.Violations[0].Rule != crashed && r.Violations[0].Rule != linear.Undecided && len(clean.play(ctx, batch[i])[0].Violations) == 0 {
 				return tried, batch[i].Seed, r.Violations[0].Rule
 			}
 		}

@@ -34,15 +34,16 @@ const (
 )
 
 var (
-	from      = flag.Uint64("from", 1, "the first `seed` of a search")
-	coreSeeds = flag.Uint("cores", 5000, "how many `seeds` the cores get")
-	nodeSeeds = flag.Uint("nodes", 100, "how many `seeds` whole nodes get")
-	keptSeeds = flag.Uint("kept", 2, "how many `seeds` each scenario in "+keptDir+" gets")
-	hunted    = flag.String("canaries", ".", "hunt the canaries whose names match this `pattern`; none if it is empty")
-	shrinks   = flag.Bool("shrink", true, "shrink the first scenario of a search that fails")
+	from          = flag.Uint64("from", 1, "the first `seed` of a search")
+	coreSeeds     = flag.Uint("cores", 5000, "how many `seeds` the cores get")
+	nodeSeeds     = flag.Uint("nodes", 100, "how many `seeds` whole nodes get")
+	keptSeeds     = flag.Uint("kept", 2, "how many `seeds` each scenario in "+keptDir+" gets")
+	registerSeeds = flag.Uint("registers", 0, "search only linearizable buckets, with so many `seeds`, and hunt only their canaries")
+	hunted        = flag.String("canaries", ".", "hunt the canaries whose names match this `pattern`; none if it is empty")
+	shrinks       = flag.Bool("shrink", true, "shrink the first scenario of a search that fails")
 
 	seed   = flag.String("seed", "", "do not search: play this `number`, or the scenario in this file, and print its timeline")
-	layer  = flag.String("layer", nodes, "with -seed: cores or nodes")
+	layer  = flag.String("layer", nodes, "with -seed: cores, nodes or registers")
 	mutant = flag.String("canary", "", "with -seed: the `name` of a canary to plant")
 	seeds  = flag.Uint("seeds", 0, "with -seed: search that scenario with so many `seeds`, instead of printing a timeline")
 
@@ -108,7 +109,7 @@ func checkCanary() error {
 // load draws the scenario of a seed, or reads that of a file.
 func load(name string) (scenario.Scenario, error) {
 	if n, err := strconv.ParseUint(name, 10, 64); err == nil {
-		return scenario.Draw(n), nil
+		return draw(*layer, n), nil
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -135,9 +136,16 @@ func checkSettings(settings []string) error {
 	return err
 }
 
-func drawn(n uint) (list []scenario.Scenario) {
+func draw(layer string, seed uint64) scenario.Scenario {
+	if layer == registers {
+		return scenario.DrawRegisters(seed)
+	}
+	return scenario.Draw(seed)
+}
+
+func drawn(layer string, n uint) (list []scenario.Scenario) {
 	for i := range uint64(n) {
-		list = append(list, scenario.Draw(*from+i))
+		list = append(list, draw(layer, *from+i))
 	}
 	return list
 }
@@ -161,7 +169,9 @@ func searchAll(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("-canaries: %w", err)
 	}
-	prey := slices.DeleteFunc(canaries(), func(c canary) bool { return !pattern.MatchString(c.name) })
+	prey := slices.DeleteFunc(canaries(), func(c canary) bool {
+		return !pattern.MatchString(c.name) || (c.layer == registers) != (*registerSeeds > 0)
+	})
 	if len(prey) == 0 && *hunted != "" {
 		return fmt.Errorf("no canary in %s/search/testdata/canaries.edits matches %q", simDir, *hunted)
 	}
@@ -173,11 +183,15 @@ func searchAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(
-		search(ctx, "cores", player{binary: binary, layer: cores}, slices.Concat(drawn(*coreSeeds), old)),
-		search(ctx, "whole nodes", player{binary: binary, layer: nodes}, drawn(*nodeSeeds)),
-		search(ctx, "kept scenarios", player{binary: binary, layer: nodes}, old),
-	)
+	if *registerSeeds > 0 {
+		err = search(ctx, registers, player{binary: binary, layer: registers}, drawn(registers, *registerSeeds))
+	} else {
+		err = errors.Join(
+			search(ctx, "cores", player{binary: binary, layer: cores}, slices.Concat(drawn(cores, *coreSeeds), old)),
+			search(ctx, "whole nodes", player{binary: binary, layer: nodes}, drawn(nodes, *nodeSeeds)),
+			search(ctx, "kept scenarios", player{binary: binary, layer: nodes}, old),
+		)
+	}
 	if err == nil && len(prey) > 0 {
 		if binary, err = build(ctx, true); err == nil {
 			err = huntAll(ctx, binary, prey)
@@ -247,8 +261,8 @@ func replay(ctx context.Context) error {
 	switch err := errors.Join(err, checkCanary()); {
 	case err != nil:
 		return err
-	case *layer != cores && *layer != nodes:
-		return fmt.Errorf("the layer is %s or %s, not %q", cores, nodes, *layer)
+	case bounds[*layer] == 0:
+		return fmt.Errorf("the layer is %s, %s or %s, not %q", cores, nodes, registers, *layer)
 	}
 	p := player{layer: *layer}
 	if p.binary, err = build(ctx, *mutant != ""); err != nil {

@@ -22,6 +22,8 @@ import (
 const (
 	cores = "cores"
 	nodes = "nodes"
+	// registers are whole nodes too, with scenarios for a linearizable bucket.
+	registers = "registers"
 )
 
 const (
