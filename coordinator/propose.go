@@ -8,11 +8,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"starling/coordinator/quorum"
-	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket/register"
@@ -148,105 +145,6 @@ func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Stamp})
 	}
 	return err
-}
-
-// votesNeeded is the ring's quorum for writes. All rounds need it, since all rely on each other.
-func votesNeeded(pl ring.Placement) int { return quorum.Majority(len(pl.Owners)) + pl.Extra() }
-
-// vote is one replica's answer.
-type vote struct {
-	from  ring.NodeID
-	reply register.Reply
-	err   error
-}
-
-// poll carries out a round, and returns nil if it is won. sent, unless nil, is called once a
-// replica has the request.
-func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) error {
-	fail := &QuorumError{Op: opOf(&p.Change), Required: votesNeeded(p.pl)}
-	replicas := p.pl.AppendWriters(nil)
-	if up := slices.DeleteFunc(slices.Clone(replicas), func(id ring.NodeID) bool { return !p.c.usable(id) }); len(up) >= fail.Required {
-		replicas = up
-	}
-	if !p.c.tasks.start(len(replicas)) {
-		return rpc.ErrNotReady
-	}
-	req := voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}
-	own, err := p.c.mergeVote(req)
-	if err != nil {
-		p.c.tasks.done(len(replicas))
-		return err
-	}
-	if sent != nil {
-		sent()
-	}
-	err = p.count(ctx, r, p.c.canvass(ctx, kind, replicas, &req, own), fail)
-	p.highest = max(p.highest, r.Highest)
-	p.c.metrics.round(kind, err)
-	return err
-}
-
-// canvass starts a task for each replica, and returns a channel with room for all their votes.
-// They go on after the round is over, until the deadline of ctx.
-func (c *Coordinator) canvass(ctx context.Context, kind roundKind, replicas []ring.NodeID, req *voteRequest, own object.Written) <-chan vote {
-	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
-	votes := make(chan vote, len(replicas))
-	var ended atomic.Int32
-	for _, id := range replicas {
-		span := trace.From(ctx).Call(roundNames[kind], id)
-		c.tasks.spawn(func() {
-			defer c.tasks.done(1)
-			v := vote{from: id}
-			if id == c.self {
-				v.reply, v.err = req.answer(own)
-			} else {
-				v.err = c.placed(ctx, id, opReplicate, req.Ref, req.Stamp, func() (err error) {
-					v.reply, err = voteMethod.Call(ctx, c.opts.Peers, id, *req)
-					return err
-				})
-			}
-			endSpan(span, v.err)
-			votes <- v
-			if int(ended.Add(1)) == len(replicas) {
-				cancel()
-			}
-		})
-	}
-	return votes
-}
-
-// count waits for a quorum of votes. If there is none it completes fail, and returns that.
-func (p *proposer) count(ctx context.Context, r *register.Round, votes <-chan vote, fail *QuorumError) error {
-	p.voters = p.voters[:0]
-	var impatient <-chan time.Time
-	for fail.Received < fail.Required {
-		if cap(votes)-len(fail.Causes) < fail.Required {
-			return fail
-		}
-		select {
-		case v := <-votes:
-			switch {
-			case errors.Is(v.err, replica.ErrGone):
-				return v.err
-			case v.err == nil && r.Take(v.reply):
-				p.voters = append(p.voters, v.from)
-				fail.Received++
-			default:
-				fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
-				fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
-				if impatient == nil && p.mayWinLater(fail) { // which beats waiting for a replica that may hang
-					impatient = time.After(stragglersWait)
-				}
-			}
-		case <-impatient:
-			return fail
-		case <-ctx.Done():
-			fail.Timeout = true
-			return fail
-		}
-	}
-	return nil
 }
 
 // turns lets this node's requests for a register propose one after another, so that they do not

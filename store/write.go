@@ -367,7 +367,7 @@ func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, 
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
 	filled(op, next.Append(op.Value[:0]), size)
-	if !r.hint() && r.old.size > 0 { // keys that are written only once must not displace others
+	if !r.hint() && (r.old.size > 0 || next.IsRegister()) { // keys that are written only once must not displace others; a promise has a sequel
 		r.next = r.stripe.cache.copyOf(r.key, op.Value)
 	}
 	s.announce(r)

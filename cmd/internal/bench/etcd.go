@@ -38,6 +38,10 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := errors.Join(lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed)); err != nil {
 			return err
 		}
+		// After this an update mostly finds that its node wrote last, and takes one round. A new key takes two.
+		if _, err := b.drive(ctx, agreed, r.warmUp); err != nil {
+			return err
+		}
 		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", turnHeadings)
 		for _, op := range operations {
 			lab.Say("measuring: %s", op)

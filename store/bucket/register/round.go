@@ -70,7 +70,7 @@ func (q Request) Reply(w object.Written) Reply {
 	return r
 }
 
-// Round is one request to all replicas of a key, and what their replies come to.
+// Round is one request to the replicas of a key, and what their replies come to.
 type Round struct {
 	Request Request
 	// Highest is the highest promise that was heard of.
