@@ -117,6 +117,15 @@ groups:
         annotations:
           summary: "Partitions have no majority of their owners"
           runbook_url: docs/runbooks/PartitionsWithoutQuorum.md
+      - alert: KeysInDoubt
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="KeysInDoubt",severity!="note"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Linearizable keys are unavailable because their owners were lost"
+          runbook_url: docs/runbooks/KeysInDoubt.md
       - alert: WritesRefused
         expr: |-
           max by (cluster, subject) (starling_finding{finding="WritesRefused",severity!="note"})

@@ -149,6 +149,37 @@ tests:
       - eval_time: 2m
         alertname: PartitionsWithoutQuorum
         exp_alerts: []
+  - name: KeysInDoubt fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="KeysInDoubt",subject="n3",severity="critical"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="KeysInDoubt",subject="n3",severity="critical"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: KeysInDoubt
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Linearizable keys are unavailable because their owners were lost"
+              runbook_url: docs/runbooks/KeysInDoubt.md
+  - name: KeysInDoubt is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="KeysInDoubt",subject="n3",severity="critical"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="KeysInDoubt",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: KeysInDoubt
+        exp_alerts: []
   - name: WritesRefused fires
     interval: 1m
     input_series:
