@@ -180,7 +180,7 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 // broken judges an attempt without an answer.
 func (c *Client) broken(ctx context.Context, k *call, e *endpoint, err error, sent bool) outcome {
 	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "dial" {
+	if errors.As(err, &op) && op.Op == "dial" && !c.traced {
 		sent = false
 	}
 	out := outcome{maybe: k.write && sent, silent: true}
@@ -244,7 +244,14 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*answer, error
 			req.Body = http.NoBody
 		}
 	}
-	if k.write && k.first {
+	// net/http would send a write again by itself if it saw this header, and so hide that the
+	// first try may have been applied.
+	if key, ok := req.Header["Idempotency-Key"]; ok {
+		delete(req.Header, "Idempotency-Key")
+		req.Header[strings.ToLower("Idempotency-Key")] = key
+	}
+	// A caller's own key may be older than this call, but for a condition some age is safer than none.
+	if k.write && (k.first || k.began != 0 && k.header.Get("If-Match")+k.header.Get("If-None-Match") != "") {
 		age := time.Duration(0)
 		if k.began != 0 {
 			age = max(c.now()-k.began, time.Millisecond)

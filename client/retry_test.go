@@ -62,7 +62,7 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
-	s.sent = append(s.sent, sent{r.URL.Host, r.Header.Get("Idempotency-Key"), time.Since(s.start), string(body)})
+	s.sent = append(s.sent, sent{r.URL.Host, strings.Join(r.Header[strings.ToLower("Idempotency-Key")], ","), time.Since(s.start), string(body)})
 	step := s.play[min(len(s.sent), len(s.play))-1]
 	switch step := step.(type) {
 	case error:
