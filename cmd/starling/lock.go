@@ -39,8 +39,9 @@ it, and give it up when the command ends. The exit code is the command's, or 5 i
 the lease was not to be had or was lost. --timeout bounds the wait.
 
 If the lease is lost the command gets SIGTERM, and after an eighth of --ttl SIGKILL.
-So do its children, unless standard input is a terminal. But a process can be
-paused, and this one can be killed, so that is no guarantee. For one, pass
+Unless standard input is a terminal, so do its children, also when it ends before
+them. But if this process gets SIGKILL or SIGSTOP the command runs on, so that is
+no guarantee. For one, pass
 $` + fenceEnv + ` on to what the command changes, and have that refuse lower numbers
 than it has seen.`,
 		Example: `  starling bucket create locks --conflicts linearizable
@@ -125,6 +126,7 @@ func supervise(ctx context.Context, child *exec.Cmd, grace time.Duration) error 
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT)
 	defer signal.Stop(signals)
+	defer refuseSuspension(child)()
 	if err := child.Start(); err != nil {
 		return err
 	}
@@ -133,18 +135,27 @@ func supervise(ctx context.Context, child *exec.Cmd, grace time.Duration) error 
 	for {
 		select {
 		case err := <-ended:
+			terminate(child, grace) // what it has left behind must not outlast the lease
 			return err
 		case s := <-signals:
 			sendSignal(child, s.(syscall.Signal))
 		case <-ctx.Done():
-			kill := func() { sendSignal(child, syscall.SIGKILL) }
-			sendSignal(child, syscall.SIGTERM)
-			overdue := time.AfterFunc(grace, kill)
-			if <-ended; overdue.Stop() {
-				kill() // what it has left behind
-			}
+			terminate(child, grace)
+			<-ended
 			return context.Cause(ctx)
 		}
+	}
+}
+
+// terminate gives what still runs of a command some time to end, and then kills it.
+func terminate(child *exec.Cmd, grace time.Duration) {
+	deadline := time.Now().Add(grace)
+	for runs := sendSignal(child, syscall.SIGTERM); runs; runs = sendSignal(child, 0) {
+		if time.Now().After(deadline) {
+			sendSignal(child, syscall.SIGKILL)
+			return
+		}
+		time.Sleep(10 * time.Millisecond)
 	}
 }
 

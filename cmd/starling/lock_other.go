@@ -10,4 +10,6 @@ import (
 func ownGroup(*exec.Cmd) {}
 
 // sendSignal can only kill a command here.
-func sendSignal(cmd *exec.Cmd, _ syscall.Signal) { _ = cmd.Process.Kill() }
+func sendSignal(cmd *exec.Cmd, _ syscall.Signal) bool { return cmd.Process.Kill() == nil }
+
+func refuseSuspension(*exec.Cmd) (undo func()) { return func() {} }

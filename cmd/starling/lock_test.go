@@ -5,6 +5,8 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
+	"os"
 	"os/exec"
 	"testing"
 	"time"
@@ -36,5 +38,20 @@ func TestTheExitCodeOfALockIsItsCommands(t *testing.T) {
 		if !ok || exitCode(commandError{exit}) != want {
 			t.Errorf("%s: %v, want the exit code %d", script, exit, want)
 		}
+	}
+}
+
+func TestNothingOfACommandOutlastsItsLock(t *testing.T) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	child := exec.Command("sh", "-c", `trap "" TERM; (sleep 60; echo alive) &`)
+	child.Stdout = w
+	ownGroup(child)
+	err = errors.Join(supervise(t.Context(), child, time.Millisecond), w.Close())
+	if said, _ := io.ReadAll(r); err != nil || len(said) > 0 {
+		t.Errorf("%q, %v", said, err)
 	}
 }
