@@ -20,33 +20,6 @@ type Registers interface {
 	Empty(ctx context.Context, bucket string) (bool, error)
 }
 
-// checkEmpty refuses to make buckets linearizable that have keys, for that would drop them.
-func (r *restoration) checkEmpty(ctx context.Context) error {
-	if len(r.manifest.Registry.Linearizable()) == 0 {
-		return nil
-	}
-	known, err := r.changeBuckets(ctx, unchanged)
-	if err != nil {
-		return err
-	}
-	names, _ := r.chosen(known)
-	for _, name := range names {
-		from, to := renaming(name)
-		if r.manifest.Registry.Find(from).Properties.Mode != bucket.Linearizable || known.Find(to).Declared {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).Stored())
-		if cancel(); err != nil {
-			return err
-		}
-		if !empty {
-			return fmt.Errorf("the bucket %s has keys, and %s in the backup is linearizable: drop it, or restore under another name; nothing was changed", to, from)
-		}
-	}
-	return nil
-}
-
 // errUndecided is worth another try, like the lack of a quorum.
 var errUndecided = errors.New("a linearizable key could not be restored")
 

@@ -27,6 +27,8 @@ type restoration struct {
 	restorer resolve.Restorer
 	// into has the buckets that are written to, by the stored names in the backup.
 	into map[string]*bucket.Record
+	// used has the buckets that are not declared but hold keys, and so count as declared.
+	used map[string]bool
 }
 
 func (j *job) restore(ctx context.Context, id string) error {
@@ -39,7 +41,7 @@ func (j *job) restore(ctx context.Context, id string) error {
 	if m.Cluster == j.opts.Cluster() {
 		r.restorer.EarliestMS = r.restorer.NowMS
 	}
-	if err := r.checkEmpty(ctx); err != nil {
+	if err := r.findUsed(ctx); err != nil {
 		return err
 	}
 	if _, err := j.changeBuckets(ctx, r.declare); err != nil {
@@ -76,13 +78,40 @@ func (r *restoration) chosen(known bucket.Registry) (names, dropped []string) {
 		return r.request.Buckets, nil
 	}
 	for _, b := range r.manifest.Buckets {
-		if r.manifest.Cluster == r.opts.Cluster() && known.Gone(r.manifest.Registry.Find(b.Name).Stored()) && !r.undeletes() {
+		gone := known.Gone(r.manifest.Registry.Find(b.Name).Stored())
+		if here := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // whose incarnations are others
+			gone = here.Incarnation > 0 && !here.Declared
+		}
+		if gone && !r.undeletes() {
 			dropped = append(dropped, b.Name)
 		} else {
 			names = append(names, b.Name)
 		}
 	}
 	return names, dropped
+}
+
+// findUsed looks for keys in the undeclared buckets that would get other properties.
+func (r *restoration) findUsed(ctx context.Context) error {
+	known, err := r.changeBuckets(ctx, unchanged)
+	if err != nil {
+		return err
+	}
+	r.used = map[string]bool{}
+	names, _ := r.chosen(known)
+	for _, name := range names {
+		from, to := renaming(name)
+		if r.manifest.Registry.Find(from).Properties == (bucket.Properties{}) || known.Find(to).Declared {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).Stored())
+		if cancel(); err != nil {
+			return fmt.Errorf("looking for keys in the bucket %s: %w", to, err)
+		}
+		r.used[to] = !empty
+	}
+	return nil
 }
 
 // declare decides where each bucket goes, and returns the registry with their properties.
@@ -96,12 +125,12 @@ func (r *restoration) declare(known bucket.Registry) (g bucket.Registry, err err
 		from, to := renaming(name)
 		saved, present := r.manifest.Registry.Find(from), g.Find(to)
 		want := within(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
-		switch {
-		case present.Declared && present.Properties.Mode != want.Mode:
+		switch inUse := present.Declared || r.used[to]; {
+		case inUse && present.Properties.Mode != want.Mode:
 			return nil, fmt.Errorf("the bucket %s has conflicts=%s, and %s in the backup has %s: drop it, or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Properties == want && (present.Declared || !saved.Declared):
-		case present.Declared && !r.request.Rewind:
+		case inUse && !r.request.Rewind:
 			r.note("The bucket %s keeps its properties, which are not those in the backup.", to)
 		default:
 			if want != saved.Properties {

@@ -281,6 +281,23 @@ func TestRestoreBesideWhatIsThere(t *testing.T) {
 		o.ok(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
 		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
 		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
+
+		// A bucket with keys counts as declared.
+		o.ok(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
+		o.job(client.JobCreate, client.BackupRequest{})
+		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
+		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"brief=copy"}})
+		if b, err := o.ShowBucket(ctx, "copy"); err != nil || b.Properties.TTL != 0 {
+			t.Errorf("a bucket in use has become %+v, %v", b, err)
+		}
+
+		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
+		defer other.End()
+		fresh := operate(t, other, 1, dir)
+		fresh.ok(fresh.DropBucket(ctx, "b"))
+		fresh.put("b", "own", "new", "")
+		fresh.job(client.JobRestore, client.BackupRequest{})
+		fresh.wantContents("b", "own:new")
 	})
 }
 

@@ -166,7 +166,7 @@ func registersAreRestored(t *testing.T, c *cluster, o *operator) {
 		t.Errorf("the fencing number went from %d to %d", later.fence(), restored.fence())
 	}
 	o.put("used", "k", "v", "")
-	o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "has keys")
+	o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
 	for _, dry := range []bool{true, false} {
 		if job := o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry}); job.Keys != 2 {
 			t.Errorf("%+v", job)
