@@ -39,7 +39,7 @@ func TestPropertiesValidate(t *testing.T) {
 		{Properties{Level: "two"}, ""},
 		{Properties{Level: "three"}, ""},
 		{Properties{Level: "quorum"}, ""},
-		{Properties{Mode: numModes}, "conflicts mode(8)"},
+		{Properties{Mode: numModes}, "conflicts mode(9)"},
 		{Properties{Level: "any"}, `consistency "any": one,`},
 		{Properties{R: MaxReplicas + 1}, "r 256, w 0: at most 255"},
 		{Properties{W: MaxReplicas + 1}, "r 0, w 256: at most 255"},

@@ -88,8 +88,8 @@ var rules = map[string]rule{
 	"cmd/internal/sim/oracle":   {pure: true},
 	"cmd/internal/sim/linear":   {may: []string{"client", "cmd/internal/sim/clients", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
 	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
+	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/linear", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config"}},
 	"cmd/internal/sim/clients":  {may: []string{"client", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
-	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config"}},
 	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/object", "store/version"}},
 
 	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
@@ -108,7 +108,7 @@ var owners = map[string][]string{
 	"go.etcd.io/bbolt":                     {"cmd/internal/migrate/source"},
 	"github.com/minio/minio-go":            {"coordinator/backup/archive", "cmd/internal/bench"},
 	"github.com/spf13/viper":               {"config"},
-	"github.com/spf13/pflag":               {"config", "cmd/starling"},
+	"github.com/spf13/pflag":               {"config", "cmd/starling", "cmd/internal/sim/search"},
 	"github.com/spf13/cobra":               {"cmd/starling"},
 	"github.com/go-chi/chi":                {"coordinator/api"},
 	"github.com/prometheus/prometheus":     {"cmd/internal/monitoring"}, // and of it only the tests
