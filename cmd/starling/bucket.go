@@ -277,7 +277,7 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	t := newTable(head...)
 	for _, b := range list {
 		p, is := b.Properties, map[bool]string{true: "yes", false: "no"}
-		row := []string{b.Name, is[b.Declared], is[b.Incarnation > 0], p.Conflicts, consistencyText(p), ttlText(p.TTL),
+		row := []string{b.Name, is[b.Declared], is[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, consistencyText(p), ttlText(p.TTL),
 			orDefault(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), orDefault(p.MaxValueBytes, words.Bytes)}
 		if counted {
 			row = slices.Insert(row, 1, usageCells(b.Usage)...)
