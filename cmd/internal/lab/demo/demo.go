@@ -146,14 +146,15 @@ var commands = [][]command{{
 	{"follow", "", "trace the next request that any client sends to a node", (*call).follow},
 }}
 
-var options = []string{"via", "as", "r", "w", "sloppy", "timeout", "ttl", "id"}
+var options = []string{"via", "as", "r", "w", "sloppy", "timeout", "ttl", "id", "if"}
 
 const optionsHelp = `Options go after the arguments:
   via=n2        ask this node, rather than the first that runs
   as=alice      remember what Alice has seen, and send that context with her writes
   r=1, w=3      how many replicas must answer; sloppy=false counts only owners
   timeout=1s    how long the node may take; ttl=1m lets a value expire
-  id=order-7    an idempotency key, which makes a write safe to repeat`
+  id=order-7    an idempotency key, which makes a write safe to repeat
+  if=absent     write only if there is no value; needs a linearizable bucket`
 
 // A call is one command on its way. What it prints is set in columns at its tabs.
 type call struct {

@@ -58,6 +58,9 @@ func hopsOf(t client.Trace, who string) []hop {
 	hops := []hop{{From: who, To: request.Node, What: request.Name, TookMS: request.DurationMS, Failed: request.Failed}}
 	for _, s := range t.Spans[1:] {
 		h := hop{From: s.Node, To: s.Peer, What: s.Name, StartMS: s.StartMS, TookMS: s.DurationMS, Failed: s.Failed}
+		if h.To == h.From { // a node's own vote
+			h.To = ""
+		}
 		switch absent := s.Attributes["hint_for"]; {
 		case absent != "":
 			h.What = "hint for " + absent

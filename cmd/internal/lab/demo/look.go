@@ -76,7 +76,7 @@ func (c *call) holding(ctx context.Context, n node, r client.ExplainedReplica) s
 		return "nothing"
 	case !slices.ContainsFunc(r.Siblings, func(s client.ExplainedSibling) bool { return !s.Deleted }):
 		return "a tombstone"
-	case r.Role == "owner": // which answers a read of one replica from its own copy
+	case r.Role == "owner" && len(r.Vector) > 0: // it answers r=1 from its own copy, unless the key is linearizable
 		a := clients.Send(ctx, c.http, clients.Request{Method: http.MethodGet, URL: n.keyURL(c.args[0]) + "?r=1"})
 		if a.Status == http.StatusOK || a.Status == http.StatusMultipleChoices {
 			return values(a)

@@ -59,6 +59,13 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 	if id := c.take("id"); id != "" {
 		header = append(header, "Idempotency-Key", id)
 	}
+	switch condition := c.take("if"); condition {
+	case "":
+	case "absent":
+		header = append(header, "If-None-Match", "*")
+	default:
+		return fmt.Errorf("there is no condition %q: use if=absent", condition)
+	}
 	if method == http.MethodPut {
 		header = append(header, "Prefer", "return=representation", "Content-Type", "text/plain")
 	}
@@ -102,6 +109,9 @@ func (c *call) describe(method string, a clients.Answer) string {
 		return "200 OK: " + values(a)
 	case json.Unmarshal(a.Body, &receipt) == nil && receipt.Dot != "":
 		actor, event, _ := strings.Cut(receipt.Dot, ":")
+		if a.Header.Get("Starling-Fence") != "" { // the versions of a linearizable key belong to no node
+			return "200 OK: agreed on version " + event
+		}
 		return fmt.Sprintf("200 OK: stored as version %s:%s", c.actor(actor, receipt.Coordinator), event)
 	default:
 		return fmt.Sprint(a.Status, " OK")
