@@ -90,7 +90,7 @@ var rules = map[string]rule{
 	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
 	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/linear", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config"}},
 	"cmd/internal/sim/clients":  {may: []string{"client", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
-	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/object", "store/version"}},
+	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/bucket/resolve", "store/object", "store/version"}},
 
 	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
 	"cmd/internal/observer":               {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},

@@ -11,6 +11,7 @@ import (
 	"starling/cmd/internal/sim/scenario"
 	"starling/coordinator/quorum"
 	"starling/ring"
+	"starling/store/bucket/resolve"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -113,7 +114,7 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 	}
 	s.Dot = version.Dot{Actor: *actor, Seq: n.w.next()}
 	if !s.Tombstone {
-		s.Value = strconv.AppendInt(nil, int64(c.ID), 10)
+		s.Value = valueOf(c)
 	}
 	if c.Repeated {
 		s.Run = object.RunAgain
@@ -124,6 +125,8 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 	n.write(row, must(row.Update(n.w.contexts[c.Context], s, object.Limits{})))
 	return *row, s.Dot
 }
+
+func valueOf(c *oracle.Call) []byte { return strconv.AppendInt(nil, int64(c.ID), 10) }
 
 func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 	pl := n.view.Placement(int(k.ref.Partition))
@@ -141,7 +144,8 @@ func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 		switch event(replica); {
 		case core.Verdict() == before:
 		case core.Verdict() == quorum.Done:
-			reply(answer{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: o.Reply(n.w.contexts[c.Context], dot)})
+			seen := resolve.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
+			reply(answer{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
 		default:
 			reply(answer{text: fmt.Sprint("no quorum for dot ", dot)})
 		}
