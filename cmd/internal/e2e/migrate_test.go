@@ -113,8 +113,10 @@ func importsRespectBuckets(t *testing.T, c *cluster, o migrate.Options) {
 	o.Rename = map[string]string{"counter": "siblings", "siblings": "brief", "lww": "brief"}
 	wantCopy(t, records{record("counter", "k", "1")}, o, "siblings is in use")
 	wantCopy(t, records{record("siblings", "a", "1"), record("lww", "b", "1")}, o, "both siblings and lww")
+	o.Rename = map[string]string{"siblings": "brief"}
 	wantCopy(t, records{record("siblings", "k", "old", "new")}, o, "changed:1 equal:0 left out:1 written:1")
 	wantHeld(t, o.Client, "brief", "k", "new")
+	o.Rename = nil
 	wantCopy(t, records{record("union", "unfit", "{}")}, o, "equal:0 left out:1 written:0")
 }
 
