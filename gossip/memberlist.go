@@ -225,6 +225,16 @@ type boundConn struct {
 	release func() bool
 }
 
+// Write implements net.Conn. It closes the connection after an error: memberlist drops one unclosed
+// if it cannot write its label (findings/memberlist-label-write-leak.sh).
+func (c *boundConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if err != nil {
+		_ = c.Close()
+	}
+	return n, err
+}
+
 // Close implements net.Conn.
 func (c *boundConn) Close() error {
 	c.release()

@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -120,5 +121,18 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 	rebind(t, g.Addr())
 	if err := g.Run(t.Context()); !errors.Is(err, ErrStopped) {
 		t.Fatalf("Run after Close: %v", err)
+	}
+}
+
+func TestAStreamThatCannotBeWrittenIsClosed(t *testing.T) {
+	near, far := net.Pipe()
+	far.Close()
+	released := false
+	conn := &boundConn{Conn: near, release: func() bool { released = true; return true }}
+	if _, err := conn.Write([]byte("label")); err == nil {
+		t.Fatal("a write to nobody succeeded")
+	}
+	if _, err := near.Read(nil); err != io.ErrClosedPipe || !released { // while it is open, that is io.EOF
+		t.Errorf("a read afterwards: %v; released: %v", err, released)
 	}
 }
