@@ -33,7 +33,6 @@ func (r *release) image(binaries []*binary) error {
 	}
 	names := map[string]string{
 		"org.opencontainers.image.ref.name": r.version,
-		"io.containerd.image.name":          "docker.io/library/starling:" + r.version, // what starling:VERSION is short for
 	}
 	dir := filepath.Join(r.scratch, "image")
 	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: names}})); err != nil {
