@@ -101,10 +101,16 @@ func TestChart(t *testing.T) {
 	finish()
 
 	value := run(t, r.starling("get", "load", "0-0")...)
-	r.step("uninstall, and install on the same disks", 4, 4, 4, func() {
+	r.step("uninstall, and install on the same disks with a certificate of one's own", 4, 4, 4, func() {
+		secret := []string{"kubectl", "create", "secret", "generic", "mine"}
+		for _, file := range []string{"ca.crt", "tls.crt", "tls.key"} {
+			pem := run(t, "kubectl", "get", "secret", "starling-tls", "-o", fmt.Sprintf("go-template={{index .data %q | base64decode}}", file))
+			secret = append(secret, "--from-literal="+file+"="+pem)
+		}
+		run(t, secret...)
 		run(t, "helm", "uninstall", "starling", "--wait", "--cascade", "foreground")
 		refused(t, "the cluster had more pods", r.helm(values)...)
-		run(t, r.helm(values+",replicas=4")...)
+		run(t, r.helm(values+",replicas=4,tls.secretName=mine")...)
 	})
 	await(t, "^"+value+"$", r.starling("get", "load", "0-0", "--consistency", "all")...)
 }
@@ -115,7 +121,8 @@ func (r *release) checkValues() {
 	render := func(values string) []string { return []string{"helm", "template", "other", r.chart, "--set", values} }
 	run(t, "helm", "lint", "--strict", r.chart)
 	for values, want := range map[string]string{
-		"replicas=7,copies=5,spread.zones=required,spread.machines=preferred,storage.className=fast":                    "maxUnavailable: 2",
+		"replicas=7,copies=5,spread.zones=required,spread.machines=preferred,storage.className=fast": "maxUnavailable: 2",
+		"replicas=5": `- \S+-4\.\S+:4701`,
 		"tls.enabled=false,service.redis=true,monitoring.serviceMonitor=true,resources=null":                            "insecure: true",
 		"tls.issuerRef.name=ca,tls.extraHosts={db.example.com},monitoring.serviceMonitor=true,monitoring.tokenSecret=t": "(?s)kind: Certificate.*db.example.com",
 		"tls.secretName=mine,podLabels.a=b,nodeSelector.a=b,image.pullSecrets[0].name=s,env[0].name=A," +

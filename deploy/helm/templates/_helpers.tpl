@@ -56,9 +56,10 @@ redis: ":6379"
 {{- end }}
 
 {{/*
-Once the cluster exists, new pods also ask all other pods. With a name of several nodes in their
-list they cannot create another cluster, even if the first three have lost their disks together.
-Members do not need that name, so it is not in the checksum that restarts them.
+New pods ask all other pods, so that the first three cannot create a second cluster if they lose
+their disks together. At first that is each pod by its name: all must be new. Once the cluster
+exists it is the name that they share, with which no cluster is created at all. Members need
+neither, so they are not in the checksum that restarts them.
 */}}
 {{- define "starling.configFile" -}}
 {{- $name := include "starling.name" . }}
@@ -68,6 +69,10 @@ Members do not need that name, so it is not in the checksum that restarts them.
 {{- $before := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "starling.yaml" "join: []" | fromYaml }}
 {{- if or $ready (has $all $before.join) }}
 {{- $_ := set $config "join" (append $config.join $all) }}
+{{- else }}
+{{- range untilStep 3 (min .Values.replicas 64 | int) 1 }}
+{{- $_ := set $config "join" (append $config.join (printf "%s-%d.%s" $name . $all)) }}
+{{- end }}
 {{- end }}
 {{- toYaml $config }}
 {{- end }}
