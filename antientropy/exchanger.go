@@ -175,6 +175,15 @@ func (x *Exchanger) held(partition uint32) bool {
 	return x.ledger.isHeld(x.now(), partition)
 }
 
+// Verified reports whether this node's copy of a partition has been found equal to that of each
+// other owner since the node started. If so, it lacks nothing that they had before that start.
+func (x *Exchanger) Verified(partition uint32) bool {
+	pl, err := x.opts.Replica.Placement(partition)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return err == nil && x.ledger.verified(pl)
+}
+
 // Compared implements [Meter].
 func (x *Exchanger) Compared(peer ring.NodeID, partition uint32, equal bool) {
 	// A peer that came back may ask before the next look: what its return

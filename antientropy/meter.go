@@ -236,6 +236,16 @@ func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, e
 	}
 }
 
+// verified reports whether a partition was ever proven equal with each other owner.
+func (l *ledger) verified(pl ring.Placement) bool {
+	for _, id := range pl.Owners {
+		if p := l.peer(id).find(uint32(pl.Partition)); id != l.self && (p == nil || !p.known) {
+			return false
+		}
+	}
+	return true
+}
+
 // report lists all pairs.
 func (l *ledger) report(now time.Duration) []Pair {
 	var pairs []Pair

@@ -326,3 +326,17 @@ func BenchmarkIdleLook(b *testing.B) {
 		})
 	}
 }
+
+func TestACopyIsVerifiedByAllOtherOwners(t *testing.T) {
+	l, v := newLedger(t, 3, 8)
+	l.compared(0, nodeID(1), 5, true)
+	l.compared(0, nodeID(2), 5, false)
+	if l.verified(v.Placement(5)) {
+		t.Error("verified by one owner of two")
+	}
+	l.compared(0, nodeID(2), 5, true)
+	l.see(0, nodeID(2), false, 1) // what befalls others later does not matter
+	if !l.verified(v.Placement(5)) || l.verified(v.Placement(6)) {
+		t.Errorf("verified: partition 5 %v, partition 6 %v", l.verified(v.Placement(5)), l.verified(v.Placement(6)))
+	}
+}

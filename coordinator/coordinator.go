@@ -60,6 +60,9 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given one, when a register has used
 	// up its ballots. Default: that is an error.
 	NextEpoch func(above uint64) error
+	// Verified reports whether this node's copy of a partition is known not to be an older one.
+	// Until it is, the node's votes are provisional. Default: every copy is verified.
+	Verified func(partition uint32) bool
 	// MaxObjectBytes bounds what edits may grow a register to; 0 is no bound.
 	MaxObjectBytes int
 	// Now is the wall clock that stamps values; default time.Now.
@@ -86,6 +89,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.NextEpoch == nil {
 		o.NextEpoch = func(uint64) error { return errors.New("coordinator: the epoch cannot be raised") }
+	}
+	if o.Verified == nil {
+		o.Verified = func(uint32) bool { return true }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()

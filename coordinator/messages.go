@@ -205,6 +205,7 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	rpc.Number(c, 2, &a.Accepted, math.MaxUint64)
 	c.Flag(3, &a.Changed)
 	c.Object(4, &a.Object)
+	c.Flag(5, &a.Provisional)
 }
 
 func codeEdit(c *rpc.Codec, e *cell.Edit) {

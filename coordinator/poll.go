@@ -25,11 +25,13 @@ type poll struct {
 	*proposer
 	kind roundKind
 	req  voteRequest
-	// merged is what the request has done to this node's copy.
+	// reply is this node's, and merged what the request has done to its copy.
+	reply  register.Reply
 	merged object.Written
-	// spare are the replicas that have not been asked, the likeliest first.
-	spare []ring.NodeID
-	votes chan vote // with room for those of all replicas
+	// spare are the replicas that have not been asked, the likeliest first. down are those
+	// that are not worth asking for a vote.
+	spare, down []ring.NodeID
+	votes       chan vote // with room for those of all replicas
 }
 
 // vote is one replica's answer.
@@ -43,7 +45,7 @@ type vote struct {
 // replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
 	q := &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
-	if q.merged, err = p.c.mergeVote(q.req); err != nil {
+	if q.reply, q.merged, err = p.c.castVote(q.req); err != nil {
 		return err
 	}
 	if sent != nil {
@@ -51,12 +53,12 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	}
 	replicas, needed := p.pl.AppendWriters(nil), votesNeeded(p.pl)
 	order, usable := p.c.preferred(replicas, health.Write)
-	if usable >= needed {
-		order = order[:usable]
-	}
 	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
 	for k, i := range order {
 		q.spare[k] = replicas[i]
+	}
+	if usable >= needed {
+		q.spare, q.down = q.spare[:usable], q.spare[usable:]
 	}
 	if kind == roundAccept || usable < needed { // every replica is to have the value
 		q.ask(ctx, len(q.spare))
@@ -100,7 +102,7 @@ func (q *poll) ask(ctx context.Context, n int) {
 func (q *poll) fetch(ctx context.Context, id ring.NodeID) vote {
 	v := vote{from: id}
 	if id == q.c.self {
-		v.reply, v.err = q.req.answer(q.merged)
+		v.reply, v.err = q.reply, durable(q.merged)
 		return v
 	}
 	v.err = q.c.placed(ctx, id, opReplicate, q.req.Ref, q.req.Stamp, func() (err error) {
@@ -114,10 +116,11 @@ func (q *poll) fetch(ctx context.Context, id ring.NodeID) vote {
 func (q *poll) count(ctx context.Context, r *register.Round, needed int) error {
 	fail := &QuorumError{Op: opOf(&q.Change), Required: needed}
 	q.voters = make([]ring.NodeID, 0, needed)
+	provisional := false
 	slow := time.NewTimer(stragglersWait)
 	defer slow.Stop()
 	for fail.Received < needed {
-		if cap(q.votes)-len(fail.Causes) < needed {
+		if cap(q.votes)-len(q.down)-len(fail.Causes) < needed {
 			return fail
 		}
 		select {
@@ -127,6 +130,7 @@ func (q *poll) count(ctx context.Context, r *register.Round, needed int) error {
 			}
 			if v.err == nil && r.Take(v.reply) {
 				q.voters = append(q.voters, v.from)
+				provisional = provisional || v.reply.Provisional
 				fail.Received++
 				continue
 			}
@@ -142,6 +146,39 @@ func (q *poll) count(ctx context.Context, r *register.Round, needed int) error {
 			return fail
 		}
 		q.ask(ctx, len(q.spare))
+	}
+	if provisional {
+		return q.corroborate(ctx, r, fail)
+	}
+	return nil
+}
+
+// corroborationWait is how long a round that has its quorum waits for one more vote.
+const corroborationWait = 500 * time.Millisecond
+
+// corroborate seeks one vote more for a quorum in which a replica may have been rolled back. Only the
+// others can know what it forgot, so if they object the round is lost. If they cannot answer, the
+// quorum stands: a majority must be able to go on after a crash, which looks just the same.
+func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
+	q.spare = append(q.spare, q.down...)
+	q.ask(ctx, len(q.spare))
+	fail.Required++
+	patience := time.NewTimer(corroborationWait)
+	defer patience.Stop()
+	for unheard := cap(q.votes) - fail.Received - len(fail.Causes); unheard > 0; unheard-- {
+		select {
+		case v := <-q.votes:
+			if v.err == nil && r.Take(v.reply) {
+				return nil
+			}
+			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
+		case <-patience.C:
+			unheard = 0
+		}
+	}
+	deadline, _ := ctx.Deadline() // the calls end with it, and a client's haste must not count as their silence
+	if fail.Timeout = !time.Now().Before(deadline); fail.Timeout || q.mayWinLater(fail) {
+		return fail
 	}
 	return nil
 }

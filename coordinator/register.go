@@ -179,23 +179,22 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 
 func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, error) {
 	c.asked.Add(1)
-	w, err := c.mergeVote(req)
+	reply, w, err := c.castVote(req)
 	if err != nil {
 		return register.Reply{}, err
 	}
-	return req.answer(w)
+	return reply, durable(w)
 }
 
-// mergeVote is the first half of a vote. A node takes part only once it knows the bucket's mode,
-// because that is what makes it tell the others when it loses rows.
-func (c *Coordinator) mergeVote(req voteRequest) (object.Written, error) {
+// castVote returns this node's reply, which counts once w is durable. A node takes part only if it
+// knows the bucket's mode, because that is what makes it tell the others when it loses rows.
+func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.Written, err error) {
 	if c.properties(req.Ref.Bucket).Mode != bucket.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
-		return object.Written{}, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
+		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
 	}
-	return c.replica.Merge(req.Ref, req.Stamp, req.Merge)
-}
-
-// answer is the second half, which waits for the disk.
-func (req *voteRequest) answer(w object.Written) (register.Reply, error) {
-	return req.Reply(w), durable(w)
+	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
+	w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
+	reply = req.Reply(w)
+	reply.Provisional = !verified
+	return reply, w, err
 }

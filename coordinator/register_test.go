@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/coordinator/health"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/bucket/cell"
@@ -96,6 +97,34 @@ func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
 			t.Errorf("%d hints", n)
 		}
 	})
+}
+
+// One owner has a write, one missed it, and one has forgotten it.
+func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
+	for at := range 2 {
+		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+			c.credulous.Store(true)
+			c.setFault(owners[1], refused)
+			c.mustPut(owners[2], putReq("k", "first", agreed))
+			synctest.Wait()
+			if err := c.stores[owners[0]].DropPartition(refOf("k").Partition); err != nil {
+				t.Fatal(err)
+			}
+			c.nodes[owners[0]].opts.Verified = func(uint32) bool { return false }
+			c.setFault(owners[1], healthy)
+			witness := c.nodes[owners[at]].peer(owners[2])
+			witness.mu.Lock()
+			witness.health.Begin(time.Now()) // it seems slow, and so is the last to be asked
+			witness.health.End(time.Now(), health.Write, time.Second, health.OK)
+			witness.mu.Unlock()
+			c.wantRegister(owners[at], "first")
+
+			for _, absent := range []fault{hung, refused} {
+				c.setFault(owners[2], absent)
+				c.mustPut(owners[1], putReq("k", "a majority is still enough", agreed))
+			}
+		})
+	}
 }
 
 func TestAPendingNodeIsNoSubstituteForAnOwner(t *testing.T) {

@@ -57,6 +57,8 @@ type Reply struct {
 	Ballots
 	// Changed reports that the request told the replica something new.
 	Changed bool
+	// Provisional reports that the replica may have forgotten earlier votes without knowing it.
+	Provisional bool
 	// Object is absent unless it was fetched.
 	Object object.Object
 }

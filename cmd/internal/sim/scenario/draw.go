@@ -48,6 +48,7 @@ func Draw(seed uint64) Scenario {
 
 // DrawRegisters makes the scenario of a seed for ten clients of a linearizable bucket. They notice
 // only what happens while they work, so its faults are shorter than those of [Draw], and of more kinds.
+// There is no rollback, which they survive only while the other owners can be reached.
 func DrawRegisters(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := Scenario{
@@ -59,7 +60,7 @@ func DrawRegisters(seed uint64) Scenario {
 	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
 		f := s.drawFault(rng, pick(rng, choices...))
 		f.For = min(f.For, 4*time.Second)
-		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == Drop {
+		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == Drop || f.Kind == Rollback {
 			s.Faults = s.Faults[:len(s.Faults)-1]
 		}
 	}

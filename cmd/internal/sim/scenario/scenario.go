@@ -160,8 +160,6 @@ func (s Scenario) Validate() error {
 		return fmt.Errorf("there must be 1 to %d nodes at all times", MaxNodes)
 	case s.Count(losses...) > 1 || s.Loses() && staying < 3:
 		return fmt.Errorf("a quorum survives only one of %v, and only if three nodes stay", losses)
-	case s.Registers > 0 && s.Count(Rollback) > 0:
-		return errors.New("registers do not survive a node that silently forgets its votes")
 	case s.Count(Restore) > 0 && staying < 2:
 		return errors.New("it takes a second node to tell that a copy is outdated")
 	case s.Count(Ahead, Behind) > 0 && s.Skew <= 0:
