@@ -114,7 +114,7 @@ var commands = [][]command{{
 	{"get", "BUCKET/KEY", "read it", (*call).get},
 	{"delete", "BUCKET/KEY", "delete it", (*call).delete},
 	{"add", "BUCKET/KEY NUMBER", "add to a counter", (*call).add},
-	{"bucket", "BUCKET MODE", "say how it resolves conflicts: counter, union, lww, …", (*call).bucket},
+	{"bucket", "BUCKET MODE", "how it resolves conflicts: counter, union, lww, …", (*call).bucket},
 	{"sample", "", "write some sample data", (*call).sample},
 	{"fill", "BUCKET COUNT", "write the keys 1 to COUNT", (*call).fill},
 	{"load", "RATE", "keep sending so many requests a second; 0 stops", (*call).setLoad},
@@ -129,7 +129,7 @@ var commands = [][]command{{
 	{"lose", "NODE [NODE] PERCENT", "lose some of its packets", (*call).lose},
 	{"disk", "NODE TIME|full", "slow its disk down, or fill it", (*call).disk},
 	{"clock", "NODE TIME", "shift its clock, say by -1h", (*call).clock},
-	{"heal", "[NODE] [NODE]", "mend links, disks and clocks: all, a node's, or a link", (*call).heal},
+	{"heal", "[NODE] [NODE]", "mend links, disks and clocks: all, or those named", (*call).heal},
 	{"join", "", "add a node", (*call).join},
 	{"leave", "NODE", "have it hand over its data and go", verb(gone, "has left the cluster")},
 	{"remove", "NODE", "give up a dead node for good", (*call).remove},
@@ -143,14 +143,14 @@ var commands = [][]command{{
 	{"ring", "", "who owns which partition, and what has changed", (*call).ring},
 	{"status", "", "what the cluster thinks is wrong", (*call).status},
 	{"metrics", "TEXT [TEXT]", "a node's metrics that contain these texts", (*call).metrics},
-	{"follow", "", "trace the next request that any client sends to a node", (*call).follow},
+	{"follow", "", "trace the next request that any client sends", (*call).follow},
 }}
 
 var options = []string{"via", "as", "r", "w", "sloppy", "timeout", "ttl", "id", "if"}
 
 const optionsHelp = `Options go after the arguments:
   via=n2        ask this node, rather than the first that runs
-  as=alice      remember what Alice has seen, and send that context with her writes
+  as=alice      remember what Alice has seen, and send it with her writes
   r=1, w=3      how many replicas must answer; sloppy=false counts only owners
   timeout=1s    how long the node may take; ttl=1m lets a value expire
   id=order-7    an idempotency key, which makes a write safe to repeat

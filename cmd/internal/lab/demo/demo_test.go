@@ -37,6 +37,19 @@ func TestMistakesAreExplained(t *testing.T) {
 	}
 }
 
+// The prompt indents what it prints by two columns.
+func TestHelpFitsATerminal(t *testing.T) {
+	out, err := idle().Run(t.Context(), "help")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.SplitSeq(out, "\n") {
+		if n := len([]rune(line)); n > 78 {
+			t.Errorf("%d columns: %s", n, line)
+		}
+	}
+}
+
 func TestOtherSitesCannotPressTheButtons(t *testing.T) {
 	for name, forge := range map[string]func(*http.Request){
 		"":               func(*http.Request) {},
