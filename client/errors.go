@@ -76,11 +76,13 @@ func (e *Error) Error() string {
 		fmt.Fprintf(&b, " after %d attempts", e.Attempts)
 	}
 	fmt.Fprintf(&b, ": %v", e.Err)
+	p, answered := errors.AsType[*Problem](e.Err)
 	switch {
 	case e.MaybeApplied && e.Bucket == "":
 		b.WriteString(" (the change may have been made; asking again does no harm)")
 	case e.MaybeApplied:
 		b.WriteString(" (the write may have been applied)")
+	case answered && strings.Contains(strings.ToLower(p.Detail), "nothing was "): // the node has said so
 	case e.Op == "put" || e.Op == "delete":
 		b.WriteString(" (nothing was written)")
 	case e.Op == "add":

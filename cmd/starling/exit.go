@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"syscall"
 
 	"starling/client"
 )
@@ -80,14 +81,16 @@ func exitCode(err error) int {
 	}
 }
 
-// securityHint says which flag mends an error of TLS or of missing credentials; empty for others.
-func securityHint(err error, secured bool) string {
+// connectionHint says which flag mends a wrong address, an error of TLS or missing credentials; empty for other errors.
+func connectionHint(err error, secured bool) string {
 	switch text := err.Error(); {
 	case !errors.As(err, new(*client.Error)):
 	case strings.Contains(text, "remote error: tls:"):
 		return "Is this the node's port for clients? That is 4700 by default; 4701 is for other nodes."
 	case strings.Contains(text, ":443: "):
 		return "An endpoint without a port means 443. A node serves clients on 4700 by default."
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "Nothing listens there. Start the node, or name another with --endpoint or $" + endpointEnv + "."
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "Name a directory that has this cluster's ca.crt with --certs-dir or $" + certsEnv + "."
 	case errors.As(err, new(x509.HostnameError)):

@@ -189,7 +189,7 @@ func (a *app) printImport(d importDoc) error {
 	}
 	s, state := plain, "imported"
 	if !d.Complete {
-		s, state = amber, "stopped behind"
+		s, state = amber, "stopped after"
 	}
 	return a.printLine(s, "%s %s, %s; %s written in %.1f s, %.0f/s",
 		state, words.Count(d.Lines, "line"), words.Count(d.Bytes, "byte"), words.Count(d.Written, "line"), d.Seconds, float64(d.Written)/max(d.Seconds, 1e-3))

@@ -245,7 +245,7 @@ func TestImportGoesOn(t *testing.T) {
 		return 0
 	}
 	n.refuse = full
-	c.run("import", "b", path, "--concurrency", "2").want(t, 1, "line 1701", "stopped behind 1500 lines")
+	c.run("import", "b", path, "--concurrency", "2").want(t, 1, "line 1701", "stopped after 1500 lines")
 	n.refuse = nil
 	before := len(n.ops)
 	c.run("import", "c", path).want(t, 2, "bucket b")

@@ -40,15 +40,16 @@ the lease was not to be had or was lost. --timeout bounds the wait.
 
 If the lease is lost the command gets SIGTERM, and after an eighth of --ttl SIGKILL.
 Unless standard input is a terminal, so do its children, also when it ends before
-them. But if this process gets SIGKILL or SIGSTOP the command runs on, so that is
-no guarantee. For one, pass
-$` + fenceEnv + ` on to what the command changes, and have that refuse lower numbers
-than it has seen.`,
+them.
+
+If this process itself gets SIGKILL or SIGSTOP, the command runs on without the
+lease. To be safe from that, pass $` + fenceEnv + ` on to what the command changes,
+and have that refuse lower numbers than it has seen.`,
 		Example: `  starling bucket create locks --conflicts linearizable
   starling lock locks nightly-report --no-wait -- ./report.sh`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 2 || len(args) < 3 {
-				return errors.New("want BUCKET KEY -- COMMAND")
+				return errors.New("starling lock takes BUCKET KEY -- COMMAND, with the two dashes")
 			}
 			return nil
 		},

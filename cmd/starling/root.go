@@ -92,7 +92,7 @@ func execute(ctx context.Context, a *app, args []string) int {
 		err = usageError{err}
 	}
 	_, _ = fmt.Fprintf(a.err, "starling: %s\n", message(err)) // there is nowhere else to say it
-	if hint := securityHint(err, a.secured()); hint != "" {
+	if hint := connectionHint(err, a.secured()); hint != "" {
 		a.note("%s", hint)
 	}
 	code := exitCode(err)
@@ -219,6 +219,9 @@ func exactly(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		wanted := cmd.CommandPath() + " takes " + strings.Join(names, " ")
 		switch {
+		case len(args) > 0 && len(args) < len(names) && names[1] == "KEY" && strings.Contains(args[0], "/"):
+			bucket, key, _ := strings.Cut(args[0], "/") // as the tour's prompt has them
+			return fmt.Errorf("give %q and %q as two arguments: %s", bucket, key, wanted)
 		case len(args) < len(names):
 			return fmt.Errorf("%s is missing: %s", names[len(args)], wanted)
 		case len(args) > len(names) && len(names) == 0:

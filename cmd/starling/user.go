@@ -245,8 +245,10 @@ rotate one, create another, deploy that, and revoke the first.`,
 		Example: "  starling token create shop --lifetime 30d",
 	}
 	cmd.AddCommand(newTokenCreateCommand(a), newTokenListCommand(a), &cobra.Command{
-		Use:     "revoke ID",
-		Short:   "End a token, and the console sessions opened with it",
+		Use:   "revoke ID",
+		Short: "End a token, and the console sessions opened with it",
+		Long: `End a token, and the console sessions opened with it. starling token ls shows the
+IDs. You can also give the token itself, of which only the ID is sent.`,
 		Example: "  starling token revoke 3f9c2a7e51d04b86",
 		Args:    exactly("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
