@@ -168,6 +168,7 @@ func (c *creation) conclude() {
 		m.Buckets, m.Keys = append(m.Buckets, b), m.Keys+b.Keys
 	}
 	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
+	m.Epoch = c.opts.Replica.View().Epoch()
 	m.Missed, m.MissedAtOnce = c.missedNames(), c.missedAtOnce
 	c.noteMissed(fmt.Sprintf("The backup has every earlier write that more than %s held.", words.Count(c.missedAtOnce, "node")))
 }

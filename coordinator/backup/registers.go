@@ -18,6 +18,27 @@ type Registers interface {
 	Decide(ctx context.Context, bucket, key string, c register.Change) (register.Outcome, error)
 	// Empty reports whether a bucket of any mode has no keys.
 	Empty(ctx context.Context, bucket string) (bool, error)
+	// EpochAbove makes sure that this node's map has a higher epoch than the one given.
+	EpochAbove(epoch uint64) error
+}
+
+const (
+	// spareEpochs allows for clocks that differ, and for losses that were accepted.
+	spareEpochs = 10_000
+	// highestEpoch leaves most of a ballot's epochs, whatever a manifest says.
+	highestEpoch = 1 << 30
+)
+
+// outnumber makes versions and fencing numbers go on above those of the cluster that the backup
+// came from. Clients still hold its ETags, and what its leases protected remembers its numbers.
+// It may have run until now, with a new epoch every five seconds by default: this allows for one a second.
+func (r *restoration) outnumber() error {
+	m := r.manifest
+	if r.request.DryRun || m.Cluster == r.opts.Cluster() || len(m.Registry.Linearizable()) == 0 {
+		return nil
+	}
+	since := max(0, r.opts.Now().Sub(m.Began.Time))
+	return r.opts.Registers.EpochAbove(min(m.Epoch+uint64(since.Seconds())+spareEpochs, highestEpoch))
 }
 
 // errUndecided is worth another try, like the lack of a quorum.

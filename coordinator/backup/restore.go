@@ -44,7 +44,10 @@ func (j *job) restore(ctx context.Context, id string) error {
 	if err := r.findUsed(ctx); err != nil {
 		return err
 	}
-	if _, err := j.changeBuckets(ctx, r.declare); err != nil {
+	if err := r.outnumber(); err != nil {
+		return err
+	}
+	if _, err := j.changeBuckets(ctx, r.declare); err != nil { // which also spreads the epoch
 		return err
 	}
 	defer r.noteMissed("Anti-entropy brings them up to date.")

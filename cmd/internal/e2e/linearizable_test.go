@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/cmd/internal/sim"
 )
 
 const linearizable = `{"conflicts":"linearizable"}`
@@ -173,6 +174,39 @@ func registersAreRestored(t *testing.T, c *cluster, o *operator) {
 		}
 	}
 	c.do(412, "PUT", 1, "/v1/buckets/copy/keys/changed", "v", "If-None-Match", "*")
+}
+
+// Clients outlive a cluster, and so do the ETags that they hold and the fencing numbers that others remember.
+func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
+	dir := t.TempDir()
+	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
+		ctx, old := t.Context(), operate(t, c.sim.Cluster, 1, dir)
+		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
+		stale := c.do(204, "PUT", 1, keys+"k", "first").etag()
+		c.do(204, "PUT", 1, keys+"k", "second")
+		old.job(client.JobCreate, client.BackupRequest{})
+		c.do(200, "PUT", 1, "/v1/buckets/later", linearizable) // in a new epoch
+		last := c.do(204, "PUT", 1, keys+"lock", "after the backup").fence()
+
+		for range 2 { // the second restores a backup of the first
+			other := sim.New(t, sim.Options{Nodes: 2, Settings: backupSettings(dir, "STARLING_REPLICAS=2")})
+			defer other.End()
+			fresh := operate(t, other, 2, dir)
+			backups := fresh.complete()
+			fresh.job(client.JobRestore, client.BackupRequest{Backup: backups[len(backups)-1].ID})
+			if _, err := fresh.Put(ctx, "b", "k", []byte("third"), &client.PutOptions{IfMatch: stale}); err == nil {
+				t.Errorf("%s, the ETag of a value that was replaced, matches the restored one", stale)
+			}
+			fresh.job(client.JobCreate, client.BackupRequest{})
+			lease, err := fresh.Lock(ctx, "b", "lock", nil)
+			noError(t, err)
+			noError(t, lease.Unlock(ctx))
+			if lease.Fence <= last {
+				t.Errorf("the fencing number went from %d to %d", last, lease.Fence)
+			}
+			last = lease.Fence
+		}
+	})
 }
 
 func TestRegistersAreUnavailableAfterALoss(t *testing.T) {

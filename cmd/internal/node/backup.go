@@ -38,6 +38,8 @@ func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
 	return coordinator.Empty(ctx, r.n.lister.List, bucket)
 }
 
+func (r registers) EpochAbove(epoch uint64) error { return r.n.nextEpoch(epoch) }
+
 func (n *Node) sampleBackups(s *diagnosis.Sample) {
 	h := n.backups.Health()
 	if s.BackupMaxAge = n.cfg.BackupMaxAge; !h.Last.IsZero() {

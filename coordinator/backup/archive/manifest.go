@@ -24,6 +24,8 @@ type Manifest struct {
 	Registry bucket.Registry
 	// Partitions has the parts of each partition of the cluster.
 	Partitions [][]Part
+	// Epoch is that of the cluster map when the backup was complete; 0 in those of earlier builds.
+	Epoch uint64
 }
 
 // Parts are those of all partitions.
@@ -33,6 +35,7 @@ func (m *Manifest) Parts() []Part { return slices.Concat(m.Partitions...) }
 type manifestBody struct {
 	Registry   []byte   `json:"registry"`
 	Partitions [][]Part `json:"partitions"`
+	Epoch      uint64   `json:"epoch,omitempty"`
 }
 
 // usualHeadBytes hold the head of a manifest with hundreds of buckets.
@@ -157,7 +160,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	var m Manifest
 	var content manifestBody
 	if err = errors.Join(json.Unmarshal(first, &m.Backup), json.Unmarshal(second, &content)); err == nil {
-		m.Partitions = content.Partitions
+		m.Partitions, m.Epoch = content.Partitions, content.Epoch
 		m.Registry, err = bucket.Decode(content.Registry)
 	}
 	if err != nil {
@@ -175,7 +178,7 @@ func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.Ba
 	if err != nil {
 		return err
 	}
-	second, err := json.Marshal(manifestBody{m.Registry.Append(nil), m.Partitions})
+	second, err := json.Marshal(manifestBody{m.Registry.Append(nil), m.Partitions, m.Epoch})
 	if err != nil {
 		return err
 	}
