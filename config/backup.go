@@ -13,6 +13,20 @@ import (
 // can read a node's settings.
 var s3Location = regexp.MustCompile(`^[\w.-]+(/[^?#@]*)?$`)
 
+// backupKey is what the key file holds.
+var backupKey = regexp.MustCompile(`^\s*[[:xdigit:]]{64}(\s|$)`)
+
+// keyFile refuses the key itself, which would show wherever settings do.
+func keyFile() kind[string] {
+	k := path()
+	parse := k.parse
+	k.allowed, k.parse = "the path of a file, not the key itself", func(s string) (string, bool) {
+		v, ok := parse(s)
+		return v, ok && !backupKey.MatchString(s)
+	}
+	return k
+}
+
 func backupTargets() kind[[]string] {
 	return kind[[]string]{label: "target,…", allowed: "absolute directories or s3://BUCKET/PREFIX, separated by commas",
 		format: func(v []string) string { return strings.Join(v, ",") },

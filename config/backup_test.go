@@ -11,6 +11,7 @@ func TestBackupSettings(t *testing.T) {
 
 		"TARGETS=relative": false, "TARGETS=s3://me:secret@b": false, "TARGETS=s3://b/../c": false, "TARGETS=s3://b/p?key=secret": false,
 		"S3_ENDPOINT=https://me:secret@h": false, "EVERY=1h": false, "TARGETS=/a EVERY=1s": false,
+		"KEY_FILE=" + strings.Repeat("5a", 32): false, "KEY_FILE=/" + strings.Repeat("5a", 32): true,
 		"TARGETS=/a MAX_AGE=1h": false, "TARGETS=/a EVERY=1h MAX_AGE=1h": false,
 	} {
 		environ := []string{"STARLING_NAME=n"}
@@ -19,6 +20,8 @@ func TestBackupSettings(t *testing.T) {
 		}
 		if _, err := Load(nil, environ); (err == nil) != valid {
 			t.Errorf("%s: got %v", settings, err)
+		} else if err != nil && (strings.Contains(err.Error(), "secret@") || strings.Contains(err.Error(), "=secret") || strings.Contains(err.Error(), "5a5a")) {
+			t.Errorf("the error quotes a secret: %v", err)
 		}
 	}
 }

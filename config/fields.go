@@ -176,7 +176,7 @@ var fields = []field{
 
 	many(bind("backup_targets", "", backupTargets(), func(c *Config) *[]string { return &c.BackupTargets },
 		"Where an admin may have this node write and read backups: these places, which must exist, and all below them. Give all nodes the same list.")),
-	bind("backup_key_file", "", optional(path()), func(c *Config) *string { return &c.BackupKeyFile },
+	bind("backup_key_file", "", optional(keyFile()), func(c *Config) *string { return &c.BackupKeyFile },
 		"File with the key that encrypts backups, 64 hexadecimal digits. Further lines are older keys. If empty, backups are not encrypted."),
 	bind("backup_s3_endpoint", "https://s3.amazonaws.com", serverURL(), func(c *Config) *string { return &c.BackupS3Endpoint },
 		"Server of the s3:// targets."),

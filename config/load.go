@@ -59,7 +59,7 @@ func (c *Config) fill(layers []layer, m machine) Problems {
 		}
 		if !f.set(c, v.text) {
 			bad[f.name] = true
-			if f.label == "url" && strings.ContainsAny(v.text, "@?") {
+			if strings.ContainsAny(v.text, "@?") && (f.label == "url" || f.name == "backup_targets") || backupKey.MatchString(v.text) {
 				v.text = "(not shown: it may hold a secret)"
 			}
 			problems = append(problems, Problem{Setting: f.name, Value: v.text, Source: c.source(f.name), Want: f.allowed})
