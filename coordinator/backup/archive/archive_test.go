@@ -304,6 +304,18 @@ func TestRetention(t *testing.T) {
 	}
 }
 
+func TestARunThatCannotBeReadIsGivenUp(t *testing.T) {
+	a := open(t, t.TempDir(), "none")
+	must(t, a.put(t.Context(), running.file(NewID(epoch)), []byte("damaged")))
+	all, err := a.List(t.Context())
+	must(t, err)
+	for age, want := range map[time.Duration]int{time.Hour: 0, 25 * time.Hour: 1} {
+		if expired := (Retention{}).Expired(all, epoch.Add(age)); len(expired) != want {
+			t.Errorf("after %v: %+v", age, expired)
+		}
+	}
+}
+
 // Two runs and two prunes take turns at random. One prune removes the
 // backup that the runs build on, and in some rounds gives a run up although it lives.
 func TestPruneBesideRuns(t *testing.T) {

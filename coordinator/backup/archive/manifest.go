@@ -41,9 +41,12 @@ type manifestBody struct {
 // usualHeadBytes hold the head of a manifest with hundreds of buckets.
 const usualHeadBytes = 8 << 10
 
+// idTime is the layout of the time with which an ID begins.
+const idTime = "20060102T150405.000"
+
 // NewID makes the ID of a run that begins now.
 func NewID(now time.Time) string {
-	return now.UTC().Format("20060102T150405.000-") + strings.ToLower(rand.Text()[:8])
+	return now.UTC().Format(idTime) + "-" + strings.ToLower(rand.Text()[:8])
 }
 
 // idPrefix begins the name of every file of a run. Other files are left alone.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"starling/client"
@@ -13,6 +14,20 @@ import (
 
 // AbandonAfter is how long a run may be silent before a prune gives it up.
 const AbandonAfter = 10 * time.Minute
+
+// unreadableFor is how long after its beginning a prune spares a run whose file it cannot read:
+// that may be damaged, but it may also be of a node that has a newer key.
+const unreadableFor = 24 * time.Hour
+
+// dead reports whether an unfinished run is to be given up.
+func dead(run client.Backup, now time.Time) bool {
+	if run.Updated.IsZero() {
+		began, _, _ := strings.Cut(run.ID, "-")
+		at, err := time.Parse(idTime, began)
+		return err == nil && now.Sub(at) > unreadableFor
+	}
+	return run.Error != "" || now.Sub(run.Updated.Time) > AbandonAfter
+}
 
 // Retention says which backups of one cluster to keep: of each set of buckets the latest Keep,
 // one at least, and those that are younger than For. If both are 0 it keeps all.
@@ -30,7 +45,7 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 	for _, b := range all {
 		switch {
 		case b.State == client.BackupUnfinished:
-			if b.Error != "" || !b.Updated.IsZero() && now.Sub(b.Updated.Time) > AbandonAfter {
+			if dead(b, now) {
 				expired = append(expired, b)
 			}
 		case b.Cluster != r.Cluster || r.Scheduled && !b.Scheduled || r.Keep == 0 && r.For == 0:
