@@ -29,6 +29,8 @@ type peer struct {
 	health *health.Peer
 	// fullUntil: nobody had room for this member's hints; guarded by mu.
 	fullUntil time.Time
+	// tardyUntil: rounds do not wait for a vote of this member that they can do without; guarded by mu.
+	tardyUntil time.Time
 }
 
 // peer finds a member's record.

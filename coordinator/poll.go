@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -72,7 +73,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 }
 
 // ask starts a task for each of n more replicas. They go on after the round is over, until the
-// deadline of ctx.
+// deadline of ctx, or for long enough to tell that a replica is tardy.
 func (q *poll) ask(ctx context.Context, n int) {
 	asked := q.spare[:n]
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
@@ -82,12 +83,16 @@ func (q *poll) ask(ctx context.Context, n int) {
 		return
 	}
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	began := time.Now()
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), began.Add(max(deadline.Sub(began), corroborationWait)))
 	var ended atomic.Int32
 	task := func(id ring.NodeID, span *trace.Span) {
 		defer q.c.tasks.done(1)
 		v := q.fetch(ctx, id)
 		endSpan(span, v.err)
+		if late := time.Since(began) >= corroborationWait; id != q.c.self && (late || v.err == nil) {
+			q.c.setTardy(id, late)
+		}
 		q.votes <- v
 		if int(ended.Add(1)) == n {
 			cancel()
@@ -153,8 +158,12 @@ func (q *poll) count(ctx context.Context, r *register.Round, needed int) error {
 	return nil
 }
 
-// corroborationWait is how long a round that has its quorum waits for one more vote.
-const corroborationWait = 500 * time.Millisecond
+const (
+	// corroborationWait is how long a round that has its quorum waits for one more vote.
+	corroborationWait = 500 * time.Millisecond
+	// tardyFor is how long no round waits for a replica that took longer, unless it votes in time again.
+	tardyFor = 2 * time.Second
+)
 
 // corroborate seeks one vote more for a quorum in which a replica may have been rolled back. Only the
 // others can know what it forgot, so if they object the round is lost. If they cannot answer, the
@@ -163,9 +172,14 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 	q.spare = append(q.spare, q.down...)
 	q.ask(ctx, len(q.spare))
 	fail.Required++
+	awaited := func(id ring.NodeID) bool {
+		failed := slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id })
+		return !failed && !slices.Contains(q.voters, id) && !q.c.tardy(id)
+	}
+	replicas := q.pl.AppendWriters(nil)
 	patience := time.NewTimer(corroborationWait)
 	defer patience.Stop()
-	for unheard := cap(q.votes) - fail.Received - len(fail.Causes); unheard > 0; unheard-- {
+	for len(q.votes) > 0 || slices.ContainsFunc(replicas, awaited) {
 		select {
 		case v := <-q.votes:
 			if v.err == nil && r.Take(v.reply) {
@@ -173,12 +187,34 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 		case <-patience.C:
-			unheard = 0
+			replicas = nil
+		case <-ctx.Done(): // a client's haste must not count as their silence
+			fail.Timeout = true
+			return fail
 		}
 	}
-	deadline, _ := ctx.Deadline() // the calls end with it, and a client's haste must not count as their silence
-	if fail.Timeout = !time.Now().Before(deadline); fail.Timeout || q.mayWinLater(fail) {
+	if q.mayWinLater(fail) {
 		return fail
 	}
 	return nil
+}
+
+// tardy reports whether a replica's latest vote was recent, and took too long to corroborate anything.
+func (c *Coordinator) tardy(id ring.NodeID) bool {
+	if id == c.self {
+		return false
+	}
+	p := c.peer(id)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Now().Before(p.tardyUntil)
+}
+
+func (c *Coordinator) setTardy(id ring.NodeID, late bool) {
+	p := c.peer(id)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.tardyUntil = (time.Time{}); late {
+		p.tardyUntil = time.Now().Add(tardyFor)
+	}
 }

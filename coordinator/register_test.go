@@ -127,6 +127,33 @@ func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 	}
 }
 
+// Anti-entropy never finds a busy partition equal at an owner that lags, so votes stay provisional.
+func TestProvisionalVotesDoNotKeepWaitingForASlowOwner(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.credulous.Store(true)
+		c.nodes[owners[1]].opts.Verified = func(uint32) bool { return false }
+		c.setFault(owners[2], hung)
+		hasty := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), corroborationWait*3/4)
+			defer cancel()
+			_, err := c.nodes[owners[0]].Put(ctx, putReq("k", "v", agreed))
+			return err
+		}
+		for range 2 {
+			if hasty() == nil {
+				t.Fatal("a client's haste counted as an owner's silence")
+			}
+			for range 20 {
+				time.Sleep(corroborationWait / 2)
+				if err := hasty(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(corroborationWait + tardyFor)
+		}
+	})
+}
+
 func TestAPendingNodeIsNoSubstituteForAnOwner(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		settled := []ring.NodeID{owners[0], owners[1], c.others("k")[0]}
