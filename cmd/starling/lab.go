@@ -59,7 +59,7 @@ show a violation, or if the faults were already over.`,
 				return usageError{err}
 			}
 			ctx := endAtSignal(cmd.Context(), func() {})
-			dir = cmp.Or(dir, time.Now().Format("chaos-20060102-150405"))
+			dir = cmp.Or(dir, fmt.Sprint(time.Now().Format("chaos-20060102-150405-"), os.Getpid()))
 			// Find out now, not in ten minutes, if the history cannot be kept.
 			if err := os.Mkdir(dir, 0o755); err != nil {
 				return usagef("%v: name a new directory with --keep", err)
@@ -78,7 +78,7 @@ show a violation, or if the faults were already over.`,
 			v := report.Judge()
 			if ctx.Err() != nil && time.Since(report.Began) < o.Duration && (len(v.Violations) == 0 || v.Writes == 0) {
 				fmt.Fprintln(timeline) // nothing is worth keeping
-			} else if unsaved := errors.Join(os.Mkdir(dir, 0o755), report.Save(dir)); unsaved != nil {
+			} else if unsaved := report.Save(dir); unsaved != nil {
 				err = errors.Join(err, unsaved)
 			} else {
 				fmt.Fprintf(timeline, "\nThe history and the logs are kept. To check again: starling lab check %s\n\n", words.Shell(dir))
@@ -92,7 +92,7 @@ show a violation, or if the faults were already over.`,
 	f.IntVar(&o.Nodes, "nodes", 5, "number of nodes, 3 to 9")
 	f.IntVar(&o.Rate, "rate", 100, "calls a second at most, 1 to 1000")
 	f.Uint64Var(&o.Seed, "seed", 0, "repeat the faults of an earlier run (default random)")
-	f.StringVar(&dir, "keep", "", "new `directory` for the history and the logs (default chaos-DATE-TIME)")
+	f.StringVar(&dir, "keep", "", "new `directory` for the history and the logs (default chaos-DATE-TIME-PID)")
 	complete(cmd, "faults", chaos.Faults()...)
 	return cmd
 }
@@ -101,7 +101,7 @@ func newCheckCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "check DIR",
 		Short:   "Check the history that a run of chaos has kept",
-		Example: "  starling lab check chaos-20270102-150405",
+		Example: "  starling lab check chaos-20270102-150405-4711",
 		Args:    exactly("DIR"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			report, err := chaos.Load(args[0])

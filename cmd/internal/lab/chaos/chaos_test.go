@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -52,12 +53,15 @@ func TestASavedReportIsJudgedAgain(t *testing.T) {
 		"holds no history":              func(r *Report) { r.History = nil },
 		"call #1 is missing or damaged": func(r *Report) { r.History.Calls = r.History.Calls[1:] },
 	} {
-		r, dir := &Report{History: &oracle.History{}}, t.TempDir()
+		r, dir := &Report{History: &oracle.History{}}, filepath.Join(t.TempDir(), "kept")
 		r.History.Begin(oracle.Call{Kind: oracle.Put, Level: oracle.Strict, Outcome: oracle.Acknowledged, Ended: 2}, 1)
 		r.History.Begin(oracle.Call{Kind: oracle.Get, Level: oracle.Final, Outcome: oracle.Acknowledged, Ended: 4, Values: []int{1}}, 3)
 		change(r)
 		if err := r.Save(dir); err != nil {
 			t.Fatal(err)
+		}
+		if new(Report).Save(dir) == nil {
+			t.Error("another run has overwritten the report")
 		}
 		var got string
 		if r, err := Load(dir); err != nil {

@@ -29,10 +29,13 @@ type Report struct {
 	logs [][]byte // of n1, n2 and so on
 }
 
-// Save writes the report and the nodes' logs into a directory.
+// Save writes the report and the nodes' logs into a new directory.
 func (r *Report) Save(dir string) error {
 	text, err := json.Marshal(r)
 	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
 	err = os.WriteFile(filepath.Join(dir, historyFile), text, 0o644)
