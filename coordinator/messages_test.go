@@ -194,7 +194,7 @@ func messages() []rpctest.Message {
 			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
 		}}, proposeMethod.Reply),
 		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
-		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Object: testObject}, voteMethod.Reply),
+		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},
