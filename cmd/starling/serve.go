@@ -22,7 +22,7 @@ func newServeCommand(a *app) *cobra.Command {
 		Long: `Run one node until SIGTERM or SIGINT. It then stops gracefully: it reports that it
 is not ready, keeps serving for drain_delay, and gives running requests up to
 shutdown_grace to finish. A second signal ends it at once, with exit code 1.
-SIGHUP reopens the audit log.
+SIGHUP reopens the audit log, and never stops the node.
 
 To listen beyond loopback, a node needs --certs-dir (see starling cert) or, on a
 network that you trust completely, --insecure.
@@ -69,17 +69,17 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine node.Machine
 			log.Debug("not asking for huge pages", "reason", err)
 		}
 	}
+	// Before the store opens, which can take long: systemd does not restart what SIGHUP has ended.
+	hangups := catchHangups()
 	n, err := node.New(node.Options{Config: cfg, Machine: machine, Version: version(), Logger: log})
 	if err != nil {
 		return err
 	}
-	if cfg.AuditLog != "" {
-		defer onHangup(func() {
-			if err := n.ReopenAudit(); err != nil {
-				log.Error("the audit log stays in its old file", "err", err)
-			}
-		})()
-	}
+	defer onEach(hangups, func() {
+		if err := n.ReopenAudit(); err != nil {
+			log.Error("the audit log stays in its old file", "err", err)
+		}
+	})()
 	ctx = endAtSignal(ctx, func() {
 		log.Info("stopping gracefully; a second signal ends the process at once",
 			"requests_end_within", cfg.DrainDelay+cfg.ShutdownGrace)

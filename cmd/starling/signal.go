@@ -37,12 +37,17 @@ func endAtSignal(parent context.Context, asked func()) context.Context {
 	return ctx
 }
 
-// onHangup calls do at each SIGHUP, until stop is called. It also keeps the process alive when
-// whoever reads its standard output goes away: the write fails instead.
-func onHangup(do func()) (stop func()) {
+// catchHangups keeps the process alive at SIGHUP, and when whoever reads its standard output
+// goes away: the write fails instead.
+func catchHangups() chan os.Signal {
 	signal.Ignore(syscall.SIGPIPE)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP)
+	return signals
+}
+
+// onEach calls do at each of the signals, until stop is called.
+func onEach(signals chan os.Signal, do func()) (stop func()) {
 	var calls sync.WaitGroup
 	calls.Go(func() {
 		for range signals {

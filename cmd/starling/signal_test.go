@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"strings"
@@ -22,7 +23,8 @@ func TestMain(m *testing.M) {
 }
 
 // TestSignals: a node goes on serving after the first signal, for as long as
-// it was told to, and ends at the second, or in good order without one.
+// it was told to, and ends at the second, or in good order without one. SIGHUP
+// never ends it: logrotate sends that even to a node without an audit log.
 func TestSignals(t *testing.T) {
 	for _, tc := range []struct {
 		delay  string
@@ -47,7 +49,7 @@ func TestSignals(t *testing.T) {
 			log.WriteString(lines.Text() + "\n")
 			switch {
 			case strings.Contains(lines.Text(), "listening"):
-				err = cmd.Process.Signal(syscall.SIGTERM)
+				err = errors.Join(cmd.Process.Signal(syscall.SIGHUP), cmd.Process.Signal(syscall.SIGTERM))
 			case strings.Contains(lines.Text(), "stopping gracefully") && tc.second:
 				stopping = lines.Text()
 				err = cmd.Process.Signal(syscall.SIGINT)
