@@ -86,7 +86,10 @@ union (JSON arrays), json-merge (JSON objects) and counter (increments) merge
 them; redis is for the keys of Redis clients. With linearizable, which only an
 empty bucket can get, the owners of a key agree on every read and write: that is
 for conditional writes and locks. The mode of a declared bucket can only change
-between siblings and lww: for another, drop the bucket first (exit code 5).`,
+between siblings and lww: for another, drop the bucket first (exit code 5).
+
+The first bucket with redis or linearizable rules out, for good, a downgrade to a
+release without that mode: see "starling cluster features".`,
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
   starling bucket create carts --conflicts union --consistency quorum`,
 		Args: exactly("BUCKET"),

@@ -3,6 +3,10 @@ package state
 import (
 	"encoding/hex"
 	"errors"
+	"fmt"
+	"math/bits"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -57,11 +61,25 @@ func TestMapsOfLaterReleases(t *testing.T) {
 }
 
 func TestFeaturesAreFrozen(t *testing.T) {
-	if names := Supported.String(); !strings.HasPrefix(names, "redis-buckets, backups") || strings.Contains(names, "feature ") {
+	if names := Supported.String(); !strings.HasPrefix(names, "redis-buckets, backups, linearizable-buckets") || strings.Contains(names, "feature ") {
 		t.Errorf("a feature has moved, or has no name: %s", names)
 	}
 	m := Map{Required: RedisBuckets}.With(having(1, Backups))
 	if got := hex.EncodeToString(m.Append(nil)); !strings.HasSuffix(got, "900102"+"2001") {
 		t.Errorf("the encoding has changed: %s", got)
+	}
+}
+
+func TestFeaturesAreDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../docs/upgrades.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for f := range Supported.All() {
+		permanent := map[bool]string{true: "yes", false: "no"}[Permanent.Has(f)]
+		row := fmt.Sprintf(`\| %d \| .%v. \|.*\| %s \|`, bits.Len64(uint64(f)), f, permanent)
+		if !regexp.MustCompile(row).Match(page) {
+			t.Errorf("docs/upgrades.md lacks the row %s", row)
+		}
 	}
 }

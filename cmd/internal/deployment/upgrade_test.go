@@ -88,6 +88,7 @@ func TestUpgrade(t *testing.T) {
 	await(t, `backups +off: waits for n5 `, cli("cluster", "features")...)
 	refused(t, "first upgrade or remove n5", backup...)
 	refused(t, "first upgrade or remove n5", declare...)
+	refused(t, "first upgrade or remove n5", cli("bucket", "create", "locks", "--conflicts", "linearizable")...)
 	f.roll(current, 4)
 	await(t, `backups +on`, cli("cluster", "features")...)
 	await(t, "", backup...)

@@ -26,6 +26,7 @@ func TestFeaturesWaitForAllMembers(t *testing.T) {
 	}
 	p.announce(0)
 	want("to use redis-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/r", `{"conflicts":"redis"}`)
+	want("to use linearizable-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/l", `{"conflicts":"linearizable"}`)
 	want("to use backups, first upgrade or remove n1", "POST", "/v1/backup-jobs", `{"kind":"create","target":"`+target+`"}`)
 	want(`"declared":true`, "PUT", "/v1/buckets/b", `{"conflicts":"lww"}`)
 	want(`{"name":"redis-buckets","permanent":true,"required":false,"lacking":["n1"]}`, "GET", "/v1/cluster", "")
@@ -33,6 +34,8 @@ func TestFeaturesWaitForAllMembers(t *testing.T) {
 	p.announce(state.Supported)
 	want(`"declared":true`, "PUT", "/v1/buckets/r", `{"conflicts":"redis"}`)
 	want(`{"name":"redis-buckets","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
+	want(`"declared":true`, "PUT", "/v1/buckets/l", `{"conflicts":"linearizable"}`)
+	want(`{"name":"linearizable-buckets","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
 }
 
 func TestAnOlderReleaseStaysOut(t *testing.T) {
