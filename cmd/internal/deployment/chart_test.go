@@ -113,6 +113,18 @@ func TestChart(t *testing.T) {
 		run(t, r.helm(values+",replicas=4,tls.secretName=mine")...)
 	})
 	await(t, "^"+value+"$", r.starling("get", "load", "0-0", "--consistency", "all")...)
+
+	// The chart has not seen this cluster run, as before a first upgrade.
+	t.Log("the first three pods lose their disks together, and create no second cluster")
+	run(t, "kubectl", "delete", "pvc/data-starling-0", "pvc/data-starling-1", "pvc/data-starling-2", "pod/starling-0", "pod/starling-1", "pod/starling-2")
+	await(t, "(?s)((name taken|--replace).*END.*){3}", "kubectl", "get", "pods", "-o", "jsonpath={range .items[*]}{..message}END{end}")
+
+	r.step("more than three empty pods create a cluster", 4, 4, 4, func() {
+		run(t, "helm", "uninstall", "starling", "--wait", "--cascade", "foreground")
+		run(t, "kubectl", "delete", "pvc", "--all")
+		run(t, r.helm(values+",replicas=4")...)
+		r.token = run(t, r.exec("starling-0", "starling", "user", "recover", "admin")...)
+	})
 }
 
 // checkValues has the API server judge what other values render, and the chart refuse bad ones.

@@ -22,7 +22,7 @@ metadata:
 status:
   allocatable: {cpu: 4, memory: 16Gi, pods: 10}
 {{- end}}
-{{- range 4}}
+{{- range 7}}
 ---
 apiVersion: v1
 kind: PersistentVolume
