@@ -27,6 +27,13 @@ func (r *release) starling(args ...string) []string {
 		r.exec("starling-0", "starling", "--token-file", "/dev/stdin"), args)
 }
 
+// uninstall waits by itself: with --wait, Helm sometimes gives up at once on an object that is being deleted.
+func (r *release) uninstall() {
+	r.t.Helper()
+	run(r.t, "helm", "uninstall", "starling")
+	await(r.t, "^$", "kubectl", "get", "statefulsets,pods", "-o", "name")
+}
+
 // settle waits for a healthy cluster of so many pods.
 func (r *release) settle(pods int) {
 	r.t.Helper()
@@ -108,7 +115,7 @@ func TestChart(t *testing.T) {
 			secret = append(secret, "--from-literal="+file+"="+pem)
 		}
 		run(t, secret...)
-		run(t, "helm", "uninstall", "starling", "--wait", "--cascade", "foreground")
+		r.uninstall()
 		refused(t, "the cluster had more pods", r.helm(values)...)
 		run(t, r.helm(values+",replicas=4,tls.secretName=mine")...)
 	})
@@ -120,7 +127,7 @@ func TestChart(t *testing.T) {
 	await(t, "(?s)((name taken|--replace).*END.*){3}", "kubectl", "get", "pods", "-o", "jsonpath={range .items[*]}{..message}END{end}")
 
 	r.step("more than three empty pods create a cluster", 4, 4, 4, func() {
-		run(t, "helm", "uninstall", "starling", "--wait", "--cascade", "foreground")
+		r.uninstall()
 		run(t, "kubectl", "delete", "pvc", "--all")
 		run(t, r.helm(values+",replicas=4")...)
 		r.token = run(t, r.exec("starling-0", "starling", "user", "recover", "admin")...)
