@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"sync"
 	"time"
 
@@ -112,12 +113,62 @@ func (l *tlsListener) greet(c *servedConn) (net.Conn, error) {
 	state := conn.ConnectionState()
 	c.certificate, c.greeted, c.multiplexed = guard.Certs().Peer(state), time.Now(), state.NegotiatedProtocol == "h2"
 	c.begun.Store(0) // a handshake is not the beginning of a request
-	return conn, c.SetDeadline(time.Time{})
+	if c.multiplexed {
+		return conn, c.SetDeadline(time.Time{})
+	}
+	return newHTTP1Conn(conn), c.SetDeadline(time.Time{})
+}
+
+// watchAfter is how long a request over TLS runs before anybody looks whether its client has gone.
+const watchAfter = 20 * time.Millisecond
+
+// http1Conn is a TLS connection that carries HTTP/1.
+//
+// For every request net/http starts a goroutine that reads one byte, to learn whether the client has
+// gone, and interrupts it with a deadline when the answer is ready. To get through TLS that goroutine
+// must grow its stack, all for nothing if the request is quick. So reads of one byte wait first.
+type http1Conn struct {
+	*tls.Conn
+	pause   *time.Timer
+	expired chan struct{} // gets an element when the read deadline is set to the past
+}
+
+func newHTTP1Conn(conn *tls.Conn) *http1Conn {
+	return &http1Conn{Conn: conn, pause: time.NewTimer(0), expired: make(chan struct{}, 1)}
+}
+
+// Read implements [net.Conn], for one reader at a time.
+func (c *http1Conn) Read(b []byte) (int, error) {
+	if len(b) == 1 {
+		c.pause.Reset(watchAfter)
+		select {
+		case <-c.pause.C:
+		case <-c.expired:
+			c.pause.Stop()
+			return 0, os.ErrDeadlineExceeded
+		}
+	}
+	return c.Conn.Read(b)
+}
+
+// SetReadDeadline implements [net.Conn].
+func (c *http1Conn) SetReadDeadline(t time.Time) error {
+	select {
+	case <-c.expired:
+	default:
+	}
+	if !t.IsZero() && time.Until(t) < 0 {
+		select {
+		case c.expired <- struct{}{}:
+		default:
+		}
+	}
+	return c.Conn.SetReadDeadline(t)
 }
 
 // served returns the connection below TLS.
 func served(conn net.Conn) *servedConn {
-	if secure, ok := conn.(*tls.Conn); ok {
+	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		conn = secure.NetConn()
 	}
 	if sniffed, ok := conn.(*certs.Sniffed); ok {
