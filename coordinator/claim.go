@@ -89,9 +89,9 @@ func (c *Coordinator) record(req ClaimRequest, reply *ClaimReply) (wait func() e
 		return nil, err
 	}
 	nowMS := c.nowMS()
-	ops := []uint64{uint64(req.Op)}
+	ops, remembers := []uint64{uint64(req.Op)}, resolve.Remembers(o, nowMS)
 	for _, op := range req.Close {
-		if op != req.Op && resolve.Remembers(o, op, nowMS) {
+		if op != req.Op && remembers(op) {
 			ops = append(ops, uint64(op))
 		}
 	}
@@ -113,7 +113,7 @@ func (c *Coordinator) record(req ClaimRequest, reply *ClaimReply) (wait func() e
 			case resolve.Quiet:
 				reply.Quiet = append(reply.Quiet, op)
 			}
-		} else if closed = r.ClosedMS != 0; closed || resolve.Remembers(o, op, nowMS) {
+		} else if closed = r.ClosedMS != 0; closed || remembers(op) {
 			reply.Counted, reply.Copy = true, o
 		} else {
 			next, reply.Others = r.Claim(req.Claim, nowMS)

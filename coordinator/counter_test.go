@@ -603,3 +603,29 @@ func TestPaceOfCompactions(t *testing.T) {
 		}
 	}
 }
+
+// A counter grows while its owners are overloaded. If a claim decoded it for each operation
+// that it is to close, they would never catch up.
+func TestAClaimDecodesItsCounterOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		owner, ref := c.nodes[c.ids[0]], refOf("k")
+		if w, err := c.stores[c.ids[0]].Merge(ref, remembering(t, 1024)); err != nil || w.Wait() != nil {
+			t.Fatal(err)
+		}
+		allocations := func(closings int) float64 {
+			req := ClaimRequest{Ref: ref, Stamp: owner.replica.Stamp(ref.Partition), Op: resolve.TagOf(newOp())}
+			for range closings {
+				req.Close = append(req.Close, resolve.TagOf(newOp()))
+			}
+			return testing.AllocsPerRun(10, func() {
+				if _, err := owner.HandleClaim(t.Context(), req); err != nil {
+					t.Fatal(err)
+				}
+			})
+		}
+		if none, many := allocations(0), allocations(closedAtOnce); many > 2*none {
+			t.Errorf("%.0f allocations with %d operations to close, %.0f without", many, closedAtOnce, none)
+		}
+	})
+}

@@ -163,5 +163,5 @@ func (c *Coordinator) stale(ref object.Ref, op uint64, record []byte) bool {
 		return c.replica.Gone(ref.Bucket)
 	}
 	o, err := c.replica.Get(ref)
-	return err == nil && r.Stale(nowMS, resolve.Remembers(o, resolve.Tag(op), nowMS))
+	return err == nil && r.Stale(nowMS, resolve.Remembers(o, nowMS)(resolve.Tag(op)))
 }

@@ -278,10 +278,11 @@ type Run struct {
 	Copies []object.Object
 }
 
-// Remembers reports whether a counter remembers an operation.
-func Remembers(o object.Object, op Tag, nowMS int64) bool {
+// Remembers returns a function that reports whether a counter remembers an operation.
+// The counter is decoded once, which costs far more than a question.
+func Remembers(o object.Object, nowMS int64) func(Tag) bool {
 	t, _, _, _ := tallyOf(o, nowMS)
-	return t.knows(op)
+	return t.knows
 }
 
 // Remembered lists operations that a counter remembers, each once, most of them at

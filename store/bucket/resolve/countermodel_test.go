@@ -184,7 +184,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 		}
 	}
 	rec := m.records[y.op]
-	known := rec.ClosedMS != 0 || Remembers(m.held.object, TagOf(opOf(y.op)), r.nowMS)
+	known := rec.ClosedMS != 0 || Remembers(m.held.object, r.nowMS)(TagOf(opOf(y.op)))
 	var others []Runner
 	if !known {
 		m.records[y.op], others = rec.Claim(y.claim, r.nowMS)
@@ -257,7 +257,7 @@ func (r *countRun) write(n *countNode, run Run, op int, on heard) {
 // prune forgets records as an owner does.
 func (r *countRun) prune(n *countNode) {
 	maps.DeleteFunc(n.records, func(op int, rec Record) bool {
-		return rec.Stale(r.nowMS, Remembers(n.held.object, TagOf(opOf(op)), r.nowMS))
+		return rec.Stale(r.nowMS, Remembers(n.held.object, r.nowMS)(TagOf(opOf(op))))
 	})
 }
 
