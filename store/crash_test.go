@@ -443,3 +443,33 @@ func TestCrashAtEveryWrite(t *testing.T) {
 		}
 	}
 }
+
+// markerWatch keeps what power losses would leave whenever the engine has made a marker file.
+type markerWatch struct {
+	*vfs.MemFS
+	left []*vfs.MemFS
+}
+
+func (w *markerWatch) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := w.MemFS.Create(name, c)
+	for seed := uint64(0); seed < 40 && strings.Contains(name, "marker.manifest"); seed++ {
+		w.left = append(w.left, crash(w.MemFS, 50, seed))
+	}
+	return f, err
+}
+
+func TestAPowerLossWhileTheManifestIsReplaced(t *testing.T) {
+	fs, ref := &markerWatch{MemFS: vfs.NewCrashableMem()}, testRef(0, "k")
+	s := mustOpen(t, small(fs.MemFS))
+	mustPut(t, s, ref, nil, "v")
+	mustClose(t, s)
+	mustClose(t, mustOpen(t, small(fs)))
+	if len(fs.left) == 0 {
+		t.Fatal("the manifest was not replaced")
+	}
+	for _, after := range fs.left {
+		s := mustOpen(t, small(after))
+		wantValues(t, mustGet(t, s, ref), "v")
+		mustClose(t, s)
+	}
+}

@@ -69,7 +69,22 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		}
 		return buffered(&compactedTable{File: f, fs: g}, tableBufferBytes), nil
 	}
-	return g.begin(name, "creating", func() (vfs.File, error) { return g.FS.Create(name, c) })
+	return g.begin(name, "creating", func() (vfs.File, error) {
+		if err := g.beforeMarker(name); err != nil {
+			return nil, err
+		}
+		return g.FS.Create(name, c)
+	})
+}
+
+// beforeMarker syncs the directory before a marker file is made or removed. The engine makes a
+// manifest, makes the marker that names it, removes the old marker, and only then syncs the
+// directory. A power loss that kept a later step without an earlier one would leave no database.
+func (g *guardedFS) beforeMarker(name string) error {
+	if !strings.HasPrefix(g.PathBase(name), "marker.") {
+		return nil
+	}
+	return syncDir(g.FS, g.PathDir(name))
 }
 
 // ReuseForWrite implements vfs.FS.
@@ -82,6 +97,9 @@ func (g *guardedFS) Remove(name string) error {
 	if _, ok := g.logNumber(name); ok {
 		g.logs.Lock()
 		defer g.logs.Unlock()
+	}
+	if err := g.beforeMarker(name); err != nil {
+		return err
 	}
 	return g.FS.Remove(name)
 }

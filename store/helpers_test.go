@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -230,21 +229,9 @@ func rowCount(t testing.TB, s *Store, kind byte, partition uint32) int {
 func copyFS(fs *vfs.MemFS) *vfs.MemFS { return crash(fs, 100, 1) }
 
 // crash is the file system after a power loss that kept some of what was not
-// synced. It keeps the order of a directory's entries as far as the engine
-// counts on it, as journaling file systems do: no marker outlives the manifest
-// that it names and that was created before.
+// synced.
 func crash(fs *vfs.MemFS, keptPercent int, seed uint64) *vfs.MemFS {
-	for ; ; seed++ {
-		after := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keptPercent, RNG: rand.New(rand.NewPCG(seed, 7))})
-		names, err := after.List(testDir)
-		dangles := func(name string) bool {
-			_, manifest, ok := strings.Cut(name, ".MANIFEST-")
-			return ok && !slices.Contains(names, "MANIFEST-"+manifest)
-		}
-		if err != nil || !slices.ContainsFunc(names, dangles) {
-			return after
-		}
-	}
+	return fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keptPercent, RNG: rand.New(rand.NewPCG(seed, 7))})
 }
 
 // filesWith lists the files of the data directory with a suffix.

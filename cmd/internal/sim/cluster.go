@@ -216,6 +216,7 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	go m.process.Do(func() {
 		defer close(m.done)
 		m.err = m.node.Run(ctx)
+		_ = gossip.Shutdown() // a node that ends before it has found its cluster has not taken this port over
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -24,8 +24,8 @@ import (
 type site struct {
 	// hands is held by the fault that stops and starts its node.
 	hands sync.Mutex
-	// gone: it is no member any more. hidden: clients are not to use it.
-	gone, hidden, leaving atomic.Bool
+	// gone: it is no member any more. hidden: clients are not to use it. flipped: its disk may have rotted.
+	gone, hidden, leaving, flipped atomic.Bool
 	// stalls counts what keeps the node from serving, and stalledUntil is when the last of that ended.
 	stalls, stalledUntil atomic.Int64
 }
@@ -169,6 +169,7 @@ func (r *run) interrupt(i int, f scenario.Fault) bool {
 	case scenario.Flip:
 		r.stop(i) // writes its tables, and empties its cache
 		r.revive(i, m.disk)
+		r.sites[i].flipped.Store(true)
 		r.member(i).drive.flipIn.Store(1 + rand.Int64N(4))
 		time.Sleep(min(f.For, time.Second))
 		r.eachBallast(oracle.Get, oracle.One, func() int { return i })
@@ -226,7 +227,7 @@ func (r *run) revive(i int, disk *vfs.MemFS, settings ...string) {
 	opened := r.stall(i) // it listens while it opens its store
 	err := r.boot(i, disk, settings...)
 	switch opened(); {
-	case errors.Is(err, store.ErrCorrupt) && r.s.Count(scenario.Flip) > 0:
+	case errors.Is(err, store.ErrCorrupt) && r.sites[i].flipped.Load():
 		r.Notef("n%d does not start: %v", i, err)
 		r.replace(i)
 	case err != nil:
