@@ -185,7 +185,7 @@ var fields = []field{
 	bind("backup_s3_credentials_file", "", optional(path()), func(c *Config) *string { return &c.BackupS3CredentialsFile },
 		"AWS credentials file whose default profile is used for s3:// targets. If empty, the AWS_ variables are used, or else the machine's IAM role."),
 	bind("backup_bytes_per_second", "64MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.BackupBytesPerSecond },
-		"Rate of the backups and restores that this node runs in an otherwise idle cluster. While clients are served it is a fifth of that, or less."),
+		"Rate of the backups and restores that this node runs in an otherwise idle cluster. While clients are served it is a twentieth of that for each core, and at most a fifth."),
 	bind("backup_every", "0s", duration(0, year), func(c *Config) *time.Duration { return &c.BackupEvery },
 		"Period in which the cluster is backed up once to the first of backup_targets, which all nodes must share. 0s is no schedule."),
 	bind("backup_keep", "7", number[int](1, 1000), func(c *Config) *int { return &c.BackupKeep },

@@ -327,8 +327,8 @@ func (a *app) printJob(j client.BackupJob) error {
 		l = append(l, restoreLines(j)...)
 	case j.State != client.JobDone:
 	case kind == client.JobCreate:
-		l.add(green, "Backup %s is complete: %s read %s, and sent %s in %s.",
-			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "key"), words.Bytes(j.SentBytes))
+		l.add(green, "Backup %s is complete: %s read %s, and sent %s (keys and tombstones) in %s.",
+			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "object"), words.Bytes(j.SentBytes))
 	case kind == client.JobVerify:
 		l.add(green, "Intact: %s with %s, %s.", words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))
 	case kind == client.JobPrune:

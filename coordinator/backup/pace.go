@@ -10,9 +10,9 @@ import (
 
 // make bench-backup shows what these leave to clients.
 const (
-	// busyShare is the part of its rate that a job keeps while there are requests of clients,
-	// and leastShare that at the highest pressure.
-	busyShare, leastShare = 0.2, 0.05
+	// While there are requests of clients a job keeps sharePerCore of its rate for each core of its
+	// node, but at most busyShare: it competes for CPU time first. It keeps leastShare at the highest pressure.
+	sharePerCore, busyShare, leastShare = 0.05, 0.2, 0.05
 	// keyCost is what a key counts for besides its bytes.
 	keyCost = 256
 	// indexCost is what a byte of leaves and index counts for: their rows are small.
@@ -22,6 +22,7 @@ const (
 // pacer limits the bytes per second of all jobs of a node.
 type pacer struct {
 	most     int64
+	cores    int
 	pressure func() float64 // this node's
 
 	mu     sync.Mutex // guards what follows
@@ -60,7 +61,8 @@ func (p *pacer) take(bytes int) time.Duration {
 		pressure = max(pressure, p.peak)
 	}
 	if f := pace.Yielding(pressure); pressure > 0 {
-		rate *= max(busyShare*f*f, leastShare)
+		share := min(sharePerCore*float64(p.cores), busyShare)
+		rate *= max(share*f*f, leastShare)
 	}
 	return p.bucket.Take(time.Now(), int64(bytes), rate)
 }

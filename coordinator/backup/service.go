@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -82,7 +83,7 @@ type Service struct {
 
 // New makes a service, which takes jobs while Run runs.
 func New(o Options) *Service {
-	s := &Service{opts: o, pageBytes: pageBytes, pacer: pacer{most: o.BytesPerSecond, pressure: o.Pressure}}
+	s := &Service{opts: o, pageBytes: pageBytes, pacer: pacer{most: o.BytesPerSecond, cores: runtime.GOMAXPROCS(0), pressure: o.Pressure}}
 	s.handlers = s.Handlers()
 	s.health.Store(new(Health))
 	return s

@@ -23,9 +23,10 @@ import (
 func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 1_000_000, "keys of 1 KB")
 	length := f.Duration("turn", 2*time.Second, "length of a turn of updates or gets; 0: no backups under load")
+	pairs := f.Int("pairs", 9, "how often the clients are measured with a backup and without")
 	restore := f.Bool("restore", true, "restore and compare in the end")
 	return func(ctx context.Context) error {
-		r := &backupRun{bench: b, target: filepath.Join(b.home, "backups"), hot: *keys / 100, length: *length}
+		r := &backupRun{bench: b, target: filepath.Join(b.home, "backups"), hot: *keys / 100, length: *length, pairs: *pairs}
 		if err := os.Mkdir(r.target, 0o700); err != nil {
 			return err
 		}
@@ -52,6 +53,7 @@ type backupRun struct {
 	settings []string
 	hot      int // keys that the load is on
 	length   time.Duration
+	pairs    int
 }
 
 // specialKeys is how many keys have siblings, and how many are counters.
@@ -117,13 +119,49 @@ func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[
 	return turns, nil
 }
 
+// interleave measures the clients alternately during the beginning of a full backup and without one. The
+// machine's speed drifts by more than a backup costs, over the minutes that a whole one takes.
+func (r *backupRun) interleave(ctx context.Context) error {
+	lab.Say("with a backup and without, in turns")
+	once := func(round int) bool { return round < 1 }
+	with, without := map[operation][]turn{}, map[operation][]turn{}
+	for range r.pairs {
+		calm, err := r.rounds(ctx, once)
+		if err != nil {
+			return err
+		}
+		job, err := r.client.StartBackupJob(ctx, client.BackupRequest{Kind: client.JobCreate, Target: r.target, Full: true})
+		if err != nil {
+			return err
+		}
+		busy, err := r.rounds(ctx, once)
+		if err != nil {
+			return err
+		}
+		if job, err = r.client.CancelBackupJob(ctx, job.ID); err != nil {
+			return err
+		}
+		if job.Keys == 0 || job.Done == job.Total {
+			return fmt.Errorf("the backup was not under way for the whole turn (%d keys): take more -keys", job.Keys)
+		}
+		for op := range busy {
+			with[op], without[op] = append(with[op], busy[op]...), append(without[op], calm[op]...)
+		}
+	}
+	for _, op := range slices.Sorted(maps.Keys(with)) {
+		ratio, text := speedup(with[op], without[op])
+		r.judged(ratio >= 0.8, string(op)+"s a second, in turns", "0.8 of before", "%s of %.0f", text, medianOf(without[op]).perSecond)
+	}
+	return nil
+}
+
 // createUnderLoad takes a backup while clients send as much as they can.
-func (r *backupRun) createUnderLoad(ctx context.Context, what string) (job client.BackupJob, turns map[operation][]turn, err error) {
+func (r *backupRun) createUnderLoad(ctx context.Context, what string, full bool) (job client.BackupJob, turns map[operation][]turn, err error) {
 	ended, began := make(chan error, 1), time.Now()
 	var took time.Duration
 	go func() {
 		var err error
-		job, err = r.job(ctx, r.client, client.BackupRequest{Kind: client.JobCreate})
+		job, err = r.job(ctx, r.client, client.BackupRequest{Kind: client.JobCreate, Full: full})
 		took = time.Since(began)
 		ended <- err
 	}()
@@ -147,11 +185,17 @@ func (r *backupRun) measure(ctx context.Context) error {
 		busy = s.rise("process_cpu_seconds_total") > 0.6
 	}
 	const warmUp, counted = 4, 7 // rounds
-	before, err := r.rounds(ctx, func(round int) bool { return round < warmUp+counted })
+	if _, err := r.rounds(ctx, func(round int) bool { return round < warmUp }); err != nil {
+		return err
+	}
+	if err := r.interleave(ctx); err != nil {
+		return err
+	}
+	before, err := r.rounds(ctx, func(round int) bool { return round < counted })
 	if err != nil {
 		return err
 	}
-	full, during, err := r.createUnderLoad(ctx, "full backup")
+	full, during, err := r.createUnderLoad(ctx, "full backup", true)
 	if err != nil {
 		return err
 	}
@@ -160,10 +204,10 @@ func (r *backupRun) measure(ctx context.Context) error {
 		return err
 	}
 	for _, op := range slices.Sorted(maps.Keys(before)) {
-		was, is := medianOf(before[op][warmUp:]).perSecond, medianOf(during[op]).perSecond
-		r.judged(is >= 0.8*was, string(op)+"s a second meanwhile", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
+		was, is := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
+		r.figure(string(op)+"s a second meanwhile, drift included", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
 	}
-	next, _, err := r.createUnderLoad(ctx, "the next, with 1 % changed")
+	next, _, err := r.createUnderLoad(ctx, "the next, with 1 % changed", false)
 	if err != nil {
 		return err
 	}
