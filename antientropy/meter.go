@@ -64,6 +64,8 @@ type partLedger struct {
 	// with is the owner that it is exchanged with, until a time.
 	with  ring.NodeID
 	until time.Duration
+	// verifiedAt is the stamp of the latest placement that was found verified.
+	verifiedAt uint64
 }
 
 // peerLedger is about one other member.
@@ -236,13 +238,22 @@ func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, e
 	}
 }
 
-// verified reports whether a partition was ever proven equal with each other owner.
+// verified reports whether a partition was ever proven equal with each other owner. Every vote
+// on a register asks, so a yes is remembered.
 func (l *ledger) verified(pl ring.Placement) bool {
+	if pl.Partition >= len(l.parts) { // there has been no view yet
+		return false
+	}
+	part := &l.parts[pl.Partition]
+	if part.verifiedAt == pl.Stamp {
+		return true
+	}
 	for _, id := range pl.Owners {
 		if p := l.peer(id).find(uint32(pl.Partition)); id != l.self && (p == nil || !p.known) {
 			return false
 		}
 	}
+	part.verifiedAt = pl.Stamp
 	return true
 }
 

@@ -130,6 +130,8 @@ type Coordinator struct {
 	tries       tries
 	turns       *turns
 	tasks       tasks
+
+	noOffersUntil atomic.Pointer[time.Time] // see offersPause
 }
 
 // New makes a coordinator that answers [rpc.ErrNotReady] until it has a view.

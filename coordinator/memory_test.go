@@ -69,10 +69,17 @@ func (s *memStore) Update(ref object.Ref, op object.OpID, make store.Maker) (obj
 }
 
 func (s *memStore) Merge(ref object.Ref, in object.Object) (object.Written, error) {
+	return s.MergeIf(ref, in, func(object.Object) bool { return true })
+}
+
+func (s *memStore) MergeIf(ref object.Ref, in object.Object, holds func(object.Object) bool) (object.Written, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fail != nil {
 		return object.Written{}, s.fail
+	}
+	if !holds(s.objects[ref]) {
+		in = object.Object{}
 	}
 	merged := object.Merge(s.objects[ref], in)
 	changed := !merged.Equal(s.objects[ref])

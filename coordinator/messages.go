@@ -198,6 +198,7 @@ func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
 	c.Object(5, &q.Merge)
 	c.Flag(6, &q.Fetch)
 	rpc.Number(c, 7, &q.Have, math.MaxUint64)
+	c.Object(8, &q.Offer)
 }
 
 func codeVoteReply(c *rpc.Codec, a *register.Reply) {

@@ -70,11 +70,12 @@ type roundKind int
 const (
 	roundPrepare roundKind = iota
 	roundAccept
+	roundOffer
 	roundConfirm
 	numRounds
 )
 
-var roundNames = [numRounds]string{"prepare", "accept", "confirm"}
+var roundNames = [numRounds]string{"prepare", "accept", "offer", "confirm"}
 
 type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }

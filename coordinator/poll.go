@@ -29,7 +29,7 @@ type poll struct {
 	// reply is this node's, and merged what the request has done to its copy.
 	reply  register.Reply
 	merged object.Written
-	// spare are the replicas that have not been asked, the likeliest first. down are those
+	// spare are the other replicas that have not been asked, the likeliest first. down are those
 	// that are not worth asking for a vote.
 	spare, down []ring.NodeID
 	votes       chan vote // with room for those of all replicas
@@ -45,30 +45,63 @@ type vote struct {
 // poll carries out a round, and returns nil if it is won. sent, unless nil, is called once a
 // replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
-	q := &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
-	if q.reply, q.merged, err = p.c.castVote(q.req); err != nil {
+	q, quorate := p.newPoll(kind, r)
+	if err := q.castOwn(r.Request); err != nil {
 		return err
 	}
 	if sent != nil {
 		sent()
 	}
-	replicas, needed := p.pl.AppendWriters(nil), votesNeeded(p.pl)
+	q.syncOwn(ctx, roundNames[kind])
+	if kind == roundAccept || !quorate { // every replica is to have the value
+		q.ask(ctx, len(q.spare))
+	} else {
+		q.ask(ctx, votesNeeded(p.pl)-1)
+	}
+	return q.end(r, q.count(ctx, r))
+}
+
+// newPoll also reports whether enough replicas seem to be up.
+func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
+	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
+	replicas := p.pl.AppendWriters(nil)
 	order, usable := p.c.preferred(replicas, health.Write)
 	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
 	for k, i := range order {
 		q.spare[k] = replicas[i]
 	}
-	if usable >= needed {
+	if quorate = usable >= votesNeeded(p.pl); quorate {
 		q.spare, q.down = q.spare[:usable], q.spare[usable:]
 	}
-	if kind == roundAccept || usable < needed { // every replica is to have the value
-		q.ask(ctx, len(q.spare))
-	} else {
-		q.ask(ctx, needed)
+	q.spare = slices.DeleteFunc(q.spare, func(id ring.NodeID) bool { return id == p.c.self })
+	return q, quorate
+}
+
+// castOwn has this node's replica answer a request.
+func (q *poll) castOwn(req register.Request) (err error) {
+	q.reply, q.merged, err = q.c.castVote(voteRequest{Ref: q.req.Ref, Stamp: q.req.Stamp, Request: req})
+	return err
+}
+
+// syncOwn starts a task that passes this node's reply on as a vote, once it is durable.
+func (q *poll) syncOwn(ctx context.Context, step string) {
+	if !q.c.tasks.start(1) {
+		q.votes <- vote{from: q.c.self, err: rpc.ErrNotReady}
+		return
 	}
-	err = q.count(ctx, r, needed)
-	p.highest = max(p.highest, r.Highest)
-	p.c.metrics.round(kind, err)
+	span := trace.From(ctx).Call(step, q.c.self)
+	q.c.tasks.spawn(func() {
+		defer q.c.tasks.done(1)
+		v := vote{from: q.c.self, reply: q.reply, err: durable(q.merged)}
+		endSpan(span, v.err)
+		q.votes <- v
+	})
+}
+
+// end takes note of a round's result, and returns it.
+func (q *poll) end(r *register.Round, err error) error {
+	q.highest = max(q.highest, r.Highest)
+	q.c.metrics.round(q.kind, err)
 	return err
 }
 
@@ -90,8 +123,11 @@ func (q *poll) ask(ctx context.Context, n int) {
 		defer q.c.tasks.done(1)
 		v := q.fetch(ctx, id)
 		endSpan(span, v.err)
-		if late := time.Since(began) >= corroborationWait; id != q.c.self && (late || v.err == nil) {
+		if late := time.Since(began) >= corroborationWait; late || v.err == nil {
 			q.c.setTardy(id, late)
+		}
+		if v.reply.Provisional {
+			q.c.sawProvisional()
 		}
 		q.votes <- v
 		if int(ended.Add(1)) == n {
@@ -106,10 +142,6 @@ func (q *poll) ask(ctx context.Context, n int) {
 
 func (q *poll) fetch(ctx context.Context, id ring.NodeID) vote {
 	v := vote{from: id}
-	if id == q.c.self {
-		v.reply, v.err = q.reply, durable(q.merged)
-		return v
-	}
 	v.err = q.c.placed(ctx, id, opReplicate, q.req.Ref, q.req.Stamp, func() (err error) {
 		v.reply, err = voteMethod.Call(ctx, q.c.opts.Peers, id, q.req)
 		return err
@@ -118,7 +150,8 @@ func (q *poll) fetch(ctx context.Context, id ring.NodeID) vote {
 }
 
 // count waits for a quorum of votes. It turns to the spare replicas when one does not vote, or is slow.
-func (q *poll) count(ctx context.Context, r *register.Round, needed int) error {
+func (q *poll) count(ctx context.Context, r *register.Round) error {
+	needed := votesNeeded(q.pl)
 	fail := &QuorumError{Op: opOf(&q.Change), Required: needed}
 	q.voters = make([]ring.NodeID, 0, needed)
 	provisional := false
@@ -136,7 +169,9 @@ func (q *poll) count(ctx context.Context, r *register.Round, needed int) error {
 			if v.err == nil && r.Take(v.reply) {
 				q.voters = append(q.voters, v.from)
 				provisional = provisional || v.reply.Provisional
-				fail.Received++
+				if fail.Received++; q.kind == roundOffer && fail.Received == 1 {
+					q.follow(ctx)
+				}
 				continue
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})

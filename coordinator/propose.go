@@ -24,6 +24,10 @@ type proposer struct {
 	ref object.Ref
 	// highest is the highest promise heard of. Ballots below confirmFrom are not worth confirming.
 	highest, confirmFrom register.Ballot
+	// offered: the one try to do without a Prepare has been made.
+	offered bool
+	// ahead: this node's copy was later than those of a quorum, and its own vote too slow to vouch for it.
+	ahead bool
 
 	// Of the present attempt:
 	epoch  uint64
@@ -117,9 +121,23 @@ func (p *proposer) attempt(ctx context.Context, hasTurn bool) (next register.Pro
 	if !ok {
 		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRing(p.ref.Partition))
 	}
+	if !p.offered && next.Differs && p.mayOffer() { // this node's copy seems to be the latest
+		p.offered = true
+		if next, err = p.Propose(p.own, ballot, p.c.nowMS()); err != nil {
+			return next, err
+		}
+		return next, p.won(next, p.offer(ctx, next))
+	}
+	if p.ahead {
+		p.own = object.Object{}
+	}
 	prepare := register.Prepare(ballot, p.own)
 	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
 		return next, err
+	}
+	if !prepare.Founded() {
+		p.ahead = true
+		return next, ErrContended
 	}
 	if next, err = p.Propose(prepare.Base, ballot, p.c.nowMS()); err != nil {
 		return next, err
@@ -140,7 +158,11 @@ func (p *proposer) look() (err error) {
 
 func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 	p.highest = max(p.highest, next.Ballot)
-	err := p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) })
+	return p.won(next, p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) }))
+}
+
+// won keeps the term of a proposal for the next request, unless its round has ended with an error.
+func (p *proposer) won(next register.Proposal, err error) error {
 	if err == nil {
 		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Stamp})
 	}

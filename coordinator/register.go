@@ -193,7 +193,12 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
-	w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
+	// A provisional promise does not complete a quorum, so it takes no offer.
+	if req.Offer.Absent() || !verified {
+		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
+	} else {
+		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, req.Takes)
+	}
 	reply = req.Reply(w)
 	reply.Provisional = !verified
 	return reply, w, err

@@ -39,6 +39,11 @@ func (c *cluster) wantRegister(at ring.NodeID, want ...string) {
 	c.wantValues(at, GetRequest{Key: "k", Consistency: agreed}, want...)
 }
 
+// restarted makes a node's votes provisional.
+func (c *cluster) restarted(id ring.NodeID) {
+	c.nodes[id].opts.Verified = func(uint32) bool { return false }
+}
+
 func (c *cluster) rounds() (sum float64) {
 	synctest.Wait()
 	for _, n := range c.nodes {
@@ -58,12 +63,16 @@ func TestRoundsOfARegister(t *testing.T) {
 			rounds float64
 		}{
 			{"a read of nothing", func() { c.wantRegister(owners[1]) }, 1},
-			{"the first write", write(owners[0]), 2},
+			{"the first write", write(owners[0]), 1},
 			{"the next", write(owners[0]), 1},
 			{"a read elsewhere", func() { c.wantRegister(owners[1], "v") }, 1},
 			{"a forwarded write", write(c.others("k")[0]), 1},
-			{"another owner's", write(owners[2]), 2},
-			{"the first owner's again", write(owners[0]), 2},
+			{"another owner's", write(owners[2]), 1},
+			{"the first owner's again", write(owners[0]), 1},
+			{"that of an owner that has just started", func() { c.restarted(owners[1]); write(owners[1])() }, 2},
+			{"one that finds this out", write(owners[0]), 1},
+			{"that of the started owner, who missed it", write(owners[1]), 3},
+			{"the other's next", write(owners[0]), 2},
 		} {
 			before := c.rounds()
 			if step.do(); c.rounds()-before != step.rounds {
@@ -91,6 +100,8 @@ func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
 		}
 		_, err := c.put(owners[0], putReq("k", "proposed", agreed))
 		wantQuorumError(t, err, 2, 1, true)
+		_, err = c.put(owners[0], putReq("k", "offered", agreed))
+		wantQuorumError(t, err, 2, 0, true)
 		_, err = c.put(owners[0], putReq("k", "not even prepared", agreed))
 		wantQuorumError(t, err, 2, 1, false)
 		if n := c.held(owners[1]) + c.held(owners[2]); n > 0 {
@@ -110,7 +121,7 @@ func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 			if err := c.stores[owners[0]].DropPartition(refOf("k").Partition); err != nil {
 				t.Fatal(err)
 			}
-			c.nodes[owners[0]].opts.Verified = func(uint32) bool { return false }
+			c.restarted(owners[0])
 			c.setFault(owners[1], healthy)
 			witness := c.nodes[owners[at]].peer(owners[2])
 			witness.mu.Lock()
@@ -131,7 +142,7 @@ func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 func TestProvisionalVotesDoNotKeepWaitingForASlowOwner(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.credulous.Store(true)
-		c.nodes[owners[1]].opts.Verified = func(uint32) bool { return false }
+		c.restarted(owners[1])
 		c.setFault(owners[2], hung)
 		hasty := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), corroborationWait*3/4)

@@ -287,11 +287,20 @@ func (s *Store) remember(r *row, from, next object.Object) {
 // errors are [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed], after
 // which nothing has been written.
 func (s *Store) Merge(ref object.Ref, obj object.Object) (object.Written, error) {
+	return s.MergeIf(ref, obj, func(object.Object) bool { return true })
+}
+
+// MergeIf is [Store.Merge] if the stored object meets a condition, in one atomic step of the
+// key, and otherwise changes nothing. The condition is bound by the rules of a [Maker].
+func (s *Store) MergeIf(ref object.Ref, obj object.Object, holds func(old object.Object) bool) (object.Written, error) {
 	r, err := s.lock(ref)
 	if err != nil {
 		return object.Written{}, err
 	}
 	defer s.release(r)
+	if !holds(r.old.Object) {
+		return s.unchanged(r, version.Dot{}), nil
+	}
 	s.actors.observe(r.key, ref.Partition, r.old.Vector, obj.Vector)
 	return s.merge(r, obj)
 }

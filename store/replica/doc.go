@@ -14,6 +14,8 @@
 //  3. What [Replica.Read] gives was read while the placement that it was asked under
 //     was in force, and no copy was being dropped.
 //  4. A copy is dropped only while the node keeps nothing of the partition.
+//  5. A register that [Replica.Get] or [Replica.Scan] gives is on disk, and so may be
+//     copied to other nodes. Package register says why.
 //
 // # Dropped buckets
 //

@@ -39,6 +39,7 @@ type Store interface {
 	Get(ref object.Ref) (object.Object, error)
 	Update(ref object.Ref, op object.OpID, make store.Maker) (object.Written, error)
 	Merge(ref object.Ref, o object.Object) (object.Written, error)
+	MergeIf(ref object.Ref, o object.Object, holds func(old object.Object) bool) (object.Written, error)
 
 	Root(partition uint32) (merkle.Node, error)
 	Leaves(partition uint32) ([]merkle.Node, error)
@@ -210,6 +211,11 @@ func (r *Replica) Merge(ref object.Ref, stamp uint64, o object.Object) (object.W
 	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.Merge(ref, o) })
 }
 
+// MergeIf is [Replica.Merge] if the copy meets a condition, in one atomic step of the key.
+func (r *Replica) MergeIf(ref object.Ref, stamp uint64, o object.Object, holds func(old object.Object) bool) (object.Written, error) {
+	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.MergeIf(ref, o, holds) })
+}
+
 // Update puts what make makes of this node's copy, in one atomic step of the key.
 // Its errors are those of [Replica.Merge], of the store and of make.
 func (r *Replica) Update(ref object.Ref, stamp uint64, op object.OpID, make store.Maker) (object.Written, error) {
@@ -319,12 +325,20 @@ func (r *Replica) DropDamaged(partitions []uint32) error {
 }
 
 // Get reads this node's object of a key, whatever the placement. What is of a dropped
-// bucket is absent.
+// bucket is absent. See guarantee 5 for registers.
 func (r *Replica) Get(ref object.Ref) (object.Object, error) {
 	if r.Gone(ref.Bucket) {
 		return object.Object{}, nil
 	}
-	return r.Store.Get(ref)
+	o, err := r.Store.Get(ref)
+	if err != nil || !o.IsRegister() {
+		return o, err
+	}
+	w, err := r.Store.Merge(ref, object.Object{}) // which changes nothing, and has a Wait
+	if err != nil {
+		return object.Object{}, err
+	}
+	return w.Object, w.Wait()
 }
 
 // KeyDigests are the store's without the keys of dropped buckets.
@@ -332,9 +346,20 @@ func (r *Replica) KeyDigests(partition uint32, leaf uint16, after object.Ref) it
 	return without(r, r.Store.KeyDigests(partition, leaf, after), func(d object.Digest) string { return d.Ref.Bucket })
 }
 
-// Scan ranges over the objects of a partition without those of dropped buckets.
+// Scan ranges over the objects of a partition without those of dropped buckets. See guarantee 5
+// for registers.
 func (r *Replica) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error] {
-	return without(r, r.Store.Scan(partition, after), func(e object.Entry) string { return e.Ref.Bucket })
+	return func(yield func(object.Entry, error) bool) {
+		synced := false // once will do: the scan sees the partition as it was when it began
+		for e, err := range without(r, r.Store.Scan(partition, after), func(e object.Entry) string { return e.Ref.Bucket }) {
+			if err == nil && !synced && e.Object.IsRegister() {
+				synced, err = true, r.Sync()
+			}
+			if !yield(e, err) || err != nil {
+				return
+			}
+		}
+	}
 }
 
 // Candidates are the store's without the keys of dropped buckets, which are deleted

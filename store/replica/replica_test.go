@@ -13,6 +13,7 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 const partitions = 64
@@ -173,5 +174,40 @@ func TestNobodyReadsWhatIsGone(t *testing.T) {
 	}
 	if o, err := r.Get(object.Ref{Bucket: "gone", Key: "k"}); err != nil || !o.Absent() {
 		t.Errorf("a key: %+v, %v", o, err)
+	}
+}
+
+// unsynced is a store whose one register is not on disk before somebody waits for that.
+type unsynced struct {
+	Store
+	synced bool
+}
+
+var promise = object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: 1}}}
+
+func (s *unsynced) Sync() error                           { s.synced = true; return nil }
+func (s *unsynced) Get(object.Ref) (object.Object, error) { return promise, nil }
+
+func (s *unsynced) Merge(object.Ref, object.Object) (object.Written, error) {
+	return object.Written{Object: promise, Wait: s.Sync}, nil
+}
+
+func (s *unsynced) Scan(uint32, object.Ref) iter.Seq2[object.Entry, error] {
+	return func(yield func(object.Entry, error) bool) { yield(object.Entry{Object: promise}, nil) }
+}
+
+func TestARegisterIsOnDiskBeforeItIsCopied(t *testing.T) {
+	s := &unsynced{}
+	r := New(nodeID(0), s)
+	if o, err := r.Get(object.Ref{}); err != nil || !o.Equal(promise) || !s.synced {
+		t.Errorf("Get: %v, %v, synced: %v", o, err, s.synced)
+	}
+	s.synced = false
+	var synced []bool
+	for range r.Scan(0, object.Ref{}) {
+		synced = append(synced, s.synced)
+	}
+	if !slices.Equal(synced, []bool{true}) {
+		t.Errorf("Scan: synced: %v", synced)
 	}
 }

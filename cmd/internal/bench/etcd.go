@@ -25,7 +25,7 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 9)
 	program := f.String("etcd", "etcd", "the `program` to compare with")
 	return func(ctx context.Context) error {
-		leader, stop, err := b.upEtcd(ctx, *program)
+		members, stop, err := b.upEtcd(ctx, *program)
 		defer stop()
 		if err != nil {
 			return err
@@ -38,7 +38,7 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := errors.Join(lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed)); err != nil {
 			return err
 		}
-		// After this an update mostly finds that its node wrote last, and takes one round. A new key takes two.
+		// After this an update mostly finds that its node wrote last.
 		if _, err := b.drive(ctx, agreed, r.warmUp); err != nil {
 			return err
 		}
@@ -57,19 +57,32 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 				b.miss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
 			}
 		}
-		return errors.Join(b.besideEtcd(ctx, r, leader, agreed, opUpdate), b.besideEtcd(ctx, r, leader, agreed, opInsert))
+		return errors.Join(b.besideEtcd(ctx, r, members, agreed, opUpdate), b.besideEtcd(ctx, r, members, agreed, opInsert))
 	}
 }
 
-// besideEtcd drives both stores with the client of net/http, since gRPC needs that. etcd is given
-// its best case: all puts go to its leader, over one connection.
-func (b *bench) besideEtcd(ctx context.Context, r *rounds, leader string, t traffic, op operation) error {
+// besideEtcd drives both stores with the client of net/http, since gRPC needs that. The clients are
+// spread over the three nodes of each. etcd is also measured at its best: with all puts sent to its
+// leader, which is the first of members.
+func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t traffic, op operation) error {
 	lab.Say("measuring beside etcd: %s", op)
 	var h2c http.Protocols
 	h2c.SetUnencryptedHTTP2(true)
-	transports := []*http.Transport{{MaxIdleConnsPerHost: t.connections}, {Protocols: &h2c, MaxConnsPerHost: 1}}
+	http1, grpc := &http.Transport{MaxIdleConnsPerHost: t.connections}, &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
 	value, share := t.values(), t.keys/t.connections
-	turns, err := r.alternate(len(transports), func(store int) (turn, error) {
+	ways := []func(ctx context.Context, client int, key string) error{
+		func(ctx context.Context, i int, key string) error {
+			_, err := exchange(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
+			return err
+		},
+		func(ctx context.Context, i int, key string) error {
+			return putEtcd(ctx, grpc, members[i%len(members)], key, value())
+		},
+		func(ctx context.Context, _ int, key string) error {
+			return putEtcd(ctx, grpc, members[0], key, value())
+		},
+	}
+	turns, err := r.alternate(len(ways), func(way int) (turn, error) {
 		var puts atomic.Int64
 		began := time.Now()
 		err := each(ctx, t.connections, t.connections, func(ctx context.Context, i int) (err error) {
@@ -78,11 +91,7 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, leader string, t traf
 				if op == opInsert {
 					key = fmt.Sprint(rand.Uint64())
 				}
-				if store == 0 {
-					_, err = exchange(ctx, transports[0], http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
-				} else {
-					err = putEtcd(ctx, transports[1], leader, key, value())
-				}
+				err = ways[way](ctx, i, key)
 			}
 			return err
 		})
@@ -92,7 +101,9 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, leader string, t traf
 		return err
 	}
 	ratio, text := speedup(turns[0], turns[1])
-	b.tell("%s, by net/http: %.0f a second, etcd %.0f; ratio %s", op, medianOf(turns[0]).perSecond, medianOf(turns[1]).perSecond, text)
+	_, overLeader := speedup(turns[0], turns[2])
+	b.tell("%s, by net/http: %.0f a second; etcd %.0f, ratio %s; its leader alone %.0f, ratio %s", op,
+		medianOf(turns[0]).perSecond, medianOf(turns[1]).perSecond, text, medianOf(turns[2]).perSecond, overLeader)
 	if ratio <= 1 {
 		b.miss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
 	}
@@ -132,8 +143,9 @@ func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, val
 	return err
 }
 
-// upEtcd starts three members with their default settings. stop ends them, after an error too.
-func (b *bench) upEtcd(ctx context.Context, program string) (leader string, stop func(), err error) {
+// upEtcd starts three members with their default settings, and returns their URLs, the leader's
+// first. stop ends them, after an error too.
+func (b *bench) upEtcd(ctx context.Context, program string) (urls []string, stop func(), err error) {
 	var members []*exec.Cmd
 	stop = func() {
 		for _, m := range members {
@@ -147,7 +159,7 @@ func (b *bench) upEtcd(ctx context.Context, program string) (leader string, stop
 			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0), "--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
 			"--initial-cluster", fmt.Sprintf("etcd0=%s,etcd1=%s,etcd2=%s", url(0, 1), url(1, 1), url(2, 1)))
 		if err := m.Start(); err != nil {
-			return "", stop, fmt.Errorf("%w: install etcd, or name it with -etcd", err)
+			return nil, stop, fmt.Errorf("%w: install etcd, or name it with -etcd", err)
 		}
 		members = append(members, m)
 	}
@@ -156,11 +168,11 @@ func (b *bench) upEtcd(ctx context.Context, program string) (leader string, stop
 	err = lab.Until(ctx, time.Second/4, func(ctx context.Context) error {
 		for i := range members {
 			if text, _ := lab.Do(ctx, http.MethodGet, url(i, 0)+"/metrics", ""); bytes.Contains(text, []byte("\netcd_server_is_leader 1")) {
-				leader = url(i, 0)
+				urls = []string{url(i, 0), url((i+1)%3, 0), url((i+2)%3, 0)}
 				return nil
 			}
 		}
 		return errors.New("etcd has no leader")
 	})
-	return leader, stop, err
+	return urls, stop, err
 }

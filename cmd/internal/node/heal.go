@@ -194,7 +194,7 @@ func (n *Node) salvage(ctx context.Context, owners map[int][]ring.NodeID) error 
 
 // readForSalvage reads a key; one that cannot be read is absent.
 func (n *Node) readForSalvage(ref object.Ref) object.Object {
-	o, err := n.store.Get(ref)
+	o, err := n.copies.Get(ref)
 	if err != nil {
 		return object.Object{}
 	}

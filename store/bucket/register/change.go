@@ -149,7 +149,7 @@ func (p *Proposer) recall(next *Proposal) bool {
 		next.Outcome = s.writes[i].outcome()
 		for _, sent := range p.sent {
 			if sent.Ballot == next.Outcome.Version {
-				next.Outcome = sent.Outcome
+				next.Outcome.Edited = sent.Outcome.Edited // all else may be that of another try's offer
 			}
 		}
 	case slices.Contains(s.refusals, op):

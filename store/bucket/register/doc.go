@@ -8,31 +8,42 @@
 // A replica keeps a register as an ordinary object. Its vector has two entries, the ballots
 // that were promised and accepted, and its only sibling is the proposal of the latter. So
 // [object.Merge] keeps the higher promise and the later proposal, and that is all that an
-// acceptor does. The three kinds of [Round] differ in what is merged and in what counts as a vote:
+// acceptor does. The kinds of [Round] differ in what is merged and in what counts as a vote:
 //
 //	          merges                  a replica votes if
 //	Prepare   a promise of b          that raised its promise
 //	Accept    the proposal of b       it then holds b, and has promised nothing higher
 //	Confirm   nothing                 the same
+//	Offer     see below               it merged the proposal of b
 //
 // A proposal is chosen once a quorum has voted for it in one round. Exchanges, transfers and
 // healing merge too, so they carry promises along with values, and can lower neither. A
 // replica may thus come to hold a proposal below its promise, but it never votes for one.
 //
+// # Two rounds in one
+//
+// Where two replicas are a quorum, the proposer's own promise and any other win a Prepare. So
+// once its own is on disk, the proposer sends the others what it would propose if they knew
+// nothing later than it does: an [Offer]. A replica that can promise b, and has accepted nothing
+// later, knows that the Prepare is won on that very base. It promises and accepts in one step.
+// Any other does nothing. The proposer's replica accepts after the first of them has. Every step
+// is thus one that Prepare and Accept could have taken. If the round is lost, b is given up.
+//
 // # Requirements
 //
-//   - A replica answers only when what it holds is on disk.
+//   - A replica answers only when what it holds is on disk. Nor is its copy merged elsewhere
+//     or built on before: an offer that it took is no proposal until its promise is durable.
 //   - Quorums meet: of any two rounds that are won, one has a voter that, when it voted,
 //     already held what the other round had left at one of its own voters.
 //   - A proposer proposes once under each ballot. It does so after it has won the Prepare of that
-//     ballot, on the base that this returned; or after its own proposal of the step before was
-//     chosen, on that.
+//     ballot, on the base that this returned; or by an offer; or after its own proposal of the
+//     step before was chosen, on that.
 //
 // # Invariants
 //
 //  1. A replica's ballots never fall, and it has promised at least what it has accepted.
-//  2. A ballot has at most one proposal. A replica votes for one Prepare of it at most, and
-//     quorums meet. So ballots need not name their proposers.
+//  2. A ballot has at most one proposal, offers that nobody took aside. A replica promises it
+//     once at most, and quorums meet. So ballots need not name their proposers.
 //  3. If c is chosen, every proposal b > c descends from it. By induction: a later step is made
 //     from the one before. A first step is made from the latest proposal of a quorum. That met
 //     the quorum of c, and did so afterwards, or the promise of b would have cost c its vote. So

@@ -183,16 +183,53 @@ type network struct {
 	rng       *rand.Rand
 	acceptors [3]object.Object
 	underWay  []func()
+	proposals map[Ballot]string // all that any acceptor has held
+	t         *testing.T
+}
+
+func (n *network) ask(i int, q Request) Reply {
+	before, merged := n.acceptors[i], q.Merge
+	if !q.Offer.Absent() && q.Takes(before) {
+		merged = q.Offer
+	}
+	if b, value := BallotsOf(merged.Vector).Accepted, text(Shown(merged)); b != 0 {
+		if other, ok := n.proposals[b]; ok && other != value {
+			n.t.Fatalf("the ballot %v has the proposals %q and %q", b, other, value)
+		}
+		n.proposals[b] = value
+	}
+	n.acceptors[i] = object.Merge(before, merged)
+	return q.Reply(object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])})
+}
+
+// offer is a round that the acceptor self begins with its promise, and joins after the first vote.
+func (n *network) offer(self int, r *Round, won func()) {
+	if !r.Promised(n.ask(self, r.Promise())) {
+		return
+	}
+	voters := map[int]bool{}
+	var send func(i int, q Request)
+	send = func(i int, q Request) {
+		n.underWay = append(n.underWay, func() {
+			if reply := n.ask(i, q); len(voters) == 2 || !r.Take(reply) {
+				return
+			}
+			if voters[i] = true; len(voters) == 2 {
+				won()
+			} else {
+				send(self, Request{Merge: r.Request.Offer})
+			}
+		})
+	}
+	send((self+1)%3, r.Request)
+	send((self+2)%3, r.Request)
 }
 
 func (n *network) round(r *Round, won func()) {
 	voters := map[int]bool{}
 	for i := range n.acceptors {
 		n.underWay = append(n.underWay, func() {
-			before := n.acceptors[i]
-			n.acceptors[i] = object.Merge(before, r.Request.Merge)
-			reply := r.Request.Reply(object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])})
-			if len(voters) < 2 && r.Take(reply) {
+			if reply := n.ask(i, r.Request); len(voters) < 2 && r.Take(reply) {
 				if voters[i] = true; len(voters) == 2 {
 					won()
 				}
@@ -216,7 +253,7 @@ func (n *network) deliver() {
 func TestChosenProposalsFormALine(t *testing.T) {
 	answers := 0
 	for seed := range uint64(300) {
-		n := &network{rng: rand.New(rand.NewPCG(seed, 0))}
+		n := &network{rng: rand.New(rand.NewPCG(seed, 0)), proposals: map[Ballot]string{}, t: t}
 		latest, ops := "", 0
 		answer := func(got, atStart string) {
 			if !strings.HasPrefix(got, atStart) || !strings.HasPrefix(got, latest) && !strings.HasPrefix(latest, got) {
@@ -225,22 +262,29 @@ func TestChosenProposalsFormALine(t *testing.T) {
 			latest, answers = max(latest, got), answers+1
 		}
 		var accept func(base object.Object, b Ballot, atStart string)
-		accept = func(base object.Object, b Ballot, atStart string) {
+		propose := func(base object.Object, b Ballot, atStart string) (next Proposal, won func()) {
 			ops++
 			value := fmt.Sprint(text(Shown(base)), ops, ",")
-			next, _ := (&Proposer{Change: put(ops, value, always)}).Propose(base, b, 0)
-			r := Accept(next)
-			n.round(r, func() {
+			next, _ = (&Proposer{Change: put(ops, value, always)}).Propose(base, b, 0)
+			return next, func() {
 				if answer(value, atStart); n.rng.IntN(2) == 0 {
-					accept(r.Request.Merge, b+1, latest)
+					accept(Accept(next).Request.Merge, b+1, latest)
 				}
-			})
+			}
+		}
+		accept = func(base object.Object, b Ballot, atStart string) {
+			next, won := propose(base, b, atStart)
+			n.round(Accept(next), won)
 		}
 		for range 300 {
-			own, atStart := n.acceptors[n.rng.IntN(3)], latest
+			self := n.rng.IntN(3)
+			own, atStart := n.acceptors[self], latest
+			b, _ := BallotsOf(own.Vector).Promised.NextTerm(0)
 			switch dice := n.rng.IntN(16); {
+			case dice == 3:
+				next, won := propose(own, b, atStart)
+				n.underWay = append(n.underWay, func() { n.offer(self, Offer(next, own), won) })
 			case dice == 0 || len(n.underWay) == 0:
-				b, _ := BallotsOf(own.Vector).Promised.NextTerm(0)
 				r := Prepare(b, own)
 				n.round(r, func() { accept(r.Base, b, atStart) })
 			case dice == 1:

@@ -49,7 +49,17 @@ type Request struct {
 	Merge object.Object
 	// Fetch asks for the result, if its proposal is later than Have.
 	Fetch bool
-	Have  Ballot
+	// Offer, unless absent, is to be merged instead, and only if [Request.Takes] says so.
+	Offer object.Object
+	// Have is the ballot of the latest proposal that the proposer has.
+	Have Ballot
+}
+
+// Takes reports whether a replica that holds old takes the offer: whether it would vote for the
+// Prepare of its ballot, and tell the proposer nothing new.
+func (q Request) Takes(old object.Object) bool {
+	r := BallotsOf(old.Vector)
+	return r.Promised < BallotsOf(q.Offer.Vector).Accepted && r.Accepted <= q.Have
 }
 
 // Reply is a replica's answer to a [Request].
@@ -77,20 +87,40 @@ type Round struct {
 	Request Request
 	// Highest is the highest promise that was heard of.
 	Highest Ballot
-	// Base is, in a Prepare, the latest proposal among the voters.
+	// Base is, in a Prepare, the latest proposal among the voters and the proposer.
 	Base   object.Object
 	ballot Ballot
+	latest Ballot // of the voters' proposals
 }
 
-// Prepare asks for the promise of b. own is the proposer's copy, whose ballots are below b.
+// Prepare asks for the promise of b. own is the proposer's copy, whose ballots are below b, or
+// absent. It spares voters sending what the proposer has.
 func Prepare(b Ballot, own object.Object) *Round {
-	promise := object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: uint64(b)}}}
-	return &Round{ballot: b, Base: own, Request: Request{Merge: promise, Fetch: true, Have: BallotsOf(own.Vector).Accepted}}
+	return &Round{ballot: b, Base: own, Request: Request{Merge: promiseOf(b), Fetch: true, Have: BallotsOf(own.Vector).Accepted}}
+}
+
+func promiseOf(b Ballot) object.Object {
+	return object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: uint64(b)}}}
 }
 
 // Accept asks for votes for a proposal.
 func Accept(p Proposal) *Round {
 	return &Round{ballot: p.Ballot, Request: Request{Merge: p.state.object(p.Ballot)}}
+}
+
+// Offer is Prepare and Accept in one, where two replicas are a quorum. p is made from own. The
+// round may begin once the proposer's replica has given its promise, see [Round.Promised].
+func Offer(p Proposal, own object.Object) *Round {
+	return &Round{ballot: p.Ballot, Request: Request{Offer: p.state.object(p.Ballot), Have: BallotsOf(own.Vector).Accepted}}
+}
+
+// Promise is what an Offer asks of the proposer's own replica first.
+func (r *Round) Promise() Request { return Request{Merge: promiseOf(r.ballot)} }
+
+// Promised reports whether the reply to [Round.Promise] is one that others may rely on.
+func (r *Round) Promised(own Reply) bool {
+	r.Highest = max(r.Highest, own.Promised)
+	return own.Changed && own.Accepted == r.Request.Have && !own.Provisional
 }
 
 // Confirm asks for votes for a proposal that the replicas should have already. It writes nothing.
@@ -100,7 +130,10 @@ func Confirm(b Ballot) *Round { return &Round{ballot: b} }
 // Take takes in a reply, and reports whether it is a vote.
 func (r *Round) Take(reply Reply) bool {
 	r.Highest = max(r.Highest, reply.Promised)
-	if !r.Request.Fetch {
+	switch {
+	case !r.Request.Offer.Absent():
+		return reply.Backs(r.ballot) && reply.Changed // or it may hold a rival's proposal of that ballot
+	case !r.Request.Fetch:
 		return reply.Backs(r.ballot)
 	}
 	if !reply.Changed {
@@ -109,5 +142,10 @@ func (r *Round) Take(reply Reply) bool {
 	if reply.Accepted > BallotsOf(r.Base.Vector).Accepted {
 		r.Base = reply.Object
 	}
+	r.latest = max(r.latest, reply.Accepted)
 	return true
 }
+
+// Founded reports whether a voter of a Prepare holds its base. If not, the base is the proposer's
+// copy, which may not be on disk yet and must not be built on.
+func (r *Round) Founded() bool { return r.latest == BallotsOf(r.Base.Vector).Accepted }
