@@ -376,7 +376,8 @@ func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, 
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
 	filled(op, next.Append(op.Value[:0]), size)
-	if !r.hint() && (r.old.size > 0 || next.IsRegister()) { // keys that are written only once must not displace others; a promise has a sequel
+	// Keys that are written only once must not displace others. A promise has a sequel.
+	if !r.hint() && (r.old.size > 0 || next.IsRegister() && len(next.Siblings) == 0) {
 		r.next = r.stripe.cache.copyOf(r.key, op.Value)
 	}
 	s.announce(r)
