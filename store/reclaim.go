@@ -100,7 +100,7 @@ func (s *Store) reclaim(ctx context.Context) {
 			return
 		case <-s.space.tight:
 		case <-tick.C:
-			quiet = s.space.quiet()
+			quiet = s.space.quiet() || s.space.full.Load()
 		}
 		if s.garbage.total() >= reclaimLeast {
 			if err := s.compactGarbage(ctx, quiet); err != nil && ctx.Err() == nil {
