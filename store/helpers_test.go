@@ -134,11 +134,10 @@ func wantError(t testing.TB, err, want error) {
 	}
 }
 
-// eventually waits for a condition that another goroutine brings about. The slowest is
-// space, which a store promises to give back within a minute.
+// eventually waits for a condition that another goroutine brings about.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(20 * time.Second); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("never came true: %s", what)
 		}

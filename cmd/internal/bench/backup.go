@@ -205,7 +205,7 @@ func (r *backupRun) measure(ctx context.Context) error {
 	}
 	for _, op := range slices.Sorted(maps.Keys(before)) {
 		was, is := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
-		r.figure(string(op)+"s a second meanwhile, drift included", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
+		r.judged(is >= 0.8*was, string(op)+"s a second meanwhile", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
 	}
 	next, _, err := r.createUnderLoad(ctx, "the next, with 1 % changed", false)
 	if err != nil {

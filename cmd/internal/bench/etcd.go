@@ -101,10 +101,10 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t t
 		return err
 	}
 	ratio, text := speedup(turns[0], turns[1])
-	_, overLeader := speedup(turns[0], turns[2])
+	leaderRatio, overLeader := speedup(turns[0], turns[2])
 	b.tell("%s, by net/http: %.0f a second; etcd %.0f, ratio %s; its leader alone %.0f, ratio %s", op,
 		medianOf(turns[0]).perSecond, medianOf(turns[1]).perSecond, text, medianOf(turns[2]).perSecond, overLeader)
-	if ratio <= 1 {
+	if ratio = min(ratio, leaderRatio); ratio <= 1 {
 		b.miss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
 	}
 	return nil

@@ -215,8 +215,9 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	m.stop = stop
 	go m.process.Do(func() {
 		defer close(m.done)
-		m.err = m.node.Run(ctx)
-		_ = gossip.Shutdown() // a node that ends before it has found its cluster has not taken this port over
+		if m.err = m.node.Run(ctx); m.err != nil {
+			_ = gossip.Shutdown() // a node that fails before it has found its cluster has not taken this port over
+		}
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
