@@ -67,7 +67,7 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		if err != nil {
 			return nil, err
 		}
-		return buffered(&compactedTable{File: f, fs: g}, tableBufferBytes), nil
+		return newTable(&compactedTable{File: f, fs: g}), nil
 	}
 	return g.begin(name, "creating", func() (vfs.File, error) {
 		if err := g.beforeMarker(name); err != nil {
@@ -119,7 +119,7 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		if f, err = open(); err != nil {
 			return nil, err
 		}
-		return buffered(f, tableBufferBytes), nil
+		return newTable(f), nil
 	}
 	number, isLog := g.logNumber(name)
 	err = g.onceThereIsSpace(func() error {
@@ -248,6 +248,38 @@ func (f neededFile) Write(p []byte) (n int, err error) {
 		return err
 	})
 	return n, err
+}
+
+// table is a table that is being written. It closes itself when a sync fails: the engine closes
+// a file only after it has synced it, and one that is removed while open keeps its space.
+type table struct {
+	bufferedFile
+	failed error
+}
+
+func newTable(f vfs.File) *table { return &table{bufferedFile: buffered(f, tableBufferBytes)} }
+
+// Sync implements vfs.File.
+func (f *table) Sync() error { return f.syncOrClose(f.bufferedFile.Sync) }
+
+// SyncData implements vfs.File.
+func (f *table) SyncData() error { return f.syncOrClose(f.bufferedFile.SyncData) }
+
+func (f *table) syncOrClose(sync func() error) error {
+	if f.failed == nil {
+		if f.failed = sync(); f.failed != nil {
+			_ = f.File.Close() // the engine gives the table up
+		}
+	}
+	return f.failed
+}
+
+// Close implements vfs.File.
+func (f *table) Close() error {
+	if f.failed != nil {
+		return f.failed
+	}
+	return f.bufferedFile.Close()
 }
 
 // compactedTable is a table that a compaction writes.

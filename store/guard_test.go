@@ -55,6 +55,54 @@ func TestWaitingWriteLetsFilesBeRemoved(t *testing.T) {
 	})
 }
 
+// openTables counts the tables that were created and not closed.
+type openTables struct {
+	vfs.FS
+	n *atomic.Int64
+}
+
+type countedTable struct {
+	vfs.File
+	n *atomic.Int64
+}
+
+func (fs openTables) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(name, c)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return f, err
+	}
+	fs.n.Add(1)
+	return countedTable{f, fs.n}, nil
+}
+
+func (f countedTable) Close() error {
+	f.n.Add(-1)
+	return f.File.Close()
+}
+
+// A table that is removed while it is open would keep the disk full.
+func TestATableThatFailsIsClosed(t *testing.T) {
+	for _, kind := range []errorfs.OpKind{errorfs.OpFileWrite, errorfs.OpFileSyncData} {
+		synctest.Test(t, func(t *testing.T) {
+			var full atomic.Bool
+			var failures, open atomic.Int64
+			s := openFor(t, small(openTables{failing(vfs.NewMem(), &full, syscall.ENOSPC, func(op errorfs.Op) bool {
+				return onTable(op) && op.Kind == kind && failures.Add(1) <= 4
+			}), &open}))
+			for i := range 8 { // more than is buffered
+				mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), tableBufferBytes/4)))
+			}
+			full.Store(true)
+			if err := s.flush(); err != nil {
+				t.Fatal(err)
+			}
+			if synctest.Wait(); failures.Load() < 4 || open.Load() != 0 {
+				t.Errorf("after %d tries %d tables are open", failures.Load(), open.Load())
+			}
+		})
+	}
+}
+
 func TestWriteOverQuotaPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const failures = 5
