@@ -96,13 +96,15 @@ func nodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
 
 const testPartitions = 64
 
-func ringOf(t *testing.T, n int) *ring.Ring {
+func ringOf(t *testing.T, n int) *ring.Ring { return ringWith(t, n, 3) }
+
+func ringWith(t *testing.T, n, replicas int) *ring.Ring {
 	t.Helper()
 	var members []ring.Member
 	for i := range n {
 		members = append(members, ring.Member{ID: nodeID(i), Weight: 100})
 	}
-	r, err := ring.New(ring.Config{Partitions: testPartitions, Replicas: 3}, members)
+	r, err := ring.New(ring.Config{Partitions: testPartitions, Replicas: replicas}, members)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,9 +112,9 @@ func ringOf(t *testing.T, n int) *ring.Ring {
 }
 
 // settledView is the view of n nodes that came to rest: the targets are settled.
-func settledView(t *testing.T, n int) *ring.View {
-	t.Helper()
-	r := ringOf(t, n)
+func settledView(t *testing.T, n int) *ring.View { return settled(ringOf(t, n)) }
+
+func settled(r *ring.Ring) *ring.View {
 	return ring.NewView(r, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
 

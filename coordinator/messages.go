@@ -199,6 +199,7 @@ func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
 	c.Flag(6, &q.Fetch)
 	rpc.Number(c, 7, &q.Have, math.MaxUint64)
 	c.Object(8, &q.Offer)
+	rpc.Number(c, 9, &q.Floor, math.MaxUint64)
 }
 
 func codeVoteReply(c *rpc.Codec, a *register.Reply) {
@@ -207,6 +208,7 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	c.Flag(3, &a.Changed)
 	c.Object(4, &a.Object)
 	c.Flag(5, &a.Provisional)
+	c.Flag(6, &a.Instead)
 }
 
 func codeEdit(c *rpc.Codec, e *cell.Edit) {

@@ -193,8 +193,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
 			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
 		}}, proposeMethod.Reply),
-		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: testObject, Have: 256}}, voteMethod.Request),
-		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
+		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: testObject, Have: 256, Floor: 512}}, voteMethod.Request),
+		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Instead: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},

@@ -45,10 +45,9 @@ func (p *proposer) offer(ctx context.Context, next register.Proposal) error {
 	if !r.Promised(q.reply) {
 		return q.end(r, ErrContended)
 	}
-	asked := len(q.spare)
-	q.ask(ctx, asked)
+	q.ask(ctx, len(q.spare))
 	err := q.count(ctx, r)
-	if !refusedByAll(err, asked) {
+	if !refusedByAll(err, q.asked) {
 		p.Sent(next)
 	}
 	return q.end(r, err)

@@ -33,6 +33,8 @@ type poll struct {
 	// that are not worth asking for a vote.
 	spare, down []ring.NodeID
 	votes       chan vote // with room for those of all replicas
+	asked       int       // how many other replicas
+	refusals    []vote    // the answers that count has seen and that were no votes
 }
 
 // vote is one replica's answer.
@@ -53,7 +55,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 		sent()
 	}
 	q.syncOwn(ctx, roundNames[kind])
-	if kind == roundAccept || !quorate { // every replica is to have the value
+	if kind == roundAccept || !quorate || q.reply.Provisional { // all are to have the value, or may be needed
 		q.ask(ctx, len(q.spare))
 	} else {
 		q.ask(ctx, votesNeeded(p.pl)-1)
@@ -64,6 +66,9 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 // newPoll also reports whether enough replicas seem to be up.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
 	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
+	if p.rounds++; p.rounds == 1 {
+		p.allowForMissedWrites(&q.req.Request)
+	}
 	replicas := p.pl.AppendWriters(nil)
 	order, usable := p.c.preferred(replicas, health.Write)
 	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
@@ -109,6 +114,7 @@ func (q *poll) end(r *register.Round, err error) error {
 // deadline of ctx, or for long enough to tell that a replica is tardy.
 func (q *poll) ask(ctx context.Context, n int) {
 	asked := q.spare[:n]
+	q.asked += n
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
 		for _, id := range asked {
 			q.votes <- vote{from: id, err: rpc.ErrNotReady}
@@ -176,6 +182,9 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
+			if q.refused(v) {
+				return fail
+			}
 			slow.Reset(stragglersWait)
 		case <-slow.C:
 			if q.mayWinLater(fail) { // which beats waiting for a replica that may hang
@@ -187,7 +196,7 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 		}
 		q.ask(ctx, len(q.spare))
 	}
-	if provisional {
+	if q.behind = nil; provisional {
 		return q.corroborate(ctx, r, fail)
 	}
 	return nil

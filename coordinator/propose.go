@@ -28,8 +28,12 @@ type proposer struct {
 	offered bool
 	// ahead: this node's copy was later than those of a quorum, and its own vote too slow to vouch for it.
 	ahead bool
+	// rounds counts those that were begun. behind is the first, if it has shown that this node has missed writes.
+	rounds int
+	behind *poll
 
 	// Of the present attempt:
+	hasTurn bool
 	epoch  uint64
 	pl     ring.Placement
 	own    object.Object
@@ -65,7 +69,7 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 // run makes attempts until a proposal is chosen.
 func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 	if p.Reads() { // most need not wait for their turn
-		if chosen, err := p.attempt(ctx, false); !p.mayWinLater(err) {
+		if chosen, err := p.attempt(ctx); !p.mayWinLater(err) {
 			return chosen, err
 		}
 	}
@@ -73,9 +77,10 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 		return register.Proposal{}, ErrContended
 	}
 	defer p.c.turns.pass(p.ref)
+	p.hasTurn = true
 	for lost := 1; ; lost++ {
 		began := time.Now()
-		chosen, err := p.attempt(ctx, true)
+		chosen, err := p.attempt(ctx)
 		if !p.mayWinLater(err) {
 			return chosen, err
 		}
@@ -96,8 +101,18 @@ func (p *proposer) mayWinLater(err error) bool {
 	return errors.Is(err, ErrContended) || errors.Is(err, replica.ErrStaleRing) && p.pl.Keeps(p.c.self)
 }
 
-// attempt takes the shortest way that this node's copy suggests. It writes only if it has the turn.
-func (p *proposer) attempt(ctx context.Context, hasTurn bool) (next register.Proposal, err error) {
+// attempt tries once to have a proposal chosen. It proposes only if it has the turn.
+func (p *proposer) attempt(ctx context.Context) (register.Proposal, error) {
+	next, err := p.fromOwnCopy(ctx)
+	if lost := p.behind; lost != nil && errors.Is(err, ErrContended) {
+		p.behind = nil
+		return p.catchUp(ctx, lost)
+	}
+	return next, err
+}
+
+// fromOwnCopy takes the shortest way that this node's copy suggests.
+func (p *proposer) fromOwnCopy(ctx context.Context) (next register.Proposal, err error) {
 	if err := p.look(); err != nil {
 		return next, err
 	}
@@ -110,11 +125,11 @@ func (p *proposer) attempt(ctx context.Context, hasTurn bool) (next register.Pro
 		case !next.Differs && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
 			return next, p.poll(ctx, roundConfirm, register.Confirm(own.Accepted), nil)
-		case hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Stamp}):
+		case p.hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Stamp}):
 			return next, p.accept(ctx, next)
 		}
 	}
-	if !hasTurn {
+	if !p.hasTurn {
 		return next, ErrContended
 	}
 	ballot, ok := p.highest.NextTerm(p.epoch)
@@ -135,6 +150,11 @@ func (p *proposer) attempt(ctx context.Context, hasTurn bool) (next register.Pro
 	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
 		return next, err
 	}
+	return p.prepared(ctx, prepare, ballot)
+}
+
+// prepared goes on after the Prepare of a ballot was won.
+func (p *proposer) prepared(ctx context.Context, prepare *register.Round, ballot register.Ballot) (next register.Proposal, err error) {
 	if !prepare.Founded() {
 		p.ahead = true
 		return next, ErrContended

@@ -200,6 +200,11 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, req.Takes)
 	}
 	reply = req.Reply(w)
+	if prepare, ok := req.Instead(reply); ok {
+		w, err = c.replica.Merge(req.Ref, req.Stamp, prepare.Merge)
+		reply = prepare.Reply(w)
+		reply.Instead = true
+	}
 	reply.Provisional = !verified
 	return reply, w, err
 }

@@ -25,9 +25,15 @@ var agreed = Consistency{}.In(bucket.Properties{Mode: bucket.Linearizable})
 
 // withRegisters runs a test on five nodes whose bucket "b" is linearizable.
 func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
+	withRegistersOf(t, 3, test)
+}
+
+func withRegistersOf(t *testing.T, replicas int, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints()
+		c.latest = settled(ringWith(t, 5, replicas))
 		for _, n := range c.nodes {
+			n.replica.SetView(c.latest)
 			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: bucket.Linearizable}}})
 		}
 		test(t, c, c.owners("k"))
@@ -71,7 +77,7 @@ func TestRoundsOfARegister(t *testing.T) {
 			{"the first owner's again", write(owners[0]), 1},
 			{"that of an owner that has just started", func() { c.restarted(owners[1]); write(owners[1])() }, 2},
 			{"one that finds this out", write(owners[0]), 1},
-			{"that of the started owner, who missed it", write(owners[1]), 3},
+			{"that of the started owner, who missed it", write(owners[1]), 2},
 			{"the other's next", write(owners[0]), 2},
 		} {
 			before := c.rounds()
@@ -80,6 +86,50 @@ func TestRoundsOfARegister(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAnOwnerThatHasMissedWritesNeedsTwoRounds(t *testing.T) {
+	swap := func(c *cluster, at ring.NodeID, latest PutResult) {
+		req := putReq("k", "mine", agreed)
+		req.If = register.Unchanged(register.Ballot(latest.Dot.Seq))
+		c.mustPut(at, req)
+	}
+	for what, do := range map[string]func(c *cluster, at ring.NodeID, latest PutResult){
+		"put":  func(c *cluster, at ring.NodeID, _ PutResult) { c.mustPut(at, putReq("k", "mine", agreed)) },
+		"swap": swap,
+		"get":  func(c *cluster, at ring.NodeID, _ PutResult) { c.wantRegister(at, "missed") },
+	} {
+		for _, n := range []int{3, 5} {
+			for _, state := range []string{"wrote last", "has never written", "has restarted", "lacks a partner"} {
+				t.Run(fmt.Sprint(what, " at one of ", n, " that ", state), func(t *testing.T) {
+					withRegistersOf(t, n, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+						c.credulous.Store(true)
+						late, writer := owners[0], owners[1]
+						c.mustPut(map[bool]ring.NodeID{true: late, false: writer}[state == "wrote last"], putReq("k", "first", agreed))
+						synctest.Wait()
+						c.setFault(late, refused)
+						var latest PutResult
+						for _, at := range []ring.NodeID{owners[2], writer, writer} {
+							latest = c.mustPut(at, putReq("k", "missed", agreed))
+							synctest.Wait()
+						}
+						c.setFault(late, healthy)
+						switch state {
+						case "has restarted":
+							c.restarted(late)
+						case "lacks a partner":
+							c.setFault(owners[n-1], refused)
+						}
+						before := c.rounds()
+						do(c, late, latest)
+						if got := c.rounds() - before; got != 2 {
+							t.Errorf("it took %v rounds", got)
+						}
+					})
+				})
+			}
+		}
+	}
 }
 
 func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
@@ -93,6 +143,7 @@ func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
 		c.setFault(owners[0], healthy)
 		c.setFault(owners[1], hung)
 		c.wantRegister(owners[0], "new")
+		c.mustPut(owners[0], putReq("k", "newer", agreed))
 
 		c.setFault(owners[2], refused)
 		if res, err := c.get(owners[0], GetRequest{Key: "k", Consistency: agreed}); err == nil {

@@ -29,6 +29,14 @@
 // Any other does nothing. The proposer's replica accepts after the first of them has. Every step
 // is thus one that Prepare and Accept could have taken. If the round is lost, b is given up.
 //
+// # A proposer that has missed writes
+//
+// Its ballot is too low, and to learn that would cost a round. So in the first round of a request,
+// of whatever kind, a replica that is ahead promises a term of its own choice, see
+// [Request.Instead]. Replicas that hold the same choose the same. The proposer then carries out the
+// Prepare of that ballot, for which those replies count: who chose a ballot does not matter, as long
+// as each replica promises it once. A read only fetches the later proposal, and confirms that.
+//
 // # Requirements
 //
 //   - A replica answers only when what it holds is on disk. Nor is its copy merged elsewhere

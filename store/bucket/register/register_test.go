@@ -199,7 +199,12 @@ func (n *network) ask(i int, q Request) Reply {
 		n.proposals[b] = value
 	}
 	n.acceptors[i] = object.Merge(before, merged)
-	return q.Reply(object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])})
+	reply := q.Reply(object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])})
+	if prepare, ok := q.Instead(reply); ok {
+		reply = n.ask(i, prepare)
+		reply.Instead = true
+	}
+	return reply
 }
 
 // offer is a round that the acceptor self begins with its promise, and joins after the first vote.
@@ -238,6 +243,34 @@ func (n *network) round(r *Round, won func()) {
 	}
 }
 
+// behind sends a request of the acceptor self that is lost, and goes on with what is promised instead.
+func (n *network) behind(self int, q Request, won func(r *Round, b Ballot)) {
+	own := n.acceptors[self]
+	q.Floor, _ = BallotsOf(own.Vector).Promised.NextTerm(0)
+	var r *Round
+	voters := map[int]bool{}
+	take := func(i int, reply Reply) {
+		if len(voters) < 2 && r.Take(reply) {
+			if voters[i] = true; len(voters) == 2 {
+				won(r, r.ballot)
+			}
+		}
+	}
+	for _, i := range []int{(self + 1) % 3, (self + 2) % 3} {
+		n.underWay = append(n.underWay, func() {
+			reply := n.ask(i, q)
+			if !reply.Instead {
+				return
+			}
+			if r == nil {
+				r = Prepare(reply.Promised, own)
+				n.underWay = append(n.underWay, func() { take(self, n.ask(self, r.Request)) })
+			}
+			take(i, reply)
+		})
+	}
+}
+
 func (n *network) deliver() {
 	i := n.rng.IntN(len(n.underWay))
 	message := n.underWay[i]
@@ -251,8 +284,8 @@ func (n *network) deliver() {
 
 // Each proposal appends to its base, so the chosen ones must be prefixes of each other.
 func TestChosenProposalsFormALine(t *testing.T) {
-	answers := 0
-	for seed := range uint64(300) {
+	answers, caughtUp := 0, 0
+	for seed := range uint64(600) {
 		n := &network{rng: rand.New(rand.NewPCG(seed, 0)), proposals: map[Ballot]string{}, t: t}
 		latest, ops := "", 0
 		answer := func(got, atStart string) {
@@ -284,6 +317,11 @@ func TestChosenProposalsFormALine(t *testing.T) {
 			case dice == 3:
 				next, won := propose(own, b, atStart)
 				n.underWay = append(n.underWay, func() { n.offer(self, Offer(next, own), won) })
+			case dice == 4:
+				n.behind(self, Confirm(BallotsOf(own.Vector).Accepted).Request, func(r *Round, b Ballot) {
+					caughtUp++
+					accept(r.Base, b, atStart)
+				})
 			case dice == 0 || len(n.underWay) == 0:
 				r := Prepare(b, own)
 				n.round(r, func() { accept(r.Base, b, atStart) })
@@ -297,8 +335,8 @@ func TestChosenProposalsFormALine(t *testing.T) {
 			}
 		}
 	}
-	if answers < 3000 {
-		t.Errorf("only %d rounds were won", answers)
+	if answers < 3000 || caughtUp < 100 {
+		t.Errorf("only %d rounds were won, and %d proposers caught up", answers, caughtUp)
 	}
 }
 

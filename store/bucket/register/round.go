@@ -53,6 +53,8 @@ type Request struct {
 	Offer object.Object
 	// Have is the ballot of the latest proposal that the proposer has.
 	Have Ballot
+	// Floor, unless 0, is the first ballot of the proposer's next term. See [Request.Instead].
+	Floor Ballot
 }
 
 // Takes reports whether a replica that holds old takes the offer: whether it would vote for the
@@ -62,6 +64,17 @@ func (q Request) Takes(old object.Object) bool {
 	return r.Promised < BallotsOf(q.Offer.Vector).Accepted && r.Accepted <= q.Have
 }
 
+// Instead is what a replica carries out before it gives a reply which shows that the proposer has
+// missed writes: the Prepare that would have to follow. It reports false if the proposer has not
+// asked for that, is not behind, or has a rival whose promise is still open.
+func (q Request) Instead(r Reply) (Request, bool) {
+	if q.Floor == 0 || r.Changed || r.Accepted <= q.Have || r.Promised > r.Accepted {
+		return Request{}, false
+	}
+	b, ok := max(r.Promised, q.Floor).NextTerm(uint64(q.Floor >> epochShift))
+	return Request{Merge: promiseOf(b), Fetch: true, Have: q.Have}, ok
+}
+
 // Reply is a replica's answer to a [Request].
 type Reply struct {
 	Ballots
@@ -69,6 +82,8 @@ type Reply struct {
 	Changed bool
 	// Provisional reports that the replica may have forgotten earlier votes without knowing it.
 	Provisional bool
+	// Instead reports that this is the reply to [Request.Instead].
+	Instead bool
 	// Object is absent unless it was fetched.
 	Object object.Object
 }
@@ -105,7 +120,7 @@ func promiseOf(b Ballot) object.Object {
 
 // Accept asks for votes for a proposal.
 func Accept(p Proposal) *Round {
-	return &Round{ballot: p.Ballot, Request: Request{Merge: p.state.object(p.Ballot)}}
+	return &Round{ballot: p.Ballot, Request: Request{Merge: p.state.object(p.Ballot), Have: p.Ballot}}
 }
 
 // Offer is Prepare and Accept in one, where two replicas are a quorum. p is made from own. The
@@ -125,7 +140,7 @@ func (r *Round) Promised(own Reply) bool {
 
 // Confirm asks for votes for a proposal that the replicas should have already. It writes nothing.
 // The ballot 0 stands for a key that nobody has heard of.
-func Confirm(b Ballot) *Round { return &Round{ballot: b} }
+func Confirm(b Ballot) *Round { return &Round{ballot: b, Request: Request{Have: b}} }
 
 // Take takes in a reply, and reports whether it is a vote.
 func (r *Round) Take(reply Reply) bool {
@@ -136,7 +151,7 @@ func (r *Round) Take(reply Reply) bool {
 	case !r.Request.Fetch:
 		return reply.Backs(r.ballot)
 	}
-	if !reply.Changed {
+	if !reply.Changed || reply.Promised != r.ballot {
 		return false
 	}
 	if reply.Accepted > BallotsOf(r.Base.Vector).Accepted {
