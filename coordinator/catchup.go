@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"starling/store/bucket/register"
@@ -22,7 +23,7 @@ func (p *proposer) allowForMissedWrites(req *register.Request) {
 
 // showsMissedWrites reports whether an answer that is no vote brings what the proposer lacks.
 func (q *poll) showsMissedWrites(v vote) bool {
-	return q.rounds == 1 && !v.reply.Object.Absent() && (v.reply.Instead && v.reply.Changed || !q.hasTurn)
+	return q.first && !v.reply.Object.Absent() && (v.reply.Instead && v.reply.Changed || !q.hasTurn)
 }
 
 // refused takes note of an answer that is no vote, and reports whether to give the round up. An
@@ -64,8 +65,10 @@ func (p *proposer) catchUp(ctx context.Context, lost *poll) (next register.Propo
 	return p.prepared(ctx, prepare, later.Promised)
 }
 
-// inherit has the other replicas' answers to a lost round stand for their answers to this one.
-// Only the promises that they gave instead can be votes.
+// errAskAgain stands for an answer to an earlier round, which is no vote in this one.
+var errAskAgain = fmt.Errorf("%w", ErrContended)
+
+// inherit has what the other replicas promised instead in a lost round count in this one.
 func (q *poll) inherit(ctx context.Context, lost *poll) {
 	q.spare, q.down = lost.spare, lost.down
 	unheard := lost.asked
@@ -74,7 +77,7 @@ func (q *poll) inherit(ctx context.Context, lost *poll) {
 			return
 		}
 		if unheard--; !v.reply.Instead {
-			v.err = cmp.Or(v.err, ErrContended)
+			v.err = cmp.Or(v.err, errAskAgain)
 		}
 		q.votes <- v
 	}

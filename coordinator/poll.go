@@ -24,13 +24,14 @@ func votesNeeded(pl ring.Placement) int { return quorum.Majority(len(pl.Owners))
 // poll is one round on its way.
 type poll struct {
 	*proposer
-	kind roundKind
-	req  voteRequest
+	kind  roundKind
+	first bool // of the request
+	req   voteRequest
 	// reply is this node's, and merged what the request has done to its copy.
 	reply  register.Reply
 	merged object.Written
 	// spare are the other replicas that have not been asked, the likeliest first. down are those
-	// that are not worth asking for a vote.
+	// that are asked only if the round cannot do without them.
 	spare, down []ring.NodeID
 	votes       chan vote // with room for those of all replicas
 	asked       int       // how many other replicas
@@ -66,7 +67,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 // newPoll also reports whether enough replicas seem to be up.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
 	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
-	if p.rounds++; p.rounds == 1 {
+	if q.first = !p.begun; q.first {
 		p.allowForMissedWrites(&q.req.Request)
 	}
 	replicas := p.pl.AppendWriters(nil)
@@ -76,7 +77,7 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate 
 		q.spare[k] = replicas[i]
 	}
 	if quorate = usable >= votesNeeded(p.pl); quorate {
-		q.spare, q.down = q.spare[:usable], q.spare[usable:]
+		q.spare, q.down = q.spare[:usable:usable], q.spare[usable:]
 	}
 	q.spare = slices.DeleteFunc(q.spare, func(id ring.NodeID) bool { return id == p.c.self })
 	return q, quorate
@@ -114,7 +115,7 @@ func (q *poll) end(r *register.Round, err error) error {
 // deadline of ctx, or for long enough to tell that a replica is tardy.
 func (q *poll) ask(ctx context.Context, n int) {
 	asked := q.spare[:n]
-	q.asked += n
+	q.asked, q.begun = q.asked+n, q.begun || n > 0
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
 		for _, id := range asked {
 			q.votes <- vote{from: id, err: rpc.ErrNotReady}
@@ -146,6 +147,12 @@ func (q *poll) ask(ctx context.Context, n int) {
 	}
 }
 
+// askAll asks those that are left, even if they seem to be down.
+func (q *poll) askAll(ctx context.Context) {
+	q.spare, q.down = append(q.spare, q.down...), nil
+	q.ask(ctx, len(q.spare))
+}
+
 func (q *poll) fetch(ctx context.Context, id ring.NodeID) vote {
 	v := vote{from: id}
 	v.err = q.c.placed(ctx, id, opReplicate, q.req.Ref, q.req.Stamp, func() (err error) {
@@ -165,12 +172,19 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 	defer slow.Stop()
 	for fail.Received < needed {
 		if cap(q.votes)-len(q.down)-len(fail.Causes) < needed {
-			return fail
+			if cap(q.votes)-len(fail.Causes) < needed || q.mayWinLater(fail) {
+				return fail
+			}
+			q.askAll(ctx)
 		}
 		select {
 		case v := <-q.votes:
 			if errors.Is(v.err, replica.ErrGone) {
 				return v.err
+			}
+			if errors.Is(v.err, errAskAgain) {
+				q.spare = append(q.spare, v.from)
+				break
 			}
 			if v.err == nil && r.Take(v.reply) {
 				q.voters = append(q.voters, v.from)
@@ -190,6 +204,7 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 			if q.mayWinLater(fail) { // which beats waiting for a replica that may hang
 				return fail
 			}
+			q.askAll(ctx)
 		case <-ctx.Done():
 			fail.Timeout = true
 			return fail
@@ -213,8 +228,7 @@ const (
 // others can know what it forgot, so if they object the round is lost. If they cannot answer, the
 // quorum stands: a majority must be able to go on after a crash, which looks just the same.
 func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
-	q.spare = append(q.spare, q.down...)
-	q.ask(ctx, len(q.spare))
+	q.askAll(ctx)
 	fail.Required++
 	awaited := func(id ring.NodeID) bool {
 		failed := slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id })

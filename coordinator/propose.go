@@ -28,16 +28,17 @@ type proposer struct {
 	offered bool
 	// ahead: this node's copy was later than those of a quorum, and its own vote too slow to vouch for it.
 	ahead bool
-	// rounds counts those that were begun. behind is the first, if it has shown that this node has missed writes.
-	rounds int
+	// begun: a round has asked another replica.
+	begun bool
+	// behind is the first round, if it has shown that this node has missed writes.
 	behind *poll
 
 	// Of the present attempt:
 	hasTurn bool
-	epoch  uint64
-	pl     ring.Placement
-	own    object.Object
-	voters []ring.NodeID
+	epoch   uint64
+	pl      ring.Placement
+	own     object.Object
+	voters  []ring.NodeID
 }
 
 // Bounds of the pause after an attempt that was outvoted.
@@ -124,7 +125,7 @@ func (p *proposer) fromOwnCopy(ctx context.Context) (next register.Proposal, err
 			return next, err
 		case !next.Differs && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
-			return next, p.poll(ctx, roundConfirm, register.Confirm(own.Accepted), nil)
+			return next, p.confirm(ctx, own.Accepted)
 		case p.hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Stamp}):
 			return next, p.accept(ctx, next)
 		}
@@ -173,6 +174,15 @@ func (p *proposer) look() (err error) {
 		return ErrInDoubt
 	}
 	p.own, err = p.c.replica.Read(p.ref, p.pl.Stamp)
+	return err
+}
+
+// confirm has this node's copy chosen, which holds the proposal of b.
+func (p *proposer) confirm(ctx context.Context, b register.Ballot) error {
+	err := p.poll(ctx, roundConfirm, register.Confirm(b), nil)
+	if onDisk := slices.Contains(p.voters, p.c.self); onDisk && p.highest == b && errors.Is(err, ErrContended) {
+		return p.poll(ctx, roundAccept, register.Repeat(p.own), nil) // the others merely lag
+	}
 	return err
 }
 

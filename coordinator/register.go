@@ -199,12 +199,12 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	} else {
 		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, req.Takes)
 	}
-	reply = req.Reply(w)
-	if prepare, ok := req.Instead(reply); ok {
-		w, err = c.replica.Merge(req.Ref, req.Stamp, prepare.Merge)
-		reply = prepare.Reply(w)
-		reply.Instead = true
+	prepare, instead := req.Instead(w)
+	if instead {
+		req.Request = prepare
+		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
 	}
-	reply.Provisional = !verified
+	reply = req.Reply(w)
+	reply.Provisional, reply.Instead = !verified, instead
 	return reply, w, err
 }

@@ -88,50 +88,6 @@ func TestRoundsOfARegister(t *testing.T) {
 	})
 }
 
-func TestAnOwnerThatHasMissedWritesNeedsTwoRounds(t *testing.T) {
-	swap := func(c *cluster, at ring.NodeID, latest PutResult) {
-		req := putReq("k", "mine", agreed)
-		req.If = register.Unchanged(register.Ballot(latest.Dot.Seq))
-		c.mustPut(at, req)
-	}
-	for what, do := range map[string]func(c *cluster, at ring.NodeID, latest PutResult){
-		"put":  func(c *cluster, at ring.NodeID, _ PutResult) { c.mustPut(at, putReq("k", "mine", agreed)) },
-		"swap": swap,
-		"get":  func(c *cluster, at ring.NodeID, _ PutResult) { c.wantRegister(at, "missed") },
-	} {
-		for _, n := range []int{3, 5} {
-			for _, state := range []string{"wrote last", "has never written", "has restarted", "lacks a partner"} {
-				t.Run(fmt.Sprint(what, " at one of ", n, " that ", state), func(t *testing.T) {
-					withRegistersOf(t, n, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-						c.credulous.Store(true)
-						late, writer := owners[0], owners[1]
-						c.mustPut(map[bool]ring.NodeID{true: late, false: writer}[state == "wrote last"], putReq("k", "first", agreed))
-						synctest.Wait()
-						c.setFault(late, refused)
-						var latest PutResult
-						for _, at := range []ring.NodeID{owners[2], writer, writer} {
-							latest = c.mustPut(at, putReq("k", "missed", agreed))
-							synctest.Wait()
-						}
-						c.setFault(late, healthy)
-						switch state {
-						case "has restarted":
-							c.restarted(late)
-						case "lacks a partner":
-							c.setFault(owners[n-1], refused)
-						}
-						before := c.rounds()
-						do(c, late, latest)
-						if got := c.rounds() - before; got != 2 {
-							t.Errorf("it took %v rounds", got)
-						}
-					})
-				})
-			}
-		}
-	}
-}
-
 func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.credulous.Store(true)

@@ -32,10 +32,11 @@
 // # A proposer that has missed writes
 //
 // Its ballot is too low, and to learn that would cost a round. So in the first round of a request,
-// of whatever kind, a replica that is ahead promises a term of its own choice, see
+// of whatever kind, a replica that is ahead and sees no rival promises a term of its own choice, see
 // [Request.Instead]. Replicas that hold the same choose the same. The proposer then carries out the
 // Prepare of that ballot, for which those replies count: who chose a ballot does not matter, as long
-// as each replica promises it once. A read only fetches the later proposal, and confirms that.
+// as each replica promises it once. A read only fetches the later proposal, and confirms that. If it
+// is the others that have missed writes, a Confirm is followed by a [Repeat].
 //
 // # Requirements
 //

@@ -199,8 +199,9 @@ func (n *network) ask(i int, q Request) Reply {
 		n.proposals[b] = value
 	}
 	n.acceptors[i] = object.Merge(before, merged)
-	reply := q.Reply(object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])})
-	if prepare, ok := q.Instead(reply); ok {
+	w := object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])}
+	reply := q.Reply(w)
+	if prepare, ok := q.Instead(w); ok {
 		reply = n.ask(i, prepare)
 		reply.Instead = true
 	}
@@ -326,7 +327,8 @@ func TestChosenProposalsFormALine(t *testing.T) {
 				r := Prepare(b, own)
 				n.round(r, func() { accept(r.Base, b, atStart) })
 			case dice == 1:
-				n.round(Confirm(BallotsOf(own.Vector).Accepted), func() { answer(text(Shown(own)), atStart) })
+				r := []*Round{Confirm(BallotsOf(own.Vector).Accepted), Repeat(own)}[n.rng.IntN(2)]
+				n.round(r, func() { answer(text(Shown(own)), atStart) })
 			case dice == 2: // an exchange
 				to := &n.acceptors[n.rng.IntN(3)]
 				*to = object.Merge(*to, own)

@@ -2,6 +2,7 @@ package register
 
 import (
 	"fmt"
+	"slices"
 
 	"starling/store/object"
 	"starling/store/version"
@@ -64,15 +65,27 @@ func (q Request) Takes(old object.Object) bool {
 	return r.Promised < BallotsOf(q.Offer.Vector).Accepted && r.Accepted <= q.Have
 }
 
-// Instead is what a replica carries out before it gives a reply which shows that the proposer has
-// missed writes: the Prepare that would have to follow. It reports false if the proposer has not
-// asked for that, is not behind, or has a rival whose promise is still open.
-func (q Request) Instead(r Reply) (Request, bool) {
-	if q.Floor == 0 || r.Changed || r.Accepted <= q.Have || r.Promised > r.Accepted {
+// Instead is what a replica carries out next if the merge shows that the proposer has missed
+// writes: the Prepare that would have to follow. It reports false if the proposer has not asked
+// for that, is not behind, or has a rival whose promise is still open.
+func (q Request) Instead(w object.Written) (Request, bool) {
+	r := BallotsOf(w.Object.Vector)
+	if q.Floor == 0 || w.Changed || r.Accepted <= q.Have || r.Promised > r.Accepted {
 		return Request{}, false
+	}
+	if remembers(w.Object, q.Merge) || remembers(w.Object, q.Offer) {
+		return Request{}, false // the request is merely late, and nobody would use the promise
 	}
 	b, ok := max(r.Promised, q.Floor).NextTerm(uint64(q.Floor >> epochShift))
 	return Request{Merge: promiseOf(b), Fetch: true, Have: q.Have}, ok
+}
+
+// remembers reports whether a copy lists the write that a proposal has made.
+func remembers(held, proposal object.Object) bool {
+	h, _ := stateOf(held) // a malformed one lists nothing
+	p, _ := stateOf(proposal)
+	i := slices.IndexFunc(p.writes, func(w write) bool { return w.version == BallotsOf(proposal.Vector).Accepted })
+	return i >= 0 && slices.Contains(h.writes, p.writes[i])
 }
 
 // Reply is a replica's answer to a [Request].
@@ -121,6 +134,11 @@ func promiseOf(b Ballot) object.Object {
 // Accept asks for votes for a proposal.
 func Accept(p Proposal) *Round {
 	return &Round{ballot: p.Ballot, Request: Request{Merge: p.state.object(p.Ballot), Have: p.Ballot}}
+}
+
+// Repeat is the Accept of a proposal that the proposer's replica has on disk, for those that lack it.
+func Repeat(own object.Object) *Round {
+	return &Round{ballot: BallotsOf(own.Vector).Accepted, Request: Request{Merge: own}}
 }
 
 // Offer is Prepare and Accept in one, where two replicas are a quorum. p is made from own. The
