@@ -93,7 +93,7 @@ func (a *app) withLeases(ctx context.Context, bucket string, use func(context.Co
 	defer c.Close()
 	if a.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, a.timeout)
+		ctx, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("gave up after --timeout %v", a.timeout))
 		defer cancel()
 	}
 	return use(ctx, c)

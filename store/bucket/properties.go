@@ -135,5 +135,6 @@ func Split(stored string) (name string, incarnation uint64, ok bool) {
 		return name, 0, ValidName(name)
 	}
 	n, err := strconv.ParseUint(digits, 36, 64)
-	return name, n, err == nil && n > 0 && ValidName(name) && strconv.FormatUint(n, 36) == digits
+	var canonical [13]byte // so that no request allocates here
+	return name, n, err == nil && n > 0 && ValidName(name) && string(strconv.AppendUint(canonical[:0], n, 36)) == digits
 }
