@@ -12,7 +12,7 @@ import (
 const (
 	// While there are requests of clients a job keeps sharePerCore of its rate for each core of its
 	// node, but at most busyShare: it competes for CPU time first. It keeps leastShare at the highest pressure.
-	sharePerCore, busyShare, leastShare = 0.05, 0.2, 0.05
+	sharePerCore, busyShare, leastShare = 0.03, 0.2, 0.05
 	// keyCost is what a key counts for besides its bytes.
 	keyCost = 256
 	// indexCost is what a byte of leaves and index counts for: their rows are small.

@@ -23,7 +23,7 @@ import (
 func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 1_000_000, "keys of 1 KB")
 	length := f.Duration("turn", 2*time.Second, "length of a turn of updates or gets; 0: no backups under load")
-	pairs := f.Int("pairs", 9, "how often the clients are measured with a backup and without")
+	pairs := f.Int("pairs", 21, "how often the clients are measured with a backup and without")
 	restore := f.Bool("restore", true, "restore and compare in the end")
 	return func(ctx context.Context) error {
 		r := &backupRun{bench: b, target: filepath.Join(b.home, "backups"), hot: *keys / 100, length: *length, pairs: *pairs}
