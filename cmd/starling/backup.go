@@ -47,7 +47,9 @@ func newBackupCreateCommand(a *app) *cobra.Command {
 		Short: "Back the cluster up while it serves",
 		Long: `Back up every write that was acknowledged before now. Only what has changed since
 the last backup in the target is sent, even if that one was interrupted. If the
-node that runs the backup dies, another that sees the target goes on.`,
+node that runs the backup dies, another that sees the target goes on.
+
+TARGET must be within the setting backup_targets of the nodes.`,
 		Example: `  starling backup create /mnt/backups
   starling backup create s3://acme/starling --bucket carts --bucket orders`,
 		Args: targetArgs,

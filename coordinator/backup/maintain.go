@@ -58,7 +58,7 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 		entries, err := j.archive.Objects(ctx, part)
 		if errors.Is(err, archive.ErrDamaged) {
 			if j.archive.Condemn(ctx, part) == nil {
-				j.note("The next backup saves the keys of damaged parts anew.")
+				j.note("Backups from now on do without damaged parts. Once there is one, remove those named here with: starling backup prune TARGET --backup ID")
 			} else {
 				j.note("Damaged parts could not be marked: take the next backup with --full.")
 			}

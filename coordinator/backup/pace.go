@@ -11,7 +11,7 @@ import (
 // make bench-backup shows what these leave to clients.
 const (
 	// While there are requests of clients a job keeps sharePerCore of its rate for each core of its
-	// node, but at most busyShare: it competes for CPU time first. It keeps leastShare at the highest pressure.
+	// node, but at most busyShare: it competes for CPU time first. It never keeps less than leastShare.
 	sharePerCore, busyShare, leastShare = 0.03, 0.2, 0.05
 	// keyCost is what a key counts for besides its bytes.
 	keyCost = 256

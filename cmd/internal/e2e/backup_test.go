@@ -220,7 +220,7 @@ func TestRestoreIntoAnotherShape(t *testing.T) {
 		damage(func(b []byte) []byte { return b[:len(b)-1] })
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		old.fails(client.JobVerify, all, "The next backup saves")
+		old.fails(client.JobVerify, all, "Backups from now on do without")
 		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 

@@ -50,7 +50,7 @@ func openStorage(c Config, target string) (storage, error) {
 	if len(c.Targets) == 0 {
 		return nil, fmt.Errorf("%w: start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX", ErrNotAllowed)
 	}
-	return nil, fmt.Errorf("%w: use %s, or something below it", ErrNotAllowed, strings.Join(c.Targets, " or "))
+	return nil, fmt.Errorf("%w: name %s in full, or something below it", ErrNotAllowed, strings.Join(c.Targets, " or "))
 }
 
 // directory is storage in a file system.
