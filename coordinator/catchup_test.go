@@ -78,7 +78,7 @@ func TestAReadBringsALaggingPartnerUpToDate(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[1], owners[2])
 		c.gateVotes(owners[0], func(_ ring.NodeID, deliver func() error) error {
-			time.Sleep(time.Millisecond) // longer than its own vote takes
+			time.Sleep(time.Millisecond) // of the bubble's clock: the proposer's own vote comes first
 			return deliver()
 		})
 		c.setFault(owners[1], refused)

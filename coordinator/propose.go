@@ -32,13 +32,14 @@ type proposer struct {
 	begun bool
 	// behind is the first round, if it has shown that this node has missed writes.
 	behind *poll
+	// hasTurn: no other request of this node proposes for the key.
+	hasTurn bool
 
 	// Of the present attempt:
-	hasTurn bool
-	epoch   uint64
-	pl      ring.Placement
-	own     object.Object
-	voters  []ring.NodeID
+	epoch  uint64
+	pl     ring.Placement
+	own    object.Object
+	voters []ring.NodeID
 }
 
 // Bounds of the pause after an attempt that was outvoted.
