@@ -12,7 +12,6 @@ import (
 	"starling/store/bucket"
 	"starling/store/bucket/resolve"
 	"starling/store/object"
-	"starling/store/replica"
 	"starling/store/version"
 )
 
@@ -40,20 +39,6 @@ func (c *Coordinator) learnGone(ctx context.Context, peer ring.NodeID, stored st
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
 		c.opts.Logger.Debug("coordinator: exchanging maps after a bucket was gone", "peer", c.opts.PeerName(peer), "err", err)
 	}
-}
-
-// placed sends a request about a key that goes by a stamp to a peer. A peer
-// whose ring is older than ours is brought up to date and asked once more; from
-// one that knows the bucket to be gone this node learns it.
-func (c *Coordinator) placed(ctx context.Context, to ring.NodeID, op int, ref object.Ref, stamp uint64, send func() error) error {
-	err := c.timed(ctx, to, op, send)
-	if errors.Is(err, replica.ErrStaleRing) && c.refreshed(ctx, to, ref.Partition, stamp) {
-		err = c.timed(ctx, to, op, send)
-	}
-	if errors.Is(err, replica.ErrGone) {
-		c.learnGone(ctx, to, ref.Bucket)
-	}
-	return err
 }
 
 // properties are those of the bucket that is stored under a name, as far as this

@@ -128,12 +128,8 @@ func (c *Coordinator) readFrom(ctx context.Context, id ring.NodeID, ref object.R
 	if id == c.self {
 		return c.read(ref, pl, true)
 	}
-	var reply ReadReply
 	span := trace.From(ctx).Call("read", id)
-	err := c.placed(ctx, id, opRead, ref, pl.Stamp, func() (err error) {
-		reply, err = c.sendRead(ctx, id, ReadRequest{Ref: ref, Stamp: pl.Stamp, Hints: true})
-		return err
-	})
+	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, Stamp: pl.Stamp, Hints: true})
 	endSpan(span, err)
 	return reply.Object, err
 }

@@ -164,6 +164,8 @@ func (p *put) anew() (ReplicateRequest, error) {
 // resend serves replica i, which refused the stamp of the put. That is no vote, but it saves
 // a hint whenever a purge bumps the epoch.
 func (p *put) resend(ctx context.Context, i int, o object.Object) {
+	ctx, cancel := outliving(ctx)
+	defer cancel()
 	if req, err := p.anew(); err == nil && req.Stamp != p.pl.Stamp {
 		if _, err := p.c.replicate(ctx, p.replicas[i], req); err == nil {
 			return

@@ -58,6 +58,7 @@ type get struct {
 	events  chan *getEvent // with room for every node; few are asked, as a rule
 	local   object.Object  // this node's copy, with its hash where it has one
 	have    uint64
+	reads   []rpc.Pending
 	causes  []ReplicaError
 	late    bool  // a node could not answer before the deadline
 	gone    error // a replica knows that the bucket was dropped
@@ -137,8 +138,12 @@ func (g *get) fallbacks() []int {
 // run asks nodes until the core has a verdict, the bucket turns out to be gone,
 // or ctx ends.
 func (g *get) run(ctx context.Context) (timeout bool) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // answers that are no longer needed
+	if g.batched {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+	}
+	defer g.cancelReads()
 	g.c.hedges.earn()
 	if g.core.Verdict() == quorum.Impossible {
 		g.causes = []ReplicaError{{Node: g.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners))}}
@@ -230,14 +235,8 @@ func (g *get) askMore(ctx context.Context) {
 			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
 			continue
 		}
-		to, local := g.nodes[i], g.local // the list of nodes may grow meanwhile
-		g.expect(to)
-		g.c.tasks.spawn(func() {
-			defer g.c.tasks.done(1)
-			e := g.read(ctx, i, to, req, local)
-			endSpan(span, e.err)
-			g.events <- e
-		})
+		g.expect(g.nodes[i])
+		g.ask(ctx, i, req, span)
 	}
 }
 
@@ -258,17 +257,40 @@ func (g *get) startRead(i int) (span *trace.Span) {
 	return span
 }
 
-// read asks one peer; local is the copy that req.Have is the hash of.
-func (g *get) read(ctx context.Context, node int, to ring.NodeID, req ReadRequest, local object.Object) *getEvent {
-	var reply ReadReply
-	err := g.c.placed(ctx, to, opRead, req.Ref, req.Stamp, func() (err error) {
-		reply, err = g.c.sendRead(ctx, to, req)
+// ask sends a request to node i, another one, for which a task was started.
+func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
+	to, local := g.nodes[i], g.local // both may change meanwhile
+	then := func(reply ReadReply, err error) {
+		defer g.c.tasks.done(1)
+		endSpan(span, err)
+		if err == nil && reply.Same {
+			reply.Object = local
+		}
+		g.events <- &getEvent{i, reply.Object, err}
+	}
+	if g.batched {
+		g.c.tasks.spawn(func() { then(g.c.readAt(ctx, to, req)) })
+		return
+	}
+	deadline, _ := ctx.Deadline()
+	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, request: req, ref: req.Ref, stamp: req.Stamp, deadline: deadline, then: then}
+	g.reads = append(g.reads, d.start(g.c, to, opRead))
+}
+
+// cancelReads gives up the answers that are no longer needed.
+func (g *get) cancelReads() {
+	for _, read := range g.reads {
+		read.Cancel()
+	}
+}
+
+// readAt asks a peer for its copy.
+func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
+	err = c.placed(ctx, to, opRead, req.Ref, req.Stamp, func() (err error) {
+		reply, err = c.sendRead(ctx, to, req)
 		return err
 	})
-	if err == nil && reply.Same {
-		reply.Object = local
-	}
-	return &getEvent{node, reply.Object, err}
+	return reply, err
 }
 
 func (g *get) report(e *getEvent) {

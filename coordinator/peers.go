@@ -64,13 +64,13 @@ func (c *Coordinator) forgetPeers(members []ring.NodeID) {
 	}
 }
 
-// outcomeOf says what an error of a call tells about the peer.
-func outcomeOf(ctx context.Context, err error) health.Outcome {
+// outcomeOf says what an error of a call tells about the peer. over: the caller has given up.
+func outcomeOf(err error, over bool) health.Outcome {
 	_, others := errors.AsType[*QuorumError](err)
 	switch {
 	case err == nil, others: // other nodes failed the peer
 		return health.OK
-	case ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
+	case over || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
 		return health.Expired
 	case errors.Is(err, rpc.ErrUnreachable):
 		return health.Unreachable
@@ -100,25 +100,41 @@ func (c *Coordinator) timed(ctx context.Context, to ring.NodeID, op int, call fu
 
 // timedAs is timed for what is a message of its own.
 func (c *Coordinator) timedAs(ctx context.Context, to ring.NodeID, op int, call func() error) error {
-	p := c.peer(to)
-	start := time.Now()
-	p.mu.Lock()
-	p.health.Begin(start)
-	p.mu.Unlock()
+	t := c.beginTiming(to, op)
 	err := call()
-	end := time.Now()
-	took := end.Sub(start)
+	t.end(err, ctx.Err() != nil)
+	return err
+}
+
+// timing is a message to a peer from when it is sent until its answer.
+type timing struct {
+	c     *Coordinator
+	to    ring.NodeID
+	peer  *peer
+	op    int
+	began time.Time
+}
+
+func (c *Coordinator) beginTiming(to ring.NodeID, op int) timing {
+	t := timing{c, to, c.peer(to), op, time.Now()}
+	t.peer.mu.Lock()
+	defer t.peer.mu.Unlock()
+	t.peer.health.Begin(t.began)
+	return t
+}
+
+func (t *timing) end(err error, over bool) {
+	p, took := t.peer, time.Since(t.began)
 	p.mu.Lock()
 	before := p.health.Breaker()
-	p.health.End(end, classOf[op], took, outcomeOf(ctx, err))
+	p.health.End(t.began.Add(took), classOf[t.op], took, outcomeOf(err, over))
 	after := p.health.Breaker()
 	p.mu.Unlock()
 	if after != before {
-		c.breakerMoved(to, before, after, err)
+		t.c.breakerMoved(t.to, before, after, err)
 	}
-	p.duration[op].Observe(took.Seconds())
-	p.results[op][resultOf(err)].Inc()
-	return err
+	p.duration[t.op].Observe(took.Seconds())
+	p.results[t.op][resultOf(err)].Inc()
 }
 
 func (c *Coordinator) breakerMoved(id ring.NodeID, before, after health.State, err error) {

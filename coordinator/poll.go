@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"starling/coordinator/health"
@@ -124,26 +123,22 @@ func (q *poll) ask(ctx context.Context, n int) {
 	}
 	deadline, _ := ctx.Deadline()
 	began := time.Now()
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), began.Add(max(deadline.Sub(began), corroborationWait)))
-	var ended atomic.Int32
-	task := func(id ring.NodeID, span *trace.Span) {
-		defer q.c.tasks.done(1)
-		v := q.fetch(ctx, id)
-		endSpan(span, v.err)
-		if late := time.Since(began) >= corroborationWait; late || v.err == nil {
-			q.c.setTardy(id, late)
-		}
-		if v.reply.Provisional {
-			q.c.sawProvisional()
-		}
-		q.votes <- v
-		if int(ended.Add(1)) == n {
-			cancel()
-		}
-	}
+	deadline = began.Add(max(deadline.Sub(began), corroborationWait))
 	for _, id := range asked {
 		span := trace.From(ctx).Call(roundNames[q.kind], id)
-		q.c.tasks.spawn(func() { task(id, span) })
+		d := &dispatch[voteRequest, register.Reply]{method: voteMethod, request: q.req, ref: q.req.Ref, stamp: q.req.Stamp, deadline: deadline}
+		d.then = func(reply register.Reply, err error) {
+			defer q.c.tasks.done(1)
+			endSpan(span, err)
+			if late := time.Since(d.began) >= corroborationWait; late || err == nil {
+				q.c.setTardy(id, late)
+			}
+			if reply.Provisional {
+				q.c.sawProvisional()
+			}
+			q.votes <- vote{id, reply, err}
+		}
+		d.start(q.c, id, opReplicate)
 	}
 }
 
@@ -151,15 +146,6 @@ func (q *poll) ask(ctx context.Context, n int) {
 func (q *poll) askAll(ctx context.Context) {
 	q.spare, q.down = append(q.spare, q.down...), nil
 	q.ask(ctx, len(q.spare))
-}
-
-func (q *poll) fetch(ctx context.Context, id ring.NodeID) vote {
-	v := vote{from: id}
-	v.err = q.c.placed(ctx, id, opReplicate, q.req.Ref, q.req.Stamp, func() (err error) {
-		v.reply, err = voteMethod.Call(ctx, q.c.opts.Peers, id, q.req)
-		return err
-	})
-	return v
 }
 
 // count waits for a quorum of votes. It turns to the spare replicas when one does not vote, or is slow.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"starling/coordinator/quorum"
@@ -50,8 +49,6 @@ type put struct {
 	asFallback bool
 	ranked     bool        // replicas are to say whether they hold a cell that outranks it
 	span       *trace.Span // of the request; set by run
-
-	begun, ended atomic.Int32 // tasks, one for each replica
 
 	replicas  []ring.NodeID
 	up        []bool        // by replica: usable when the put began
@@ -118,18 +115,27 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 // send starts a task for each replica. They go on after the client was answered, until
 // the deadline of ctx.
 func (p *put) send(ctx context.Context, w object.Written) {
-	deadline, _ := ctx.Deadline()
-	copies, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
-	task := func() {
-		p.replica(copies, int(p.begun.Add(1))-1, w)
-		if int(p.ended.Add(1)) == len(p.replicas) {
-			cancel()
+	batched := batchOf(ctx) != nil
+	for i := range p.replicas {
+		p.span.Hold()
+		if i != p.self && p.up[i] && !batched {
+			p.dispatch(ctx, i, w.Object)
+		} else {
+			p.c.tasks.spawn(func() { p.replica(ctx, i, w) })
 		}
 	}
-	for range p.replicas {
-		p.span.Hold()
-		p.c.tasks.spawn(task)
-	}
+}
+
+// taskDone ends the task for one replica.
+func (p *put) taskDone() {
+	p.span.Release()
+	p.c.tasks.done(1)
+}
+
+// outliving is ctx without its cancellation, but with its deadline.
+func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
+	deadline, _ := ctx.Deadline()
+	return rpc.Until(ctx, deadline)
 }
 
 // mint writes this node's copy, unless the put may have been waiting for too
@@ -220,35 +226,58 @@ func (p *put) refuseHintless() error {
 // errDown is the failure of a replica that was not asked.
 var errDown = fmt.Errorf("%w: it is down as far as this node knows", rpc.ErrUnreachable)
 
-// replica brings the write to one replica, or a hint for it to another node.
+// dispatch brings the write to another replica that is up, in a message of its own.
+func (p *put) dispatch(ctx context.Context, i int, o object.Object) {
+	span := p.span.Call("replicate", p.replicas[i])
+	deadline, _ := ctx.Deadline()
+	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: p.copyOf(o), ref: p.ref, stamp: p.pl.Stamp, deadline: deadline}
+	d.then = func(reply ReplicateReply, err error) {
+		defer p.taskDone()
+		endSpan(span, err)
+		p.answered(ctx, i, d.request.Object, reply, err)
+	}
+	d.start(p.c, p.replicas[i], opReplicate)
+}
+
+// replica brings the write to any replica, or a hint for it to another node.
 func (p *put) replica(ctx context.Context, i int, w object.Written) {
-	defer p.c.tasks.done(1)
-	defer p.span.Release()
-	id := p.replicas[i]
+	defer p.taskDone()
 	if i == p.self {
 		p.own(i, w)
 		if !p.asFallback {
 			return
 		}
 	}
-	if p.up[i] {
-		reply, err := p.c.replicate(ctx, id, ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Alone: p.req.Plain || p.ranked})
-		switch {
-		case err == nil:
-			p.events <- putEvent{replica: i, kind: putAcked, beside: reply.Beside}
-			return
-		case errors.Is(err, replica.ErrStaleRing):
-			p.events <- putEvent{replica: i, kind: putExcused, cause: ReplicaError{id, err}}
-			p.resend(ctx, i, w.Object)
-			return
-		case errors.Is(err, replica.ErrGone):
-			p.events <- putEvent{replica: i, kind: putGone, cause: ReplicaError{id, err}}
-			return
-		}
-		p.events <- putEvent{replica: i, kind: putFailed, cause: ReplicaError{id, err}}
-	}
-	if i != p.self {
+	switch {
+	case p.up[i]:
+		ctx, cancel := outliving(ctx)
+		defer cancel()
+		reply, err := p.c.replicate(ctx, p.replicas[i], p.copyOf(w.Object))
+		p.answered(ctx, i, w.Object, reply, err)
+	case i != p.self:
 		p.hint(ctx, i, w.Object)
+	}
+}
+
+func (p *put) copyOf(o object.Object) ReplicateRequest {
+	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: o, Alone: p.req.Plain || p.ranked}
+}
+
+// answered reports what replica i made of its copy, and sees to one that did not take it.
+func (p *put) answered(ctx context.Context, i int, o object.Object, reply ReplicateReply, err error) {
+	switch cause := (ReplicaError{p.replicas[i], err}); {
+	case err == nil:
+		p.events <- putEvent{replica: i, kind: putAcked, beside: reply.Beside}
+	case errors.Is(err, replica.ErrStaleRing):
+		p.events <- putEvent{replica: i, kind: putExcused, cause: cause}
+		p.resend(ctx, i, o)
+	case errors.Is(err, replica.ErrGone):
+		p.events <- putEvent{replica: i, kind: putGone, cause: cause}
+	default:
+		p.events <- putEvent{replica: i, kind: putFailed, cause: cause}
+		if i != p.self {
+			p.hint(ctx, i, o)
+		}
 	}
 }
 

@@ -226,10 +226,19 @@ func (t *Transport) roundTrip(ctx context.Context, to target, e *Endpoint, put f
 	if err != nil {
 		return err
 	}
+	payload, err := conn.Call(ctx, e.Number, t.encode(e, put))
+	return t.decode(ctx, to, e, payload, err, read)
+}
+
+func (t *Transport) encode(e *Endpoint, put func([]byte) []byte) *wire.Buffer {
 	b := wire.NewBuffer(0)
 	b.B = put(b.B)
 	t.bytes.sent(e.Number, len(b.B)-wire.HeaderBytes)
-	payload, err := conn.Call(ctx, e.Number, b)
+	return b
+}
+
+// decode has read take the reply, if the call has ended with one.
+func (t *Transport) decode(ctx context.Context, to target, e *Endpoint, payload []byte, err error, read func([]byte) error) error {
 	if err != nil {
 		return outcome(ctx, to, err)
 	}

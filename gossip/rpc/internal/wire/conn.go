@@ -5,13 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 )
 
 // Conn is the calling end of a connection.
 type Conn struct {
 	link
 	onRetire func(reason error) // no longer for new calls; may run more than once
-	calls    sync.Pool
+	// The pools are not shared: channels and timers of a test's bubble must not get into another.
+	calls, waiters sync.Pool
 
 	mu      sync.Mutex
 	pending map[uint64]*call
@@ -20,22 +22,30 @@ type Conn struct {
 	watched bool  // keepalive looks often: a call waits, or went unanswered
 }
 
-// call is one request that waits. Whoever takes it out of pending owns it: the
-// reader then sends exactly one outcome, or the caller is on its own.
-type call struct {
-	payload []byte
-	err     error
-	done    chan struct{} // capacity 1
+// Receiver takes the outcome of a call: the results of [Conn.Call]. It must not wait for anything,
+// because it may be called by the goroutine that reads the replies to all others.
+type Receiver interface {
+	Receive(payload []byte, err error)
 }
 
-// newCall takes one out of the connection's own pool: a channel of a test's
-// bubble must not get into another.
-func (c *Conn) newCall() *call {
-	if w, ok := c.calls.Get().(*call); ok {
-		return w
-	}
-	return &call{done: make(chan struct{}, 1)}
+// call is one request that waits. Whoever takes it out of pending owns it, and finishes it.
+type call struct {
+	id, seq uint64 // of the request, and of its frame in the writer
+	to      Receiver
+	timer   *time.Timer // ends it at its deadline; nil until it has had one
+	timed   bool
 }
+
+// waiter is the Receiver of [Conn.Call].
+type waiter chan outcome
+
+type outcome struct {
+	payload []byte
+	err     error
+}
+
+// Receive implements [Receiver].
+func (w waiter) Receive(payload []byte, err error) { w <- outcome{payload, err} }
 
 // Peer is what the other side said of itself.
 func (c *Conn) Peer() Preface { return c.peer }
@@ -49,75 +59,100 @@ func (c *Conn) Version() uint16 { return c.version }
 // [ErrLost] leaves open whether the request had an effect. When ctx ends, the
 // error wraps ctx.Err and the peer is told to stop.
 func (c *Conn) Call(ctx context.Context, method uint8, req *Buffer) ([]byte, error) {
-	if err := c.checkSend(ctx, req); err != nil {
+	if err := ctx.Err(); err != nil {
 		req.Release()
-		return nil, err
+		return nil, fmt.Errorf("wire: not sent: %w", err)
 	}
-	w := c.newCall()
-	id, err := c.register(w)
-	if err != nil {
-		req.Release()
-		c.calls.Put(w)
-		return nil, err
+	w, ok := c.waiters.Get().(waiter)
+	if !ok {
+		w = make(waiter, 1)
 	}
-	req.h = header{id: id, kind: kindRequest, method: method}
+	defer c.waiters.Put(w)
 	req.deadline, _ = ctx.Deadline()
+	id := c.start(method, req, w, 0)
+	select {
+	case o := <-w:
+		return o.payload, o.err
+	case <-ctx.Done():
+		c.Stop(id, ctx.Err())
+		o := <-w
+		return o.payload, o.err
+	}
+}
+
+// Start is [Conn.Call] without a goroutine that waits. The receiver is called exactly once: by the
+// deadline, unless that is zero, and perhaps before Start returns. The ID is for [Conn.Stop].
+func (c *Conn) Start(deadline time.Time, method uint8, req *Buffer, to Receiver) (id uint64) {
+	var timeout time.Duration
+	if !deadline.IsZero() {
+		if timeout = time.Until(deadline); timeout <= 0 {
+			req.Release()
+			to.Receive(nil, fmt.Errorf("wire: not sent: %w", context.DeadlineExceeded))
+			return 0
+		}
+	}
+	req.deadline = deadline
+	return c.start(method, req, to, timeout)
+}
+
+// start begins a call that is stopped after timeout, unless that is 0.
+func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Duration) (id uint64) {
+	c.mu.Lock()
+	w, err := c.send(method, req)
+	if err != nil {
+		c.mu.Unlock()
+		to.Receive(nil, err)
+		return 0
+	}
+	defer c.mu.Unlock()
+	switch w.to, w.timed = to, timeout > 0; {
+	case !w.timed:
+	case w.timer == nil:
+		w.timer = time.AfterFunc(timeout, func() { c.Stop(w.id, context.DeadlineExceeded) })
+	default:
+		w.timer.Reset(timeout)
+	}
+	return w.id
+}
+
+// send queues a request, and enters it into the table of those that wait. mu is held.
+func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
+	if err := c.admit(req); err != nil {
+		req.Release()
+		return nil, err
+	}
+	c.lastID++
+	req.h = header{id: c.lastID, kind: kindRequest, method: method}
 	seq, err := c.out.send(req)
 	if err != nil {
-		c.abandon(id, w)
 		return nil, c.notSent(err)
-	}
-	select {
-	case <-w.done:
-	case <-ctx.Done():
-		if c.take(id) != nil {
-			c.calls.Put(w)
-			return nil, c.stop(ctx, id, seq)
-		}
-		<-w.done // the reader has it: the outcome is on its way
-	}
-	payload, err := w.payload, w.err
-	w.payload, w.err = nil, nil
-	c.calls.Put(w)
-	if errors.Is(err, errEnded) {
-		err = c.ended(seq)
-	}
-	return payload, err
-}
-
-// errEnded is the outcome of a call whose connection ended; the caller works
-// out what that means for it.
-var errEnded = errors.New("wire: connection ended")
-
-func (c *Conn) checkSend(ctx context.Context, req *Buffer) error {
-	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("wire: not sent: %w", err)
-	}
-	if req.payloadBytes() > c.opts.maxPayload {
-		return fmt.Errorf("%w: request of %d bytes, at most %d", ErrTooLarge, req.payloadBytes(), c.opts.maxPayload)
-	}
-	return nil
-}
-
-// register enters a call into the table of those that wait.
-func (c *Conn) register(w *call) (id uint64, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.retired != nil {
-		return 0, fmt.Errorf("%w: %w", ErrDown, c.retired)
-	}
-	if len(c.pending) >= c.opts.MaxPending {
-		c.opts.Metrics.refusedClient.Inc()
-		return 0, fmt.Errorf("%w: %d calls wait for this peer", ErrOverloaded, len(c.pending))
 	}
 	if !c.watched {
 		c.watched = true
 		c.hurry()
 	}
-	c.lastID++
-	c.pending[c.lastID] = w
+	w, ok := c.calls.Get().(*call)
+	if !ok {
+		w = new(call)
+	}
+	w.id, w.seq = c.lastID, seq
+	c.pending[w.id] = w
 	c.opts.Metrics.pendingClient.Add(1)
-	return c.lastID, nil
+	return w, nil
+}
+
+// admit says why a request cannot be sent. mu is held.
+func (c *Conn) admit(req *Buffer) error {
+	switch {
+	case req.payloadBytes() > c.opts.maxPayload:
+		return fmt.Errorf("%w: request of %d bytes, at most %d", ErrTooLarge, req.payloadBytes(), c.opts.maxPayload)
+	case c.retired != nil:
+		return fmt.Errorf("%w: %w", ErrDown, c.retired)
+	case len(c.pending) >= c.opts.MaxPending:
+		c.opts.Metrics.refusedClient.Inc()
+		return fmt.Errorf("%w: %d calls wait for this peer", ErrOverloaded, len(c.pending))
+	}
+	return nil
 }
 
 // take removes a call from the table; nil: somebody else did.
@@ -138,13 +173,14 @@ func (c *Conn) take(id uint64) *call {
 	return w
 }
 
-// abandon gives up a call that was registered and not sent.
-func (c *Conn) abandon(id uint64, w *call) {
-	if c.take(id) == nil {
-		<-w.done
-		w.payload, w.err = nil, nil
+// finish hands over the outcome of a call that was taken.
+func (c *Conn) finish(w *call, payload []byte, err error) {
+	to := w.to
+	if !w.timed || w.timer.Stop() { // or the timer could stop the next call in its place
+		w.to = nil
+		c.calls.Put(w)
 	}
-	c.calls.Put(w)
+	to.Receive(payload, err)
 }
 
 func (c *Conn) notSent(err error) error {
@@ -155,14 +191,18 @@ func (c *Conn) notSent(err error) error {
 	return fmt.Errorf("%w: %w", ErrDown, err)
 }
 
-// stop is the end of a call whose context ended first.
-func (c *Conn) stop(ctx context.Context, id, seq uint64) error {
-	if c.out.withdraw(seq) {
-		return fmt.Errorf("wire: not sent: %w", ctx.Err())
+// Stop ends a call with an error that wraps why, unless it has ended.
+func (c *Conn) Stop(id uint64, why error) {
+	w := c.take(id)
+	switch {
+	case w == nil:
+	case c.out.withdraw(w.seq):
+		c.finish(w, nil, fmt.Errorf("wire: not sent: %w", why))
+	default:
+		// Advice only: the peer that does not get it does work for nothing.
+		_ = c.out.control(header{id: id, kind: kindCancel})
+		c.finish(w, nil, fmt.Errorf("%w: %w", ErrLost, why))
 	}
-	// Advice only: the peer that does not get it does work for nothing.
-	_ = c.out.control(header{id: id, kind: kindCancel})
-	return fmt.Errorf("%w: %w", ErrLost, ctx.Err())
 }
 
 // ended is the end of a call whose connection ended first.
@@ -201,8 +241,7 @@ func (c *Conn) failed(err error) {
 	c.opts.Metrics.pendingClient.Add(-int64(len(waiting)))
 	c.onRetire(err)
 	for _, w := range waiting {
-		w.err = errEnded
-		w.done <- struct{}{}
+		c.finish(w, nil, c.ended(w.seq))
 	}
 }
 
@@ -252,10 +291,7 @@ func (c *Conn) read() error {
 // deliver hands a reply to its call. One that nobody waits for any more is
 // dropped.
 func (c *Conn) deliver(id uint64, payload []byte, err error) {
-	w := c.take(id)
-	if w == nil {
-		return
+	if w := c.take(id); w != nil {
+		c.finish(w, payload, err)
 	}
-	w.payload, w.err = payload, err
-	w.done <- struct{}{}
 }

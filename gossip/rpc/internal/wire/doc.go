@@ -38,7 +38,7 @@
 //     request waits in the sender's queue is taken off its budget; time on the
 //     network is not, since the two clocks are not compared.
 //  6. A payload handed to a handler or caller is its own: it is never reused.
-//  7. A caller never waits longer than its context, whatever the socket does.
+//  7. A caller never waits longer than its context or deadline, whatever the socket does.
 //  8. Every goroutine is awaited: [Server.Serve] and [Pool.Close] return when
 //     none is left.
 //

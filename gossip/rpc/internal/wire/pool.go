@@ -88,6 +88,16 @@ func (p *Pool) Get(ctx context.Context, addr string, node [16]byte, class Class)
 	return p.get(ctx, peerKey{addr, class}, node, false)
 }
 
+// Open is the connection to an address if there is one, and otherwise nil. It does not dial.
+func (p *Pool) Open(addr string, class Class) *Conn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if pr := p.peers[peerKey{addr, class}]; pr != nil && !p.closed {
+		return pr.conn
+	}
+	return nil
+}
+
 // Probe is Get for somebody who asks only whether the peer is back: it waits
 // for the dial, however slow the last one was.
 func (p *Pool) Probe(ctx context.Context, addr string, node [16]byte, class Class) (*Conn, error) {

@@ -201,20 +201,20 @@ func TestPoolHearsOfAnEndFirst(t *testing.T) {
 		r := newRig(t, echo)
 		r.start()
 		conn := r.get(t.Context())
-		w := conn.newCall()
-		if _, err := conn.register(w); err != nil {
-			t.Fatal(err)
-		}
+		w := make(waiter, 1)
+		conn.mu.Lock()
+		conn.pending[1] = &call{to: w}
+		conn.mu.Unlock()
 		drop, dropped := conn.onRetire, false
 		conn.onRetire = func(reason error) {
-			if len(w.done) > 0 {
+			if len(w) > 0 {
 				t.Error("the call heard first")
 			}
 			dropped = true
 			drop(reason)
 		}
 		conn.fail(ErrDead)
-		if <-w.done; !dropped {
+		if <-w; !dropped {
 			t.Error("the pool was not told")
 		}
 	})
