@@ -181,7 +181,7 @@ func (c *Coordinator) HandleReplicateBatch(ctx context.Context, reqs []Replicate
 	}
 	for i := range answers {
 		if answers[i].Err == nil {
-			answers[i].Value, answers[i].Err = c.replicated(reqs[i], written[i])
+			answers[i].Value, answers[i].Err = c.replyTo(reqs[i], written[i]), durable(written[i])
 		}
 	}
 	return answers, nil

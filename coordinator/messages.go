@@ -45,8 +45,8 @@ var (
 // Handlers are what a node does for the coordinators of others.
 func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		readMethod.Handle(c.HandleRead), replicateMethod.Handle(c.HandleReplicate), forwardMethod.Handle(c.HandleForward),
-		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations), proposeMethod.Handle(c.handlePropose), voteMethod.Handle(c.handleVote),
+		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleCopy), forwardMethod.Handle(c.HandleForward),
+		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations), proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }

@@ -95,11 +95,11 @@ func (q *poll) syncOwn(ctx context.Context, step string) {
 		return
 	}
 	span := trace.From(ctx).Call(step, q.c.self)
-	q.c.tasks.spawn(func() {
+	reply := q.reply
+	q.c.onceDurable(q.merged, func(err error) {
 		defer q.c.tasks.done(1)
-		v := vote{from: q.c.self, reply: q.reply, err: durable(q.merged)}
-		endSpan(span, v.err)
-		q.votes <- v
+		endSpan(span, err)
+		q.votes <- vote{q.c.self, reply, err}
 	})
 }
 

@@ -118,9 +118,16 @@ func (p *put) send(ctx context.Context, w object.Written) {
 	batched := batchOf(ctx) != nil
 	for i := range p.replicas {
 		p.span.Hold()
-		if i != p.self && p.up[i] && !batched {
+		switch {
+		case i == p.self && !p.asFallback:
+			span := p.span.Start("sync")
+			p.c.onceDurable(w, func(err error) {
+				defer p.taskDone()
+				p.own(span, err)
+			})
+		case i != p.self && p.up[i] && !batched:
 			p.dispatch(ctx, i, w.Object)
-		} else {
+		default:
 			p.c.tasks.spawn(func() { p.replica(ctx, i, w) })
 		}
 	}
@@ -239,14 +246,12 @@ func (p *put) dispatch(ctx context.Context, i int, o object.Object) {
 	d.start(p.c, p.replicas[i], opReplicate)
 }
 
-// replica brings the write to any replica, or a hint for it to another node.
+// replica brings the write to any other replica, or a hint for it to another node.
 func (p *put) replica(ctx context.Context, i int, w object.Written) {
 	defer p.taskDone()
 	if i == p.self {
-		p.own(i, w)
-		if !p.asFallback {
-			return
-		}
+		span := p.span.Start("sync")
+		p.own(span, durable(w))
 	}
 	switch {
 	case p.up[i]:
@@ -305,16 +310,14 @@ func (c *Coordinator) refreshed(ctx context.Context, peer ring.NodeID, partition
 	return c.replica.Stamp(partition) == stamp
 }
 
-// own reports on the copy of this node.
-func (p *put) own(i int, w object.Written) {
-	e := putEvent{replica: i}
+// own reports on the copy of this node, once its sync has ended.
+func (p *put) own(span *trace.Span, err error) {
+	e := putEvent{replica: p.self}
 	done, undone := putAcked, putFailed
 	if p.asFallback {
 		e.holder, done, undone = p.c.self, putHinted, putHintless
 	}
 	e.kind = done
-	span := p.span.Start("sync")
-	err := durable(w)
 	endSpan(span, err)
 	if err != nil {
 		e.kind, e.cause = undone, ReplicaError{p.c.self, err}

@@ -177,13 +177,14 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 	return d, err
 }
 
-func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, error) {
+func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, rpc.Hold, error) {
 	c.asked.Add(1)
 	reply, w, err := c.castVote(req)
 	if err != nil {
-		return register.Reply{}, err
+		return register.Reply{}, nil, err
 	}
-	return reply, durable(w)
+	hold, err := untilDurable(w)
+	return reply, hold, err
 }
 
 // castVote returns this node's reply, which counts once w is durable. A node takes part only if it

@@ -55,11 +55,21 @@ func (c *Coordinator) HandleReplicate(_ context.Context, req ReplicateRequest) (
 	if err != nil {
 		return ReplicateReply{}, err
 	}
-	return c.replicated(req, w)
+	return c.replyTo(req, w), durable(w)
 }
 
-// replicated waits for a copy to be durable, and answers whoever sent it.
-func (c *Coordinator) replicated(req ReplicateRequest, w object.Written) (reply ReplicateReply, err error) {
+// handleCopy is HandleReplicate without a goroutine that waits for the disk.
+func (c *Coordinator) handleCopy(_ context.Context, req ReplicateRequest) (ReplicateReply, rpc.Hold, error) {
+	w, err := c.receive(req)
+	if err != nil {
+		return ReplicateReply{}, nil, err
+	}
+	hold, err := untilDurable(w)
+	return c.replyTo(req, w), hold, err
+}
+
+// replyTo is the answer to whoever sent a copy, once that is durable.
+func (c *Coordinator) replyTo(req ReplicateRequest, w object.Written) (reply ReplicateReply) {
 	switch {
 	case !req.Alone:
 	case c.holdsCells(req.Ref.Bucket):
@@ -69,7 +79,7 @@ func (c *Coordinator) replicated(req ReplicateRequest, w object.Written) (reply 
 	case besides(req.Object, w.Object, c.nowMS()):
 		reply.Beside = w.Object.Bare()
 	}
-	return reply, durable(w)
+	return reply
 }
 
 // receive is HandleReplicate without the wait for the result to be durable.
@@ -83,8 +93,29 @@ func (c *Coordinator) receive(req ReplicateRequest) (object.Written, error) {
 
 // durable waits for a write's sync. After it began, a failure leaves the
 // outcome open.
-func durable(w object.Written) error {
-	if err := w.Wait(); err != nil {
+func durable(w object.Written) error { return unknownIf(w.Wait()) }
+
+// onceDurable calls then with the result of durable, which it does not wait for. then must not
+// wait for anything either. The caller must have started a task for it.
+func (c *Coordinator) onceDurable(w object.Written, then func(error)) {
+	if w.Then == nil {
+		c.tasks.spawn(func() { then(durable(w)) })
+		return
+	}
+	w.Then(func(err error) { then(unknownIf(err)) })
+}
+
+// untilDurable holds an answer back until a write is durable, or else waits for that.
+func untilDurable(w object.Written) (rpc.Hold, error) {
+	then := w.Then
+	if then == nil {
+		return nil, durable(w)
+	}
+	return func(release func(error)) { then(func(err error) { release(unknownIf(err)) }) }, nil
+}
+
+func unknownIf(err error) error {
+	if err != nil {
 		return fmt.Errorf("%w: %w", rpc.ErrUnknown, err)
 	}
 	return nil

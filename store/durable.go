@@ -4,55 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/store/object"
 )
-
-const (
-	// lonely is the number of writers up to which a sync is not put off.
-	lonely = 2
-	// groupEvery is the shortest time between two syncs for more writers than
-	// that; see BenchmarkPut.
-	groupEvery = 200 * time.Microsecond
-)
-
-// pacer spaces the syncs of the log, so that many writers share one. A lone
-// writer never waits for company.
-type pacer struct {
-	writers atomic.Int64 // inside Put, Merge or a Wait
-}
-
-func (p *pacer) begin() { p.writers.Add(1) }
-func (p *pacer) end()   { p.writers.Add(-1) }
-
-// interval is the time from a sync to the next, asked for after each.
-func (p *pacer) interval() time.Duration {
-	if p.writers.Load() <= lonely {
-		return 0
-	}
-	return groupEvery
-}
-
-// horizon is how far the log is known to be on disk, as an engine sequence
-// number: the log holds batches in the order of these numbers, and a sync of
-// one covers all before it, in older log files too, for those are synced when
-// they are closed.
-type horizon struct{ seq atomic.Uint64 }
-
-func (h *horizon) reaches(seq uint64) bool { return h.seq.Load() >= seq }
-
-func (h *horizon) raise(seq uint64) {
-	for {
-		cur := h.seq.Load()
-		if cur >= seq || h.seq.CompareAndSwap(cur, seq) {
-			return
-		}
-	}
-}
 
 // durable is the Wait of a write that is as durable as it will be.
 func durable() error { return nil }
@@ -71,26 +28,13 @@ func (s *Store) apply(b *pebble.Batch) (seq uint64, wait func() error) {
 // applySynced does what apply does, and its wait is for the disk whatever the
 // durability of puts.
 func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
-	defer s.endOnPanic()
-	s.space.wrote(b.Len())
-	s.must(s.db.ApplyNoSyncWait(b, pebble.Sync))
-	seq = uint64(b.SeqNum())
-	if seq == 0 {
+	if seq = s.applyLazily(b); seq == 0 {
 		// The batch was too large for a memtable and gave its bytes away, the
 		// number with them. The caller holds the key's lock, so waiting here
 		// makes what follows true for any reader of the key.
-		s.must(b.SyncWait())
-		return 0, durable
+		s.syncLog()
 	}
-	return seq, func() error {
-		s.pacer.begin()
-		defer s.pacer.end()
-		begun := time.Now()
-		s.must(b.SyncWait())
-		s.synced(time.Since(begun))
-		s.horizon.raise(seq)
-		return b.Close() // it only gives back memory
-	}
+	return seq, s.waitFor(seq)
 }
 
 // applyLazily commits a batch that gets to the disk with whatever is synced
@@ -106,28 +50,14 @@ func (s *Store) applyLazily(b *pebble.Batch) (seq uint64) {
 	return seq
 }
 
-// waitFor is the Wait of a write that changed nothing because the key already
-// holds it. What it holds may be in the memtable alone, put there by a writer
-// that is still waiting for its sync, or never will: seq is the last commit to
-// the key's stripe.
+// waitFor is the Wait of the commit with that sequence number. A write that changed
+// nothing waits for the last commit to its stripe: what the key holds may be in the
+// memtable alone, put there by a writer that is still waiting for its sync, or never will.
 func (s *Store) waitFor(seq uint64) func() error {
-	if s.horizon.reaches(seq) {
+	if s.syncer.reaches(seq) {
 		return durable
 	}
-	return func() error {
-		s.pacer.begin()
-		defer s.pacer.end()
-		if s.horizon.reaches(seq) {
-			return nil
-		}
-		if !s.gate.enter() {
-			return ErrClosed
-		}
-		defer s.gate.leave()
-		s.syncLog()
-		s.horizon.raise(seq)
-		return nil
-	}
+	return func() error { return s.syncer.wait(seq) }
 }
 
 // Sync returns when all that the store holds now is on disk, whatever the
@@ -141,10 +71,15 @@ func (s *Store) Sync() error {
 	return nil
 }
 
-// syncLog returns when all that is in the log now is on disk.
-func (s *Store) syncLog() {
+// syncLog returns when all that is in the log now is on disk, and how far that is.
+func (s *Store) syncLog() (seq uint64) {
 	defer s.endOnPanic()
-	s.must(s.db.LogData(nil, pebble.Sync))
+	b := s.db.NewBatch()
+	_ = b.LogData(nil, nil) // it never fails
+	s.must(s.db.Apply(b, pebble.Sync))
+	seq = uint64(b.SeqNum()) - 1 // a batch without rows has the number of the next one
+	_ = b.Close()                // it only gives back memory
+	return seq
 }
 
 // flush writes the memtables out.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -91,9 +92,6 @@ func TestWaitOfAWriteThatIsThere(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantValues(t, mustGet(t, openFor(t, small(after)), ref), "v")
-			if n := s.pacer.writers.Load(); n != 0 {
-				t.Errorf("%d writers are left", n)
-			}
 		})
 	}
 }
@@ -143,49 +141,57 @@ func TestLargeBatch(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-func TestHorizonOnlyRises(t *testing.T) {
-	var h horizon
-	h.raise(5)
-	h.raise(3)
-	if !h.reaches(5) || !h.reaches(4) || h.reaches(6) {
-		t.Errorf("horizon is at %d, want 5", h.seq.Load())
-	}
-}
-
-// TestPacer checks that only company makes a writer wait.
-func TestPacer(t *testing.T) {
-	var p pacer
-	for n := 1; n <= 4; n++ {
-		p.begin()
-		if waits := p.interval() > 0; waits != (n > lonely) {
-			t.Errorf("%d writers wait: %v", n, waits)
+// Writes that come while the disk is busy are not answered by that sync, and share the next.
+func TestWritersShareASync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHeldSyncs()
+		s := openFor(t, small(h.fs()))
+		h.hold(true)
+		defer h.hold(false)
+		const writers = 8
+		var answered atomic.Int32
+		before := h.syncs.Load()
+		for i := range writers {
+			w, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: []byte("v")})
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.Then(func(err error) {
+				if synced := h.syncs.Load() - before; err != nil || synced != int64(min(i+1, 2)) {
+					t.Errorf("write %d was answered after %d syncs: %v", i, synced, err)
+				}
+				answered.Add(1)
+			})
+			synctest.Wait()
 		}
-	}
-	for range 4 {
-		p.end()
-	}
-	if p.interval() != 0 {
-		t.Error("the pacer does not forget")
+		h.hold(false)
+		synctest.Wait()
+		if n := answered.Load(); n != writers {
+			t.Errorf("%d of %d writes were answered", n, writers)
+		}
+		after := openFor(t, small(crash(h.MemFS, 0, 1)))
+		for i := range writers {
+			wantValues(t, mustGet(t, after, testRef(1, key(i))), "v")
+		}
+	})
+}
+
+// A sync says nothing of the commit that follows it.
+func TestHorizonEndsWithTheSync(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	mustPut(t, s, testRef(1, "first"), nil, "v")
+	b := s.db.NewBatch()
+	_ = b.Set(metaKey(scopeUser, "x"), nil, nil)
+	if seq := s.applyLazily(b); s.syncer.reaches(seq) || !s.syncer.reaches(seq-1) {
+		t.Errorf("the horizon is at %d, and the next commit %d", s.syncer.horizon.Load(), seq)
 	}
 }
 
-// TestWritersAreCounted checks that whoever puts or waits is counted, and is
-// no longer when done, also when it failed.
-func TestWritersAreCounted(t *testing.T) {
-	h := newHeldSyncs()
-	s := openFor(t, small(h.fs()))
-	h.hold(true)
-	var wg sync.WaitGroup
-	for i := range 3 {
-		wg.Go(func() { mustPut(t, s, testRef(1, key(i)), nil, "v") })
-	}
-	eventually(t, "three writers wait", func() bool { return s.pacer.interval() > 0 })
-	h.hold(false)
-	wg.Wait()
-	_, err := s.Put(testRef(MaxPartitions, "k"), nil, object.Sibling{})
-	wantError(t, err, ErrInvalid)
-	if n := s.pacer.writers.Load(); n != 0 {
-		t.Errorf("%d writers are left", n)
+func TestWaitAfterClose(t *testing.T) {
+	s := mustOpen(t, small(vfs.NewMem()))
+	w, err := s.Put(testRef(1, "k"), nil, object.Sibling{Value: []byte("v")})
+	if err := errors.Join(err, s.Close(), w.Wait()); err != nil {
+		t.Errorf("a write that the stop has made durable: %v", err)
 	}
 }
 

@@ -14,16 +14,6 @@ import (
 )
 
 const (
-	// logStep is how much of a log file is laid out on the disk at a time. The
-	// engine asks for a whole memtable's worth at once, which an idle store would
-	// keep for nothing.
-	logStep = 1 << 20
-	// logBufferBytes is the most that is kept back of a log file between two syncs.
-	logBufferBytes = 32 << 10
-	// zeroStep is how far a growing log file is filled with zeros at a time, and smallSync the
-	// most bytes between two syncs at which that is done, since it writes all bytes twice.
-	zeroStep  = 256 << 10
-	smallSync = 64 << 10
 	// tableBufferBytes is how much of a table is written at a time.
 	tableBufferBytes = 128 << 10
 	// fullTries is how often a write that the engine cannot do without is tried on a full
@@ -52,6 +42,8 @@ type guardedFS struct {
 	// serving is set once the store is open: until then a file that cannot be
 	// made is an error of Open.
 	serving *atomic.Bool
+	// direct, unless nil, makes a writer whose writes to a log file are durable by themselves.
+	direct func(name string, f vfs.File) (durableWriter, error)
 
 	logs   sync.Mutex // held while a log file is made, renamed, emptied or removed
 	newest int        // the number of the log file that was begun last
@@ -139,7 +131,7 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		}
 		return f, err
 	case isLog:
-		return buffered(&guardedLog{File: neededFile{f, g}, fs: g}, logBufferBytes), nil
+		return g.newLog(name, f), nil
 	}
 	return neededFile{f, g}, nil
 }
@@ -300,69 +292,6 @@ func (f *compactedTable) Write(p []byte) (int, error) {
 		}
 	}
 	return f.File.Write(p)
-}
-
-// guardedLog is a log file.
-type guardedLog struct {
-	vfs.File
-	fs            *guardedFS
-	written, laid int64 // bytes
-	synced, size  int64 // bytes; the file may be larger than size
-}
-
-// Preallocate implements vfs.File. It leaves that to Write.
-func (f *guardedLog) Preallocate(int64, int64) error { return nil }
-
-// Write implements vfs.File.
-func (f *guardedLog) Write(p []byte) (int, error) {
-	// It makes syncs cheaper, and holds what is still written once the disk is full.
-	for f.written += int64(len(p)); f.laid < f.written+logStep; f.laid += logStep {
-		_ = f.File.Preallocate(f.laid, logStep)
-	}
-	n, err := f.File.Write(p)
-	f.fs.fail("writing", err)
-	return n, err
-}
-
-// Sync implements vfs.File.
-func (f *guardedLog) Sync() error {
-	err := f.File.Sync()
-	f.fs.fail("syncing", err)
-	return err
-}
-
-// SyncData implements vfs.File.
-func (f *guardedLog) SyncData() error {
-	f.zeroAhead()
-	err := f.File.SyncData()
-	f.fs.fail("syncing", err)
-	return err
-}
-
-var zeros [zeroStep]byte
-
-// zeroAhead appends zeros to a busy log that has reached the end of its file. A sync that
-// extends a file must also write its inode, preallocated or not, and so takes twice as long as
-// one that overwrites. To the engine the zeros are like the stale end of a reused log.
-func (f *guardedLog) zeroAhead() {
-	unsynced := f.written - f.synced
-	f.synced = f.written
-	if f.written < max(f.size, zeroStep) || unsynced > smallSync {
-		return
-	}
-	if info, err := f.Stat(); err == nil && info.Size() > f.written {
-		f.size = info.Size() // it is a reused one
-		return
-	}
-	_, _ = f.WriteAt(zeros[:], f.written) // the log is sound without them
-	f.size = f.written + zeroStep
-}
-
-// SyncTo implements vfs.File.
-func (f *guardedLog) SyncTo(length int64) (bool, error) {
-	full, err := f.File.SyncTo(length)
-	f.fs.fail("syncing", err)
-	return full, err
 }
 
 // bufferedFile gathers writes until it is full or synced. The engine writes each block of a

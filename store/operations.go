@@ -31,8 +31,6 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 	if err := s.checkRef(ref, hash); err != nil {
 		return nil, err
 	}
-	s.pacer.begin()
-	defer s.pacer.end()
 	stripe := &s.stripes[hash%stripeCount]
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"math"
 	"runtime"
 	"strings"
 	"sync"
@@ -52,11 +51,11 @@ type Store struct {
 	space   *space
 	garbage *garbage
 	losses  *losses
-	pacer   pacer
-	horizon horizon
+	syncer  *syncer
 	counts  counts
 
-	syncWaits prometheus.Histogram
+	thenSynced func(func(error)) // syncer.after, made once
+	syncWaits  prometheus.Histogram
 
 	serving  atomic.Bool // Open is through
 	unsynced atomic.Bool // the log has writes that Interval has yet to sync
@@ -84,6 +83,8 @@ func Open(o Options) (*Store, error) {
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
+	s.syncer = newSyncer(s.syncLog, s.synced)
+	s.thenSynced = s.syncer.after
 	s.actors = actors{
 		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
 		held: make(map[uint32]tenancy), hinted: make(map[uint64]version.Dot), purgeServer: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
@@ -131,6 +132,7 @@ func (s *Store) start(ctx context.Context) error {
 		return fmt.Errorf("store: metrics: %w", err)
 	}
 	s.serving.Store(true)
+	go s.syncer.run()
 	s.tasks.Go(s.space.run)
 	s.tasks.Go(func() { s.reclaim(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
@@ -305,15 +307,18 @@ func (s *Store) stop() error {
 	s.tasks.Wait()
 	s.unregisterMetrics()
 	if !drained {
+		s.syncer.stop(ErrClosed)
 		return fmt.Errorf("%w: writes are held up, so the engine is left as it is", ErrDiskFull)
 	}
+	s.syncLog() // for the writers that have yet to call Wait
+	s.syncer.stop(nil)
+	<-s.syncer.ended
 	var err error
 	if s.space.check() == nil {
 		// A full disk would hold up the flush for as long as it is full. The
 		// log has everything; without the mark the next boot takes new actors.
 		if err = s.flush(); err == nil {
 			s.markClean()
-			s.horizon.raise(math.MaxUint64)
 		}
 	}
 	return errors.Join(wrap("flushing", err), s.closeEngine())
@@ -414,7 +419,6 @@ func (s *Store) engineOptions() *pebble.Options {
 		MaxOpenFiles:                2048,
 		BytesPerSync:                512 << 10,
 		WALBytesPerSync:             512 << 10,
-		WALMinSyncInterval:          s.pacer.interval,
 		FlushDelayDeleteRange:       flushDelay,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
 	}
@@ -440,7 +444,11 @@ func (s *Store) engineOptions() *pebble.Options {
 // guarded is the file system as the engine sees it: a write that meets a full
 // disk is tried once more, and a log that cannot be written ends the process.
 func (s *Store) guarded(fs vfs.FS) *guardedFS {
-	return &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, serving: &s.serving}
+	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, serving: &s.serving}
+	if _, real := s.opts.FS.(privateFS); real {
+		g.direct = s.ringFor
+	}
+	return g
 }
 
 // events listens to Pebble. A callback may run under Pebble's locks, so it
@@ -457,16 +465,18 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 			s.counts.corruptions.Add(1)
 			s.losses.suspect(i.Path, time.Now())
 		},
-		DiskSlow: func(i pebble.DiskSlowInfo) {
-			s.counts.slowDisk.Add(1)
-			s.log.Warn("disk is slow", "what", i.String())
-		},
+		DiskSlow: s.onSlowDisk,
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 			s.counts.stallBegins()
 			s.log.Warn("writes stall", "reason", i.Reason)
 		},
 		WriteStallEnd: s.counts.stallEnds,
 	}
+}
+
+func (s *Store) onSlowDisk(i pebble.DiskSlowInfo) {
+	s.counts.slowDisk.Add(1)
+	s.log.Warn("disk is slow", "what", i.String())
 }
 
 func (s *Store) onBackgroundError(err error) {

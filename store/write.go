@@ -78,7 +78,6 @@ func (s *Store) lockRow(r *row, hash uint64) (*row, error) {
 		r.free()
 		return nil, ErrClosed
 	}
-	s.pacer.begin()
 	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
 	err := s.checkRef(r.ref, hash)
@@ -101,7 +100,6 @@ func (s *Store) release(r *row) {
 	r.stripe.mu.Unlock()
 	_ = r.old.close() // it only gives back memory
 	r.free()
-	s.pacer.end()
 	s.gate.leave()
 }
 
@@ -207,7 +205,7 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.Written, erro
 	if r.hint() {
 		s.actors.keep(r.key, sib.Dot)
 	}
-	return object.Written{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait}, nil
+	return object.Written{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, Then: s.then(next)}, nil
 }
 
 // made is what make makes of a locked row, with its dot. What the writer has seen
@@ -320,7 +318,19 @@ func (s *Store) merge(r *row, obj object.Object) (object.Written, error) {
 		return object.Written{}, err
 	}
 	s.remember(r, obj, next)
-	return object.Written{Object: r.own(next), Changed: true, Wait: wait}, nil
+	return object.Written{Object: r.own(next), Changed: true, Wait: wait, Then: s.then(next)}, nil
+}
+
+// synchronous reports whether a write of the object waits for the disk. A vote must outlast
+// a crash, whatever the durability of puts.
+func (s *Store) synchronous(o object.Object) bool { return s.opts.Durability == Sync || o.IsRegister() }
+
+// then is the Then of a write that has stored the object.
+func (s *Store) then(o object.Object) func(func(error)) {
+	if s.synchronous(o) {
+		return s.thenSynced
+	}
+	return func(then func(error)) { then(nil) }
 }
 
 // unchanged is the answer to a write that the key holds already.
@@ -337,7 +347,7 @@ func (s *Store) commit(r *row, next object.Object) (wait func() error, err error
 		return nil, err
 	}
 	var seq uint64
-	if next.IsRegister() { // a vote must outlast a crash, whatever the durability of puts
+	if s.synchronous(next) {
 		seq, wait = s.applySynced(b)
 	} else {
 		seq, wait = s.apply(b)

@@ -180,22 +180,40 @@ type Handler struct {
 
 // Handle has a function answer the requests. It must end when its context does.
 func (m *Method[Q, A]) Handle(handle func(context.Context, Q) (A, error)) Handler {
+	return m.HandleHeld(func(ctx context.Context, q Q) (A, Hold, error) {
+		a, err := handle(ctx, q)
+		return a, nil, err
+	})
+}
+
+// Hold keeps an answer back until it calls release, once, which does not block. An error is sent
+// in place of the answer.
+type Hold = func(release func(error))
+
+// HandleHeld is [Method.Handle] for answers that are known before they may be sent, as that to a
+// write is before its sync. No goroutine waits for them. The Hold may be nil.
+func (m *Method[Q, A]) HandleHeld(handle func(context.Context, Q) (A, Hold, error)) Handler {
 	return Handler{m.Endpoint,
 		func(ctx context.Context, payload []byte, reply *wire.Buffer) error {
 			q, err := m.Request.Decode(payload)
 			if err != nil {
 				return err
 			}
-			a, err := handle(ctx, q)
+			a, hold, err := handle(ctx, q)
 			if err != nil {
 				return err
 			}
-			reply.B = m.Reply.Append(reply.B, a)
+			reply.B, reply.Hold = m.Reply.Append(reply.B, a), hold
 			return nil
 		},
-		func(ctx context.Context, request, reply any) (err error) {
-			*reply.(*A), err = handle(ctx, *request.(*Q))
-			return err
+		func(ctx context.Context, request, reply any) error {
+			a, hold, err := handle(ctx, *request.(*Q))
+			if *reply.(*A) = a; err != nil || hold == nil {
+				return err
+			}
+			released := make(chan error, 1)
+			hold(func(err error) { released <- err })
+			return <-released
 		},
 	}
 }

@@ -131,6 +131,9 @@ type Written struct {
 	// Wait returns when the write is as durable as the store makes it. It is
 	// never nil and may be called once.
 	Wait func() error
+	// Then, unless nil, may be used instead of Wait, and spares a goroutine. It calls its argument
+	// with what Wait would return, perhaps at once. That function must not wait for anything.
+	Then func(func(error))
 }
 
 // Absent reports whether nothing was ever heard of the key. An object that

@@ -32,7 +32,8 @@ var rules = map[string]rule{
 	"store/merkle":          {pure: true},
 	"antientropy/purge":     {pure: true, may: []string{"ring", "store/object", "store/version"}},
 
-	"store":            {may: []string{"store/merkle", "store/object", "store/version"}},
+	"store/uring":      {},
+	"store":            {may: []string{"store/merkle", "store/object", "store/uring", "store/version"}},
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
 	"gossip":           {may: []string{"config/certs", "ring", "gossip/rpc", "gossip/state", "store/bucket"}},

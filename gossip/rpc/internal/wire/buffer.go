@@ -13,6 +13,9 @@ const keptBytes = 64 << 10
 // takes it over.
 type Buffer struct {
 	B []byte
+	// Hold, if a handler sets it, keeps its reply back until it calls release, once. An error
+	// is sent in place of the reply. The request counts as running until then.
+	Hold func(release func(error))
 
 	h        header
 	deadline time.Time
@@ -42,7 +45,7 @@ func (b *Buffer) Release() {
 // reset drops the payload, and everything that was said of it.
 func (b *Buffer) reset() {
 	b.B = b.B[:HeaderBytes]
-	b.h = header{}
+	b.Hold, b.h = nil, header{}
 	b.deadline = time.Time{}
 }
 

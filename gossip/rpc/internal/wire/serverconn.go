@@ -195,15 +195,22 @@ func (c *serverConn) refuse(id uint64, err error) error {
 
 // Run is a request's life in its worker.
 func (t *task) Run() {
-	c, size := t.conn, len(t.payload)
 	reply := NewBuffer(0)
-	var err error
-	if t.ctx.Err() != nil {
-		err = ErrExpired
-	} else {
-		err = c.srv.handle(&t.ctx, t, reply)
+	err := ErrExpired
+	if t.ctx.Err() == nil {
+		err = t.conn.srv.handle(&t.ctx, t, reply)
 	}
-	c.leave(t, size)
+	if err == nil && reply.Hold != nil {
+		reply.Hold(func(err error) { t.finish(reply, err) })
+		return
+	}
+	t.finish(reply, err)
+}
+
+// finish ends a request. It waits for nothing.
+func (t *task) finish(reply *Buffer, err error) {
+	c := t.conn
+	c.leave(t, len(t.payload))
 	gaveUp := errors.Is(t.ctx.Err(), context.Canceled)
 	t.ctx.cancel()
 	if err == nil && reply.payloadBytes() > c.opts.maxPayload {

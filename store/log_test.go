@@ -1,0 +1,103 @@
+package store
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// modelDisk is a file that knows which of its bytes are on disk, and its durableWriter.
+type modelDisk struct {
+	vfs.File
+	cached, disk []byte
+	offset       int64
+	fail         func() error // of a direct write, after half of it
+	directWrites int
+}
+
+func writeInto(file *[]byte, p []byte, offset int64) {
+	*file = append(*file, make([]byte, max(0, int(offset)+len(p)-len(*file)))...)
+	copy((*file)[offset:], p)
+}
+
+func (m *modelDisk) Write(p []byte) (int, error) {
+	writeInto(&m.cached, p, m.offset)
+	m.offset += int64(len(p))
+	return len(p), nil
+}
+
+func (m *modelDisk) WriteAt(p []byte, offset int64) (int, error) {
+	writeInto(&m.cached, p, offset)
+	return len(p), nil
+}
+
+func (m *modelDisk) SyncData() error {
+	m.disk = append(m.disk[:0], m.cached...)
+	return nil
+}
+
+type modelWriter struct{ *modelDisk }
+
+func (m modelWriter) WriteAt(p []byte, offset int64) (int, error) {
+	if err := m.fail(); err != nil {
+		writeInto(&m.cached, p[:len(p)/2], offset)
+		return 0, err
+	}
+	m.directWrites++
+	writeInto(&m.cached, p, offset)
+	writeInto(&m.disk, p, offset)
+	return len(p), nil
+}
+
+func (m modelWriter) MoveTo(offset int64) error {
+	m.offset = offset
+	return nil
+}
+
+func modelLog(t *testing.T, fail func() error, fatal func(error)) (vfs.File, *modelDisk) {
+	t.Helper()
+	f, err := vfs.NewMem().Create("1.log", vfs.WriteCategoryUnspecified)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := &modelDisk{File: f, fail: fail}
+	g := &guardedFS{fatal: fatal, serving: new(atomic.Bool), direct: func(string, vfs.File) (durableWriter, error) { return modelWriter{m}, nil }}
+	return g.newLog("1.log", m), m
+}
+
+// Whichever way its pieces take, a log is on disk after a sync, and so are the zeros ahead of it.
+func TestDirectAndOrdinaryWritesMix(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	outcomes := []error{nil, nil, nil, nil, syscall.ENOSPC, syscall.ECANCELED, io.ErrShortWrite}
+	log, m := modelLog(t, func() error { return outcomes[r.IntN(len(outcomes))] }, func(err error) { t.Fatal(err) })
+	var want []byte
+	for i := range 200 {
+		for range r.IntN(3) {
+			p := bytes.Repeat([]byte{byte(1 + i)}, 1+r.IntN(1<<r.IntN(17)))
+			if _, err := log.Write(p); err != nil {
+				t.Fatal(err)
+			}
+			want = append(want, p...)
+		}
+		if err := log.SyncData(); err != nil || !bytes.HasPrefix(m.disk, want) || !bytes.Equal(m.disk, m.cached) {
+			t.Fatalf("after sync %d the disk has %d bytes, the cache %d, and the log %d; %v", i, len(m.disk), len(m.cached), len(want), err)
+		}
+	}
+	if m.directWrites == 0 || len(want) < 2*zeroStep {
+		t.Errorf("%d direct writes and %d bytes show too little", m.directWrites, len(want))
+	}
+}
+
+func TestFailedDirectWriteIsFatal(t *testing.T) {
+	var fatal error
+	log, _ := modelLog(t, func() error { return syscall.EIO }, func(err error) { fatal = err })
+	_ = log.SyncData()
+	_, _ = log.Write([]byte("x"))
+	_ = log.SyncData()
+	wantError(t, fatal, syscall.EIO)
+}

@@ -1,0 +1,197 @@
+package uring
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"runtime"
+	"sync/atomic"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// The kernel's interface; see io_uring_setup(2) and io_uring_enter(2).
+const (
+	opWrite           = 23
+	sqeAsync          = 1 << 4 // by a thread of the kernel, so that submitting never waits
+	featNativeWorkers = 1 << 9 // such threads belong to the process, and end before its files are closed
+	enterGetEvents    = 1
+	offsetOfEntries   = 0x10000000
+)
+
+type params struct {
+	sqEntries, cqEntries uint32
+	_                    [3]uint32
+	features             uint32
+	_                    [4]uint32
+	sq                   struct {
+		head, tail uint32
+		_          [4]uint32
+		array      uint32
+		_          [3]uint32
+	}
+	cq struct {
+		head, tail uint32
+		_          [3]uint32
+		entries    uint32
+		_          [4]uint32
+	}
+}
+
+type submission struct {
+	op, flags       uint8
+	_               uint16
+	fd              int32
+	offset, address uint64
+	length, rwFlags uint32
+	_               [4]uint64
+}
+
+type completion struct {
+	_      uint64
+	result int32
+	_      uint32
+}
+
+// slowEvery is how often a write that takes long is reported.
+const slowEvery = 5 * time.Second
+
+// Writer writes to one file, for one goroutine at a time.
+type Writer struct {
+	fd   int32
+	slow func(time.Duration)
+
+	ring   *os.File
+	ringFD uintptr
+	poller syscall.RawConn
+	layout params
+	// queues and entries are shared with the kernel. There is one entry, and the index of the
+	// submission queue, being zero, names it.
+	queues, entries []byte
+	patience        time.Duration
+}
+
+// NewWriter returns a writer for an open file, which must outlive it. slow is called every five
+// seconds while a write lasts. An error means that io_uring cannot be used here.
+func NewWriter(fd uintptr, slow func(took time.Duration)) (*Writer, error) {
+	w := &Writer{fd: int32(fd), slow: slow, patience: slowEvery}
+	ringFD, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&w.layout)), 0)
+	if errno != 0 {
+		return nil, os.NewSyscallError("io_uring_setup", errno)
+	}
+	err := unix.SetNonblock(int(ringFD), true) // which has package os use the poller
+	w.ringFD, w.ring = ringFD, os.NewFile(ringFD, "io_uring")
+	if err == nil {
+		err = w.attach()
+	}
+	if err != nil {
+		return nil, errors.Join(err, w.Close())
+	}
+	return w, nil
+}
+
+func (w *Writer) attach() (err error) {
+	l := &w.layout
+	if l.features&featNativeWorkers == 0 {
+		return fmt.Errorf("%w: io_uring of Linux before 5.12", errors.ErrUnsupported)
+	}
+	share := func(offset int64, size uintptr) ([]byte, error) {
+		b, err := unix.Mmap(int(w.ringFD), offset, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+		return b, os.NewSyscallError("mmap", err)
+	}
+	size := max(uintptr(l.sq.array+4*l.sqEntries), uintptr(l.cq.entries)+uintptr(l.cqEntries)*unsafe.Sizeof(completion{}))
+	if w.queues, err = share(0, size); err != nil {
+		return err
+	}
+	if w.entries, err = share(offsetOfEntries, unsafe.Sizeof(submission{})); err != nil {
+		return err
+	}
+	if w.poller, err = w.ring.SyscallConn(); err != nil {
+		return err
+	}
+	return w.ring.SetReadDeadline(time.Time{}) // it fails unless the poller has taken the ring
+}
+
+// WriteAt is pwrite(2) on a file with O_DSYNC: it returns nil once p is on disk, which says nothing
+// of the rest of the file. After an error any part of p may have been written, and is not durable.
+func (w *Writer) WriteAt(p []byte, offset int64) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	var pinner runtime.Pinner
+	pinner.Pin(&p[0])
+	defer pinner.Unpin()
+	*(*submission)(unsafe.Pointer(&w.entries[0])) = submission{
+		op: opWrite, flags: sqeAsync, fd: w.fd, rwFlags: unix.RWF_DSYNC,
+		offset: uint64(offset), address: uint64(uintptr(unsafe.Pointer(&p[0]))), length: uint32(min(len(p), math.MaxInt32)),
+	}
+	if err := w.submit(); err != nil {
+		return 0, err
+	}
+	switch n := int(w.await()); {
+	case n < 0:
+		return 0, os.NewSyscallError("write", syscall.Errno(-n))
+	case n < len(p):
+		return n, io.ErrShortWrite
+	default:
+		return n, nil
+	}
+}
+
+// MoveTo sets the offset of the file, which [Writer.WriteAt] leaves alone.
+func (w *Writer) MoveTo(offset int64) error {
+	_, err := unix.Seek(int(w.fd), offset, io.SeekStart)
+	return os.NewSyscallError("lseek", err)
+}
+
+// submit hands the entry to the kernel. After an error the kernel does not have it.
+func (w *Writer) submit() error {
+	head, tail := w.counter(w.layout.sq.head), w.counter(w.layout.sq.tail)
+	next := tail.Add(1)
+	_, _, errno := unix.RawSyscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 1, 0, 0, 0, 0)
+	if head.Load() != next {
+		tail.Store(next - 1)
+		return os.NewSyscallError("io_uring_enter", errno)
+	}
+	return nil
+}
+
+// await returns the result of the entry. It never gives up, since the kernel has the caller's bytes.
+func (w *Writer) await() int32 {
+	head, tail := w.counter(w.layout.cq.head), w.counter(w.layout.cq.tail)
+	completed := func(uintptr) bool { return head.Load() != tail.Load() }
+	for began := time.Now(); !completed(0); {
+		_ = w.ring.SetReadDeadline(time.Now().Add(w.patience)) // attach has shown that it works
+		if err := w.poller.Read(completed); errors.Is(err, os.ErrDeadlineExceeded) {
+			if !completed(0) {
+				w.slow(time.Since(began))
+			}
+		} else if err != nil {
+			_, _, _ = unix.Syscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 0, 1, enterGetEvents, 0, 0) // the loop looks at what came of it
+		}
+	}
+	defer head.Add(1)
+	all := unsafe.Slice((*completion)(unsafe.Pointer(&w.queues[w.layout.cq.entries])), w.layout.cqEntries)
+	return all[head.Load()%w.layout.cqEntries].result
+}
+
+func (w *Writer) counter(offset uint32) *atomic.Uint32 {
+	return (*atomic.Uint32)(unsafe.Pointer(&w.queues[offset]))
+}
+
+// Close releases the ring, and leaves the file open.
+func (w *Writer) Close() error {
+	err := w.ring.Close()
+	for _, shared := range [][]byte{w.queues, w.entries} {
+		if shared != nil {
+			err = errors.Join(err, unix.Munmap(shared))
+		}
+	}
+	w.queues, w.entries = nil, nil
+	return err
+}

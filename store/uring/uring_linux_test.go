@@ -1,0 +1,129 @@
+package uring
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+func writerOf(t *testing.T, f *os.File, slow func(time.Duration)) *Writer {
+	t.Helper()
+	w, err := NewWriter(f.Fd(), slow)
+	if errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
+		t.Skip("io_uring cannot be used here: ", err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(w.Close(), f.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+	return w
+}
+
+func create(t *testing.T) *os.File {
+	t.Helper()
+	f, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+func TestLayoutsAreTheKernels(t *testing.T) {
+	got := [...]uintptr{unsafe.Sizeof(params{}), unsafe.Sizeof(submission{}), unsafe.Sizeof(completion{})}
+	if want := [...]uintptr{120, 64, 16}; got != want {
+		t.Errorf("the sizes are %v, want %v", got, want)
+	}
+}
+
+func TestWritesGoWhereTheyBelong(t *testing.T) {
+	f := create(t)
+	w := writerOf(t, f, func(time.Duration) {})
+	var want []byte
+	for i := range 20 { // which takes the queues around several times
+		p := bytes.Repeat(fmt.Append(nil, i), i*300)
+		if n, err := w.WriteAt(p, int64(len(want))); n != len(p) || err != nil {
+			t.Fatalf("write %d: %d of %d bytes, %v", i, n, len(p), err)
+		}
+		want = append(want, p...)
+	}
+	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the file has %d bytes, %v; want %d others", len(got), err, len(want))
+	}
+}
+
+// The system is asked how many pages of the file are still to be written.
+func TestWritesAreOnDisk(t *testing.T) {
+	f := create(t)
+	w := writerOf(t, f, func(time.Duration) {})
+	dirty := func() uint64 {
+		var stat unix.Cachestat_t
+		if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &stat, 0); err != nil {
+			t.Skip("the page cache cannot be asked: ", err)
+		}
+		return stat.Dirty + stat.Writeback
+	}
+	page := make([]byte, os.Getpagesize())
+	if _, err := f.Write(page); err != nil {
+		t.Fatal(err)
+	}
+	if dirty() == 0 {
+		t.Skip("this file system shows no dirty pages")
+	}
+	if _, err := w.WriteAt(page, 0); err != nil || dirty() > 0 {
+		t.Errorf("%d pages are not on disk; %v", dirty(), err)
+	}
+}
+
+func TestErrorsComeThrough(t *testing.T) {
+	f, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	if err != nil {
+		t.Skip(err)
+	}
+	w := writerOf(t, f, func(time.Duration) {})
+	for range 3 {
+		if _, err := w.WriteAt([]byte("x"), 0); !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("a write to a full device: %v", err)
+		}
+	}
+}
+
+// A pipe that nobody reads stands for a disk that hangs.
+func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
+	r, f, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	room, err := unix.FcntlInt(f.Fd(), unix.F_GETPIPE_SZ, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.Write(make([]byte, room)); err != nil {
+		t.Fatal(err)
+	}
+	read := sync.OnceFunc(func() { _, err = io.ReadFull(r, make([]byte, room)) })
+	reports := 0
+	w := writerOf(t, f, func(time.Duration) {
+		if reports++; reports >= 3 {
+			read()
+		}
+	})
+	w.patience = time.Millisecond
+	if n, failure := w.WriteAt([]byte("x"), 0); n != 1 || failure != nil || err != nil || reports < 3 {
+		t.Errorf("%d bytes after %d reports: %v, %v", n, reports, failure, err)
+	}
+}

@@ -1,0 +1,23 @@
+//go:build !linux
+
+package uring
+
+import (
+	"errors"
+	"time"
+)
+
+// Writer exists on Linux only.
+type Writer struct{}
+
+// NewWriter returns [errors.ErrUnsupported].
+func NewWriter(uintptr, func(time.Duration)) (*Writer, error) { return nil, errors.ErrUnsupported }
+
+// WriteAt returns [errors.ErrUnsupported].
+func (*Writer) WriteAt([]byte, int64) (int, error) { return 0, errors.ErrUnsupported }
+
+// MoveTo returns [errors.ErrUnsupported].
+func (*Writer) MoveTo(int64) error { return errors.ErrUnsupported }
+
+// Close does nothing.
+func (*Writer) Close() error { return nil }
