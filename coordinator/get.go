@@ -165,15 +165,21 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		case <-ctx.Done():
 			return true
 		}
-		if ctx.Err() == nil {
+		if !over(ctx) {
 			g.askMore(ctx)
 		}
 	}
-	timeout = ctx.Err() != nil || g.late
+	timeout = over(ctx) || g.late
 	if g.core.Verdict() == quorum.Impossible && g.gone == nil {
 		drain(ctx, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
 	}
 	return timeout
+}
+
+// over reports whether ctx has ended, or is about to: a read with the same deadline may hear of it first.
+func over(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
 }
 
 // untilHedge is how long to wait before one more node is asked.

@@ -64,13 +64,13 @@ func (c *Coordinator) forgetPeers(members []ring.NodeID) {
 	}
 }
 
-// outcomeOf says what an error of a call tells about the peer. over: the caller has given up.
-func outcomeOf(err error, over bool) health.Outcome {
+// outcomeOf says what an error of a call tells about the peer.
+func outcomeOf(err error, gaveUp bool) health.Outcome {
 	_, others := errors.AsType[*QuorumError](err)
 	switch {
 	case err == nil, others: // other nodes failed the peer
 		return health.OK
-	case over || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
+	case gaveUp || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
 		return health.Expired
 	case errors.Is(err, rpc.ErrUnreachable):
 		return health.Unreachable
@@ -123,11 +123,11 @@ func (c *Coordinator) beginTiming(to ring.NodeID, op int) timing {
 	return t
 }
 
-func (t *timing) end(err error, over bool) {
+func (t *timing) end(err error, gaveUp bool) {
 	p, took := t.peer, time.Since(t.began)
 	p.mu.Lock()
 	before := p.health.Breaker()
-	p.health.End(t.began.Add(took), classOf[t.op], took, outcomeOf(err, over))
+	p.health.End(t.began.Add(took), classOf[t.op], took, outcomeOf(err, gaveUp))
 	after := p.health.Breaker()
 	p.mu.Unlock()
 	if after != before {
