@@ -64,7 +64,7 @@ func refusedByAll(err error, asked int) bool {
 // [ErrContended], because the next attempt can do without this disk.
 func (q *poll) awaitPromise(ctx context.Context) error {
 	q.syncOwn(ctx, "promise")
-	slow := time.NewTimer(stragglersWait)
+	slow := q.patience()
 	defer slow.Stop()
 	select {
 	case v := <-q.votes:

@@ -32,9 +32,10 @@ type poll struct {
 	// spare are the other replicas that have not been asked, the likeliest first. down are those
 	// that are asked only if the round cannot do without them.
 	spare, down []ring.NodeID
-	votes       chan vote // with room for those of all replicas
-	asked       int       // how many other replicas
-	refusals    []vote    // the answers that count has seen and that were no votes
+	votes       chan vote   // with room for those of all replicas
+	asked       int         // how many other replicas
+	slow        *time.Timer // see patience
+	refusals    []vote      // the answers that count has seen and that were no votes
 }
 
 // vote is one replica's answer.
@@ -148,13 +149,23 @@ func (q *poll) askAll(ctx context.Context) {
 	q.ask(ctx, len(q.spare))
 }
 
+// patience starts the timer after which a replica counts as slow. The caller stops it.
+func (q *poll) patience() *time.Timer {
+	if q.slow == nil {
+		q.slow = time.NewTimer(stragglersWait)
+	} else {
+		q.slow.Reset(stragglersWait)
+	}
+	return q.slow
+}
+
 // count waits for a quorum of votes. It turns to the spare replicas when one does not vote, or is slow.
 func (q *poll) count(ctx context.Context, r *register.Round) error {
 	needed := votesNeeded(q.pl)
 	fail := &QuorumError{Op: opOf(&q.Change), Required: needed}
 	q.voters = make([]ring.NodeID, 0, needed)
 	provisional := false
-	slow := time.NewTimer(stragglersWait)
+	slow := q.patience()
 	defer slow.Stop()
 	for fail.Received < needed {
 		if cap(q.votes)-len(q.down)-len(fail.Causes) < needed {

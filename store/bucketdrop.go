@@ -118,6 +118,11 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	p.begin()
 	s.applyLazily(b)
 	p.end(change, 0)
+	for _, key := range keys[:seen] {
+		if ref, err := parseDataKey(key); err == nil {
+			s.unlisted.remove(ref)
+		}
+	}
 	s.garbage.add(partition, int64(size))
 	return dropped, keys[seen-1], nil
 }
@@ -177,7 +182,7 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 			return errStop
 		}
 		size += len(value)
-		d, err := deleteRow(b, next[0], value)
+		d, err := s.deleteRow(b, next[0], value)
 		change, next = change.Plus(d), next[1:]
 		return err
 	})
@@ -189,7 +194,7 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 
 // deleteRow adds to the batch the deletion of a data row, and what follows from
 // it.
-func deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Node, err error) {
+func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Node, err error) {
 	ref, err := parseDataKey(key)
 	if err != nil {
 		return change, err
@@ -198,8 +203,8 @@ func deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Node, err erro
 	if err != nil {
 		return change, err
 	}
-	r := row{ref: ref, key: key, hash: nameHash(key), old: stored{Object: o, size: len(value)}}
-	change = countData(b, &r, object.Object{})
+	r := row{ref: ref, key: key, hash: nameHash(key), old: stored{Object: o, size: len(value)}, unlisted: s.unlisted.has(ref, o)}
+	change = s.countData(b, &r, object.Object{})
 	_ = b.Delete(key, nil) // fails for indexed batches alone
 	return change, nil
 }

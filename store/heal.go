@@ -106,6 +106,11 @@ func (s *Store) dropRows(b *pebble.Batch, partitions []uint32) {
 		}
 	}
 	s.saveRows(b)
+	for _, ref := range s.unlisted.keys() {
+		if slices.Contains(partitions, ref.Partition) {
+			s.unlisted.remove(ref)
+		}
+	}
 	for _, p := range partitions {
 		s.states.of(p).dropped()
 		s.actors.drop(p)

@@ -21,6 +21,7 @@ import (
 //	'i' partition leaf bucket 00 key     a hash that the object had, or empty
 //	'm' partition leaf                   sum of object hashes, count of keys
 //	'o' partition bucket 00 key tag      what is known of an operation on the key
+//	'p' slot                             the key of a 'd' row that may lack its 'g' row
 //	't' target                           bytes of the target's 'h' rows, their count
 //	'x' 's' name                         the store's own records, see meta.go
 //	'x' 'u' name                         records of SaveMeta
@@ -31,7 +32,8 @@ import (
 // of a 'c', 'm' or 't' row is two numbers of 8 bytes, big end first, that the
 // merge operator adds modulo 2^64. That of a 'g' row is a time, Unix
 // milliseconds in 8 bytes, big end first, and so is the time of an 'e' row, which
-// has the key of a 'd' or 'h' row behind it. A tag is 8 bytes, big end first.
+// has the key of a 'd' or 'h' row behind it. A tag is 8 bytes, big end first, and a
+// slot one byte; see promises.go.
 const (
 	kindCounts    byte = 'c'
 	kindData      byte = 'd'
@@ -41,6 +43,7 @@ const (
 	kindIndex     byte = 'i'
 	kindLeaf      byte = 'm'
 	kindOperation byte = 'o'
+	kindPromise   byte = 'p'
 	kindTotals    byte = 't'
 	kindMeta      byte = 'x'
 

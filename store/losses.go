@@ -298,8 +298,8 @@ func joined(gaps []gap) (apart []gap) {
 }
 
 // A cell is what is lost as a whole: the rows of one kind and partition, the
-// hints for one target and partition, the expiries, the totals, and the store's
-// records. It is named by what their keys begin with.
+// hints for one target and partition, the expiries, the slots, the totals, and the
+// store's records. It is named by what their keys begin with.
 
 // cellOf is the cell of a row's key.
 func cellOf(key []byte) []byte {

@@ -44,7 +44,7 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (gone bool, wait func() error
 		return r.old.size == 0, s.waitFor(r.stripe.last), nil
 	}
 	b := s.db.NewBatch()
-	change := countData(b, r, object.Object{})
+	change := s.countData(b, r, object.Object{})
 	_ = b.Delete(r.key, nil) // fails for indexed batches alone
 	s.actors.purged(r.key, ref.Partition, r.old.Vector)
 	s.announce(r)
@@ -189,8 +189,11 @@ func (s standing) counts() (c purgeCounts) {
 
 // countStanding adds to the batch what keeps a key's candidate row and its
 // partition's counts true: nothing while the key is no candidate.
-func countStanding(b *pebble.Batch, r *row, next object.Object) {
-	before, after := standingOf(r.old.Object), standingOf(next)
+func countStanding(b *pebble.Batch, r *row, after standing) {
+	before := standingOf(r.old.Object)
+	if r.unlisted {
+		before = standingOf(object.Object{})
+	}
 	if before.dueMS() != after.dueMS() {
 		setCandidate(b, r.key, after)
 	}

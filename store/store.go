@@ -22,6 +22,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/store/object"
 	"starling/store/version"
 )
 
@@ -41,18 +42,19 @@ type Store struct {
 	tables    sstable.ReaderOptions
 	newTables sstable.WriterOptions
 
-	gate    *gate
-	stripes [stripeCount]stripe
-	filter  *keyFilter
-	actors  actors
-	recent  *recent
-	hints   *hints
-	states  partitionStates
-	space   *space
-	garbage *garbage
-	losses  *losses
-	syncer  *syncer
-	counts  counts
+	gate     *gate
+	stripes  [stripeCount]stripe
+	filter   *keyFilter
+	actors   actors
+	recent   *recent
+	hints    *hints
+	states   partitionStates
+	space    *space
+	garbage  *garbage
+	losses   *losses
+	unlisted unlisted
+	syncer   *syncer
+	counts   counts
 
 	thenSynced func(func(error)) // syncer.after, made once
 	syncWaits  prometheus.Histogram
@@ -84,6 +86,7 @@ func Open(o Options) (*Store, error) {
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
 	s.syncer = newSyncer(s.syncLog, s.synced)
+	s.unlisted.slots = map[object.Ref]byte{}
 	s.thenSynced = s.syncer.after
 	s.actors = actors{
 		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
@@ -125,6 +128,9 @@ func (s *Store) start(ctx context.Context) error {
 		}
 	}
 	if err := s.boot(); err != nil {
+		return err
+	}
+	if err := s.loadPromises(); err != nil {
 		return err
 	}
 	s.space.measure()

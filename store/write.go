@@ -45,7 +45,9 @@ type row struct {
 	hash   uint64            // of the name
 	stripe *stripe
 	old    stored
-	next   cachedRow // for the cache, once the batch is applied
+	// unlisted: old is a promise without its candidate row.
+	unlisted bool
+	next     cachedRow // for the cache, once the batch is applied
 }
 
 // hint reports whether r is a hint row.
@@ -87,6 +89,7 @@ func (s *Store) lockRow(r *row, hash uint64) (*row, error) {
 		r.old, err = s.load(r.key)
 	default:
 		r.old, _, err = s.loadData(r.key, hash)
+		r.unlisted = s.unlisted.has(r.ref, r.old.Object)
 	}
 	if err != nil {
 		s.release(r)
@@ -378,7 +381,7 @@ func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, 
 		}
 		countExpiry(b, r, next)
 	} else {
-		change = countData(b, r, next)
+		change = s.countData(b, r, next)
 		if s.opts.IndexHashes && change.Keys == 0 {
 			setIndex(b, r, next.Hash(r.ref.Bucket, r.ref.Key))
 		}
@@ -416,6 +419,9 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 		if r.old.size == 0 {
 			s.filter.add(r.hash)
 		}
+		if r.unlisted {
+			s.unlisted.remove(r.ref)
+		}
 		r.stripe.cache.end(r.hash, r.next)
 	}
 	s.states.of(r.ref.Partition).end(change, hintWrites)
@@ -424,7 +430,7 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 // countData adds to the batch what keeps a partition's leaves, index,
 // candidates, counts and expiries true, and returns what it changes the leaf by.
 // The row goes if next is absent.
-func countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
+func (s *Store) countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
 	partition, leaf := r.ref.Partition, merkle.LeafOf(r.hash)
 	hash := next.Hash(r.ref.Bucket, r.ref.Key)
 	change = merkle.Node{Sum: hash - r.old.Hash(r.ref.Bucket, r.ref.Key)}
@@ -441,7 +447,9 @@ func countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node)
 	op := b.MergeDeferred(leafBytes, leafValueBytes)
 	appendLeafKey(op.Key[:0], partition, leaf)
 	filled(op, appendLeaf(op.Value[:0], change), leafValueBytes)
-	countStanding(b, r, next)
+	if !s.notePromise(b, r, next) {
+		countStanding(b, r, standingOf(next))
+	}
 	countExpiry(b, r, next)
 	return change
 }

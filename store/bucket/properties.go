@@ -135,6 +135,6 @@ func Split(stored string) (name string, incarnation uint64, ok bool) {
 		return name, 0, ValidName(name)
 	}
 	n, err := strconv.ParseUint(digits, 36, 64)
-	var canonical [13]byte // so that no request allocates here
-	return name, n, err == nil && n > 0 && ValidName(name) && string(strconv.AppendUint(canonical[:0], n, 36)) == digits
+	canonical := err == nil && digits[0] != '0' && strings.ToLower(digits) == digits
+	return name, n, canonical && ValidName(name)
 }

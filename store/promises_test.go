@@ -1,0 +1,93 @@
+package store
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+func promiseOf(ballot uint64) object.Object {
+	return object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: ballot}}}
+}
+
+func proposalOf(ballot uint64) object.Object {
+	dot := version.Dot{Actor: object.Accepted, Seq: ballot}
+	return object.Object{Vector: version.Vector{dot, {Actor: object.Promised, Seq: ballot}}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
+}
+
+func mergeDurably(t *testing.T, s *Store, ref object.Ref, o object.Object) {
+	t.Helper()
+	w, err := s.Merge(ref, o)
+	if err == nil {
+		err = w.Wait()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Whatever follows an unlisted promise, and whether or not a crash comes between or after, the
+// candidates and the counts are exact once the promises are listed.
+func TestUnlistedPromises(t *testing.T) {
+	ref := testRef(1, "k")
+	sequels := map[string]func(*testing.T, *Store) error{
+		"nothing":        func(*testing.T, *Store) error { return nil },
+		"listing":        func(_ *testing.T, s *Store) error { return s.listPromises() },
+		"a value":        func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, proposalOf(1)); return nil },
+		"a higher one":   func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, promiseOf(2)); return nil },
+		"partition drop": func(_ *testing.T, s *Store) error { return s.DropPartition(1) },
+		"bucket drop":    func(_ *testing.T, s *Store) error { return s.DropBucket(1, ref.Bucket, func(int) error { return nil }) },
+		"a purge": func(_ *testing.T, s *Store) error {
+			_, _, err := s.Purge(ref, promiseOf(1).Hash(ref.Bucket, ref.Key))
+			return err
+		},
+	}
+	for name, sequel := range sequels {
+		for _, crashes := range []string{"never", "before", "after"} {
+			t.Run(name+", crash "+crashes, func(t *testing.T) {
+				fs := vfs.NewCrashableMem()
+				s := openFor(t, small(fs))
+				mergeDurably(t, s, ref, promiseOf(1))
+				if crashes == "before" {
+					s = openFor(t, small(crash(fs, 0, 1)))
+				}
+				if err := errors.Join(sequel(t, s), s.Sync()); err != nil {
+					t.Fatal(err)
+				}
+				mergeDurably(t, s, testRef(1, "next"), promiseOf(1)) // which takes the slot, if it is free
+				if crashes == "after" {
+					s = openFor(t, small(crash(fs, 0, 1)))
+				}
+				if err := s.listPromises(); err != nil {
+					t.Fatal(err)
+				}
+				checkPartition(t, s, 1)
+				if left := s.unlisted.keys(); len(left) > 0 {
+					t.Errorf("slots are still taken by %v", left)
+				}
+			})
+		}
+	}
+}
+
+func TestPromisesThatStayBecomeCandidates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFor(t, small(vfs.NewMem()))
+		const beyondSlots = 3
+		for i := range promiseSlots + beyondSlots {
+			mergeDurably(t, s, testRef(1, key(i)), promiseOf(1))
+		}
+		if n := len(candidates(t, s, 1, never)); n != beyondSlots {
+			t.Errorf("%d candidates at once, want %d", n, beyondSlots)
+		}
+		time.Sleep(reclaimEvery)
+		synctest.Wait()
+		checkPartition(t, s, 1)
+	})
+}
