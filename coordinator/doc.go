@@ -42,7 +42,7 @@
 //     A put without a context replaces what there was before it; see plain.go.
 //  3. A put is forwarded at most once: a forwarded put that lands on a node
 //     which is no owner is refused, never passed on.
-//  4. Every goroutine that a request starts ends by the request's deadline, or,
+//  4. Every task that a request starts ends by the request's deadline, or,
 //     where it places the hint for a replica that failed, a bounded time after,
 //     and Run waits for all of them.
 //  5. A hint is taken under the same stamp as a copy, and only for a replica of the

@@ -203,7 +203,10 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 	if err != nil {
 		return change, err
 	}
-	r := row{ref: ref, key: key, hash: nameHash(key), old: stored{Object: o, size: len(value)}, unlisted: s.unlisted.has(ref, o)}
+	r := row{ref: ref, key: key, hash: nameHash(key), old: stored{Object: o, size: len(value)}}
+	if r.unlisted, err = s.isUnlisted(&r); err != nil {
+		return change, err
+	}
 	change = s.countData(b, &r, object.Object{})
 	_ = b.Delete(key, nil) // fails for indexed batches alone
 	return change, nil

@@ -63,10 +63,10 @@
 //  3. The log holds batches in the order of their engine sequence numbers, and
 //     a sync of one is a sync of all before it. The horizon is never above the
 //     last batch that is known to be synced; each stripe knows its last
-//     commit. Commits ask for no sync: the syncer makes one for all that wait.
-//     So a Wait that finds nothing to write may return at once if the
-//     horizon reaches the stripe's last commit, and after a sync of the log
-//     otherwise: the object that it speaks of was in the log before.
+//     commit. Commits ask for no sync: the syncer makes one for all that wait. So
+//     a Wait may return at once if the horizon reaches its commit, or, if it found
+//     nothing to write, the stripe's last; and after a sync of the log otherwise:
+//     the object that it speaks of was in the log before.
 //  4. A partition has at most one actor at a time. It is known to no later
 //     boot except through a clean stop, and then it mints only after Vouch.
 //     It is given up when the partition is dropped, when rows of it turn out
@@ -101,8 +101,8 @@
 //     partition's counts, if they change. So after any crash there is a row for
 //     every object that could be purged, now or once a time has come, and for
 //     no other; its time is that of the object, and the counts are exact. Only
-//     a promise that begins a register may go without both for ten seconds, while a
-//     slot on disk names it (promises.go). An
+//     a promise that begins a register may go without both until the next listing,
+//     while a slot on disk names it (promises.go). An
 //     object that lives for ever under a short vector costs no row and no read.
 //     Of what expires the same batch keeps a row in the order of time, for data
 //     rows and hints. Such a row may be left over from a dropped partition, and

@@ -1,11 +1,13 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -17,10 +19,14 @@ import (
 // come to nothing. So it is only noted in a slot: in memory, and in one row that is overwritten
 // by the slot's next use. A promise that stays is listed later, also after a crash.
 
-// promiseSlots is how many promises may be unlisted at a time. Others are listed at once.
-const promiseSlots = 256
+const (
+	// promiseSlots is how many promises may be unlisted at a time. Others are listed at once.
+	promiseSlots = 256
+	// listEvery is how often they are listed.
+	listEvery = 10 * time.Second
+)
 
-// unlisted are the keys whose data row is a bare promise that has no candidate row and is not
+// unlisted are keys whose data row is a bare promise that has no candidate row and is not
 // counted. An entry is made and removed under its key's lock.
 type unlisted struct {
 	mu    sync.Mutex
@@ -41,11 +47,7 @@ func (u *unlisted) add(ref object.Ref) (slot byte, ok bool) {
 	return byte(i), i >= 0
 }
 
-// has reports whether the object that a key holds is unlisted.
-func (u *unlisted) has(ref object.Ref, held object.Object) bool {
-	if !barePromise(held) {
-		return false
-	}
+func (u *unlisted) has(ref object.Ref) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	_, ok := u.slots[ref]
@@ -80,60 +82,78 @@ func (s *Store) notePromise(b *pebble.Batch, r *row, next object.Object) bool {
 	return ok
 }
 
-// listPromises makes candidates of the unlisted promises.
-func (s *Store) listPromises() error {
-	var failed error
-	for _, ref := range s.unlisted.keys() {
-		if err := s.mayDelete(); err != nil {
-			return err
+// listPromisesEvery lists them until ctx ends.
+func (s *Store) listPromisesEvery(ctx context.Context) {
+	tick := time.NewTicker(listEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
 		}
-		r, err := s.lock(ref)
-		if err != nil {
-			failed = err
-			continue
+		if s.gate.enter() {
+			s.listPromises()
+			s.gate.leave()
 		}
-		if r.unlisted {
-			b := s.db.NewBatch()
-			countStanding(b, r, standingOf(r.old.Object))
-			s.applyLazily(b)
-			s.unlisted.remove(ref)
-		}
-		s.release(r)
 	}
-	return failed
 }
 
-// loadPromises finds the promises that the last boot has left unlisted. Damage is passed
-// over: it is for others to find, and at worst such a promise is never purged.
+// listPromises makes candidates of the unlisted promises, unless the disk is too full for that.
+func (s *Store) listPromises() {
+	for _, ref := range s.unlisted.keys() {
+		if s.mayDelete() == nil {
+			s.listPromise(ref)
+		}
+	}
+}
+
+func (s *Store) listPromise(ref object.Ref) {
+	r := row{ref: ref, key: appendDataKey(nil, ref)}
+	stripe := &s.stripes[nameHash(r.key)%stripeCount]
+	stripe.mu.Lock()
+	defer stripe.mu.Unlock()
+	if s.unlisted.has(ref) {
+		b := s.db.NewBatch()
+		countStanding(b, &r, standing{tombstones: true, deleteMS: always, pruneMS: never})
+		s.applyLazily(b)
+		s.unlisted.remove(ref)
+	}
+}
+
+// loadPromises finds the promises that a crash has left unlisted. Damage is passed over:
+// it is for others to find, and at worst such a promise is never purged.
 func (s *Store) loadPromises() error {
-	err := s.visitRange([]byte{kindPromise}, []byte{kindPromise + 1}, func(key, dataKey []byte) error {
-		ref, err := parseDataKey(dataKey)
-		if err != nil || len(key) != 2 {
+	err := s.visitRange([]byte{kindPromise}, []byte{kindPromise + 1}, func(key, dataKey []byte) (err error) {
+		r := row{key: dataKey}
+		if r.ref, err = parseDataKey(dataKey); err != nil || len(key) != 2 {
 			return fmt.Errorf("%w: slot %x of a promise", ErrCorrupt, key)
 		}
-		left, err := s.isUnlisted(dataKey)
-		if _, known := s.unlisted.slots[ref]; left && !known {
-			s.unlisted.slots[ref], s.unlisted.taken[key[1]] = key[1], true
+		if r.old.Object, _, err = s.read(dataKey); err == nil {
+			r.unlisted, err = s.isUnlisted(&r)
+		}
+		if r.unlisted && !s.unlisted.has(r.ref) {
+			s.unlisted.slots[r.ref], s.unlisted.taken[key[1]] = key[1], true
 		}
 		return unlessCorrupt(err)
 	})
 	return unlessCorrupt(wrap("reading the slots of promises", err))
 }
 
-// isUnlisted asks the engine whether a data row is a bare promise without a candidate row.
-func (s *Store) isUnlisted(dataKey []byte) (bool, error) {
-	o, _, err := s.read(dataKey)
-	if err != nil || !barePromise(o) {
-		return false, err
+// isUnlisted reports whether a data row holds a bare promise without a candidate row. For
+// one that has no slot the engine is asked, since the slot may have been lost to damage.
+func (s *Store) isUnlisted(r *row) (bool, error) {
+	if bare := barePromise(r.old.Object); !bare || s.unlisted.has(r.ref) {
+		return bare, nil
 	}
-	_, closer, err := s.db.Get(append([]byte{kindCandidate}, dataKey[1:]...))
+	_, closer, err := s.db.Get(append([]byte{kindCandidate}, r.key[1:]...))
 	if err == nil {
 		return false, closer.Close()
 	}
 	if errors.Is(err, pebble.ErrNotFound) {
 		return true, nil
 	}
-	return false, wrap("reading a candidate", err)
+	return false, s.failed("reading a candidate", r.ref.Partition, err)
 }
 
 func unlessCorrupt(err error) error {

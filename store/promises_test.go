@@ -2,11 +2,14 @@ package store
 
 import (
 	"errors"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"starling/store/object"
 	"starling/store/version"
@@ -38,7 +41,7 @@ func TestUnlistedPromises(t *testing.T) {
 	ref := testRef(1, "k")
 	sequels := map[string]func(*testing.T, *Store) error{
 		"nothing":        func(*testing.T, *Store) error { return nil },
-		"listing":        func(_ *testing.T, s *Store) error { return s.listPromises() },
+		"listing":        func(_ *testing.T, s *Store) error { s.listPromises(); return nil },
 		"a value":        func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, proposalOf(1)); return nil },
 		"a higher one":   func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, promiseOf(2)); return nil },
 		"partition drop": func(_ *testing.T, s *Store) error { return s.DropPartition(1) },
@@ -64,9 +67,7 @@ func TestUnlistedPromises(t *testing.T) {
 				if crashes == "after" {
 					s = openFor(t, small(crash(fs, 0, 1)))
 				}
-				if err := s.listPromises(); err != nil {
-					t.Fatal(err)
-				}
+				s.listPromises()
 				checkPartition(t, s, 1)
 				if left := s.unlisted.keys(); len(left) > 0 {
 					t.Errorf("slots are still taken by %v", left)
@@ -86,8 +87,56 @@ func TestPromisesThatStayBecomeCandidates(t *testing.T) {
 		if n := len(candidates(t, s, 1, never)); n != beyondSlots {
 			t.Errorf("%d candidates at once, want %d", n, beyondSlots)
 		}
-		time.Sleep(reclaimEvery)
+		time.Sleep(listEvery)
 		synctest.Wait()
 		checkPartition(t, s, 1)
 	})
+}
+
+// So a build that knows no slots finds what it expects.
+func TestCloseListsPromises(t *testing.T) {
+	fs := vfs.NewMem()
+	s := mustOpen(t, small(fs))
+	mergeDurably(t, s, testRef(1, "k"), promiseOf(1))
+	mustClose(t, s)
+	checkPartition(t, openFor(t, small(fs)), 1)
+}
+
+func TestLostSlotLeavesTheCountsExact(t *testing.T) {
+	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	mergeDurably(t, s, ref, promiseOf(1))
+	s.unlisted.remove(ref)
+	mergeDurably(t, s, ref, proposalOf(1))
+	checkPartition(t, s, 1)
+}
+
+// The engine stalls, the listing of a promise and a sync queue up behind that, and then the disk is full.
+func TestCloseGivesUpOnWhatAStallHoldsUp(t *testing.T) {
+	t.Parallel()
+	var full atomic.Bool
+	flush := make(chan struct{})
+	o := small(failing(vfs.NewMem(), &full, syscall.ENOSPC, func(op errorfs.Op) bool {
+		if onTable(op) && op.Kind == errorfs.OpCreate {
+			<-flush
+		}
+		return onTable(op)
+	}))
+	o.MemtableBytes = MinMemtableBytes
+	s := mustOpen(t, o)
+	mergeDurably(t, s, testRef(2, "r"), promiseOf(1))
+	full.Store(true)
+	go func() {
+		for i, err := 0, error(nil); err == nil; i++ {
+			_, err = s.Put(testRef(1, key(i)), nil, object.Sibling{Value: make([]byte, 2000)})
+		}
+	}()
+	eventually(t, "the engine stalls", s.counts.stalling)
+	s.writers.Go(func() { s.listPromise(testRef(2, "r")) })
+	synced := make(chan error, 1)
+	s.syncer.after(func(err error) { synced <- err })
+	close(flush)
+	wantError(t, s.Close(), ErrDiskFull)
+	wantError(t, <-synced, ErrClosed)
+	full.Store(false)
+	s.writers.Wait()
 }

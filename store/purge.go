@@ -292,7 +292,7 @@ func (s *Store) digest(dataKey []byte) (object.Digest, standing, error) {
 }
 
 // Tombstones counts the keys that hold tombstones alone, in all partitions. It is
-// exact, and reads some rows for each partition. The errors are [ErrCorrupt] and
+// exact but for unlisted promises, and reads some rows for each partition. The errors are [ErrCorrupt] and
 // [ErrClosed].
 func (s *Store) Tombstones() (int64, error) {
 	c, err := s.purgeCounts()

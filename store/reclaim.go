@@ -102,7 +102,6 @@ func (s *Store) reclaim(ctx context.Context) {
 		case <-tick.C:
 			quiet = s.space.quiet() || s.space.full.Load()
 		}
-		_ = s.listPromises() // those that are left have the next turn
 		if s.garbage.total() >= reclaimLeast {
 			if err := s.compactGarbage(ctx, quiet); err != nil && ctx.Err() == nil {
 				s.log.Warn("could not reclaim the space of deleted values yet", "error", err)

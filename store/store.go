@@ -68,6 +68,7 @@ type Store struct {
 
 	cancel    context.CancelFunc
 	tasks     sync.WaitGroup
+	writers   sync.WaitGroup // the tasks that commit, which a full disk can hold up for good
 	closeOnce sync.Once
 	closeErr  error
 }
@@ -138,13 +139,14 @@ func (s *Store) start(ctx context.Context) error {
 		return fmt.Errorf("store: metrics: %w", err)
 	}
 	s.serving.Store(true)
-	go s.syncer.run()
+	s.writers.Go(s.syncer.run)
+	s.writers.Go(func() { s.listPromisesEvery(ctx) })
 	s.tasks.Go(s.space.run)
 	s.tasks.Go(func() { s.reclaim(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
 	s.tasks.Go(func() { s.keepFilter(ctx) })
 	if s.opts.Durability == Interval {
-		s.tasks.Go(func() { s.syncEvery(ctx) })
+		s.writers.Go(func() { s.syncEvery(ctx) })
 	}
 	return nil
 }
@@ -318,11 +320,12 @@ func (s *Store) stop() error {
 	}
 	s.syncLog() // for the writers that have yet to call Wait
 	s.syncer.stop(nil)
-	<-s.syncer.ended
+	s.writers.Wait()
 	var err error
 	if s.space.check() == nil {
 		// A full disk would hold up the flush for as long as it is full. The
 		// log has everything; without the mark the next boot takes new actors.
+		s.listPromises()
 		if err = s.flush(); err == nil {
 			s.markClean()
 		}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,7 +13,8 @@ import (
 const syncYields = 6
 
 // syncer is the group commit. Batches go into the log without a sync, and all who want
-// one while the disk is busy share the next.
+// one while the disk is busy share the next. A sync passes through the engine as a commit
+// does, so a write stall also holds up the writers of the moment before it.
 type syncer struct {
 	sync   func() (seq uint64) // syncs the log, and says how far
 	waited func(time.Duration) // hears of each writer's wait
@@ -21,11 +23,10 @@ type syncer struct {
 	// log holds batches in the order of these numbers, and a sync of one covers all before
 	// it, in older log files too, for those are synced when they are closed.
 	horizon atomic.Uint64
-	ended   chan struct{} // closed by run
 
 	mu      sync.Mutex
 	wanted  sync.Cond
-	waiters []waiter
+	waiters []waiter // in the order of their coming
 	stopped bool
 	err     error // the answer once it has stopped
 }
@@ -36,7 +37,7 @@ type waiter struct {
 }
 
 func newSyncer(sync func() uint64, waited func(time.Duration)) *syncer {
-	s := &syncer{sync: sync, waited: waited, ended: make(chan struct{})}
+	s := &syncer{sync: sync, waited: waited}
 	s.wanted.L = &s.mu
 	return s
 }
@@ -76,13 +77,17 @@ func (s *syncer) wait(seq uint64) error {
 
 // run syncs the log for the waiters until it is stopped.
 func (s *syncer) run() {
-	defer close(s.ended)
 	var group []waiter
-	for {
-		if group = s.next(group); len(group) == 0 {
-			return
+	for s.awaitWaiter() {
+		// Writers that are about to wait go first. With nothing else to run, a yield returns at once.
+		for range syncYields {
+			runtime.Gosched()
 		}
+		s.mu.Lock()
+		covered := len(s.waiters)
+		s.mu.Unlock()
 		s.horizon.Store(s.sync())
+		group = s.take(group[:0], covered)
 		now := time.Now()
 		for _, w := range group {
 			s.waited(now.Sub(w.since))
@@ -92,28 +97,35 @@ func (s *syncer) run() {
 	}
 }
 
-// next waits for the next group, and takes the memory of the last. It is empty after the stop.
-func (s *syncer) next(last []waiter) []waiter {
+// awaitWaiter reports false once the syncer is stopped.
+func (s *syncer) awaitWaiter() bool {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	for len(s.waiters) == 0 && !s.stopped {
 		s.wanted.Wait()
 	}
-	s.mu.Unlock()
-	// Writers that are about to wait go first. With nothing else to run, a yield returns at once.
-	for range syncYields {
-		runtime.Gosched()
-	}
+	return !s.stopped
+}
+
+// take moves the first n waiters to the end of group, unless stop has answered them.
+func (s *syncer) take(group []waiter, n int) []waiter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	group := s.waiters
-	s.waiters = last[:0]
+	n = min(n, len(s.waiters))
+	group = append(group, s.waiters[:n]...)
+	s.waiters = slices.Delete(s.waiters, 0, n)
 	return group
 }
 
-// stop ends run once it has served those that wait. Later ones are answered with err.
+// stop ends run, and answers all who wait, now or later, with err. That may be nil only if
+// all that will ever be committed is on disk.
 func (s *syncer) stop(err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.stopped, s.err = true, err
+	left := s.waiters
+	s.waiters, s.stopped, s.err = nil, true, err
+	s.mu.Unlock()
 	s.wanted.Signal()
+	for _, w := range left {
+		w.then(err)
+	}
 }

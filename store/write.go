@@ -88,8 +88,9 @@ func (s *Store) lockRow(r *row, hash uint64) (*row, error) {
 	case r.hint():
 		r.old, err = s.load(r.key)
 	default:
-		r.old, _, err = s.loadData(r.key, hash)
-		r.unlisted = s.unlisted.has(r.ref, r.old.Object)
+		if r.old, _, err = s.loadData(r.key, hash); err == nil {
+			r.unlisted, err = s.isUnlisted(r)
+		}
 	}
 	if err != nil {
 		s.release(r)

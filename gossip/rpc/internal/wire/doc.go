@@ -40,7 +40,7 @@
 //  6. A payload handed to a handler or caller is its own: it is never reused.
 //  7. A caller never waits longer than its context or deadline, whatever the socket does.
 //  8. Every goroutine is awaited: [Server.Serve] and [Pool.Close] return when
-//     none is left.
+//     none is left. A reply that is still held back then is dropped.
 //
 // # Liveness
 //
