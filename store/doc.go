@@ -102,8 +102,8 @@
 //     every object that could be purged, now or once a time has come, and for
 //     no other; its time is that of the object, and the counts are exact. Only
 //     a promise that begins a register may go without both until the next listing,
-//     while a slot on disk names it (promises.go). An
-//     object that lives for ever under a short vector costs no row and no read.
+//     while a slot on disk names it (promises.go).
+//     An object that lives for ever under a short vector costs no row and no read.
 //     Of what expires the same batch keeps a row in the order of time, for data
 //     rows and hints. Such a row may be left over from a dropped partition, and
 //     may be lost with a damaged table: then the value stays until the purge.
