@@ -91,14 +91,15 @@ func (c *cluster) wantRefusedVerb(why string, args ...string) {
 }
 
 // settled waits until node i sees all members active and filled, but those
-// that may be down.
+// that are down: with some IDs a join gives an old member a partition, which a dead one cannot fill.
 func (c *cluster) settled(i int, down ...string) {
 	c.t.Helper()
 	var members map[string]member
 	c.eventually("the members settle", func() bool {
 		members = c.membersAt(i)
 		for _, m := range members {
-			if m.State != "removed" && (m.State != "active" || m.Pending > 0 || m.Alive == slices.Contains(down, m.Name)) {
+			up := !slices.Contains(down, m.Name)
+			if m.State != "removed" && (m.State != "active" || m.Alive != up || up && m.Pending > 0) {
 				return false
 			}
 		}
