@@ -90,7 +90,7 @@ func (p *put) hint(ctx context.Context, i int, o object.Object) {
 	if least := time.Now().Add(hintGrace); deadline.Before(least) {
 		deadline = least
 	}
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	ctx, cancel := rpc.Until(ctx, deadline)
 	defer cancel()
 	req := ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: o, For: p.replicas[i]}
 	var full ReplicaError
