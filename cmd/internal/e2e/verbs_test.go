@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/client"
 )
 
 // Every verb of cluster.sh may be repeated, and none hangs on a paused node.
@@ -107,12 +109,33 @@ func (c *cluster) settled(i int, down ...string) {
 	}, func() string { return fmt.Sprintf("%+v", members) })
 }
 
+// shareOf lists the partitions that a member owns, and those that it has yet to fill, as node i sees them.
+func (c *cluster) shareOf(i int, name string) (owned, pending []int) {
+	c.t.Helper()
+	var r client.Ring
+	if err := json.Unmarshal(c.do(200, "GET", i, "/v1/ring", "").body, &r); err != nil {
+		c.t.Fatal(err)
+	}
+	named := func(m uint16) bool { return r.Members[m].Name == name }
+	for p := range r.Partitions {
+		if slices.ContainsFunc(r.Owners[p], named) {
+			owned = append(owned, p)
+		}
+		if slices.ContainsFunc(r.Pending[p], named) {
+			pending = append(pending, p)
+		}
+	}
+	return owned, pending
+}
+
 // The node that the others once joined through loses its disk: it comes back
 // as a new member through the others, and takes its own place.
 func TestTheFirstNodeLosesItsDiskAndComesBack(t *testing.T) {
 	t.Parallel()
 	c := up(t, 4)
 	c.do(204, "PUT", 2, keys+"kept?consistency=all", "value")
+	c.settled(2)
+	owned, _ := c.shareOf(2, "n1")
 	c.run("kill", "1")
 	if err := os.RemoveAll(filepath.Join(c.home, "n1", "data")); err != nil {
 		t.Fatal(err)
@@ -120,6 +143,10 @@ func TestTheFirstNodeLosesItsDiskAndComesBack(t *testing.T) {
 	c.run("start", "1")
 	c.run("start", "1")
 	c.settled(2, "n1")
+	_, pending := c.shareOf(2, "n1")
+	if len(owned) == 0 || slices.ContainsFunc(pending, func(p int) bool { return slices.Contains(owned, p) }) {
+		t.Errorf("n1 owned %v and has yet to fill %v: only what the join gave it may be pending", owned, pending)
+	}
 	if m := c.membersAt(2); m["n1"].Alive || !m["n1-2"].Alive || len(m) != 5 {
 		t.Errorf("members: %+v", m)
 	}
