@@ -36,7 +36,7 @@ func (q *poll) refused(v vote) bool {
 		return false
 	}
 	q.behind = q
-	return q.kind != roundOffer
+	return !q.kind.offers()
 }
 
 // catchUp goes on after a round that was lost for missed writes.

@@ -108,6 +108,17 @@ var errFull = errors.New("store: disk full")
 
 func (s *memStore) LeafOf(object.Ref) (leaf int, node merkle.Node, err error) { return 0, node, nil }
 
+func (s *memStore) Root(partition uint32) (root merkle.Node, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for ref, o := range s.objects {
+		if ref.Partition == partition && !o.Absent() {
+			root = root.Plus(merkle.Node{Sum: o.Hash(ref.Bucket, ref.Key), Keys: 1})
+		}
+	}
+	return root, nil
+}
+
 // DropPartition drops all that there is.
 func (s *memStore) DropPartition(uint32) error {
 	s.mu.Lock()

@@ -13,6 +13,7 @@ import (
 	"starling/store/bucket/cell"
 	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
+	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -31,6 +32,7 @@ var (
 	countMethod      = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
 	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
+	surveyMethod     = rpc.NewMethod(72, "survey", rpc.Bulk, rpc.Message(codeSurveyRequest), rpc.Message(codeSurveyReply)).Checked(rootForEachClaim)
 
 	// The answers to a batch are those to the first of its entries, in order and at least
 	// one: what is not answered was not begun, and may be asked for again.
@@ -46,7 +48,8 @@ var (
 func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleCopy), forwardMethod.Handle(c.HandleForward),
-		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations), proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
+		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations),
+		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote), surveyMethod.Handle(c.handleSurvey),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
@@ -209,6 +212,19 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	c.Object(4, &a.Object)
 	c.Flag(5, &a.Provisional)
 	c.Flag(6, &a.Instead)
+}
+
+func codeSurveyRequest(c *rpc.Codec, q *surveyRequest) {
+	c.Claims(&q.Claims)
+	c.Fixed(2, &q.Basis)
+}
+
+func codeSurveyReply(c *rpc.Codec, a *surveyReply) {
+	rpc.List(c, 1, &a.Roots, ring.MaxPartitions, func(c *rpc.Codec, root *merkle.Node) {
+		c.Fixed(1, &root.Sum)
+		rpc.Number(c, 2, &root.Keys, math.MaxUint64)
+	})
+	c.Flag(2, &a.Forgetful)
 }
 
 func codeEdit(c *rpc.Codec, e *cell.Edit) {

@@ -20,6 +20,7 @@ import (
 	"starling/store/bucket/cell"
 	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
+	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -195,6 +196,8 @@ func messages() []rpctest.Message {
 		}}, proposeMethod.Reply),
 		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: testObject, Have: 256, Floor: 512}}, voteMethod.Request),
 		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Instead: true, Object: testObject}, voteMethod.Reply),
+		rpctest.Of("survey-request", surveyRequest{Claims: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, Basis: 3}, surveyMethod.Request),
+		rpctest.Of("survey-reply", surveyReply{Roots: []merkle.Node{{Sum: 1 << 63, Keys: 2}, {Sum: 1, Keys: 1}}, Forgetful: true}, surveyMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},

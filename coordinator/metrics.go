@@ -71,11 +71,14 @@ const (
 	roundPrepare roundKind = iota
 	roundAccept
 	roundOffer
+	roundOpening
 	roundConfirm
 	numRounds
 )
 
-var roundNames = [numRounds]string{"prepare", "accept", "offer", "confirm"}
+var roundNames = [numRounds]string{"prepare", "accept", "offer", "opening", "confirm"}
+
+func (k roundKind) offers() bool { return k == roundOffer || k == roundOpening }
 
 type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }

@@ -19,6 +19,7 @@ const offersPause = time.Minute
 
 func (c *Coordinator) sawProvisional() {
 	c.noOffersUntil.Store(new(time.Now().Add(offersPause)))
+	c.openings.allow(nil, nil) // the next survey finds out whether a new epoch is needed
 }
 
 // mayOffer reports whether this node and any other replica are a quorum, and an offer is likely to be taken.
@@ -45,10 +46,15 @@ func (p *proposer) offer(ctx context.Context, next register.Proposal) error {
 	if !r.Promised(q.reply) {
 		return q.end(r, ErrContended)
 	}
+	return q.sendOffer(ctx, r, next)
+}
+
+// sendOffer is the part of the round that follows this node's promise.
+func (q *poll) sendOffer(ctx context.Context, r *register.Round, next register.Proposal) error {
 	q.ask(ctx, len(q.spare))
 	err := q.count(ctx, r)
 	if !refusedByAll(err, q.asked) {
-		p.Sent(next)
+		q.Sent(next)
 	}
 	return q.end(r, err)
 }

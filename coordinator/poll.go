@@ -186,7 +186,7 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 			if v.err == nil && r.Take(v.reply) {
 				q.voters = append(q.voters, v.from)
 				provisional = provisional || v.reply.Provisional
-				if fail.Received++; q.kind == roundOffer && fail.Received == 1 {
+				if fail.Received++; q.kind.offers() && fail.Received == 1 {
 					q.follow(ctx)
 				}
 				continue

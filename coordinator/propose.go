@@ -36,6 +36,7 @@ type proposer struct {
 	hasTurn bool
 
 	// Of the present attempt:
+	view   *ring.View
 	epoch  uint64
 	pl     ring.Placement
 	own    object.Object
@@ -140,6 +141,9 @@ func (p *proposer) fromOwnCopy(ctx context.Context) (next register.Proposal, err
 	}
 	if !p.offered && next.Differs && p.mayOffer() { // this node's copy seems to be the latest
 		p.offered = true
+		if p.highest == 0 && p.c.openings.promise(p.ref, p.view) {
+			return p.open(ctx)
+		}
 		if next, err = p.Propose(p.own, ballot, p.c.nowMS()); err != nil {
 			return next, err
 		}
@@ -170,7 +174,7 @@ func (p *proposer) prepared(ctx context.Context, prepare *register.Round, ballot
 // look places the key and reads this node's copy.
 func (p *proposer) look() (err error) {
 	v := p.c.replica.View()
-	p.epoch, p.pl = v.Epoch(), v.Placement(int(p.ref.Partition))
+	p.view, p.epoch, p.pl = v, v.Epoch(), v.Placement(int(p.ref.Partition))
 	if v.InDoubt(p.pl.Partition) {
 		return ErrInDoubt
 	}

@@ -195,9 +195,13 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
 	// A provisional promise does not complete a quorum, so it takes no offer.
-	if req.Offer.Absent() || !verified {
+	forgetful := false
+	switch {
+	case req.Offer.Absent() || !verified:
 		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
-	} else {
+	case req.Offered().Opens():
+		w, forgetful, err = c.openings.take(c.replica, req)
+	default:
 		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, req.Takes)
 	}
 	prepare, instead := req.Instead(w)
@@ -206,6 +210,6 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
 	}
 	reply = req.Reply(w)
-	reply.Provisional, reply.Instead = !verified, instead
+	reply.Provisional, reply.Instead = !verified || forgetful, instead
 	return reply, w, err
 }

@@ -78,9 +78,7 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	h := linear.New(linear.Options{Recorder: recorder, HTTP: t.http, AnyNode: t.anyNode, Keys: 500 * time.Millisecond})
 	working, stop := context.WithCancel(ctx)
 	var users sync.WaitGroup
-	for i := range uint64(10) {
-		users.Go(func() { h.Use(working, rand.New(rand.NewPCG(t.seed, 100+i))) })
-	}
+	users.Go(func() { h.Work(working, 10, t.seed) })
 	faults, err := t.disturb(ctx)
 	stop()
 	if users.Wait(); err != nil {

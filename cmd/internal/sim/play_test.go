@@ -11,7 +11,9 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -124,6 +126,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		r.eventually("the counters are declared", r.succeeds("PUT", "/v1/buckets/"+scenario.Counters, `{"conflicts":"counter"}`))
 		if s.Registers > 0 {
 			r.eventually("the registers are declared", r.succeeds("PUT", "/v1/buckets/"+linear.Bucket, `{"conflicts":"linearizable"}`))
+			r.beginOpenings()
 		}
 		time.Sleep(time.Until(r.began))
 		use(r)
@@ -134,6 +137,27 @@ const (
 	partitions = 8
 	setUpTime  = 10 * time.Second
 )
+
+// beginOpenings has each node create keys, so that faults do not strike before its first survey.
+func (r *run) beginOpenings() {
+	for i := range 4 * r.size() {
+		r.request(1+i%r.size(), "PUT", fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/early-", i), "")
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// countOpenings counts those that were made since the nodes last started.
+func (r *run) countOpenings() {
+	for _, i := range r.staying() {
+		metrics := r.request(i, "GET", "/metrics", "").Body
+		for _, m := range openingsMetric.FindAllSubmatch(metrics, -1) {
+			n, _ := strconv.Atoi(string(m[2]))
+			r.Count("openings "+string(m[1]), n)
+		}
+	}
+}
+
+var openingsMetric = regexp.MustCompile(`starling_register_rounds_total\{result="(\w+)",round="opening"\} (\d+)`)
 
 func (r *run) now() time.Duration { return time.Since(r.began) }
 
@@ -163,12 +187,10 @@ func (r *run) play(s scenario.Scenario) {
 		all.Go(func() { r.eachBallast(oracle.Put, oracle.Strict, r.anyNode) })
 	}
 	registers := linear.New(linear.Options{Recorder: r.Recorder, HTTP: r.http, Keys: s.Keys, AnyNode: func() string { return r.URL(r.anyNode()) }})
-	for i := range uint64(s.Registers) {
-		all.Go(func() {
-			ctx, cancel := context.WithTimeout(r.t.Context(), s.For)
-			defer cancel()
-			registers.Use(ctx, rand.New(rand.NewPCG(s.Seed, 200+i)))
-		})
+	working, stop := context.WithTimeout(r.t.Context(), s.For)
+	defer stop()
+	if s.Registers > 0 {
+		all.Go(func() { registers.Work(working, s.Registers, s.Seed) })
 	}
 	for _, u := range s.Users() {
 		all.Go(func() { r.ledger.Use(r.t.Context(), u, end, r.anyNode) })
@@ -183,7 +205,9 @@ func (r *run) play(s scenario.Scenario) {
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout) // and so are all requests
 	if r.eventually("the cluster has healed", r.healed) {
-		registers.Finish(r.t.Context())
+		if registers.Finish(r.t.Context()); s.Registers > 0 {
+			r.countOpenings()
+		}
 		for _, key := range r.ledger.Keys() {
 			if !r.eventually("the owners of a key agree and answer", func() error {
 				ctx, cancel := context.WithTimeout(r.t.Context(), healTime)

@@ -29,6 +29,20 @@
 // Any other does nothing. The proposer's replica accepts after the first of them has. Every step
 // is thus one that Prepare and Accept could have taken. If the round is lost, b is given up.
 //
+// # One sync for a new key
+//
+// An offer waits for two disks in a row, the proposer's and then another's. An [Opening] waits for
+// one. It is an offer on an absent base under the lowest ballot of the epoch. The proposer's promise
+// has two tasks, and here neither needs its disk:
+//
+//   - It keeps lower ballots from being chosen. But they are all of earlier epochs, and the
+//     proposer has found beforehand that no node holds such a proposal or can still get one.
+//   - It keeps the ballot from having a second proposal. Only other openings use it, so it is
+//     enough that the proposer takes none of this key meanwhile, and none of this epoch once
+//     it may have forgotten.
+//
+// So an opening that one replica took just before its proposer crashed is a proposal like any other.
+//
 // # A proposer that has missed writes
 //
 // Its ballot is too low, and to learn that would cost a round. So in the first round of a request,
@@ -45,8 +59,8 @@
 //   - Quorums meet: of any two rounds that are won, one has a voter that, when it voted,
 //     already held what the other round had left at one of its own voters.
 //   - A proposer proposes once under each ballot. It does so after it has won the Prepare of that
-//     ballot, on the base that this returned; or by an offer; or after its own proposal of the
-//     step before was chosen, on that.
+//     ballot, on the base that this returned; or by an offer or an opening; or after its own
+//     proposal of the step before was chosen, on that.
 //
 // # Invariants
 //
@@ -56,7 +70,8 @@
 //  3. If c is chosen, every proposal b > c descends from it. By induction: a later step is made
 //     from the one before. A first step is made from the latest proposal of a quorum. That met
 //     the quorum of c, and did so afterwards, or the promise of b would have cost c its vote. So
-//     the base is at least c and below b. It does not matter how the voter came by it.
+//     the base is at least c and below b. It does not matter how the voter came by it. An
+//     opening has no c before it, but for one that was purged.
 //  4. Every answer, even a read or a refusal, comes from a proposal that won a round during the
 //     request. By 3 that contains every write which was answered before the request began.
 //  5. A write's version is the ballot under which it was proposed, so versions only grow.

@@ -21,16 +21,26 @@ const (
 // NextTerm is the first ballot of an epoch that begins a term after b. It reports false if the
 // epoch has none left.
 func (b Ballot) NextTerm(epoch uint64) (Ballot, bool) {
-	next := (max(b, Ballot(epoch<<epochShift)) | lastStep) + 1
-	return next, uint64(next>>epochShift) == epoch
+	next := (max(b, Opening(epoch)) | lastStep) + 1
+	return next, next.Epoch() == epoch
 }
+
+// Opening is the lowest ballot of an epoch, which must be from 1 to 2^32-1. No Prepare uses its term. An
+// [Offer] under it needs no promise on the proposer's disk; see the package's documentation.
+func Opening(epoch uint64) Ballot { return Ballot(epoch << epochShift) }
+
+// Opens reports whether b is the [Opening] of its epoch.
+func (b Ballot) Opens() bool { return b == Opening(b.Epoch()) }
+
+// Epoch is the epoch that b belongs to.
+func (b Ballot) Epoch() uint64 { return uint64(b >> epochShift) }
 
 // NextStep is the ballot after b. It reports false if b is the last of its term.
 func (b Ballot) NextStep() (Ballot, bool) { return b + 1, b&lastStep != lastStep }
 
 // String is epoch.term.step.
 func (b Ballot) String() string {
-	return fmt.Sprintf("%d.%d.%d", uint64(b>>epochShift), uint32(b)/(lastStep+1), uint64(b&lastStep))
+	return fmt.Sprintf("%d.%d.%d", b.Epoch(), uint32(b)/(lastStep+1), uint64(b&lastStep))
 }
 
 // Ballots are what a replica has promised and accepted.
@@ -58,11 +68,14 @@ type Request struct {
 	Floor Ballot
 }
 
+// Offered is the ballot of the offer.
+func (q Request) Offered() Ballot { return BallotsOf(q.Offer.Vector).Accepted }
+
 // Takes reports whether a replica that holds old takes the offer: whether it would vote for the
 // Prepare of its ballot, and tell the proposer nothing new.
 func (q Request) Takes(old object.Object) bool {
 	r := BallotsOf(old.Vector)
-	return r.Promised < BallotsOf(q.Offer.Vector).Accepted && r.Accepted <= q.Have
+	return r.Promised < q.Offered() && r.Accepted <= q.Have
 }
 
 // Instead is what a replica carries out next if the merge shows that the proposer has missed
@@ -76,7 +89,7 @@ func (q Request) Instead(w object.Written) (Request, bool) {
 	if remembers(w.Object, q.Merge) || remembers(w.Object, q.Offer) {
 		return Request{}, false // the request is merely late, and nobody would use the promise
 	}
-	b, ok := max(r.Promised, q.Floor).NextTerm(uint64(q.Floor >> epochShift))
+	b, ok := max(r.Promised, q.Floor).NextTerm(q.Floor.Epoch())
 	return Request{Merge: promiseOf(b), Fetch: true, Have: q.Have}, ok
 }
 

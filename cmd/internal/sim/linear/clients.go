@@ -27,6 +27,8 @@ const (
 	// timeout is short, so that many writes are retried while their first try is still about.
 	timeout   = 400 * time.Millisecond
 	meanPause = 100 * time.Millisecond
+	racers    = 3
+	raceEvery = 200 * time.Millisecond
 )
 
 // Options connect clients to a cluster.
@@ -51,8 +53,21 @@ type History struct {
 // New returns a history without calls.
 func New(o Options) *History { return &History{Options: o, calls: map[int][]*call{}} }
 
-// Use is one client, until ctx ends. It goes back to older keys too, in which a loss is not hidden by the next write.
-func (h *History) Use(ctx context.Context, rng *rand.Rand) {
+// Work has n clients use the bucket until ctx ends, and three more race to create keys.
+func (h *History) Work(ctx context.Context, n int, seed uint64) {
+	var all sync.WaitGroup
+	for i := range n + racers {
+		client := h.use
+		if i >= n {
+			client = h.race
+		}
+		all.Go(func() { client(ctx, rand.New(rand.NewPCG(seed, uint64(200+i)))) })
+	}
+	all.Wait()
+}
+
+// use is one client, until ctx ends. It goes back to older keys too, in which a loss is not hidden by the next write.
+func (h *History) use(ctx context.Context, rng *rand.Rand) {
 	seen := map[int]*call{} // the last that showed a value
 	for ; ctx.Err() == nil; time.Sleep(scenario.Between(rng, 0, 2*meanPause)) {
 		c := &call{key: int(h.Recorder.Now() / h.Keys), expects: anything, method: []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)]}
@@ -71,6 +86,18 @@ func (h *History) Use(ctx context.Context, rng *rand.Rand) {
 		if h.call(context.WithoutCancel(ctx), c, condition); c.found != absent {
 			seen[c.key] = c
 		}
+	}
+}
+
+// race is one client that creates keys, until ctx ends. All who race try the same new key at the
+// same instant, which the other clients hardly ever do. In between each reads a recent one.
+func (h *History) race(ctx context.Context, rng *rand.Rand) {
+	for ctx.Err() == nil {
+		tick := h.Recorder.Now()/raceEvery + 1
+		time.Sleep(tick*raceEvery - h.Recorder.Now())
+		key := -int(tick)
+		h.call(context.WithoutCancel(ctx), &call{key: key, method: "PUT", expects: absent}, []string{"If-None-Match", "*"})
+		h.call(context.WithoutCancel(ctx), &call{key: min(key+rng.IntN(4), -1), method: "GET", expects: anything}, nil)
 	}
 }
 

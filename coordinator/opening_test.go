@@ -1,0 +1,298 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"starling/gossip/rpc"
+	"starling/ring"
+	"starling/store/bucket/register"
+	"starling/store/object"
+)
+
+// withOpenings runs a test on nodes that have not been restarted in the present epoch.
+func withOpenings(t *testing.T, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.credulous.Store(true)
+		for _, n := range c.nodes {
+			n.openings.remembers(0)
+			n.opts.NextEpoch = func(above uint64) error {
+				c.setEpoch(above + 1)
+				return nil
+			}
+		}
+		c.setEpoch(1)
+		test(t, c, owners)
+	})
+}
+
+func (c *cluster) setEpoch(epoch uint64) {
+	r := c.latest.Ring()
+	c.setView(ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) }))
+}
+
+func (c *cluster) setView(v *ring.View) {
+	c.latest = v
+	for _, n := range c.nodes {
+		n.replica.SetView(v)
+	}
+}
+
+// mayOpen has a node make a survey, and reports whether that allows it to open the key "k".
+func (c *cluster) mayOpen(at ring.NodeID) bool {
+	n := c.nodes[at]
+	_ = n.survey(c.t.Context(), n.replica.View()) // its result is what counts
+	n.openings.mu.Lock()
+	defer n.openings.mu.Unlock()
+	return n.openings.allowed(n.replica.View(), refOf("k").Partition)
+}
+
+func (c *cluster) mustSurvey(at ...ring.NodeID) {
+	c.t.Helper()
+	for _, id := range at {
+		if !c.mayOpen(id) {
+			c.t.Fatalf("%s may not make openings", id)
+		}
+	}
+}
+
+// forget takes from a node what a restart would, as if anti-entropy had verified its copy since.
+func (c *cluster) forget(id ring.NodeID) {
+	o := c.nodes[id].openings
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.from, o.view = 0, nil
+	clear(o.promised)
+}
+
+// opening is a request for a vote for the opening of "k" in the present epoch.
+func (c *cluster) opening(value string) voteRequest {
+	p := register.Proposer{Change: register.Change{Value: putReq("k", value, agreed).Sibling}}
+	next, _ := p.Propose(object.Object{}, register.Opening(c.latest.Epoch()), 0)
+	return voteRequest{refOf("k"), c.placement("k").Stamp, register.Offer(next, object.Object{}).Request}
+}
+
+func (c *cluster) takesOpening(at ring.NodeID) bool {
+	c.t.Helper()
+	reply, _, err := c.nodes[at].castVote(c.opening("a rival's"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return reply.Changed
+}
+
+func (c *cluster) openingsWon(at ring.NodeID) float64 {
+	return testutil.ToFloat64(c.nodes[at].metrics.rounds[roundOpening].won)
+}
+
+func TestAnOpeningDoesNotWaitForTheProposersDisk(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		synced := make(chan struct{})
+		defer close(synced)
+		c.stores[owners[0]].wait = func() error { <-synced; return nil }
+		res := c.mustPut(owners[0], putReq("k", "v", agreed))
+		if version := register.Ballot(res.Dot.Seq); version.String() != "1.0.0" || c.rounds() != 1 {
+			t.Errorf("the version is %v, after %v rounds", version, c.rounds())
+		}
+		if res = c.mustPut(owners[0], putReq("k", "next", agreed)); register.Ballot(res.Dot.Seq).String() != "1.0.1" {
+			t.Errorf("the next write has the version %v", register.Ballot(res.Dot.Seq))
+		}
+		c.wantRegister(owners[1], "next")
+	})
+}
+
+func TestOfOpeningsThatMeetOneWins(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners...)
+		underWay := make(chan struct{})
+		for _, id := range owners {
+			c.gateVotes(id, func(_ ring.NodeID, deliver func() error) error { <-underWay; return deliver() })
+		}
+		var all sync.WaitGroup
+		winners := make(chan string, len(owners))
+		for _, id := range owners {
+			all.Go(func() {
+				req := putReq("k", id.String(), agreed)
+				req.If = register.Unchanged(0)
+				if _, err := c.put(id, req); err == nil {
+					winners <- id.String()
+				} else if !errors.As(err, new(*ConditionError)) {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		for _, id := range owners {
+			if c.takesOpening(id) {
+				t.Errorf("%s takes an opening while it makes its own", id)
+			}
+		}
+		close(underWay)
+		if all.Wait(); len(winners) != 1 {
+			t.Fatalf("%d winners", len(winners))
+		}
+		c.wantRegister(owners[0], <-winners)
+	})
+}
+
+func TestWhoHasJustTakenAnOpeningMakesNone(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		rivals := c.opening("a rival's")
+		n := c.nodes[owners[0]]
+		n.opts.Verified = func(uint32) bool { // which is asked after the proposer has read its copy
+			_, _ = n.replica.Merge(rivals.Ref, rivals.Stamp, rivals.Offer)
+			return true
+		}
+		req := putReq("k", "v", agreed)
+		req.If = register.Unchanged(0)
+		if _, err := c.put(owners[0], req); !errors.As(err, new(*ConditionError)) {
+			t.Errorf("beside another proposal of the same ballot: %v", err)
+		}
+	})
+}
+
+// The proposer does not hear that its opening was taken, so the promise must outlast the request.
+func TestThePromiseOfAnUnansweredOpeningIsKept(t *testing.T) {
+	for _, fault := range []error{nil, errFull} {
+		withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+			c.mustSurvey(owners[0])
+			c.gateVotes(owners[0], func(_ ring.NodeID, deliver func() error) error {
+				c.stores[owners[0]].setFull(fault, false)
+				_ = deliver()
+				return rpc.ErrUnknown
+			})
+			_, err := c.put(owners[0], putReq("k", "v", agreed))
+			wantQuorumError(t, err, 2, 0, true)
+			synctest.Wait()
+			c.stores[owners[0]].setFull(nil, false)
+			if c.takesOpening(owners[0]) {
+				t.Errorf("with the fault %v it takes a second proposal of that ballot", fault)
+			}
+		})
+	}
+}
+
+func TestAfterARestartOpeningsWaitForTheNextEpoch(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.forget(owners[1])
+		if c.takesOpening(owners[1]) {
+			t.Error("it takes one at once")
+		}
+		if c.mayOpen(owners[0]) || c.mayOpen(owners[1]) || c.takesOpening(owners[1]) {
+			t.Error("a survey makes up for promises that may be forgotten")
+		}
+		c.setEpoch(2)
+		if !c.mayOpen(owners[0]) || !c.mayOpen(owners[1]) || !c.takesOpening(owners[1]) {
+			t.Error("there are none in the next epoch either")
+		}
+	})
+}
+
+// createUntil has a node create one key after another, and fails if a condition does not come.
+func (c *cluster) createUntil(at ring.NodeID, what string, holds func() bool) {
+	c.t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(surveyPause) {
+		if time.Since(began) > 2*(offersPause+epochPause) {
+			c.t.Fatalf("waited in vain until %s", what)
+		}
+		c.mustPut(at, putReq(time.Now().String(), "v", agreed))
+		synctest.Wait()
+	}
+}
+
+func TestOpeningsComeByThemselvesAndComeBack(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.createUntil(owners[0], "there is an opening", func() bool { return c.openingsWon(owners[0]) > 0 })
+		for want := uint64(2); want <= 3; want++ {
+			c.forget(owners[1])
+			c.createUntil(owners[0], "the epoch is raised", func() bool { return c.latest.Epoch() == want })
+			before := c.openingsWon(owners[0])
+			c.createUntil(owners[0], "there are openings again", func() bool { return c.openingsWon(owners[0]) > before })
+		}
+	})
+}
+
+func TestAMemberThatKeepsForgettingDoesNotKeepTheEpochRising(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		began := time.Now()
+		c.createUntil(owners[0], "the time is over", func() bool {
+			c.forget(owners[1])
+			return time.Since(began) > epochPause/2
+		})
+		if raised := int(c.latest.Epoch() - 1); raised == 0 || raised > len(c.nodes) {
+			t.Errorf("%d nodes raised the epoch %d times", len(c.nodes), raised)
+		}
+	})
+}
+
+// noSurveys is the network to members of a release that does not know them.
+type noSurveys struct{ netPeers }
+
+func (p noSurveys) Call(ctx context.Context, to ring.NodeID, m *rpc.Endpoint, request, reply any) error {
+	if m == surveyMethod.Endpoint {
+		return rpc.ErrInvalid
+	}
+	return p.netPeers.Call(ctx, to, m, request, reply)
+}
+
+func TestWhatASurveyDoesNotPass(t *testing.T) {
+	// An opening whose proposer crashed may be all that is left of it, at any node.
+	orphanAt := func(c *cluster, id ring.NodeID) {
+		c.stores[id].objects[refOf("k")] = c.opening("an orphan").Offer
+		c.setEpoch(2)
+	}
+	for what, prepare := range map[string]func(c *cluster, owners []ring.NodeID){
+		"a proposal at another owner": func(c *cluster, owners []ring.NodeID) { orphanAt(c, owners[2]) },
+		"a proposal in an old copy":   func(c *cluster, _ []ring.NodeID) { orphanAt(c, c.others("k")[1]) },
+		"a member that is silent":     func(c *cluster, _ []ring.NodeID) { c.setFault(c.others("k")[1], hung) },
+		"an earlier release": func(c *cluster, owners []ring.NodeID) {
+			synctest.Wait()
+			c.nodes[owners[0]].opts.Peers = noSurveys{netPeers{c, owners[0]}}
+		},
+		"a member in another epoch": func(c *cluster, owners []ring.NodeID) {
+			old := c.latest
+			c.setEpoch(2)
+			c.nodes[owners[1]].replica.SetView(old)
+			c.nodes[owners[0]].opts.Membership = unreachableMaps{c.nodes[owners[0]].opts.Membership}
+		},
+		"a member that knows of one more": func(c *cluster, owners []ring.NodeID) {
+			members := append(c.latest.Ring().Members(), ring.Member{ID: nodeID(9), Weight: 100, Draining: true})
+			r, _ := ring.New(c.latest.Ring().Config(), members)
+			c.nodes[owners[1]].replica.SetView(ring.NewViewIn(r, 1, func(id ring.NodeID, p int) bool { return c.latest.Placement(p).Keeps(id) }))
+			c.nodes[owners[0]].opts.Membership = unreachableMaps{c.nodes[owners[0]].opts.Membership}
+		},
+		"a partition that moves": func(c *cluster, owners []ring.NodeID) {
+			was, moving := c.latest, int(refOf("k").Partition+1)%testPartitions
+			c.setView(ring.NewViewIn(was.Ring(), 1, func(id ring.NodeID, p int) bool { return p == moving || was.Placement(p).Keeps(id) }))
+		},
+	} {
+		withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+			if prepare(c, owners); c.mayOpen(owners[0]) {
+				t.Errorf("a survey passes %s", what)
+			}
+		})
+	}
+}
+
+type unreachableMaps struct{ Membership }
+
+func (unreachableMaps) Refresh(context.Context, ring.NodeID) error { return rpc.ErrUnreachable }
+
+func TestASurveyHoldsForOneView(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		c.setEpoch(2)
+		if c.mustPut(owners[0], putReq("k", "v", agreed)); c.openingsWon(owners[0]) > 0 {
+			t.Error("an opening is made on the strength of an earlier epoch's survey")
+		}
+	})
+}
