@@ -28,7 +28,7 @@ func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
 	runs := f.Int("runs", 20, "histories of ten clients to check")
 	names := f.Int("names", 20, "names that a hundred clients race to create")
 	return func(ctx context.Context) error {
-		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
+		b.row("RUN\tSECONDS\tFAULTS\tDONE\tBY AN OPENING\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
 		for run := 1; run <= *runs; run++ {
 			lab.Say("run %d of %d", run, *runs)
 			if err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) }); err != nil {
@@ -88,8 +88,8 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	recorder.Report(h.Check()...)
 	result := recorder.Result()
 	n := result.Counts
-	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
-		n["calls done"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
+	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
+		n["calls done"], n["calls done by an opening"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
 	for _, v := range result.Violations {
 		r.miss("run %d: %v", t.seed, v)
 	}

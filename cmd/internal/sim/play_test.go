@@ -11,9 +11,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -146,19 +144,6 @@ func (r *run) beginOpenings() {
 	}
 }
 
-// countOpenings counts those that were made since the nodes last started.
-func (r *run) countOpenings() {
-	for _, i := range r.staying() {
-		metrics := r.request(i, "GET", "/metrics", "").Body
-		for _, m := range openingsMetric.FindAllSubmatch(metrics, -1) {
-			n, _ := strconv.Atoi(string(m[2]))
-			r.Count("openings "+string(m[1]), n)
-		}
-	}
-}
-
-var openingsMetric = regexp.MustCompile(`starling_register_rounds_total\{result="(\w+)",round="opening"\} (\d+)`)
-
 func (r *run) now() time.Duration { return time.Since(r.began) }
 
 // nodeLog writes a node's log into the timeline.
@@ -205,9 +190,7 @@ func (r *run) play(s scenario.Scenario) {
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout) // and so are all requests
 	if r.eventually("the cluster has healed", r.healed) {
-		if registers.Finish(r.t.Context()); s.Registers > 0 {
-			r.countOpenings()
-		}
+		registers.Finish(r.t.Context())
 		for _, key := range r.ledger.Keys() {
 			if !r.eventually("the owners of a key agree and answer", func() error {
 				ctx, cancel := context.WithTimeout(r.t.Context(), healTime)

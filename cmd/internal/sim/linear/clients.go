@@ -167,7 +167,9 @@ func (h *History) take(c *call, a clients.Answer) bool {
 	case a.Status == http.StatusPreconditionFailed:
 		c.outcome = refused
 	case c.method == "PUT":
-		c.found = c.began
+		if c.found = c.began; uint32(c.version) == 0 { // the lowest version of an epoch
+			h.Recorder.Count("calls done by an opening", 1)
+		}
 	case a.Status == http.StatusOK:
 		if c.found, _ = strconv.ParseInt(string(a.Body), 10, 64); c.found <= 0 {
 			h.Recorder.Violatef(oracle.Invented, "%v reads %q", c, a.Body)
