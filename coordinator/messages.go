@@ -196,13 +196,19 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 	c.Bytes(10, &d.Edited.Old, math.MaxInt)
 }
 
+// codeVoteRequest: an opening has a field of its own, so that a release without its rules takes none.
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
 	codePlaced(c, &q.Ref, &q.Stamp)
 	c.Object(5, &q.Merge)
 	c.Flag(6, &q.Fetch)
 	rpc.Number(c, 7, &q.Have, math.MaxUint64)
-	c.Object(8, &q.Offer)
+	if !q.Opens() {
+		c.Object(8, &q.Offer)
+	}
 	rpc.Number(c, 9, &q.Floor, math.MaxUint64)
+	if q.Opens() || q.Offer.Absent() {
+		c.Object(10, &q.Offer)
+	}
 }
 
 func codeVoteReply(c *rpc.Codec, a *register.Reply) {

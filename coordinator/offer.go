@@ -17,9 +17,8 @@ import (
 // such votes takes none, and would miss the writes that it must have to be verified.
 const offersPause = time.Minute
 
-func (c *Coordinator) sawProvisional() {
+func (c *Coordinator) pauseOffers() {
 	c.noOffersUntil.Store(new(time.Now().Add(offersPause)))
-	c.openings.allow(nil, nil) // the next survey finds out whether a new epoch is needed
 }
 
 // mayOffer reports whether this node and any other replica are a quorum, and an offer is likely to be taken.

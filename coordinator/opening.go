@@ -8,7 +8,6 @@ import (
 	"starling/ring"
 	"starling/store/bucket/register"
 	"starling/store/object"
-	"starling/store/replica"
 )
 
 // An opening is the offer of a key's first proposal, for which the proposer's promise need not
@@ -37,7 +36,8 @@ func newOpenings() *openings {
 func (o *openings) barred(epoch uint64) bool { return o.from == 0 || epoch < o.from }
 
 // remembers is the opposite of barred, for an epoch that another member has just been seen to
-// have. The first such epoch is the last in which this node can have run before its start.
+// have. The first such epoch is at least the last in which this node ran before its start, even if
+// its disk was rolled back.
 func (o *openings) remembers(epoch uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -52,7 +52,7 @@ func (o *openings) allowed(v *ring.View, partition uint32) bool {
 	return o.view == v && o.surveyed[partition] && !o.barred(v.Epoch())
 }
 
-// allow notes the result of a survey. A nil view voids all.
+// allow notes the result of a survey. A nil view voids all results.
 func (o *openings) allow(v *ring.View, claims []ring.Claim) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,16 +64,26 @@ func (o *openings) allow(v *ring.View, claims []ring.Claim) {
 	}
 }
 
-// take carries out another node's opening, unless this one is making its own or may have forgotten
-// that it did. It also reports the latter.
-func (o *openings) take(r *replica.Replica, req voteRequest) (w object.Written, forgetful bool, err error) {
-	w, err = r.MergeIf(req.Ref, req.Stamp, req.Offer, func(old object.Object) bool {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		forgetful = o.barred(req.Offered().Epoch())
-		return !forgetful && !o.promised[req.Ref] && req.Takes(old)
-	})
-	return w, forgetful, err
+// doubt has a partition surveyed anew.
+func (o *openings) doubt(partition uint32) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.surveyed, partition)
+	o.want()
+}
+
+func (o *openings) want() {
+	select {
+	case o.wanted <- struct{}{}:
+	default:
+	}
+}
+
+// free reports whether this node may take another's opening of a key. It is asked under the key's lock.
+func (o *openings) free(ref object.Ref, epoch uint64) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return !o.barred(epoch) && !o.promised[ref]
 }
 
 // promise reports whether this node may open a key under a view. If so it takes no other's
@@ -82,10 +92,7 @@ func (o *openings) promise(ref object.Ref, v *ring.View) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.allowed(v, ref.Partition) {
-		select {
-		case o.wanted <- struct{}{}:
-		default:
-		}
+		o.want()
 		return false
 	}
 	o.promised[ref] = true
@@ -100,6 +107,9 @@ func (o *openings) release(ref object.Ref, epoch uint64, relied bool) {
 		o.from = max(o.from, epoch+1)
 	}
 }
+
+// MemberStarted says that a member has started anew. It takes no openings before the next survey.
+func (c *Coordinator) MemberStarted() { c.openings.allow(nil, nil) }
 
 // open makes the opening that this node has promised, and returns no error if it is chosen.
 func (p *proposer) open(ctx context.Context) (register.Proposal, error) {
@@ -117,6 +127,8 @@ func (p *proposer) open(ctx context.Context) (register.Proposal, error) {
 	}
 	relied = true
 	err = q.sendOffer(ctx, r, next)
-	relied = q.reply.Promised < next.Ballot && q.castOwn(r.Promise()) != nil
+	if relied = q.reply.Promised < next.Ballot && q.castOwn(r.Promise()) != nil; relied {
+		p.c.pauseOffers() // or a full disk would cost one epoch after another
+	}
 	return next, p.won(next, err)
 }

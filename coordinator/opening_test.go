@@ -10,11 +10,14 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket/register"
+	"starling/store/merkle"
 	"starling/store/object"
+	"starling/store/replica"
 )
 
 // withOpenings runs a test on nodes that have not been restarted in the present epoch.
@@ -106,6 +109,9 @@ func TestAnOpeningDoesNotWaitForTheProposersDisk(t *testing.T) {
 			t.Errorf("the next write has the version %v", register.Ballot(res.Dot.Seq))
 		}
 		c.wantRegister(owners[1], "next")
+		if n := len(c.nodes[owners[0]].openings.promised); n > 0 {
+			t.Errorf("%d promises are left in memory", n)
+		}
 	})
 }
 
@@ -177,6 +183,13 @@ func TestThePromiseOfAnUnansweredOpeningIsKept(t *testing.T) {
 			if c.takesOpening(owners[0]) {
 				t.Errorf("with the fault %v it takes a second proposal of that ballot", fault)
 			}
+			o := c.nodes[owners[0]].openings
+			if mayOpen := o.promise(refOf("k"), c.latest); mayOpen != (fault == nil) {
+				t.Errorf("with the fault %v it goes on with openings: %v", fault, mayOpen)
+			}
+			if paused := c.nodes[owners[0]].noOffersUntil.Load() != nil; paused != (fault != nil) {
+				t.Errorf("with the fault %v it makes a pause: %v", fault, paused)
+			}
 		})
 	}
 }
@@ -187,7 +200,10 @@ func TestAfterARestartOpeningsWaitForTheNextEpoch(t *testing.T) {
 		if c.takesOpening(owners[1]) {
 			t.Error("it takes one at once")
 		}
-		if c.mayOpen(owners[0]) || c.mayOpen(owners[1]) || c.takesOpening(owners[1]) {
+		if err := c.nodes[owners[1]].survey(t.Context(), c.latest); err != errForgetful {
+			t.Errorf("its own survey ends with %v", err)
+		}
+		if c.mayOpen(owners[0]) || c.takesOpening(owners[1]) {
 			t.Error("a survey makes up for promises that may be forgotten")
 		}
 		c.setEpoch(2)
@@ -212,9 +228,10 @@ func (c *cluster) createUntil(at ring.NodeID, what string, holds func() bool) {
 func TestOpeningsComeByThemselvesAndComeBack(t *testing.T) {
 	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.createUntil(owners[0], "there is an opening", func() bool { return c.openingsWon(owners[0]) > 0 })
-		for want := uint64(2); want <= 3; want++ {
-			c.forget(owners[1])
-			c.createUntil(owners[0], "the epoch is raised", func() bool { return c.latest.Epoch() == want })
+		for _, restarted := range []ring.NodeID{owners[1], owners[0]} {
+			epoch := c.latest.Epoch()
+			c.forget(restarted)
+			c.createUntil(owners[0], "the epoch is raised", func() bool { return c.latest.Epoch() > epoch })
 			before := c.openingsWon(owners[0])
 			c.createUntil(owners[0], "there are openings again", func() bool { return c.openingsWon(owners[0]) > before })
 		}
@@ -287,12 +304,137 @@ type unreachableMaps struct{ Membership }
 
 func (unreachableMaps) Refresh(context.Context, ring.NodeID) error { return rpc.ErrUnreachable }
 
+func TestASurveyPassesEqualCopiesAndBringsMapsUpToDate(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustPut(owners[1], putReq("k", "v", agreed))
+		synctest.Wait()
+		old := c.latest
+		c.setEpoch(2)
+		c.nodes[owners[2]].replica.SetView(old)
+		c.mustSurvey(owners[0])
+		before := c.rounds()
+		if c.mustPut(owners[0], putReq("k", "not the first", agreed)); c.rounds()-before != 1 {
+			t.Errorf("a key that is there takes %v rounds", c.rounds()-before)
+		}
+	})
+}
+
+func TestWhoCannotLookAtItsRowMakesNoOpening(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		c.stores[owners[0]].setFull(errFull, false)
+		if _, _ = c.put(owners[0], putReq("k", "v", agreed)); c.openingsWon(owners[0]) > 0 {
+			t.Error("it may have taken a rival's")
+		}
+	})
+}
+
 func TestASurveyHoldsForOneView(t *testing.T) {
 	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.mustSurvey(owners[0])
 		c.setEpoch(2)
-		if c.mustPut(owners[0], putReq("k", "v", agreed)); c.openingsWon(owners[0]) > 0 {
-			t.Error("an opening is made on the strength of an earlier epoch's survey")
+		c.stores[owners[2]].objects[refOf("k")] = c.opening("an orphan").Offer
+		if o := c.nodes[owners[0]].openings; o.promise(refOf("k"), c.latest) || c.mayOpen(owners[0]) {
+			t.Error("an earlier epoch's survey allows an opening")
+		}
+	})
+}
+
+// meddling is a store that lets a test act while a root is read.
+type meddling struct {
+	replica.Store
+	act func()
+}
+
+func (s meddling) Root(partition uint32) (merkle.Node, error) {
+	s.act()
+	return s.Store.Root(partition)
+}
+
+func TestRootsAreThoseOfTheAskersView(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		n, claim, basis := c.nodes[owners[0]], c.placement("k").Claim(), basisOf(c.latest)
+		refuses := func(what string, claims ...ring.Claim) {
+			if _, err := n.handleSurvey(t.Context(), surveyRequest{claims, basis}); !errors.Is(err, replica.ErrStaleRing) {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		refuses("another placement", ring.Claim{Partition: claim.Partition, Stamp: claim.Stamp + 1})
+		refuses("no such partition", ring.Claim{Partition: testPartitions, Stamp: claim.Stamp})
+		synctest.Wait()
+		n.replica.Store = meddling{n.replica.Store, func() { c.setEpoch(2) }}
+		refuses("a view that changes meanwhile", claim)
+		refuses("another epoch")
+	})
+}
+
+func TestARaisedEpochBreaksOffNoTransfer(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.forget(owners[1])
+		last := c.nodes[owners[0]].Others()[len(c.ids)-2]
+		synctest.Wait()
+		c.nodes[last].replica.Store = meddling{c.stores[last], func() {
+			c.nodes[owners[0]].replica.SetView(ring.NewViewIn(c.latest.Ring(), 1, func(ring.NodeID, int) bool { return true }))
+		}}
+		c.nodes[owners[0]].openings.want()
+		if synctest.Wait(); c.latest.Epoch() != 1 {
+			t.Error("the epoch was raised though partitions had begun to move")
+		}
+	})
+}
+
+func TestARefusedOpeningEndsThemAndNoOtherOffers(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		synctest.Wait()
+		n := c.nodes[owners[0]]
+		n.opts.Peers = noSurveys{netPeers{c, owners[0]}}
+		c.forget(owners[1])
+		c.mustPut(owners[0], putReq("k", "v", agreed))
+		if synctest.Wait(); len(n.openings.surveyed) > 0 || n.noOffersUntil.Load() != nil {
+			t.Errorf("%d partitions are left for openings, and offers pause until %v", len(n.openings.surveyed), n.noOffersUntil.Load())
+		}
+	})
+}
+
+func TestOwnersThatRestartedLongAgoCostNoRound(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		c.forget(owners[1])
+		c.forget(owners[2])
+		c.nodes[owners[0]].MemberStarted()
+		if c.mustPut(owners[0], putReq("k", "v", agreed)); c.rounds() != 1 {
+			t.Errorf("%v rounds", c.rounds())
+		}
+	})
+}
+
+func TestAnOpeningOfAKeyThatWasMissedTakesTwoRounds(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		c.setFault(owners[0], refused)
+		c.mustPut(owners[1], putReq("k", "missed", agreed))
+		before := c.rounds()
+		c.setFault(owners[0], healthy)
+		if c.mustPut(owners[0], putReq("k", "v", agreed)); c.rounds()-before != 2 {
+			t.Errorf("%v rounds", c.rounds()-before)
+		}
+		c.wantRegister(owners[2], "v")
+	})
+}
+
+func TestAnEarlierReleaseSeesNoOfferInAnOpening(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, _ []ring.NodeID) {
+		sent := c.opening("v")
+		b := voteMethod.Request.Append(nil, sent)
+		if got, err := voteMethod.Request.Decode(b); err != nil || !got.Offer.Equal(sent.Offer) {
+			t.Errorf("it arrives as %+v", got)
+		}
+		for len(b) > 0 {
+			field, _, n := protowire.ConsumeField(b)
+			if b = b[n:]; field == 5 || field == 8 {
+				t.Errorf("it is in field %d", field)
+			}
 		}
 	})
 }

@@ -135,7 +135,10 @@ func (q *poll) ask(ctx context.Context, n int) {
 				q.c.setTardy(id, late)
 			}
 			if reply.Provisional {
-				q.c.sawProvisional()
+				q.c.pauseOffers()
+			}
+			if q.kind == roundOpening && err == nil && reply.Promised == 0 { // it has a rival, or takes none at all
+				q.c.openings.doubt(q.req.Ref.Partition)
 			}
 			q.votes <- vote{id, reply, err}
 		}

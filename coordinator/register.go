@@ -195,12 +195,13 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
 	// A provisional promise does not complete a quorum, so it takes no offer.
-	forgetful := false
 	switch {
 	case req.Offer.Absent() || !verified:
 		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
-	case req.Offered().Opens():
-		w, forgetful, err = c.openings.take(c.replica, req)
+	case req.Opens():
+		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, func(old object.Object) bool {
+			return c.openings.free(req.Ref, req.Offered().Epoch()) && req.Takes(old)
+		})
 	default:
 		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, req.Takes)
 	}
@@ -210,6 +211,6 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
 	}
 	reply = req.Reply(w)
-	reply.Provisional, reply.Instead = !verified || forgetful, instead
+	reply.Provisional, reply.Instead = !verified, instead
 	return reply, w, err
 }

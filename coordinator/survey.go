@@ -70,10 +70,11 @@ func (c *Coordinator) surveyLoop(ctx context.Context) {
 		}
 		v := c.replica.View()
 		err := c.survey(ctx, v)
-		if err == errForgetful && time.Since(raised) >= epochPause {
+		if err == errForgetful && time.Since(raised) >= epochPause && c.replica.View() == v { // in which nothing moves
 			raised, err = time.Now(), c.opts.NextEpoch(v.Epoch())
 		}
 		if err != nil {
+			c.openings.allow(nil, nil)
 			c.opts.Logger.Debug("coordinator: new linearizable keys wait for one more sync", "why", err)
 		}
 		select {

@@ -31,9 +31,9 @@
 //
 // # One sync for a new key
 //
-// An offer waits for two disks in a row, the proposer's and then another's. An [Opening] waits for
-// one. It is an offer on an absent base under the lowest ballot of the epoch. The proposer's promise
-// has two tasks, and here neither needs its disk:
+// An offer waits for the proposer's disk before it is sent. An [Opening] does not. It is an offer on
+// an absent base under the lowest ballot of the epoch. The proposer's promise has two tasks, and
+// here neither needs the disk:
 //
 //   - It keeps lower ballots from being chosen. But they are all of earlier epochs, and the
 //     proposer has found beforehand that no node holds such a proposal or can still get one.

@@ -29,9 +29,6 @@ func (b Ballot) NextTerm(epoch uint64) (Ballot, bool) {
 // [Offer] under it needs no promise on the proposer's disk; see the package's documentation.
 func Opening(epoch uint64) Ballot { return Ballot(epoch << epochShift) }
 
-// Opens reports whether b is the [Opening] of its epoch.
-func (b Ballot) Opens() bool { return b == Opening(b.Epoch()) }
-
 // Epoch is the epoch that b belongs to.
 func (b Ballot) Epoch() uint64 { return uint64(b >> epochShift) }
 
@@ -70,6 +67,12 @@ type Request struct {
 
 // Offered is the ballot of the offer.
 func (q Request) Offered() Ballot { return BallotsOf(q.Offer.Vector).Accepted }
+
+// Opens reports whether there is an offer, and it is an [Opening].
+func (q Request) Opens() bool {
+	b := q.Offered()
+	return b != 0 && b == Opening(b.Epoch())
+}
 
 // Takes reports whether a replica that holds old takes the offer: whether it would vote for the
 // Prepare of its ballot, and tell the proposer nothing new.
