@@ -214,6 +214,8 @@ func (m netMembers) Refresh(_ context.Context, id ring.NodeID) error {
 	if m.c.faultOf(id) != healthy {
 		return rpc.ErrUnreachable
 	}
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
 	m.c.nodes[m.self].replica.SetView(m.c.latest)
 	m.c.nodes[id].replica.SetView(m.c.latest)
 	return nil

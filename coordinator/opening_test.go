@@ -27,11 +27,16 @@ func withOpenings(t *testing.T, test func(t *testing.T, c *cluster, owners []rin
 		for _, n := range c.nodes {
 			n.openings.remembers(0)
 			n.opts.NextEpoch = func(above uint64) error {
-				c.setEpoch(above + 1)
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				if c.latest.Epoch() <= above {
+					c.setEpoch(above + 1)
+				}
 				return nil
 			}
 		}
 		c.setEpoch(1)
+		synctest.Wait()
 		test(t, c, owners)
 	})
 }
@@ -64,6 +69,12 @@ func (c *cluster) mustSurvey(at ...ring.NodeID) {
 			c.t.Fatalf("%s may not make openings", id)
 		}
 	}
+}
+
+// afterSurveys returns when those that are wanted have been made.
+func (c *cluster) afterSurveys() {
+	time.Sleep(surveyPause*time.Duration(len(c.ids)) + surveyTimeout) // of the bubble's clock
+	synctest.Wait()
 }
 
 // forget takes from a node what a restart would, as if anti-entropy had verified its copy since.
@@ -216,12 +227,12 @@ func TestAfterARestartOpeningsWaitForTheNextEpoch(t *testing.T) {
 // createUntil has a node create one key after another, and fails if a condition does not come.
 func (c *cluster) createUntil(at ring.NodeID, what string, holds func() bool) {
 	c.t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(surveyPause) {
+	for began := time.Now(); !holds(); synctest.Wait() {
 		if time.Since(began) > 2*(offersPause+epochPause) {
 			c.t.Fatalf("waited in vain until %s", what)
 		}
 		c.mustPut(at, putReq(time.Now().String(), "v", agreed))
-		synctest.Wait()
+		time.Sleep(surveyPause)
 	}
 }
 
@@ -272,7 +283,6 @@ func TestWhatASurveyDoesNotPass(t *testing.T) {
 		"a proposal in an old copy":   func(c *cluster, _ []ring.NodeID) { orphanAt(c, c.others("k")[1]) },
 		"a member that is silent":     func(c *cluster, _ []ring.NodeID) { c.setFault(c.others("k")[1], hung) },
 		"an earlier release": func(c *cluster, owners []ring.NodeID) {
-			synctest.Wait()
 			c.nodes[owners[0]].opts.Peers = noSurveys{netPeers{c, owners[0]}}
 		},
 		"a member in another epoch": func(c *cluster, owners []ring.NodeID) {
@@ -377,7 +387,7 @@ func TestARaisedEpochBreaksOffNoTransfer(t *testing.T) {
 			c.nodes[owners[0]].replica.SetView(ring.NewViewIn(c.latest.Ring(), 1, func(ring.NodeID, int) bool { return true }))
 		}}
 		c.nodes[owners[0]].openings.want()
-		if synctest.Wait(); c.latest.Epoch() != 1 {
+		if c.afterSurveys(); c.latest.Epoch() != 1 {
 			t.Error("the epoch was raised though partitions had begun to move")
 		}
 	})
@@ -391,7 +401,7 @@ func TestARefusedOpeningEndsThemAndNoOtherOffers(t *testing.T) {
 		n.opts.Peers = noSurveys{netPeers{c, owners[0]}}
 		c.forget(owners[1])
 		c.mustPut(owners[0], putReq("k", "v", agreed))
-		if synctest.Wait(); len(n.openings.surveyed) > 0 || n.noOffersUntil.Load() != nil {
+		if c.afterSurveys(); len(n.openings.surveyed) > 0 || n.noOffersUntil.Load() != nil {
 			t.Errorf("%d partitions are left for openings, and offers pause until %v", len(n.openings.surveyed), n.noOffersUntil.Load())
 		}
 	})

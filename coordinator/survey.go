@@ -21,7 +21,8 @@ import (
 // since all have answered under the present stamps.
 
 const (
-	// surveyPause, for each member, is the least time between two surveys.
+	// surveyPause, for each member, comes before a survey. That bounds their messages, and lets the
+	// request that wanted one end before the epoch may change under it.
 	surveyPause = 100 * time.Millisecond
 	// surveyTimeout bounds a whole survey.
 	surveyTimeout = 5 * time.Second
@@ -68,6 +69,11 @@ func (c *Coordinator) surveyLoop(ctx context.Context) {
 			return
 		case <-c.openings.wanted:
 		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(surveyPause * time.Duration(1+len(c.Others()))):
+		}
 		v := c.replica.View()
 		err := c.survey(ctx, v)
 		if err == errForgetful && time.Since(raised) >= epochPause && c.replica.View() == v { // in which nothing moves
@@ -76,11 +82,6 @@ func (c *Coordinator) surveyLoop(ctx context.Context) {
 		if err != nil {
 			c.openings.allow(nil, nil)
 			c.opts.Logger.Debug("coordinator: new linearizable keys wait for one more sync", "why", err)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(surveyPause * time.Duration(len(v.Ring().Members()))):
 		}
 	}
 }
