@@ -203,11 +203,15 @@ func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
 	c.Flag(6, &q.Fetch)
 	rpc.Number(c, 7, &q.Have, math.MaxUint64)
 	if !q.Opens() {
-		c.Object(8, &q.Offer)
+		if c.Object(8, &q.Offer); q.Opens() {
+			c.Refuse("an opening in the field of other offers")
+		}
 	}
 	rpc.Number(c, 9, &q.Floor, math.MaxUint64)
 	if q.Opens() || q.Offer.Absent() {
-		c.Object(10, &q.Offer)
+		if c.Object(10, &q.Offer); !q.Opens() && !q.Offer.Absent() {
+			c.Refuse("another offer in the field of openings")
+		}
 	}
 }
 

@@ -182,6 +182,7 @@ func messages() []rpctest.Message {
 	hint := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
+	opening := object.Object{Vector: version.Vector{register.Opening(1).Dot()}}
 	return []rpctest.Message{
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
@@ -195,6 +196,7 @@ func messages() []rpctest.Message {
 			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
 		}}, proposeMethod.Reply),
 		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: testObject, Have: 256, Floor: 512}}, voteMethod.Request),
+		rpctest.Of("vote-request-opening", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: opening, Have: 256, Floor: 512}}, voteMethod.Request),
 		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Instead: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("survey-request", surveyRequest{Claims: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, Basis: 3}, surveyMethod.Request),
 		rpctest.Of("survey-reply", surveyReply{Roots: []merkle.Node{{Sum: 1 << 63, Keys: 2}, {Sum: 1, Keys: 1}}, Forgetful: true}, surveyMethod.Reply),

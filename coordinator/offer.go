@@ -45,6 +45,7 @@ func (p *proposer) offer(ctx context.Context, next register.Proposal) error {
 	if !r.Promised(q.reply) {
 		return q.end(r, ErrContended)
 	}
+	p.c.openings.unwritten.Store(false)
 	return q.sendOffer(ctx, r, next)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"starling/ring"
 	"starling/store/bucket/register"
@@ -17,6 +18,9 @@ import (
 type openings struct {
 	// wanted has an element while a survey would have allowed an opening.
 	wanted chan struct{}
+	// unwritten: the row of an opening could not be written, and no promise has been since. A node
+	// whose disk is full would otherwise cost one epoch after another.
+	unwritten atomic.Bool
 
 	mu sync.Mutex
 	// from is the first epoch in which this node cannot have forgotten a promise; 0 until that is known.
@@ -36,8 +40,8 @@ func newOpenings() *openings {
 func (o *openings) barred(epoch uint64) bool { return o.from == 0 || epoch < o.from }
 
 // remembers is the opposite of barred, for an epoch that another member has just been seen to
-// have. The first such epoch is at least the last in which this node ran before its start, even if
-// its disk was rolled back.
+// have. All members had that of this node's last opening before its start, so the first such
+// epoch is no lower, even if this node's disk was rolled back.
 func (o *openings) remembers(epoch uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -52,16 +56,33 @@ func (o *openings) allowed(v *ring.View, partition uint32) bool {
 	return o.view == v && o.surveyed[partition] && !o.barred(v.Epoch())
 }
 
-// allow notes the result of a survey. A nil view voids all results.
-func (o *openings) allow(v *ring.View, claims []ring.Claim) {
+// unsurveyed lists the partitions that a survey is to ask about. allow notes those that have passed.
+func (o *openings) unsurveyed(v *ring.View, self ring.NodeID) (claims []ring.Claim, allow func([]ring.Claim)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.view != v {
 		o.view, o.surveyed = v, map[uint32]bool{}
 	}
-	for _, claim := range claims {
-		o.surveyed[claim.Partition] = true
+	for p := range v.Ring().Config().Partitions {
+		if pl := v.Placement(p); pl.Keeps(self) && !o.allowed(v, uint32(p)) {
+			claims = append(claims, pl.Claim())
+		}
 	}
+	surveyed := o.surveyed // which is no longer looked at once it is void
+	return claims, func(passed []ring.Claim) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		for _, claim := range passed {
+			surveyed[claim.Partition] = true
+		}
+	}
+}
+
+// void ends the results of all surveys, that of one under way included.
+func (o *openings) void() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.view, o.surveyed = nil, nil
 }
 
 // doubt has a partition surveyed anew.
@@ -89,6 +110,9 @@ func (o *openings) free(ref object.Ref, epoch uint64) bool {
 // promise reports whether this node may open a key under a view. If so it takes no other's
 // opening of it until release. The caller has the key's turn.
 func (o *openings) promise(ref object.Ref, v *ring.View) bool {
+	if o.unwritten.Load() {
+		return false
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.allowed(v, ref.Partition) {
@@ -105,11 +129,12 @@ func (o *openings) release(ref object.Ref, epoch uint64, relied bool) {
 	defer o.mu.Unlock()
 	if delete(o.promised, ref); relied {
 		o.from = max(o.from, epoch+1)
+		o.unwritten.Store(true)
 	}
 }
 
 // MemberStarted says that a member has started anew. It takes no openings before the next survey.
-func (c *Coordinator) MemberStarted() { c.openings.allow(nil, nil) }
+func (c *Coordinator) MemberStarted() { c.openings.void() }
 
 // open makes the opening that this node has promised, and returns no error if it is chosen.
 func (p *proposer) open(ctx context.Context) (register.Proposal, error) {
@@ -127,8 +152,6 @@ func (p *proposer) open(ctx context.Context) (register.Proposal, error) {
 	}
 	relied = true
 	err = q.sendOffer(ctx, r, next)
-	if relied = q.reply.Promised < next.Ballot && q.castOwn(r.Promise()) != nil; relied {
-		p.c.pauseOffers() // or a full disk would cost one epoch after another
-	}
+	relied = q.reply.Promised < next.Ballot && q.castOwn(r.Promise()) != nil
 	return next, p.won(next, err)
 }

@@ -14,6 +14,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket/register"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -195,11 +196,9 @@ func TestThePromiseOfAnUnansweredOpeningIsKept(t *testing.T) {
 				t.Errorf("with the fault %v it takes a second proposal of that ballot", fault)
 			}
 			o := c.nodes[owners[0]].openings
+			o.unwritten.Store(false) // as after a promise for another key
 			if mayOpen := o.promise(refOf("k"), c.latest); mayOpen != (fault == nil) {
 				t.Errorf("with the fault %v it goes on with openings: %v", fault, mayOpen)
-			}
-			if paused := c.nodes[owners[0]].noOffersUntil.Load() != nil; paused != (fault != nil) {
-				t.Errorf("with the fault %v it makes a pause: %v", fault, paused)
 			}
 		})
 	}
@@ -258,6 +257,62 @@ func TestAMemberThatKeepsForgettingDoesNotKeepTheEpochRising(t *testing.T) {
 		})
 		if raised := int(c.latest.Epoch() - 1); raised == 0 || raised > len(c.nodes) {
 			t.Errorf("%d nodes raised the epoch %d times", len(c.nodes), raised)
+		}
+	})
+}
+
+// fullStore refuses what would change a row, as the real one does, and nothing else.
+type fullStore struct{ replica.Store }
+
+func (s fullStore) Merge(ref object.Ref, o object.Object) (object.Written, error) {
+	return s.MergeIf(ref, o, func(object.Object) bool { return true })
+}
+
+func (s fullStore) MergeIf(ref object.Ref, o object.Object, holds func(object.Object) bool) (object.Written, error) {
+	w, err := s.Store.Merge(ref, object.Object{})
+	if holds(w.Object) && !object.Merge(w.Object, o).Equal(w.Object) {
+		return object.Written{}, store.ErrDiskFull
+	}
+	return w, err
+}
+
+func TestAFullDiskCostsOneEpoch(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		c.nodes[owners[0]].replica.Store = fullStore{c.stores[owners[0]]}
+		for began := time.Now(); time.Since(began) < 10*epochPause; {
+			c.mustPut(owners[0], putReq("k", "v", agreed))
+			synctest.Wait()
+			for _, s := range c.stores { // so that the key is new again, and surveys pass
+				clear(s.objects)
+			}
+			c.afterSurveys()
+		}
+		if raised := c.latest.Epoch() - 1; raised > 1 {
+			t.Errorf("the epoch was raised %d times", raised)
+		}
+	})
+}
+
+func TestAnEpochUnderAnOpeningEndsNeitherOffersNorOpenings(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.mustSurvey(owners[0])
+		raise := sync.OnceValue(func() error { return c.nodes[owners[0]].opts.NextEpoch(1) })
+		c.gateVotes(owners[0], func(_ ring.NodeID, deliver func() error) error { return errors.Join(raise(), deliver()) })
+		c.mustPut(owners[0], putReq("k", "v", agreed))
+		began := time.Now()
+		c.createUntil(owners[0], "there is an opening", func() bool { return c.openingsWon(owners[0]) > 0 })
+		if waited := time.Since(began); waited > offersPause/2 { // of the bubble's clock
+			t.Errorf("the next came after %v", waited)
+		}
+	})
+}
+
+func TestARestartVoidsASurveyUnderWay(t *testing.T) {
+	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		c.nodes[owners[1]].replica.Store = meddling{c.stores[owners[1]], c.nodes[owners[0]].MemberStarted}
+		if c.mayOpen(owners[0]) {
+			t.Error("its result counts")
 		}
 	})
 }
@@ -440,11 +495,16 @@ func TestAnEarlierReleaseSeesNoOfferInAnOpening(t *testing.T) {
 		if got, err := voteMethod.Request.Decode(b); err != nil || !got.Offer.Equal(sent.Offer) {
 			t.Errorf("it arrives as %+v", got)
 		}
-		for len(b) > 0 {
-			field, _, n := protowire.ConsumeField(b)
-			if b = b[n:]; field == 5 || field == 8 {
-				t.Errorf("it is in field %d", field)
-			}
+		last, field := 0, protowire.Number(0)
+		for at, n := 0, 0; at < len(b); last, at = at, at+n {
+			field, _, n = protowire.ConsumeField(b[at:])
+		}
+		if field != 10 {
+			t.Errorf("it is in field %d", field)
+		}
+		protowire.AppendTag(b[:last], 8, protowire.BytesType)
+		if _, err := voteMethod.Request.Decode(b); err == nil {
+			t.Error("it is taken from the field of other offers too")
 		}
 	})
 }

@@ -21,8 +21,8 @@ import (
 // since all have answered under the present stamps.
 
 const (
-	// surveyPause, for each member, comes before a survey. That bounds their messages, and lets the
-	// request that wanted one end before the epoch may change under it.
+	// surveyPause, for each member, comes before a survey. That bounds their messages, and mostly
+	// lets the request that wanted one end before the epoch may change under it.
 	surveyPause = 100 * time.Millisecond
 	// surveyTimeout bounds a whole survey.
 	surveyTimeout = 5 * time.Second
@@ -80,7 +80,7 @@ func (c *Coordinator) surveyLoop(ctx context.Context) {
 			raised, err = time.Now(), c.opts.NextEpoch(v.Epoch())
 		}
 		if err != nil {
-			c.openings.allow(nil, nil)
+			c.openings.void()
 			c.opts.Logger.Debug("coordinator: new linearizable keys wait for one more sync", "why", err)
 		}
 	}
@@ -88,9 +88,12 @@ func (c *Coordinator) surveyLoop(ctx context.Context) {
 
 // survey allows openings under a view in those partitions in which it can.
 func (c *Coordinator) survey(ctx context.Context, v *ring.View) error {
-	claims, err := c.unsurveyed(v)
-	if len(claims) == 0 {
+	if err := c.atRest(v); err != nil {
 		return err
+	}
+	claims, allow := c.openings.unsurveyed(v, c.self)
+	if len(claims) == 0 {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -118,29 +121,24 @@ func (c *Coordinator) survey(ctx context.Context, v *ring.View) error {
 	if !c.openings.remembers(v.Epoch()) || forgetful {
 		return errForgetful
 	}
-	c.openings.allow(v, claims)
+	allow(claims)
 	return nil
 }
 
-// unsurveyed lists the partitions to ask about. The error says why there is no point in it now.
-func (c *Coordinator) unsurveyed(v *ring.View) (claims []ring.Claim, err error) {
+// atRest returns why there is no point in a survey now, or nil.
+func (c *Coordinator) atRest(v *ring.View) error {
 	switch others := c.Others(); {
 	case len(others) >= maxSurveyed:
-		return nil, fmt.Errorf("the cluster has more than %d members", maxSurveyed)
+		return fmt.Errorf("the cluster has more than %d members", maxSurveyed)
 	case slices.ContainsFunc(others, func(id ring.NodeID) bool { return !c.usable(id) }):
-		return nil, errors.New("a member is down")
+		return errors.New("a member is down")
 	}
-	c.openings.mu.Lock()
-	defer c.openings.mu.Unlock()
 	for p := range v.Ring().Config().Partitions {
-		switch pl := v.Placement(p); {
-		case pl.Extra() > 0: // and a new epoch would break off its transfer
-			return nil, fmt.Errorf("partition %d is moving", p)
-		case pl.Keeps(c.self) && !c.openings.allowed(v, uint32(p)):
-			claims = append(claims, pl.Claim())
+		if v.Placement(p).Extra() > 0 { // and a new epoch would break off its transfer
+			return fmt.Errorf("partition %d is moving", p)
 		}
 	}
-	return claims, nil
+	return nil
 }
 
 // askRoots asks a member, once more if it had an older map.

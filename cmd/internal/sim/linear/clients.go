@@ -162,12 +162,12 @@ func (h *History) take(c *call, a clients.Answer) bool {
 		h.Recorder.Count("calls settled by a retry", 1)
 	}
 	c.outcome = done
-	c.version, _ = strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64)
+	c.version = versionOf(a)
 	switch {
 	case a.Status == http.StatusPreconditionFailed:
 		c.outcome = refused
 	case c.method == "PUT":
-		if c.found = c.began; uint32(c.version) == 0 { // the lowest version of an epoch
+		if c.found = c.began; Opened(a) {
 			h.Recorder.Count("calls done by an opening", 1)
 		}
 	case a.Status == http.StatusOK:
@@ -177,6 +177,14 @@ func (h *History) take(c *call, a clients.Answer) bool {
 	}
 	return true
 }
+
+func versionOf(a clients.Answer) uint64 {
+	version, _ := strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64) // 0 if there is none
+	return version
+}
+
+// Opened reports whether an answer has the lowest version of an epoch, which only openings give.
+func Opened(a clients.Answer) bool { return versionOf(a) != 0 && uint32(versionOf(a)) == 0 }
 
 // MaybeApplied reports whether a write that did not succeed may have had an effect.
 func MaybeApplied(a clients.Answer) bool {
