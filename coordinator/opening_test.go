@@ -284,7 +284,7 @@ func TestAFullDiskCostsOneEpoch(t *testing.T) {
 			c.mustPut(owners[0], putReq("k", "v", agreed))
 			synctest.Wait()
 			for _, s := range c.stores { // so that the key is new again, and surveys pass
-				clear(s.objects)
+				_ = s.DropPartition(0)
 			}
 			c.afterSurveys()
 		}
@@ -330,7 +330,7 @@ func (p noSurveys) Call(ctx context.Context, to ring.NodeID, m *rpc.Endpoint, re
 func TestWhatASurveyDoesNotPass(t *testing.T) {
 	// An opening whose proposer crashed may be all that is left of it, at any node.
 	orphanAt := func(c *cluster, id ring.NodeID) {
-		c.stores[id].objects[refOf("k")] = c.opening("an orphan").Offer
+		_, _ = c.stores[id].Merge(refOf("k"), c.opening("an orphan").Offer)
 		c.setEpoch(2)
 	}
 	for what, prepare := range map[string]func(c *cluster, owners []ring.NodeID){
@@ -398,7 +398,7 @@ func TestASurveyHoldsForOneView(t *testing.T) {
 	withOpenings(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.mustSurvey(owners[0])
 		c.setEpoch(2)
-		c.stores[owners[2]].objects[refOf("k")] = c.opening("an orphan").Offer
+		_, _ = c.stores[owners[2]].Merge(refOf("k"), c.opening("an orphan").Offer)
 		if o := c.nodes[owners[0]].openings; o.promise(refOf("k"), c.latest) || c.mayOpen(owners[0]) {
 			t.Error("an earlier epoch's survey allows an opening")
 		}
