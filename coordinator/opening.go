@@ -133,7 +133,7 @@ func (o *openings) release(ref object.Ref, epoch uint64, relied bool) {
 	}
 }
 
-// MemberStarted says that a member has started anew. It takes no openings before the next survey.
+// MemberStarted says that a member has started anew, and so would refuse this node's openings.
 func (c *Coordinator) MemberStarted() { c.openings.void() }
 
 // open makes the opening that this node has promised, and returns no error if it is chosen.
