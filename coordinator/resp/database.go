@@ -40,7 +40,7 @@ func (c *conn) database(number int) (database, error) {
 func (db *database) declared(buckets ...string) error {
 	for _, name := range buckets {
 		if m := db.registry.Find(name).Properties.Mode; m != bucket.Redis && m != bucket.Linearizable {
-			return reject("NODB database %d uses the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis", db.number, name)
+			return reject("NODB database %d uses the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis, or --conflicts linearizable if SET NX is to work", db.number, name)
 		}
 	}
 	return nil
