@@ -176,12 +176,12 @@ func TestOpeningsGoOnInANewEpochAfterRestarts(t *testing.T) {
 		defer c.End()
 		c.request(1, "PUT", "/v1/buckets/names", `{"conflicts":"linearizable"}`)
 		var keys int
-		var version string
+		var version uint64
 		opens := func() error {
 			keys++
 			a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/names/keys/", keys), "v")
-			if version = a.Header.Get("ETag"); !linear.Opened(a) {
-				return fmt.Errorf("%v, version %s", a, version)
+			if version = linear.Version(a); !linear.Opened(a) {
+				return fmt.Errorf("%v, version %x", a, version)
 			}
 			return nil
 		}
@@ -193,8 +193,8 @@ func TestOpeningsGoOnInANewEpochAfterRestarts(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute) // of virtual time, in which nobody creates a key
 		c.await("a key is opened again", opens)
-		if version == before {
-			t.Errorf("openings go on under the ballot %s, which the others may have promised", version)
+		if version <= before {
+			t.Errorf("openings go on under the ballot %x, which the others may have promised", version)
 		}
 		if err := c.exposes(1, `starling_register_rounds_total{result="outvoted",round="opening"} 0`); err != nil {
 			t.Error(err)

@@ -162,7 +162,7 @@ func (h *History) take(c *call, a clients.Answer) bool {
 		h.Recorder.Count("calls settled by a retry", 1)
 	}
 	c.outcome = done
-	c.version = versionOf(a)
+	c.version = Version(a)
 	switch {
 	case a.Status == http.StatusPreconditionFailed:
 		c.outcome = refused
@@ -178,13 +178,14 @@ func (h *History) take(c *call, a clients.Answer) bool {
 	return true
 }
 
-func versionOf(a clients.Answer) uint64 {
-	version, _ := strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64) // 0 if there is none
+// Version is that of an answer's tag, or 0 if it has none.
+func Version(a clients.Answer) uint64 {
+	version, _ := strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64) // an error gives 0
 	return version
 }
 
 // Opened reports whether an answer has the lowest version of an epoch, which only openings give.
-func Opened(a clients.Answer) bool { return versionOf(a) != 0 && uint32(versionOf(a)) == 0 }
+func Opened(a clients.Answer) bool { return Version(a) != 0 && uint32(Version(a)) == 0 }
 
 // MaybeApplied reports whether a write that did not succeed may have had an effect.
 func MaybeApplied(a clients.Answer) bool {

@@ -13,8 +13,9 @@
 //	at 2.5s for 200ms crash n3
 //
 // The lines nodes, for and keys are required. "registers 10" adds ten clients of a linearizable
-// bucket, and three that race to create keys in it. Buckets may have any name, except that the habit count goes with [Counters], and that the
-// fault drop strikes [Scratch]. Every fault has a length, even one that does not use it.
+// bucket, and three that race to create keys in it. Buckets may have any name, except that the habit
+// count goes with [Counters], and that the fault drop strikes [Scratch]. Every fault has a length, even
+// one that does not use it.
 //
 // Faults may overlap. One that finds its node gone, or in the hands of another, does nothing.
 package scenario
