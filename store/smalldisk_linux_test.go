@@ -89,8 +89,10 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		taken += n
-		return quiet && n == 0 && errors.Is(remove(0), ErrDiskFull) && taken > little
+		// A delete that came before the store has looked would wait for space, which only this test can give.
+		return quiet && n == 0 && s.space.checkDelete() != nil && taken > little
 	})
+	wantError(t, remove(0), ErrDiskFull)
 	wantError(t, put(keys), ErrDiskFull)
 
 	// It gives a little back: not enough for values, but for deletes, and these
