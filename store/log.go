@@ -17,11 +17,14 @@ const (
 	// keep for nothing.
 	logStep = 1 << 20
 	// logBufferBytes is the most that is kept back of a log file between two syncs.
-	logBufferBytes = 32 << 10
+	logBufferBytes = 64 << 10
 	// zeroStep is how far a growing log file is filled with zeros at a time, and smallSync the
 	// most bytes between two syncs at which that is done, since it writes all bytes twice.
 	zeroStep  = 256 << 10
 	smallSync = 64 << 10
+	// pageBytes is the unit of direct writes. To write a part of a page that is not in
+	// memory, as those of a reused log often are not, the system would first read it.
+	pageBytes = 4 << 10
 )
 
 // durableWriter writes to a file as if that had been opened with O_DSYNC.
@@ -41,6 +44,9 @@ func (s *Store) ringFor(name string, f vfs.File) (durableWriter, error) {
 		s.log.Debug("the log is written without io_uring", "why", err)
 		return nil, err
 	}
+	if err := w.BypassCache(name); err != nil {
+		s.log.Debug("the log is written through the page cache", "why", err)
+	}
 	return w, nil
 }
 
@@ -54,6 +60,9 @@ func (g *guardedFS) newLog(name string, f vfs.File) bufferedLog {
 	log := &guardedLog{File: neededFile{f, g}, fs: g}
 	if g.direct != nil {
 		log.direct, _ = g.direct(name, f) // the log does without
+	}
+	if log.direct != nil {
+		log.pages = make([]byte, 0, logBufferBytes+zeroStep+2*pageBytes) // Go aligns what is so large to a page
 	}
 	return bufferedLog{buffered(log, logBufferBytes), log}
 }
@@ -74,9 +83,10 @@ type guardedLog struct {
 
 	// direct, unless nil, takes a write that a sync follows, if nothing before it needs that sync.
 	direct  durableWriter
-	syncing bool // the next write is the last before a sync
-	clean   bool // all that was written is on disk
-	astray  bool // direct has written, so the file's offset is behind
+	pages   []byte // what direct writes from; between writes, the log's last, partial page
+	syncing bool   // the next write is the last before a sync
+	clean   bool   // all that was written is on disk
+	astray  bool   // direct has written, so the file's offset is behind
 }
 
 // Preallocate implements vfs.File. It leaves that to Write.
@@ -89,8 +99,11 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 	for f.written += int64(len(p)); f.laid < f.written+logStep; f.laid += logStep {
 		_ = f.File.Preallocate(f.laid, logStep)
 	}
+	if f.direct != nil {
+		defer f.keepLastPage(p)
+	}
 	if f.direct != nil && f.syncing && f.clean {
-		_, err := f.direct.WriteAt(p, offset)
+		err := f.writePages(p, offset)
 		if err == nil {
 			f.astray = true
 			return len(p), nil
@@ -109,6 +122,29 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// writePages makes p durable in whole pages: what precedes it in the first is written
+// again, and zeros follow it.
+func (f *guardedLog) writePages(p []byte, offset int64) error {
+	start := offset - int64(len(f.pages))
+	end := (f.written + f.zerosWanted() + pageBytes - 1) &^ (pageBytes - 1)
+	pages := f.pages[:end-start]
+	n := len(f.pages) + copy(pages[len(f.pages):], p)
+	clear(pages[n:])
+	_, err := f.direct.WriteAt(pages, start)
+	if err == nil {
+		f.size = max(f.size, end)
+	}
+	return err
+}
+
+// keepLastPage follows the write of p.
+func (f *guardedLog) keepLastPage(p []byte) {
+	if n := int(f.written % pageBytes); n <= len(p) {
+		f.pages, p = f.pages[:0], p[len(p)-n:]
+	}
+	f.pages = append(f.pages, p...)
+}
+
 // Close implements vfs.File.
 func (f *guardedLog) Close() error {
 	if f.direct != nil {
@@ -125,33 +161,33 @@ func (f *guardedLog) Sync() error {
 }
 
 // SyncData implements vfs.File.
-func (f *guardedLog) SyncData() error {
-	if f.zeroAhead(); f.clean && f.direct != nil {
-		return nil
+func (f *guardedLog) SyncData() (err error) {
+	if !f.clean || f.direct == nil {
+		if n := f.zerosWanted(); n > 0 {
+			_, _ = f.WriteAt(zeros[:n], f.written) // the log is sound without them
+			f.size = f.written + n
+		}
+		err = f.File.SyncData()
+		f.fs.fail("syncing", err)
 	}
-	err := f.File.SyncData()
-	f.fs.fail("syncing", err)
-	f.clean = true
+	f.synced, f.clean = f.written, true
 	return err
 }
 
 var zeros [zeroStep]byte
 
-// zeroAhead appends zeros to a busy log that has reached the end of its file. A sync that
-// extends a file must also write its inode, preallocated or not, and so takes twice as long as
-// one that overwrites. To the engine the zeros are like the stale end of a reused log.
-func (f *guardedLog) zeroAhead() {
-	unsynced := f.written - f.synced
-	f.synced = f.written
-	if f.written < max(f.size, zeroStep) || unsynced > smallSync {
-		return
+// zerosWanted is how many zeros are to follow a busy log that has reached the end of its file. A
+// sync that extends a file must also write its inode, preallocated or not, and so takes twice as
+// long as one that overwrites. To the engine the zeros are like the stale end of a reused log.
+func (f *guardedLog) zerosWanted() int64 {
+	if f.written < max(f.size, zeroStep) || f.written-f.synced > smallSync {
+		return 0
 	}
 	if info, err := f.Stat(); err == nil && info.Size() > f.written {
 		f.size = info.Size() // it is a reused one
-		return
+		return 0
 	}
-	_, _ = f.WriteAt(zeros[:], f.written) // the log is sound without them
-	f.size, f.clean = f.written+zeroStep, false
+	return zeroStep
 }
 
 // SyncTo implements vfs.File.

@@ -2,11 +2,13 @@ package store
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"unsafe"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -44,6 +46,9 @@ func (m *modelDisk) SyncData() error {
 type modelWriter struct{ *modelDisk }
 
 func (m modelWriter) WriteAt(p []byte, offset int64) (int, error) {
+	if (uintptr(offset)|uintptr(len(p))|uintptr(unsafe.Pointer(&p[0])))%pageBytes != 0 {
+		return 0, fmt.Errorf("%w: %d bytes from %p at %d are not whole pages", syscall.EIO, len(p), p, offset)
+	}
 	if err := m.fail(); err != nil {
 		writeInto(&m.cached, p[:len(p)/2], offset)
 		return 0, err
@@ -87,9 +92,25 @@ func TestDirectAndOrdinaryWritesMix(t *testing.T) {
 		if err := log.SyncData(); err != nil || !bytes.HasPrefix(m.disk, want) || !bytes.Equal(m.disk, m.cached) {
 			t.Fatalf("after sync %d the disk has %d bytes, the cache %d, and the log %d; %v", i, len(m.disk), len(m.cached), len(want), err)
 		}
+		if rest := bytes.Trim(m.disk[len(want):], "\x00"); len(rest) > 0 {
+			t.Fatalf("after sync %d the log is followed by %d bytes that are not zeros", i, len(rest))
+		}
 	}
 	if m.directWrites == 0 || len(want) < 2*zeroStep {
 		t.Errorf("%d direct writes and %d bytes show too little", m.directWrites, len(want))
+	}
+}
+
+func TestDirectWritesBringTheZerosAlong(t *testing.T) {
+	log, m := modelLog(t, func() error { return nil }, func(err error) { t.Fatal(err) })
+	const syncs, each = 300, 1000
+	_ = log.SyncData()
+	for range syncs {
+		_, _ = log.Write(make([]byte, each))
+		_ = log.SyncData()
+	}
+	if m.directWrites != syncs || len(m.disk) < 2*zeroStep {
+		t.Errorf("%d syncs took %d direct writes and left %d bytes", syncs, m.directWrites, len(m.disk))
 	}
 }
 

@@ -63,8 +63,9 @@ const slowEvery = 5 * time.Second
 
 // Writer writes to one file, for one goroutine at a time.
 type Writer struct {
-	fd   int32
-	slow func(time.Duration)
+	fd       int32
+	uncached *os.File // the same file, opened with O_DIRECT; may be nil
+	slow     func(time.Duration)
 
 	ring   *os.File
 	ringFD uintptr
@@ -117,9 +118,28 @@ func (w *Writer) attach() (err error) {
 	return w.ring.SetReadDeadline(time.Time{}) // it fails unless the poller has taken the ring
 }
 
+// BypassCache makes writes go past the page cache, until the file system refuses one: their
+// address, length and offset have to be multiples of its block size. name is that of the file.
+func (w *Writer) BypassCache(name string) (err error) {
+	w.uncached, err = os.OpenFile(name, os.O_WRONLY|syscall.O_DIRECT, 0)
+	return err
+}
+
 // WriteAt is pwrite(2) on a file with O_DSYNC: it returns nil once p is on disk, which says nothing
 // of the rest of the file. After an error any part of p may have been written, and is not durable.
 func (w *Writer) WriteAt(p []byte, offset int64) (int, error) {
+	if w.uncached != nil {
+		n, err := w.write(int32(w.uncached.Fd()), p, offset)
+		if !errors.Is(err, syscall.EINVAL) {
+			return n, err
+		}
+		_ = w.uncached.Close() // it holds nothing back
+		w.uncached = nil
+	}
+	return w.write(w.fd, p, offset)
+}
+
+func (w *Writer) write(fd int32, p []byte, offset int64) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -127,7 +147,7 @@ func (w *Writer) WriteAt(p []byte, offset int64) (int, error) {
 	pinner.Pin(&p[0])
 	defer pinner.Unpin()
 	*(*submission)(unsafe.Pointer(&w.entries[0])) = submission{
-		op: opWrite, flags: sqeAsync, fd: w.fd, rwFlags: unix.RWF_DSYNC,
+		op: opWrite, flags: sqeAsync, fd: fd, rwFlags: unix.RWF_DSYNC,
 		offset: uint64(offset), address: uint64(uintptr(unsafe.Pointer(&p[0]))), length: uint32(min(len(p), math.MaxInt32)),
 	}
 	if err := w.submit(); err != nil {
@@ -187,6 +207,9 @@ func (w *Writer) counter(offset uint32) *atomic.Uint32 {
 // Close releases the ring, and leaves the file open.
 func (w *Writer) Close() error {
 	err := w.ring.Close()
+	if w.uncached != nil {
+		err = errors.Join(err, w.uncached.Close())
+	}
 	for _, shared := range [][]byte{w.queues, w.entries} {
 		if shared != nil {
 			err = errors.Join(err, unix.Munmap(shared))

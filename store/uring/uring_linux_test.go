@@ -88,6 +88,26 @@ func TestWritesAreOnDisk(t *testing.T) {
 	}
 }
 
+func TestBypassOfTheCache(t *testing.T) {
+	f := create(t)
+	w := writerOf(t, f, func(time.Duration) {})
+	if err := w.BypassCache(f.Name()); err != nil {
+		t.Skip(err)
+	}
+	want := bytes.Repeat([]byte("x"), 64<<10)
+	if _, err := w.WriteAt(want, 0); err != nil || w.uncached == nil {
+		t.Fatalf("whole pages went through the cache; %v", err)
+	}
+	// The file system may refuse this one, and then it has to take the other way.
+	if _, err := w.WriteAt([]byte("odd"), 1); err != nil {
+		t.Fatal(err)
+	}
+	copy(want[1:], "odd")
+	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the file has %d bytes, %v; want %d others", len(got), err, len(want))
+	}
+}
+
 func TestErrorsComeThrough(t *testing.T) {
 	f, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
