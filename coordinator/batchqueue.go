@@ -73,7 +73,7 @@ func (c *Coordinator) sendReplicate(ctx context.Context, to ring.NodeID, req Rep
 		return replicateMethod.Call(ctx, c.opts.Peers, to, req)
 	}
 	l := queueOf(b, b.replicates, to, carrier[ReplicateRequest, ReplicateReply]{opReplicate, opReplicateBatch, replicateMethod, replicateBatchMethod})
-	return l.call(ctx, req, refBytes(req.Ref)+req.Object.Size())
+	return l.call(ctx, req, refBytes(req.Ref)+req.Object.Size()+req.Base.Size())
 }
 
 // sendForward is sendRead for a put that another node coordinates.

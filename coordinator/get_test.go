@@ -24,6 +24,32 @@ func TestGetAsksAnotherWhenOneHangs(t *testing.T) {
 	})
 }
 
+// Of equal replicas only the coordinator reads the key, for a put as for a get. One that differs does too.
+func TestEqualReplicasDoNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		at, other := c.ids[0], c.stores[c.ids[1]]
+		other.recalls = true
+		put := func(value string) {
+			req := putReq("k", value, all)
+			req.Context = c.stores[at].objects[refOf("k")].Vector
+			c.mustPut(at, req)
+		}
+		put("first")
+		put("second")
+		c.wantValues(at, GetRequest{Key: "k", Consistency: all}, "second")
+		if other.reads != 0 {
+			t.Errorf("another replica has read the key %d times", other.reads)
+		}
+		if _, err := other.Merge(refOf("k"), objectOf("beside")); err != nil {
+			t.Fatal(err)
+		}
+		if res, err := c.get(at, GetRequest{Key: "k", Consistency: all}); err != nil || len(res.Object.Siblings) != 2 {
+			t.Errorf("the get has %+v, %v; want the other replica's value too", res.Object, err)
+		}
+	})
+}
+
 func TestReadRepair(t *testing.T) {
 	for _, on := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -28,6 +28,8 @@ type memStore struct {
 	wait    func() error     // what Wait of the next writes does
 	fail    error            // what all writes answer
 	spare   bool             // records of operations are written even so
+	recalls bool             // it knows the hashes of its objects
+	reads   int              // of objects, by Get, and by MergeOver without the right base
 }
 
 func newMemStore(actor version.Actor) *memStore {
@@ -40,7 +42,14 @@ type unused struct{ replica.Store }
 func (s *memStore) Get(ref object.Ref) (object.Object, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.reads++
 	return s.objects[ref], nil
+}
+
+func (s *memStore) Recalls(ref object.Ref, hash uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.recalls && s.objects[ref].Hash(ref.Bucket, ref.Key) == hash
 }
 
 func (s *memStore) Update(ref object.Ref, op object.OpID, make store.Maker) (object.Written, error) {
@@ -60,16 +69,26 @@ func (s *memStore) Update(ref object.Ref, op object.OpID, make store.Maker) (obj
 		return object.Written{}, err
 	}
 	sib.Dot, sib.Op = dot, op
+	base := o.Bare()
 	o, err = o.Update(c, sib, object.Limits{})
 	if err != nil {
 		return object.Written{}, err
 	}
 	s.objects[ref] = o
-	return object.Written{Object: o, Dot: sib.Dot, Changed: true, Wait: s.wait}, nil
+	return object.Written{Object: o, Base: base, Dot: sib.Dot, Changed: true, Wait: s.wait}, nil
 }
 
 func (s *memStore) Merge(ref object.Ref, in object.Object) (object.Written, error) {
 	return s.MergeIf(ref, in, func(object.Object) bool { return true })
+}
+
+func (s *memStore) MergeOver(ref object.Ref, in, base object.Object) (object.Written, error) {
+	return s.MergeIf(ref, in, func(old object.Object) bool {
+		if !old.Equal(base) {
+			s.reads++
+		}
+		return true
+	})
 }
 
 func (s *memStore) MergeIf(ref object.Ref, in object.Object, holds func(object.Object) bool) (object.Written, error) {

@@ -118,6 +118,7 @@ func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
 	c.Object(5, &q.Object)
 	c.ID(6, &q.For)
 	c.Flag(7, &q.Alone)
+	c.Object(8, &q.Base)
 }
 
 func codeReplicateReply(c *rpc.Codec, a *ReplicateReply) { c.Object(1, &a.Beside) }
@@ -295,7 +296,7 @@ func codeReadBatch(c *rpc.Codec, reqs *[]ReadRequest) {
 }
 
 func codeReplicateBatch(c *rpc.Codec, reqs *[]ReplicateRequest) {
-	rpc.Room(c, *reqs, func(q *ReplicateRequest) int { return len(q.Ref.Bucket) + len(q.Ref.Key) + q.Object.Size() })
+	rpc.Room(c, *reqs, func(q *ReplicateRequest) int { return len(q.Ref.Bucket) + len(q.Ref.Key) + q.Object.Size() + q.Base.Size() })
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ReplicateRequest) {
 		codeReplicateRequest(c, q)
 		keyed(c, q.Ref.Key)

@@ -179,14 +179,14 @@ func testScanned() ScanReply {
 
 // messages are one of each kind, every field set.
 func messages() []rpctest.Message {
-	hint := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}
+	based := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, Base: testObject.Bare(), For: nodeB, Alone: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
 	opening := object.Object{Vector: version.Vector{register.Opening(1).Dot()}}
 	return []rpctest.Message{
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
-		rpctest.Of("replicate-request-hint", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}, replicateMethod.Request),
+		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
 		rpctest.Of("propose-request", proposeRequest{Ref: testRef, Stamp: 1, Trace: tracedForward().Trace, Change: register.Change{
@@ -214,7 +214,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, Stamp: 2, Have: 3, Hints: true}},
 			readBatchMethod.Request),
-		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
+		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers", []Answer[ReadReply]{
 			{Value: ReadReply{Object: testObject, Same: true}}, {}, {Err: refused},
@@ -228,7 +228,10 @@ func messages() []rpctest.Message {
 
 // earlier are messages without the fields that were added later.
 func earlier() []rpctest.Message {
+	hint := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}
 	return rpctest.Before(
+		rpctest.Of("replicate-request-hint", hint, replicateMethod.Request),
+		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
 		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-count", testResult(nodeB, nodeA), forwardMethod.Reply),
 		rpctest.Of("forward-batch-traced", []ForwardRequest{tracedForward(), tracedForward()}, forwardBatchMethod.Request),

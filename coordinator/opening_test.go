@@ -268,6 +268,10 @@ func (s fullStore) Merge(ref object.Ref, o object.Object) (object.Written, error
 	return s.MergeIf(ref, o, func(object.Object) bool { return true })
 }
 
+func (s fullStore) MergeOver(ref object.Ref, o, _ object.Object) (object.Written, error) {
+	return s.Merge(ref, o)
+}
+
 func (s fullStore) MergeIf(ref object.Ref, o object.Object, holds func(object.Object) bool) (object.Written, error) {
 	w, err := s.Store.Merge(ref, object.Object{})
 	if holds(w.Object) && !object.Merge(w.Object, o).Equal(w.Object) {

@@ -138,13 +138,13 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 	}
 }
 
-// slowStore stays in its first Merge until it may leave.
+// slowStore stays in its first merge until it may leave.
 type slowStore struct {
 	*memStore
 	entered, leave chan struct{}
 }
 
-func (s *slowStore) Merge(ref object.Ref, o object.Object) (object.Written, error) {
+func (s *slowStore) MergeOver(ref object.Ref, o, _ object.Object) (object.Written, error) {
 	close(s.entered)
 	<-s.leave
 	return s.memStore.Merge(ref, o)

@@ -126,7 +126,7 @@ func (p *put) send(ctx context.Context, w object.Written) {
 				p.own(span, err)
 			})
 		case i != p.self && p.up[i] && !batched:
-			p.dispatch(ctx, i, w.Object)
+			p.dispatch(ctx, i, p.copyOf(w))
 		default:
 			p.c.tasks.spawn(func() { p.replica(ctx, i, w) })
 		}
@@ -234,10 +234,10 @@ func (p *put) refuseHintless() error {
 var errDown = fmt.Errorf("%w: it is down as far as this node knows", rpc.ErrUnreachable)
 
 // dispatch brings the write to another replica that is up, in a message of its own.
-func (p *put) dispatch(ctx context.Context, i int, o object.Object) {
+func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	span := p.span.Call("replicate", p.replicas[i])
 	deadline, _ := ctx.Deadline()
-	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: p.copyOf(o), ref: p.ref, stamp: p.pl.Stamp, deadline: deadline}
+	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: req, ref: p.ref, stamp: p.pl.Stamp, deadline: deadline}
 	d.then = func(reply ReplicateReply, err error) {
 		defer p.taskDone()
 		endSpan(span, err)
@@ -257,15 +257,15 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 	case p.up[i]:
 		ctx, cancel := outliving(ctx)
 		defer cancel()
-		reply, err := p.c.replicate(ctx, p.replicas[i], p.copyOf(w.Object))
+		reply, err := p.c.replicate(ctx, p.replicas[i], p.copyOf(w))
 		p.answered(ctx, i, w.Object, reply, err)
 	case i != p.self:
 		p.hint(ctx, i, w.Object)
 	}
 }
 
-func (p *put) copyOf(o object.Object) ReplicateRequest {
-	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: o, Alone: p.req.Plain || p.ranked}
+func (p *put) copyOf(w object.Written) ReplicateRequest {
+	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Base: w.Base, Alone: p.req.Plain || p.ranked}
 }
 
 // answered reports what replica i made of its copy, and sees to one that did not take it.

@@ -22,6 +22,9 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	if !req.Hints && !pl.Keeps(c.self) {
 		return ReadReply{}, replica.StaleRing(req.Ref.Partition)
 	}
+	if req.Have != 0 && !req.Hints && c.replica.Recalls(req.Ref, req.Have) {
+		return ReadReply{Same: true}, nil
+	}
 	o, err := c.read(req.Ref, pl, req.Hints)
 	if err != nil {
 		return ReadReply{}, err
@@ -88,7 +91,7 @@ func (c *Coordinator) receive(req ReplicateRequest) (object.Written, error) {
 	if req.For != (ring.NodeID{}) && req.For != c.self {
 		return c.takeHint(req)
 	}
-	return c.replica.Merge(req.Ref, req.Stamp, req.Object)
+	return c.replica.MergeOver(req.Ref, req.Stamp, req.Object, req.Base)
 }
 
 // durable waits for a write's sync. After it began, a failure leaves the

@@ -225,6 +225,8 @@ type ReplicateRequest struct {
 	Ref    object.Ref
 	Stamp  uint64
 	Object object.Object
+	// Base is [object.Written].Base of the put that made Object, or zero. It only saves a read.
+	Base object.Object
 	// Alone asks for what stands beside the object once it is merged.
 	Alone bool
 	// For, when not zero, is the replica that the receiver stands in for: the

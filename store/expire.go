@@ -31,7 +31,9 @@ func appendExpiryKey(dst []byte, ms int64, rowKey []byte) []byte {
 // while a value in it never expires.
 func countExpiry(b *pebble.Batch, r *row, next object.Object) {
 	before, after := r.old.DropsMS(), next.DropsMS()
-	if before == after {
+	if r.recalled {
+		before = r.old.EndsMS() // there is such a row if its values were large enough
+	} else if before == after {
 		return
 	}
 	if before != never {

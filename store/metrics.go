@@ -14,11 +14,11 @@ import (
 
 // counts are the store's own counters since it was opened.
 type counts struct {
-	actors, retries, corruptions, backgroundErrors, slowDisk atomic.Uint64
-	hintsStored, hintsRefused, hintsDeleted                  atomic.Uint64
-	purged, pruned, expired, healed                          atomic.Uint64
-	syncs, slowSyncs                                         atomic.Uint64
-	usedBytes                                                atomic.Int64 // as last measured
+	actors, retries, recalled, corruptions, backgroundErrors, slowDisk atomic.Uint64
+	hintsStored, hintsRefused, hintsDeleted                            atomic.Uint64
+	purged, pruned, expired, healed                                    atomic.Uint64
+	syncs, slowSyncs                                                   atomic.Uint64
+	usedBytes                                                          atomic.Int64 // as last measured
 
 	mu         sync.Mutex
 	stalls     uint64
@@ -149,6 +149,7 @@ var metricList = []metric{
 	counter("write_stall_seconds_total", "Total time that writes were stalled.", func(s sample) float64 { return s.stallTime.Seconds() }),
 	counter("block_cache_hits_total", "Blocks found in the cache.", func(s sample) float64 { return float64(s.BlockCache.Hits) }),
 	counter("block_cache_misses_total", "Blocks read from disk.", func(s sample) float64 { return float64(s.BlockCache.Misses) }),
+	counter("hash_cache_hits_total", "Reads of a key that were not needed, because its version was known to be that of the coordinator.", func(s sample) float64 { return load(&s.store.counts.recalled) }),
 	counter("file_cache_hits_total", "Tables that were open already when needed.", func(s sample) float64 { return float64(s.FileCache.Hits) }),
 	counter("file_cache_misses_total", "Tables that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
 	gauge("open_files", "Tables that are kept open.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),

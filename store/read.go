@@ -140,7 +140,11 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	}
 	if o.value != nil {
 		cache := &s.stripes[hash%stripeCount].cache
-		cache.fill(hash, cache.copyOf(r.key, o.value), gen)
+		var t tag
+		if recallable(o.Object) {
+			t = s.tagOf(r.key, o.Hash(ref.Bucket, ref.Key))
+		}
+		cache.fill(hash, cache.copyOf(r.key, o.value), t, gen)
 	}
 	return o.detach()
 }

@@ -14,8 +14,8 @@ const (
 	minCachedRows = 4
 )
 
-// rowCache holds copies of some data rows of one stripe. A lookup in the engine searches
-// every memtable and level even if all of them are in memory; this is one in a map.
+// rowCache holds copies of some data rows of one stripe, and the tags of many more. A lookup in the
+// engine searches every memtable and level even if all of them are in memory; this is one in a map.
 //
 // It never disagrees with the engine (invariant 14). Whoever changes a data row calls begin
 // before the commit and end or endAll after it, with the stripe locked. In between the
@@ -24,10 +24,11 @@ const (
 type rowCache struct {
 	limit int // bytes
 
-	mu    sync.Mutex
-	rows  map[uint64]cachedRow // by the hash of the name
-	bytes int
-	gen   generation
+	mu     sync.Mutex
+	rows   map[uint64]cachedRow // by the hash of the name
+	bytes  int
+	hashes hashCache
+	gen    generation
 }
 
 // generation counts the beginnings and ends of changes to a stripe.
@@ -64,13 +65,21 @@ func (c *rowCache) get(hash uint64, key []byte) ([]byte, generation) {
 	return r.value(), gen
 }
 
-// fill keeps a row that was read from the engine after get returned gen, unless it may
-// have changed since.
-func (c *rowCache) fill(hash uint64, r cachedRow, gen generation) {
+// has reports whether a row is known to have the object with that tag.
+func (c *rowCache) has(t tag) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.gen.changing() && c.hashes.has(t)
+}
+
+// fill keeps a row that was read from the engine after get returned gen, and its tag,
+// unless it may have changed since.
+func (c *rowCache) fill(hash uint64, r cachedRow, t tag, gen generation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if gen == c.gen && !gen.changing() {
 		c.set(hash, r)
+		c.hashes.add(t)
 	}
 }
 
@@ -81,12 +90,15 @@ func (c *rowCache) begin() {
 	c.gen++
 }
 
-// end follows a change to one row. If r is zero the row is forgotten.
-func (c *rowCache) end(hash uint64, r cachedRow) {
+// end follows a change to one row, from the object with one tag to that with another. If r is
+// zero the row is forgotten.
+func (c *rowCache) end(hash uint64, r cachedRow, from, to tag) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gen++
 	c.set(hash, r)
+	c.hashes.remove(from)
+	c.hashes.add(to)
 }
 
 // endAll follows a change to any number of rows.
@@ -95,6 +107,7 @@ func (c *rowCache) endAll() {
 	defer c.mu.Unlock()
 	c.gen++
 	c.rows, c.bytes = nil, 0
+	c.hashes.clear()
 }
 
 func (c *rowCache) set(hash uint64, r cachedRow) {

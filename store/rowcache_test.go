@@ -17,22 +17,25 @@ func TestRowCacheTakesNoRowThatMayHaveChanged(t *testing.T) {
 	for steps, cached := range map[string]bool{
 		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false, "gbef": false, "bgf": false, "bgfe": false, "bgef": false,
 	} {
-		c := rowCache{limit: 1 << 10}
+		c := rowCache{limit: 1 << 10, hashes: hashCache{maxSets: 1, reserve: func(int) {}}}
 		var gen generation
 		for _, step := range steps {
 			switch step {
 			case 'g':
 				_, gen = c.get(1, k)
 			case 'f':
-				c.fill(1, c.copyOf(k, []byte("v")), gen)
+				c.fill(1, c.copyOf(k, []byte("v")), 7, gen)
 			case 'b':
 				c.begin()
 			case 'e':
-				c.end(1, cachedRow{})
+				c.end(1, cachedRow{}, 7, 0)
 			}
 		}
 		if v, _ := c.get(1, k); (v != nil) != cached {
 			t.Errorf("after %s the cache has %q", steps, v)
+		}
+		if c.has(7) != cached {
+			t.Errorf("after %s the cache has the tag: %v", steps, c.has(7))
 		}
 		if v, _ := c.get(1, []byte("other")); v != nil {
 			t.Errorf("after %s another key with the same hash has %q", steps, v)
@@ -43,7 +46,7 @@ func TestRowCacheTakesNoRowThatMayHaveChanged(t *testing.T) {
 func TestRowCacheIsBounded(t *testing.T) {
 	c := rowCache{limit: 4 << 10}
 	for i := range 2000 {
-		c.fill(uint64(i%50), c.copyOf([]byte("k"), make([]byte, i*37%5000)), 0)
+		c.fill(uint64(i%50), c.copyOf([]byte("k"), make([]byte, i*37%5000)), 0, 0)
 		held := 0
 		for _, r := range c.rows {
 			held += r.cost()
@@ -82,8 +85,15 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 		if again := mustGet(t, s, ref); &again.Siblings[0].Value[0] != &old.Siblings[0].Value[0] {
 			t.Fatalf("%s: the row is not cached", name)
 		}
+		hash := old.Hash(ref.Bucket, ref.Key)
+		if !s.Recalls(ref, hash) {
+			t.Fatalf("%s: the hash is not cached", name)
+		}
 		if err := change(); err != nil {
 			t.Fatalf("%s: %v", name, err)
+		}
+		if s.Recalls(ref, hash) {
+			t.Errorf("after %s the old object is recalled", name)
 		}
 		want, _, err := s.read(appendDataKey(nil, ref))
 		if err != nil || bytes.Equal(want.Append(nil), old.Append(nil)) {

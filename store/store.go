@@ -36,6 +36,8 @@ type Store struct {
 	log  *slog.Logger
 	db   *pebble.DB
 	dir  *pebble.Lock
+	// blocks is the engine's cache.
+	blocks *pebble.Cache
 	// files is the file system as the engine sees it.
 	files *guardedFS
 	// tables and newTables are how a table is read and written past the engine.
@@ -45,6 +47,7 @@ type Store struct {
 	gate     *gate
 	stripes  [stripeCount]stripe
 	filter   *keyFilter
+	salt     maphash.Seed // of tags
 	actors   actors
 	recent   *recent
 	hints    *hints
@@ -86,6 +89,7 @@ func Open(o Options) (*Store, error) {
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
+	s.salt = maphash.MakeSeed()
 	s.syncer = newSyncer(s.syncLog, s.synced)
 	s.unlisted.slots = map[object.Ref]byte{}
 	s.thenSynced = s.syncer.after
@@ -93,8 +97,10 @@ func Open(o Options) (*Store, error) {
 		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
 		held: make(map[uint32]tenancy), hinted: make(map[uint64]version.Dot), purgeServer: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
+	hashes := hashCache{maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes), reserve: func(bytes int) { s.blocks.Reserve(bytes) }}
 	for i := range s.stripes {
 		s.stripes[i].cache.limit = int(o.CacheBytes / rowCacheShare / stripeCount)
+		s.stripes[i].cache.hashes = hashes
 	}
 	if err := s.lockDir(); err != nil {
 		cancel()
@@ -265,7 +271,7 @@ func (s *Store) openOnce() error {
 	if err != nil {
 		return s.explain(err)
 	}
-	s.db = db
+	s.db, s.blocks = db, o.Cache
 	s.newTables = o.MakeWriterOptions(0, db.TableFormat())
 	return nil
 }

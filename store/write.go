@@ -22,7 +22,7 @@ type stripe struct {
 	// last is the engine's sequence number of the last commit under mu.
 	last  uint64
 	cache rowCache
-	_     [8]byte // a cache line of its own
+	_     [24]byte // cache lines of its own
 }
 
 // lockRows locks the stripe for a change to any of its rows.
@@ -47,7 +47,12 @@ type row struct {
 	old    stored
 	// unlisted: old is a promise without its candidate row.
 	unlisted bool
-	next     cachedRow // for the cache, once the batch is applied
+	// recalled: old was not read. It is bare, and its size is too small.
+	recalled bool
+
+	// For the cache, once the batch is applied.
+	next            cachedRow
+	oldTag, nextTag tag
 }
 
 // hint reports whether r is a hint row.
@@ -57,10 +62,14 @@ var rows = sync.Pool{New: func() any { return new(row) }}
 
 // lock takes the key's lock and reads the object of its data row. It must be
 // released unless there is an error.
-func (s *Store) lock(ref object.Ref) (*row, error) {
+func (s *Store) lock(ref object.Ref) (*row, error) { return s.lockExpecting(ref, object.Object{}) }
+
+// lockExpecting is lock, but takes base for the row's object if the hash cache knows it to be that.
+// base is absent, or bare and recallable.
+func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) {
 	r := rows.Get().(*row)
 	r.ref, r.key = ref, appendDataKey(r.key[:0], ref)
-	return s.lockRow(r, nameHash(r.key))
+	return s.lockRow(r, nameHash(r.key), base)
 }
 
 // lockHint does the same with the hint row of a key.
@@ -70,12 +79,12 @@ func (s *Store) lockHint(target [targetBytes]byte, ref object.Ref) (*row, error)
 	}
 	r := rows.Get().(*row)
 	r.ref, r.target, r.key = ref, target, appendHintKey(r.key[:0], target, ref)
-	return s.lockRow(r, nameHash(r.key[targetBytes:]))
+	return s.lockRow(r, nameHash(r.key[targetBytes:]), object.Object{})
 }
 
-// lockRow does what lock does for a row whose key is set. All rows of a key
+// lockRow does what lockExpecting does for a row whose key is set. All rows of a key
 // share one lock.
-func (s *Store) lockRow(r *row, hash uint64) (*row, error) {
+func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 	if !s.gate.enter() {
 		r.free()
 		return nil, ErrClosed
@@ -87,6 +96,8 @@ func (s *Store) lockRow(r *row, hash uint64) (*row, error) {
 	case err != nil:
 	case r.hint():
 		r.old, err = s.load(r.key)
+	case !base.Absent() && s.recalls(r.key, hash, base.Hash(r.ref.Bucket, r.ref.Key)):
+		r.old, r.recalled = stored{Object: base, size: base.Size()}, true
 	default:
 		if r.old, _, err = s.loadData(r.key, hash); err == nil {
 			r.unlisted, err = s.isUnlisted(r)
@@ -209,7 +220,11 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.Written, erro
 	if r.hint() {
 		s.actors.keep(r.key, sib.Dot)
 	}
-	return object.Written{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, Then: s.then(next)}, nil
+	w := object.Written{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, Then: s.then(next)}
+	if replaceable(r.old.Object, next) {
+		w.Base = r.old.Bare()
+	}
+	return w, nil
 }
 
 // made is what make makes of a locked row, with its dot. What the writer has seen
@@ -289,7 +304,23 @@ func (s *Store) remember(r *row, from, next object.Object) {
 // errors are [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed], after
 // which nothing has been written.
 func (s *Store) Merge(ref object.Ref, obj object.Object) (object.Written, error) {
-	return s.MergeIf(ref, obj, func(object.Object) bool { return true })
+	return s.MergeOver(ref, obj, object.Object{})
+}
+
+// MergeOver is [Store.Merge] of an object that has replaced base at another replica, as
+// [object.Written].Base gives it. The outcome is the same, but where the store [Store.Recalls]
+// that it has base too, it does not read the key.
+func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.Written, error) {
+	if !replaceable(base, obj) {
+		base = object.Object{}
+	}
+	r, err := s.lockExpecting(ref, base)
+	if err != nil {
+		return object.Written{}, err
+	}
+	defer s.release(r)
+	s.actors.observe(r.key, ref.Partition, r.old.Vector, obj.Vector)
+	return s.merge(r, obj)
 }
 
 // MergeIf is [Store.Merge] if the stored object meets a condition, in one atomic step of the
@@ -423,7 +454,7 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 		if r.unlisted {
 			s.unlisted.remove(r.ref)
 		}
-		r.stripe.cache.end(r.hash, r.next)
+		r.stripe.cache.end(r.hash, r.next, r.oldTag, r.nextTag)
 	}
 	s.states.of(r.ref.Partition).end(change, hintWrites)
 }
@@ -433,8 +464,14 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 // The row goes if next is absent.
 func (s *Store) countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
 	partition, leaf := r.ref.Partition, merkle.LeafOf(r.hash)
-	hash := next.Hash(r.ref.Bucket, r.ref.Key)
-	change = merkle.Node{Sum: hash - r.old.Hash(r.ref.Bucket, r.ref.Key)}
+	hash, oldHash := next.Hash(r.ref.Bucket, r.ref.Key), r.old.Hash(r.ref.Bucket, r.ref.Key)
+	change = merkle.Node{Sum: hash - oldHash}
+	if oldHash != 0 {
+		r.oldTag = s.tagOf(r.key, oldHash)
+	}
+	if recallable(next) {
+		r.nextTag = s.tagOf(r.key, hash)
+	}
 	indexBytes := len(r.key) + leafBytes - partitionBytes
 	switch {
 	case next.Absent():

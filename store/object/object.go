@@ -124,6 +124,9 @@ type HintTotals struct {
 type Written struct {
 	// Object is the replica's object after the write.
 	Object Object
+	// Base, unless absent, is what a put has replaced, without its values. With it another
+	// replica may merge Object without reading its own.
+	Base Object
 	// Dot is the version of a put, zero for a merge.
 	Dot version.Dot
 	// Changed tells whether the write told the replica anything new.
@@ -173,6 +176,18 @@ func (o Object) find(d version.Dot) (int, bool) {
 func (o Object) Equal(p Object) bool {
 	return o.Vector.Equal(p.Vector) && slices.Equal(o.Replaced, p.Replaced) &&
 		slices.EqualFunc(o.Siblings, p.Siblings, func(s, t Sibling) bool { return s.Dot == t.Dot })
+}
+
+// Supersedes reports whether o knows every sibling of p to be superseded, so that none is left
+// when the two are merged.
+func (o Object) Supersedes(p Object) bool {
+	for i := range p.Siblings {
+		d := p.Siblings[i].Dot
+		if _, kept := o.find(d); kept || !o.Vector.Covers(d) {
+			return false
+		}
+	}
+	return true
 }
 
 // Bare is o without the values and what describes them.

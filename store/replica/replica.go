@@ -37,8 +37,10 @@ var (
 // of the methods, or one in memory, in tests.
 type Store interface {
 	Get(ref object.Ref) (object.Object, error)
+	Recalls(ref object.Ref, hash uint64) bool
 	Update(ref object.Ref, op object.OpID, make store.Maker) (object.Written, error)
 	Merge(ref object.Ref, o object.Object) (object.Written, error)
+	MergeOver(ref object.Ref, o, base object.Object) (object.Written, error)
 	MergeIf(ref object.Ref, o object.Object, holds func(old object.Object) bool) (object.Written, error)
 
 	Root(partition uint32) (merkle.Node, error)
@@ -209,6 +211,11 @@ func (r *Replica) Under(ref object.Ref, stamp uint64, do func() error) error {
 // caller waits for the result to be durable.
 func (r *Replica) Merge(ref object.Ref, stamp uint64, o object.Object) (object.Written, error) {
 	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.Merge(ref, o) })
+}
+
+// MergeOver is [Replica.Merge] of an object that has replaced base at another replica.
+func (r *Replica) MergeOver(ref object.Ref, stamp uint64, o, base object.Object) (object.Written, error) {
+	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.MergeOver(ref, o, base) })
 }
 
 // MergeIf is [Replica.Merge] if the copy meets a condition, in one atomic step of the key.

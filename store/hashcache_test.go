@@ -1,0 +1,173 @@
+package store
+
+import (
+	"maps"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+func TestHashCacheIsBoundedAndInventsNothing(t *testing.T) {
+	const maxSets = 100
+	reserved := 0
+	c := hashCache{maxSets: maxSets, reserve: func(bytes int) { reserved += bytes }}
+	r := rand.New(rand.NewPCG(1, 2))
+	var present, removed []tag
+	held := func(tags []tag) (n int) {
+		for _, t := range tags {
+			if c.has(t) {
+				n++
+			}
+		}
+		return n
+	}
+	for i := range 3 * maxSets * tagsPerSet {
+		present = append(present, tag(r.Uint64()))
+		c.add(present[len(present)-1])
+		c.add(present[r.IntN(len(present))]) // once more
+		if i%3 == 0 {
+			c.remove(present[0])
+			present, removed = present[1:], append(removed, present[0])
+		}
+		if n := len(present); n == maxSets*growAtLoad && held(present) < n*9/10 {
+			t.Errorf("it holds %d of %d tags", held(present), n)
+		}
+	}
+	if held(removed) > 0 || c.has(0) || held(present) != c.tags {
+		t.Errorf("it holds %d tags, counts %d, and has %d that were removed", held(present), c.tags, held(removed))
+	}
+	if len(c.sets) != maxSets || reserved != maxSets*setBytes {
+		t.Errorf("it has %d sets and has reserved %d bytes", len(c.sets), reserved)
+	}
+}
+
+func TestHashesAreRecalledAfterAWriteOrARead(t *testing.T) {
+	o, ref := small(vfs.NewMem()), testRef(1, "k")
+	s := mustOpen(t, o)
+	hash := mustPut(t, s, ref, nil, "v").Object.Hash(ref.Bucket, ref.Key)
+	if !s.Recalls(ref, hash) || s.Recalls(ref, hash+1) || s.Recalls(testRef(2, "k"), hash) {
+		t.Error("after a put, not just its hash is recalled")
+	}
+	if mustClose(t, s); s.Recalls(ref, hash) {
+		t.Error("a closed store recalls")
+	}
+	s = openFor(t, o)
+	if mustGet(t, s, ref); !s.Recalls(ref, hash) {
+		t.Error("what was read is not recalled")
+	}
+}
+
+// rowsOf gives all rows of a store but its own records.
+func rowsOf(t *testing.T, s *Store) map[string]string {
+	t.Helper()
+	rows := map[string]string{}
+	if err := s.visitRange([]byte{0}, []byte{kindMeta}, func(key, value []byte) error {
+		rows[string(key)] = string(value)
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return rows
+}
+
+// Two replicas get the same copies, late, twice or never, and only one of them their bases.
+func TestMergeOverIsMerge(t *testing.T) {
+	open := func() *Store {
+		o := small(vfs.NewMem())
+		o.Durability, o.IndexHashes = None, true
+		return openFor(t, o)
+	}
+	writers, reading, recalling := []*Store{open(), open()}, open(), open()
+	r := rand.New(rand.NewPCG(3, 4))
+	oneIn := func(n int) bool { return r.IntN(n) == 0 }
+	type message struct {
+		ref object.Ref
+		object.Written
+	}
+	var sent []message
+	for i := range 1500 {
+		ref, writer := testRef(1, key(i/50+r.IntN(3))), writers[r.IntN(2)]
+		sib := object.Sibling{Op: op(i), ModifiedMS: int64(i), Tombstone: oneIn(12), Run: object.Run(r.IntN(2))}
+		if !sib.Tombstone {
+			sib.Value, sib.ExpiresMS = make([]byte, r.IntN(256)), 1000*r.Int64N(3) // some are too small to be dropped
+		}
+		if oneIn(60) {
+			sib.Op, sib.Run = op(i-1-r.IntN(3)), object.RunAgain
+		}
+		var seen version.Vector
+		if !oneIn(10) {
+			seen = mustGet(t, writer, ref).Vector
+		}
+		w, err := writer.Put(ref, seen, sib)
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent = append(sent, message{ref, w})
+		m := sent[len(sent)-1]
+		if oneIn(8) {
+			m = sent[max(0, len(sent)-2-r.IntN(5))]
+		}
+		mustMerge(t, writers[0], m.ref, m.Object)
+		mustMerge(t, writers[1], m.ref, m.Object)
+		want := mustMerge(t, reading, m.ref, m.Object)
+		got, err := recalling.MergeOver(m.ref, m.Object, m.Base)
+		if err != nil || got.Changed != want.Changed || string(got.Object.Append(nil)) != string(want.Object.Append(nil)) {
+			t.Fatalf("step %d: MergeOver gives %+v, %v; Merge %+v", i, got.Object, err, want.Object)
+		}
+		for _, s := range []*Store{reading, recalling} {
+			if i%10 == 0 {
+				if err := s.DropExpired(1500, func(int) error { return nil }); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		if i%7 == 0 && !maps.Equal(rowsOf(t, recalling), rowsOf(t, reading)) {
+			t.Fatalf("step %d: the rows differ", i)
+		}
+	}
+	if !maps.Equal(opsOf(recalling), opsOf(reading)) {
+		t.Error("they remember different puts")
+	}
+	if got, want := recalling.garbage.total(), reading.garbage.total(); got != want {
+		t.Errorf("%d bytes count as deleted, want %d", got, want)
+	}
+	if n := recalling.counts.recalled.Load(); n < 300 {
+		t.Errorf("only %d reads were saved", n)
+	}
+}
+
+// opsOf gives the superseded puts that a store remembers.
+func opsOf(s *Store) map[object.OpID]bool {
+	ops := map[object.OpID]bool{}
+	for id := range s.recent.dots {
+		ops[id.op] = true
+	}
+	return ops
+}
+
+// A base has no values, so it must not stand for a row of which a value stays, whatever a peer sends.
+func TestMergeOverKeepsValues(t *testing.T) {
+	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	base := mustMerge(t, s, ref, foreign(7, 1, "mine")).Object.Bare()
+	if _, err := s.MergeOver(ref, foreign(8, 1, "theirs"), base); err != nil {
+		t.Fatal(err)
+	}
+	wantValues(t, mustGet(t, s, ref), "mine", "theirs")
+}
+
+// That a replaced put may have been a repetition is not part of the hash.
+func TestMergeOverKeepsWhatIsKnownOfRepetitions(t *testing.T) {
+	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	mine, base, next := foreign(7, 1, "old"), foreign(7, 1, ""), foreign(7, 2, "new")
+	mine.Replaced = []object.Replaced{{Op: op(1), Again: true}}
+	base.Replaced = []object.Replaced{{Op: op(1)}}
+	next.Replaced = base.Replaced
+	mustMerge(t, s, ref, mine)
+	if w, err := s.MergeOver(ref, next, base); err != nil || !w.Object.Replaced[0].Again {
+		t.Errorf("the row has %+v, %v", w.Object.Replaced, err)
+	}
+}
