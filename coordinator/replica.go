@@ -22,7 +22,7 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	if !req.Hints && !pl.Keeps(c.self) {
 		return ReadReply{}, replica.StaleRing(req.Ref.Partition)
 	}
-	if req.Have != 0 && !req.Hints && c.replica.Recalls(req.Ref, req.Have) {
+	if req.Have != 0 && !req.Hints && c.replica.Recalls(req.Ref, pl.Stamp, req.Have) {
 		return ReadReply{Same: true}, nil
 	}
 	o, err := c.read(req.Ref, pl, req.Hints)

@@ -32,8 +32,9 @@ func appendExpiryKey(dst []byte, ms int64, rowKey []byte) []byte {
 func countExpiry(b *pebble.Batch, r *row, next object.Object) {
 	before, after := r.old.DropsMS(), next.DropsMS()
 	if r.recalled {
-		before = r.old.EndsMS() // there is such a row if its values were large enough
-	} else if before == after {
+		before = r.old.EndsMS() // DropsMS of the object with its values
+	}
+	if before == after {
 		return
 	}
 	if before != never {

@@ -29,9 +29,10 @@ func (s *Store) tagOf(key []byte, hash uint64) tag {
 
 // recallable reports whether the hash of o, with [object.Object.Bare] of any object that has the
 // same, tells all that a commit must know of what it replaces. An expired value turns into a
-// tombstone without a change of the hash, and so does a replaced put into a repeated one.
+// tombstone without a change of the hash, and so does a replaced put into a repeated one; and
+// whether one that expires has an expiry row depends on its size.
 func recallable(o object.Object) bool {
-	return len(o.Siblings) > 0 && !o.IsRegister() &&
+	return len(o.Siblings) > 0 && !o.IsRegister() && o.DropsMS() == o.EndsMS() &&
 		!slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
 		!slices.ContainsFunc(o.Replaced, func(r object.Replaced) bool { return r.Again })
 }
@@ -120,9 +121,10 @@ func (s *Store) Recalls(ref object.Ref, hash uint64) bool {
 	return s.recalls(r.key, nameHash(r.key), hash)
 }
 
-// recalls is Recalls for a data row, and the hash of its name.
+// recalls is Recalls for a data row, and the hash of its name. A store that knows of damage
+// vouches for no row unread: it may be about to drop it.
 func (s *Store) recalls(key []byte, name, hash uint64) bool {
-	known := s.stripes[name%stripeCount].cache.has(s.tagOf(key, hash))
+	known := !s.losses.any.Load() && s.stripes[name%stripeCount].cache.has(s.tagOf(key, hash))
 	if known {
 		s.counts.recalled.Add(1)
 	}
@@ -132,5 +134,5 @@ func (s *Store) recalls(key []byte, name, hash uint64) bool {
 // replaceable reports whether o can be merged into base without a look at the values of base,
 // or at their size: none of them is left, and nothing is deleted.
 func replaceable(base, o object.Object) bool {
-	return recallable(base) && !standingOf(o).tombstones && o.Supersedes(base)
+	return len(base.Siblings) > 0 && !standingOf(o).tombstones && o.Supersedes(base)
 }

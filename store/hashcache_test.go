@@ -3,6 +3,7 @@ package store
 import (
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -59,6 +60,36 @@ func TestHashesAreRecalledAfterAWriteOrARead(t *testing.T) {
 	if mustGet(t, s, ref); !s.Recalls(ref, hash) {
 		t.Error("what was read is not recalled")
 	}
+}
+
+// It would acknowledge a write to a partition that it is about to drop.
+func TestDamagedStoreRecallsNothing(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s, ref, o := openFor(t, healOptions(fs)), testRef(1, key(0)), foreign(7, 1, healValue(1, 0))
+	for i := range 40 {
+		mustMerge(t, s, testRef(1, key(i)), foreign(7, 1, healValue(1, i)))
+	}
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
+	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 100)
+	_, err := s.Get(ref)
+	wantError(t, err, ErrCorrupt)
+	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.Bare())
+	wantError(t, err, ErrCorrupt)
+	eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	if s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) {
+		t.Error("a lost row is recalled")
+	}
+	eventually(t, "it recalls again once it has dropped the damage", func() bool {
+		for _, partitions := range s.Damaged() {
+			if err := s.DropDamaged(partitions); err != nil {
+				t.Fatal(err)
+			}
+		}
+		mustMerge(t, s, ref, o)
+		return s.Recalls(ref, o.Hash(ref.Bucket, ref.Key))
+	})
 }
 
 // rowsOf gives all rows of a store but its own records.
@@ -135,7 +166,7 @@ func TestMergeOverIsMerge(t *testing.T) {
 	if got, want := recalling.garbage.total(), reading.garbage.total(); got != want {
 		t.Errorf("%d bytes count as deleted, want %d", got, want)
 	}
-	if n := recalling.counts.recalled.Load(); n < 300 {
+	if n := recalling.counts.recalled.Load(); n < 200 {
 		t.Errorf("only %d reads were saved", n)
 	}
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"io"
+	"slices"
 	"syscall"
 	"time"
 
@@ -22,7 +23,7 @@ const (
 	// most bytes between two syncs at which that is done, since it writes all bytes twice.
 	zeroStep  = 256 << 10
 	smallSync = 64 << 10
-	// pageBytes is the unit of direct writes. To write a part of a page that is not in
+	// pageBytes is the unit of writes to a log with a direct writer. To write a part of a page that is not in
 	// memory, as those of a reused log often are not, the system would first read it.
 	pageBytes = 4 << 10
 )
@@ -31,8 +32,6 @@ const (
 type durableWriter interface {
 	io.WriterAt
 	io.Closer
-	// MoveTo sets the offset of the file, which WriteAt leaves alone.
-	MoveTo(offset int64) error
 }
 
 // ringFor writes a log file of the machine's own file system through io_uring.
@@ -83,10 +82,9 @@ type guardedLog struct {
 
 	// direct, unless nil, takes a write that a sync follows, if nothing before it needs that sync.
 	direct  durableWriter
-	pages   []byte // what direct writes from; between writes, the log's last, partial page
+	pages   []byte // the log from the start of its last page, or of the first that is still to be written
 	syncing bool   // the next write is the last before a sync
 	clean   bool   // all that was written is on disk
-	astray  bool   // direct has written, so the file's offset is behind
 }
 
 // Preallocate implements vfs.File. It leaves that to Write.
@@ -94,55 +92,53 @@ func (f *guardedLog) Preallocate(int64, int64) error { return nil }
 
 // Write implements vfs.File.
 func (f *guardedLog) Write(p []byte) (int, error) {
-	offset := f.written
 	// It makes syncs cheaper, and holds what is still written once the disk is full.
-	for f.written += int64(len(p)); f.laid < f.written+logStep; f.laid += logStep {
+	for ; f.laid < f.written+int64(len(p))+logStep; f.laid += logStep {
 		_ = f.File.Preallocate(f.laid, logStep)
 	}
-	if f.direct != nil {
-		defer f.keepLastPage(p)
+	if f.direct == nil {
+		f.written += int64(len(p))
+		n, err := f.File.Write(p)
+		f.fs.fail("writing", err)
+		return n, err
 	}
-	if f.direct != nil && f.syncing && f.clean {
-		err := f.writePages(p, offset)
-		if err == nil {
-			f.astray = true
-			return len(p), nil
-		}
-		if errors.Is(err, syscall.EIO) {
+	for piece := range slices.Chunk(p, logBufferBytes) {
+		f.pages, f.written = append(f.pages, piece...), f.written+int64(len(piece))
+		if err := f.writePages(); err != nil {
 			f.fs.fail("writing", err)
+			return 0, err
+		}
+		f.pages = append(f.pages[:0], f.pages[len(f.pages)&^(pageBytes-1):]...)
+	}
+	return len(p), nil
+}
+
+// writePages writes the end of the log, with zeros up to the end of a page.
+func (f *guardedLog) writePages() error {
+	start := f.written - int64(len(f.pages))
+	if f.syncing && f.clean {
+		zeros := f.zerosWanted()
+		_, err := f.direct.WriteAt(padded(f.pages, int(zeros)), start)
+		if err == nil {
+			f.size = max(f.size, f.written+zeros)
+		}
+		if err == nil || errors.Is(err, syscall.EIO) {
+			return err
 		}
 		// All that may be lost is written once more, in the way that can wait for space.
 	}
-	if f.clean = false; f.astray {
-		f.fs.fail("seeking in", f.direct.MoveTo(offset))
-		f.astray = false
-	}
-	n, err := f.File.Write(p)
-	f.fs.fail("writing", err)
-	return n, err
+	f.clean = false
+	return f.fs.onceThereIsSpace(func() error {
+		_, err := f.WriteAt(padded(f.pages, 0), start)
+		return err
+	})
 }
 
-// writePages makes p durable in whole pages: what precedes it in the first is written
-// again, and zeros follow it.
-func (f *guardedLog) writePages(p []byte, offset int64) error {
-	start := offset - int64(len(f.pages))
-	end := (f.written + f.zerosWanted() + pageBytes - 1) &^ (pageBytes - 1)
-	pages := f.pages[:end-start]
-	n := len(f.pages) + copy(pages[len(f.pages):], p)
-	clear(pages[n:])
-	_, err := f.direct.WriteAt(pages, start)
-	if err == nil {
-		f.size = max(f.size, end)
-	}
-	return err
-}
-
-// keepLastPage follows the write of p.
-func (f *guardedLog) keepLastPage(p []byte) {
-	if n := int(f.written % pageBytes); n <= len(p) {
-		f.pages, p = f.pages[:0], p[len(p)-n:]
-	}
-	f.pages = append(f.pages, p...)
+// padded is b with so many zeros and more, up to the end of a page. b has room for them.
+func padded(b []byte, zeros int) []byte {
+	whole := b[:(len(b)+zeros+pageBytes-1)&^(pageBytes-1)]
+	clear(whole[len(b):])
+	return whole
 }
 
 // Close implements vfs.File.
@@ -184,7 +180,7 @@ func (f *guardedLog) zerosWanted() int64 {
 		return 0
 	}
 	if info, err := f.Stat(); err == nil && info.Size() > f.written {
-		f.size = info.Size() // it is a reused one
+		f.size = info.Size() // it is a reused one, or its last page is padded
 		return 0
 	}
 	return zeroStep

@@ -17,7 +17,6 @@ import (
 type modelDisk struct {
 	vfs.File
 	cached, disk []byte
-	offset       int64
 	fail         func() error // of a direct write, after half of it
 	directWrites int
 }
@@ -27,13 +26,10 @@ func writeInto(file *[]byte, p []byte, offset int64) {
 	copy((*file)[offset:], p)
 }
 
-func (m *modelDisk) Write(p []byte) (int, error) {
-	writeInto(&m.cached, p, m.offset)
-	m.offset += int64(len(p))
-	return len(p), nil
-}
-
 func (m *modelDisk) WriteAt(p []byte, offset int64) (int, error) {
+	if (offset|int64(len(p)))%pageBytes != 0 && &p[0] != &zeros[0] {
+		return 0, fmt.Errorf("%d bytes at %d would need a read", len(p), offset)
+	}
 	writeInto(&m.cached, p, offset)
 	return len(p), nil
 }
@@ -57,11 +53,6 @@ func (m modelWriter) WriteAt(p []byte, offset int64) (int, error) {
 	writeInto(&m.cached, p, offset)
 	writeInto(&m.disk, p, offset)
 	return len(p), nil
-}
-
-func (m modelWriter) MoveTo(offset int64) error {
-	m.offset = offset
-	return nil
 }
 
 func modelLog(t *testing.T, fail func() error, fatal func(error)) (vfs.File, *modelDisk) {

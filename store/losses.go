@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -40,10 +41,17 @@ type losses struct {
 	looked   map[string]time.Time // tables that were, or wait for it
 	untold   bool                 // somebody is to be told of the list
 	work     chan struct{}
+	any      atomic.Bool // there is a loss or a suspect
 }
 
 func newLosses() *losses {
 	return &losses{looked: make(map[string]time.Time), work: make(chan struct{}, 1)}
+}
+
+// changed gives mu back after a change of the list or the suspects.
+func (l *losses) changed() {
+	l.any.Store(len(l.list)+len(l.suspects) > 0)
+	l.mu.Unlock()
 }
 
 // has reports whether a partition is known to have lost rows.
@@ -72,7 +80,7 @@ func (l *losses) swallowed(start, end []byte) bool {
 // the edge of a gap.
 func (l *losses) add(n loss) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.changed()
 	l.list = slices.DeleteFunc(l.list, func(o loss) bool {
 		if !n.meets(o) {
 			return false
@@ -105,7 +113,7 @@ func (n loss) with(o loss) loss {
 // suspect asks for a look into a damaged table.
 func (l *losses) suspect(table string, now time.Time) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.changed()
 	if until, ok := l.looked[table]; ok && now.Before(until) || len(l.suspects) == maxSuspects {
 		return
 	}
@@ -145,14 +153,14 @@ func (l *losses) next() (table string, tell bool) {
 // lookedInto takes the first table off the list.
 func (l *losses) lookedInto() {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.changed()
 	l.suspects = l.suspects[1:]
 }
 
 // forget takes note that a partition was dropped. It may lose rows again.
 func (l *losses) forget(partition uint32) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.changed()
 	l.list = slices.DeleteFunc(l.list, func(n loss) bool {
 		return len(n.gaps) == 0 && slices.Equal(n.partitions, []uint32{partition})
 	})
@@ -162,7 +170,7 @@ func (l *losses) forget(partition uint32) {
 // named after that has another damage, or is read by who began before.
 func (l *losses) healed(n loss, now time.Time) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.changed()
 	l.list = slices.DeleteFunc(l.list, func(o loss) bool {
 		return slices.Equal(n.partitions, o.partitions) && len(n.gaps) == len(o.gaps)
 	})

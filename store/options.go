@@ -70,8 +70,8 @@ const (
 )
 
 // memtableShare: by default a memtable is one part in so many of the cache, so
-// that four of them leave a third of it to blocks. Were they to fill it, every read
-// of a table would read and decompress its index too.
+// that four of them and a full hash cache leave a seventh of it to blocks. Were they to fill it,
+// every read of a table would read and decompress its index too.
 const memtableShare = 8
 
 // Options configure a store. Without cgo the cache lies in the Go heap: set
@@ -89,7 +89,7 @@ type Options struct {
 	// cluster has. If it is given, a key that lies in another partition than
 	// its Ref says is refused. 0 while it is unknown.
 	Partitions int
-	// CacheBytes is the memory for rows, blocks and memtables together, and
+	// CacheBytes is the memory for rows, hashes, blocks and memtables together, and
 	// MemtableBytes that of one memtable; by default it is
 	// [DefaultMemtableBytes], and not more than an eighth of CacheBytes. There
 	// are up to four memtables when writes come faster than they are flushed,

@@ -65,7 +65,7 @@ var rows = sync.Pool{New: func() any { return new(row) }}
 func (s *Store) lock(ref object.Ref) (*row, error) { return s.lockExpecting(ref, object.Object{}) }
 
 // lockExpecting is lock, but takes base for the row's object if the hash cache knows it to be that.
-// base is absent, or bare and recallable.
+// base is bare, or absent.
 func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) {
 	r := rows.Get().(*row)
 	r.ref, r.key = ref, appendDataKey(r.key[:0], ref)
@@ -221,7 +221,7 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.Written, erro
 		s.actors.keep(r.key, sib.Dot)
 	}
 	w := object.Written{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, Then: s.then(next)}
-	if replaceable(r.old.Object, next) {
+	if recallable(r.old.Object) && replaceable(r.old.Object, next) {
 		w.Base = r.old.Bare()
 	}
 	return w, nil

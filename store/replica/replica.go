@@ -273,6 +273,12 @@ func (r *Replica) Read(ref object.Ref, stamp uint64) (o object.Object, err error
 	return o, err
 }
 
+// Recalls reports whether [Replica.Read] is known to give an object with that hash. False says nothing.
+func (r *Replica) Recalls(ref object.Ref, stamp, hash uint64) bool {
+	drops := r.drops.Load() // see Undisturbed
+	return r.Stamp(ref.Partition) == stamp && r.Store.Recalls(ref, hash) && r.drops.Load() == drops
+}
+
 // Undisturbed runs read, which compares stamps and then reads copies, again and again
 // until no copy was dropped meanwhile, or it fails. Reads do not take the gate, so the
 // view may change between the comparison and the read, and the copy may even be

@@ -163,12 +163,6 @@ func (w *Writer) write(fd int32, p []byte, offset int64) (int, error) {
 	}
 }
 
-// MoveTo sets the offset of the file, which [Writer.WriteAt] leaves alone.
-func (w *Writer) MoveTo(offset int64) error {
-	_, err := unix.Seek(int(w.fd), offset, io.SeekStart)
-	return os.NewSyscallError("lseek", err)
-}
-
 // submit hands the entry to the kernel. After an error the kernel does not have it.
 func (w *Writer) submit() error {
 	head, tail := w.counter(w.layout.sq.head), w.counter(w.layout.sq.tail)

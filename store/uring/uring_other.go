@@ -19,8 +19,5 @@ func (*Writer) BypassCache(string) error { return errors.ErrUnsupported }
 // WriteAt returns [errors.ErrUnsupported].
 func (*Writer) WriteAt([]byte, int64) (int, error) { return 0, errors.ErrUnsupported }
 
-// MoveTo returns [errors.ErrUnsupported].
-func (*Writer) MoveTo(int64) error { return errors.ErrUnsupported }
-
 // Close does nothing.
 func (*Writer) Close() error { return nil }
