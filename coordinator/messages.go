@@ -296,7 +296,9 @@ func codeReadBatch(c *rpc.Codec, reqs *[]ReadRequest) {
 }
 
 func codeReplicateBatch(c *rpc.Codec, reqs *[]ReplicateRequest) {
-	rpc.Room(c, *reqs, func(q *ReplicateRequest) int { return len(q.Ref.Bucket) + len(q.Ref.Key) + q.Object.Size() + q.Base.Size() })
+	rpc.Room(c, *reqs, func(q *ReplicateRequest) int {
+		return len(q.Ref.Bucket) + len(q.Ref.Key) + q.Object.Size() + q.Base.Size()
+	})
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ReplicateRequest) {
 		codeReplicateRequest(c, q)
 		keyed(c, q.Ref.Key)

@@ -130,12 +130,13 @@ func TestCostOrdersPeers(t *testing.T) {
 	if cost() != 0 {
 		t.Errorf("an unknown peer costs %v", cost())
 	}
-	answer(p, epoch, Read, 10*time.Millisecond)
+	p.Begin(epoch.Add(-10 * time.Millisecond))
+	p.End(epoch, Read, 10*time.Millisecond, OK)
 	if cost() != 10*time.Millisecond || p.Cost(epoch, Write) != 0 {
 		t.Errorf("read %v, want 10ms; write %v, want 0", cost(), p.Cost(epoch, Write))
 	}
-	p.Begin(epoch)
-	p.Begin(epoch)
+	p.Begin(epoch.Add(-burstTime))
+	p.Begin(epoch.Add(-burstTime))
 	if cost() != 30*time.Millisecond {
 		t.Errorf("with two calls under way %v, want 30ms", cost())
 	}
@@ -276,5 +277,21 @@ func BenchmarkP95(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		p.P95(epoch, Read)
+	}
+}
+
+func TestCallsThatBeginTogetherCountLater(t *testing.T) {
+	p := New(Config{})
+	answer(p, epoch, Read, 10*time.Millisecond)
+	now := epoch.Add(time.Second)
+	alone, later := p.Cost(now, Read), now.Add(burstTime)
+	for calls := 1; calls <= maxBurst+1; calls++ {
+		p.Begin(now)
+		if got := p.Cost(now, Read); (got > alone) != (calls > maxBurst) {
+			t.Errorf("with %d calls at once the cost is %v, and %v without", calls, got, alone)
+		}
+	}
+	if p.Begin(later); p.Cost(later, Read) < maxBurst*alone {
+		t.Errorf("unanswered, they have left the cost at %v", p.Cost(later, Read))
 	}
 }

@@ -4,13 +4,23 @@ import (
 	"time"
 )
 
+// Calls that begin within burstTime can share their system calls if they go to one peer, so up to
+// maxBurst of them do not make it look busier.
+const (
+	burstTime = time.Millisecond
+	maxBurst  = 16
+)
+
 // Peer is the model of one peer. Make it with [New]. It is not safe for
 // concurrent use.
 type Peer struct {
 	cfg      Config
 	breaker  breaker
 	inFlight int
-	latency  [numClasses]latency
+	// burst counts the calls that have begun since burstAt, within burstTime of it.
+	burst   int
+	burstAt time.Time
+	latency [numClasses]latency
 	// busy is the penalty for Busy answers at the time of the last one.
 	busy   float64
 	busyAt time.Time
@@ -27,7 +37,11 @@ func New(cfg Config) *Peer {
 }
 
 // Begin says that a call is being sent. In a half-open breaker it is the trial.
-func (p *Peer) Begin(time.Time) {
+func (p *Peer) Begin(now time.Time) {
+	if now.Sub(p.burstAt) >= burstTime {
+		p.burst, p.burstAt = 0, now
+	}
+	p.burst++
 	p.inFlight++
 	p.breaker.begin()
 }
@@ -70,11 +84,15 @@ func (p *Peer) Probed(now time.Time, took time.Duration, ok bool) {
 }
 
 // Cost is for ordering peers, the cheapest first: the estimate of the class's
-// latency times one more than the calls under way, Busy answers counting as
-// some calls more. It is 0 for a peer that no call of the class is known of,
+// latency times one more than the calls under way, but for those that have just begun,
+// Busy answers counting as some calls more. It is 0 for a peer that no call of the class is known of,
 // and falls towards 0 while there is no news.
 func (p *Peer) Cost(now time.Time, c Class) time.Duration {
-	load := 1 + float64(p.inFlight) + p.penalty(now)
+	calls := p.inFlight
+	if now.Sub(p.burstAt) < burstTime {
+		calls -= min(p.burst, maxBurst, calls)
+	}
+	load := 1 + float64(calls) + p.penalty(now)
 	return time.Duration(p.latency[c].estimate(now) * load * float64(time.Second))
 }
 
