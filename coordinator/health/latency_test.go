@@ -295,3 +295,15 @@ func TestCallsThatBeginTogetherCountLater(t *testing.T) {
 		t.Errorf("unanswered, they have left the cost at %v", p.Cost(later, Read))
 	}
 }
+
+func TestAnsweredCallsDoNotHideOlderOnes(t *testing.T) {
+	p := New(Config{})
+	p.Begin(epoch.Add(-time.Second))
+	p.Begin(epoch.Add(-burstTime / 10))
+	p.End(epoch, Read, burstTime/10, OK)
+	p.Begin(epoch)
+	p.End(epoch, Read, 0, Lost)
+	if got, want := p.Cost(epoch, Read), 2*burstTime/10; got != want {
+		t.Errorf("with an old call under way the cost is %v, want %v", got, want)
+	}
+}

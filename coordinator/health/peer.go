@@ -4,11 +4,12 @@ import (
 	"time"
 )
 
-// Calls that begin within burstTime can share their system calls if they go to one peer, so up to
-// maxBurst of them do not make it look busier.
+// Reads that begin within burstTime can share their system calls if they go to one peer, so up to
+// maxBurst calls of that time do not make it look busier to a read. That is fewer than a
+// coordinator can hedge at once, should the peer hang.
 const (
 	burstTime = time.Millisecond
-	maxBurst  = 16
+	maxBurst  = 12
 )
 
 // Peer is the model of one peer. Make it with [New]. It is not safe for
@@ -17,7 +18,7 @@ type Peer struct {
 	cfg      Config
 	breaker  breaker
 	inFlight int
-	// burst counts the calls that have begun since burstAt, within burstTime of it.
+	// burst counts the calls under way that began within burstTime from burstAt.
 	burst   int
 	burstAt time.Time
 	latency [numClasses]latency
@@ -50,6 +51,9 @@ func (p *Peer) Begin(now time.Time) {
 func (p *Peer) End(now time.Time, c Class, took time.Duration, o Outcome) {
 	took = max(took, 0)
 	p.inFlight = max(p.inFlight-1, 0)
+	if !now.Add(-took).Before(p.burstAt) {
+		p.burst = max(p.burst-1, 0)
+	}
 	p.breaker.end(now, now.Add(-took), o, p.inFlight)
 	switch o {
 	case OK:
@@ -84,12 +88,12 @@ func (p *Peer) Probed(now time.Time, took time.Duration, ok bool) {
 }
 
 // Cost is for ordering peers, the cheapest first: the estimate of the class's
-// latency times one more than the calls under way, but for those that have just begun,
-// Busy answers counting as some calls more. It is 0 for a peer that no call of the class is known of,
-// and falls towards 0 while there is no news.
+// latency times one more than the calls under way, Busy answers counting as
+// some calls more; for a read, those that have just begun do not count. It is 0 for a peer
+// that no call of the class is known of, and falls towards 0 while there is no news.
 func (p *Peer) Cost(now time.Time, c Class) time.Duration {
 	calls := p.inFlight
-	if now.Sub(p.burstAt) < burstTime {
+	if c == Read && now.Sub(p.burstAt) < burstTime {
 		calls -= min(p.burst, maxBurst, calls)
 	}
 	load := 1 + float64(calls) + p.penalty(now)
