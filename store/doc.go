@@ -119,8 +119,8 @@
 //     from before a commit that changes data rows until it has been told of the
 //     result, and it takes a row from a reader only if no commit overlapped the read.
 //     The same holds for its tags: each is that of an object which a row has now. A merge that
-//     goes by a tag leaves the rows that it would leave after a read, but perhaps for the time of a
-//     replaced put that was stamped twice. No tag counts while damage is known or suspected.
+//     goes by a tag leaves the rows that it would leave after a read, except that
+//     [object.Replaced].ModifiedMS may differ. No tag counts while damage is known or suspected.
 //  15. The key filter excludes no key that has a data row. It is asked only once all
 //     index rows were read without an error, and not during a commit to the key's stripe.
 //

@@ -46,7 +46,9 @@ type hashCache struct {
 	sets    [][tagsPerSet]tag
 	tags    int
 	maxSets int
-	reserve func(bytes int) // takes memory from the engine's cache
+	// reserve takes memory from the engine's cache, and release gives back that of sets.
+	reserve func(bytes int) (release func())
+	release func()
 }
 
 // find gives the slot with t, which may be 0, in the set of another tag, or nil.
@@ -85,8 +87,9 @@ func (c *hashCache) add(t tag) {
 
 func (c *hashCache) grow() {
 	old := c.sets
-	c.sets, c.tags = make([][tagsPerSet]tag, min(max(1, 2*len(old)), c.maxSets)), 0
-	c.reserve((len(c.sets) - len(old)) * setBytes)
+	c.clear()
+	c.sets = make([][tagsPerSet]tag, min(max(1, 2*len(old)), c.maxSets))
+	c.release = c.reserve(len(c.sets) * setBytes)
 	for i := range old {
 		for _, t := range old[i] {
 			c.add(t)
@@ -102,9 +105,19 @@ func (c *hashCache) remove(t tag) {
 }
 
 func (c *hashCache) clear() {
-	if c.tags > 0 {
-		clear(c.sets)
-		c.tags = 0
+	if c.sets != nil {
+		c.release()
+		c.sets, c.tags = nil, 0
+	}
+}
+
+// reserveForHashes is the reserve of the store's hash caches.
+func (s *Store) reserveForHashes(bytes int) (release func()) {
+	giveBack := s.blocks.Reserve(bytes)
+	s.counts.hashCacheBytes.Add(int64(bytes))
+	return func() {
+		giveBack()
+		s.counts.hashCacheBytes.Add(-int64(bytes))
 	}
 }
 

@@ -15,7 +15,10 @@ import (
 func TestHashCacheIsBoundedAndInventsNothing(t *testing.T) {
 	const maxSets = 100
 	reserved := 0
-	c := hashCache{maxSets: maxSets, reserve: func(bytes int) { reserved += bytes }}
+	c := hashCache{maxSets: maxSets, reserve: func(bytes int) func() {
+		reserved += bytes
+		return func() { reserved -= bytes }
+	}}
 	r := rand.New(rand.NewPCG(1, 2))
 	var present, removed []tag
 	held := func(tags []tag) (n int) {
@@ -43,6 +46,9 @@ func TestHashCacheIsBoundedAndInventsNothing(t *testing.T) {
 	}
 	if len(c.sets) != maxSets || reserved != maxSets*setBytes {
 		t.Errorf("it has %d sets and has reserved %d bytes", len(c.sets), reserved)
+	}
+	if c.clear(); held(present) > 0 || reserved != 0 {
+		t.Errorf("cleared, it holds %d tags and %d bytes", held(present), reserved)
 	}
 }
 

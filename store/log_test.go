@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -27,12 +29,21 @@ func writeInto(file *[]byte, p []byte, offset int64) {
 }
 
 func (m *modelDisk) WriteAt(p []byte, offset int64) (int, error) {
-	if (offset|int64(len(p)))%pageBytes != 0 && &p[0] != &zeros[0] {
+	if (offset|int64(len(p)))%pageBytes != 0 {
 		return 0, fmt.Errorf("%d bytes at %d would need a read", len(p), offset)
 	}
 	writeInto(&m.cached, p, offset)
 	return len(p), nil
 }
+
+func (m *modelDisk) Stat() (vfs.FileInfo, error) { return sized{bytes: int64(len(m.cached))}, nil }
+
+type sized struct {
+	vfs.FileInfo
+	bytes int64
+}
+
+func (s sized) Size() int64 { return s.bytes }
 
 func (m *modelDisk) SyncData() error {
 	m.disk = append(m.disk[:0], m.cached...)
@@ -112,4 +123,24 @@ func TestFailedDirectWriteIsFatal(t *testing.T) {
 	_, _ = log.Write([]byte("x"))
 	_ = log.SyncData()
 	wantError(t, fatal, syscall.EIO)
+}
+
+// On the machine's file system, logs are padded, and are reused with the stale end of an older one.
+func TestRealLogsAreReplayed(t *testing.T) {
+	dir := t.TempDir()
+	s := openFor(t, Options{Dir: filepath.Join(dir, "data"), MemtableBytes: 512 << 10})
+	value := func(i int) string { return strings.Repeat(key(i), 1<<(i%15)) }
+	for n := 1; n <= 400; n++ {
+		if mustPut(t, s, testRef(1, key(n)), nil, value(n)); n%67 > 0 {
+			continue
+		}
+		copied := filepath.Join(dir, key(n))
+		if err := s.Checkpoint(copied); err != nil {
+			t.Fatal(err)
+		}
+		after := openFor(t, Options{Dir: copied})
+		for i := 1; i <= n; i++ {
+			wantValues(t, mustGet(t, after, testRef(1, key(i))), value(i))
+		}
+	}
 }

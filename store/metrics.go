@@ -19,6 +19,7 @@ type counts struct {
 	purged, pruned, expired, healed                                    atomic.Uint64
 	syncs, slowSyncs                                                   atomic.Uint64
 	usedBytes                                                          atomic.Int64 // as last measured
+	hashCacheBytes                                                     atomic.Int64
 
 	mu         sync.Mutex
 	stalls     uint64
@@ -179,6 +180,7 @@ var metricList = []metric{
 	gauge("purge_candidates", "Keys that a purge may delete or shorten: all their values are deleted or have a ttl, or their vectors are long; -1 if unknown.", func(s sample) float64 { return float64(s.purge.candidates) }),
 	gauge("hints_limit_bytes", "Limit of the bytes of hints; beyond it, writes that need another hint are refused.", func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),
 	gauge("block_cache_limit_bytes", "Memory limit of the block cache and the memtables together.", func(s sample) float64 { return float64(s.store.opts.CacheBytes) }),
+	gauge("hash_cache_bytes", "Size of the cache of hashes, which is taken from the block cache.", func(s sample) float64 { return float64(s.store.counts.hashCacheBytes.Load()) }),
 	gauge("block_cache_bytes", "Size of the cached blocks.", func(s sample) float64 { return float64(s.BlockCache.Size) }),
 	gauge("memtable_bytes", "Memory of the memtables.", func(s sample) float64 { return float64(s.MemTable.Size) }),
 	gauge("memtables", "Memtables, including those waiting to be flushed.", func(s sample) float64 { return float64(s.MemTable.Count) }),

@@ -45,7 +45,7 @@ func (s *Store) DropPartition(partition uint32) error {
 // Checkpoint writes a copy of the store, as it is now, to a directory that
 // must not exist, on the same file system. The copy shares files with the
 // store where it can. A store opened from it has the same ID, is no clean
-// stop, and so takes new actors.
+// stop, and so takes new actors. Nothing may be written meanwhile, or the copy of the log may have a hole.
 func (s *Store) Checkpoint(dir string) error {
 	if !s.gate.enter() {
 		return ErrClosed

@@ -17,7 +17,7 @@ func TestRowCacheTakesNoRowThatMayHaveChanged(t *testing.T) {
 	for steps, cached := range map[string]bool{
 		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false, "gbef": false, "bgf": false, "bgfe": false, "bgef": false,
 	} {
-		c := rowCache{limit: 1 << 10, hashes: hashCache{maxSets: 1, reserve: func(int) {}}}
+		c := rowCache{limit: 1 << 10, hashes: hashCache{maxSets: 1, reserve: func(int) func() { return func() {} }}}
 		var gen generation
 		for _, step := range steps {
 			switch step {

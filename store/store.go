@@ -97,7 +97,7 @@ func Open(o Options) (*Store, error) {
 		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
 		held: make(map[uint32]tenancy), hinted: make(map[uint64]version.Dot), purgeServer: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
-	hashes := hashCache{maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes), reserve: func(bytes int) { s.blocks.Reserve(bytes) }}
+	hashes := hashCache{maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes), reserve: s.reserveForHashes}
 	for i := range s.stripes {
 		s.stripes[i].cache.limit = int(o.CacheBytes / rowCacheShare / stripeCount)
 		s.stripes[i].cache.hashes = hashes

@@ -12,7 +12,7 @@
 //  2. When [Replica.SetBuckets] has returned, nothing is written any more, here or
 //     in a hint, to a bucket that is gone by it: no row of such a bucket comes to be.
 //  3. What [Replica.Read] gives was read while the placement that it was asked under
-//     was in force, and no copy was being dropped.
+//     was in force, and no copy was being dropped. So was what [Replica.Recalls] confirms.
 //  4. A copy is dropped only while the node keeps nothing of the partition.
 //  5. A register that [Replica.Get] or [Replica.Scan] gives is on disk, and so may be
 //     copied to other nodes. Package register says why.
