@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"time"
 
 	"starling/cmd/internal/lab"
 )
@@ -53,6 +54,9 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 		if err := large.fill(ctx, many); err != nil {
 			return err
 		}
+		if err := large.awaitCompactions(ctx); err != nil {
+			return err
+		}
 		lab.Say("measuring %d keys", many.keys)
 		for _, op := range operations {
 			if op == opInsert && many.keys < most {
@@ -73,6 +77,26 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 	}
 	_, err := large.Call(ctx, nil, "wipe")
 	return err
+}
+
+// awaitCompactions waits for those that filling has left. They would slow the small cluster
+// down as well, on the same processors, and so flatter the large one.
+func (b *bench) awaitCompactions(ctx context.Context) error {
+	began := time.Now()
+	for quiet := 0; quiet < 3; {
+		if err := lab.Await(ctx, time.Second); err != nil {
+			return err
+		}
+		r, err := b.read(ctx, 0)
+		if err != nil {
+			return err
+		}
+		if quiet++; r.sum("starling_store_compactions_running") > 0 {
+			quiet = 0
+		}
+	}
+	lab.Say("compactions went on for %.0f s", time.Since(began).Seconds())
+	return nil
 }
 
 // vary measures gets and updates under each kind of traffic. Not in turns: large values leave
