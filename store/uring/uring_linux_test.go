@@ -91,8 +91,11 @@ func TestWritesAreOnDisk(t *testing.T) {
 func TestBypassOfTheCache(t *testing.T) {
 	f := create(t)
 	w := writerOf(t, f, func(time.Duration) {})
-	if err := w.BypassCache(f.Name()); err != nil {
-		t.Skip(err)
+	switch err := w.BypassCache(f.Name()); {
+	case errors.Is(err, syscall.EINVAL):
+		t.Skip("this file system has no O_DIRECT: ", err)
+	case err != nil:
+		t.Fatal(err)
 	}
 	want := bytes.Repeat([]byte("x"), 64<<10)
 	if _, err := w.WriteAt(want, 0); err != nil || w.uncached == nil {
