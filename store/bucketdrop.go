@@ -209,6 +209,7 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 	}
 	change = s.countData(b, &r, object.Object{})
 	_ = b.Delete(key, nil) // fails for indexed batches alone
+	s.stripes[r.hash%stripeCount].cache.forget(r.hash, r.oldTag)
 	return change, nil
 }
 

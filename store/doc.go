@@ -118,7 +118,7 @@
 //  14. A stripe's row cache answers what the engine would, or nothing. It is silent
 //     from before a commit that changes data rows until it has been told of the
 //     result, and it takes a row from a reader only if no commit overlapped the read.
-//     The same holds for its tags: each is that of an object which a row has now. A merge that
+//     The same holds for its tags: each is that of an object which a row has now, or of none. A merge that
 //     goes by a tag leaves the rows that it would leave after a read, except that
 //     [object.Replaced].ModifiedMS may differ. No tag counts while damage is known or suspected.
 //  15. The key filter excludes no key that has a data row. It is asked only once all

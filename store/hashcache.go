@@ -22,9 +22,11 @@ const (
 // client can make those of two keys equal. 0 is no tag.
 type tag uint64
 
-// tagOf is the tag of the object with that hash in a data row.
+// tagOf is the tag of the object with that hash in a data row. A drop of the partition changes all
+// its tags: the old ones cannot be found among the others, and stay until they are displaced.
 func (s *Store) tagOf(key []byte, hash uint64) tag {
-	return tag(maphash.Bytes(s.salt, key) ^ hash)
+	drops := s.states.of(partitionOf(key)).drops.Load()
+	return tag(maphash.Bytes(s.salt, key) ^ maphash.Comparable(s.salt, drops) ^ hash)
 }
 
 // recallable reports whether the hash of o, with [object.Object.Bare] of any object that has the
@@ -124,7 +126,7 @@ func (s *Store) reserveForHashes(bytes int) (release func()) {
 // Recalls reports whether the store knows, without a read, that the object of a key has this
 // [object.Object.Hash]. False says nothing. It never waits for the disk.
 func (s *Store) Recalls(ref object.Ref, hash uint64) bool {
-	if !s.gate.enter() {
+	if ref.Partition >= MaxPartitions || !s.gate.enter() {
 		return false
 	}
 	defer s.gate.leave()

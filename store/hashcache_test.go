@@ -56,7 +56,7 @@ func TestHashesAreRecalledAfterAWriteOrARead(t *testing.T) {
 	o, ref := small(vfs.NewMem()), testRef(1, "k")
 	s := mustOpen(t, o)
 	hash := mustPut(t, s, ref, nil, "v").Object.Hash(ref.Bucket, ref.Key)
-	if !s.Recalls(ref, hash) || s.Recalls(ref, hash+1) || s.Recalls(testRef(2, "k"), hash) {
+	if !s.Recalls(ref, hash) || s.Recalls(ref, hash+1) || s.Recalls(testRef(2, "k"), hash) || s.Recalls(testRef(MaxPartitions, "k"), hash) {
 		t.Error("after a put, not just its hash is recalled")
 	}
 	if mustClose(t, s); s.Recalls(ref, hash) {

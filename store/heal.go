@@ -60,6 +60,9 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 	if err != nil {
 		return errors.Join(err, b.Close())
 	}
+	for i := range s.stripes {
+		s.stripes[i].cache.forgetAll()
+	}
 	s.dropRows(b, partitions)
 	if err := s.flushUntil(ctx); err != nil {
 		return err
@@ -92,7 +95,7 @@ func (s *Store) lockAll() (unlock func()) {
 
 // dropRows commits a batch together with the deletion of all rows of some
 // partitions, which are in order, and waits until it is on disk. The locks of all
-// keys are held.
+// keys are held, and the caches have forgotten the rows.
 func (s *Store) dropRows(b *pebble.Batch, partitions []uint32) {
 	for _, kind := range partitionKinds {
 		for i := 0; i < len(partitions); {

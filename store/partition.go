@@ -37,6 +37,10 @@ func (s *Store) DropPartition(partition uint32) error {
 	if err != nil {
 		size = 0 // a damaged table, of which the space comes back as it is replaced
 	}
+	s.states.of(partition).drops.Add(1)
+	for i := range s.stripes {
+		s.stripes[i].cache.forgetPartition(partition)
+	}
 	s.dropRows(s.db.NewBatch(), []uint32{partition})
 	s.garbage.add(partition, int64(size))
 	return nil
@@ -98,6 +102,8 @@ func (s *leafSum) Finish(bool) ([]byte, io.Closer, error) {
 
 // partitionState is what a store keeps in memory of one partition.
 type partitionState struct {
+	drops atomic.Uint64 // calls of DropPartition; it changes while the locks of all keys are held
+
 	mu      sync.Mutex
 	writing int // batches that may be readable and are not yet in the numbers below
 	// sum is the partition's root once it is known. Until then it is what the

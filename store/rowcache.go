@@ -18,7 +18,7 @@ const (
 // engine searches every memtable and level even if all of them are in memory; this is one in a map.
 //
 // It never disagrees with the engine (invariant 14). Whoever changes a data row calls begin
-// before the commit and end or endAll after it, with the stripe locked. In between the
+// before the commit and end after it, with the stripe locked. In between the
 // cache answers nothing. Readers do not take the stripe's lock, because a writer holds that
 // for as long as the disk is full.
 type rowCache struct {
@@ -101,11 +101,36 @@ func (c *rowCache) end(hash uint64, r cachedRow, from, to tag) {
 	c.hashes.add(to)
 }
 
-// endAll follows a change to any number of rows.
-func (c *rowCache) endAll() {
+// endForgotten follows a change to any number of rows, all of which were forgotten since begin.
+func (c *rowCache) endForgotten() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gen++
+}
+
+// forget takes a row and its tag out.
+func (c *rowCache) forget(hash uint64, t tag) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remove(hash)
+	c.hashes.remove(t)
+}
+
+// forgetPartition takes the rows of a partition out. For their tags see [Store.tagOf].
+func (c *rowCache) forgetPartition(partition uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for hash, r := range c.rows {
+		if partitionOf(r.data) == partition {
+			c.remove(hash)
+		}
+	}
+}
+
+// forgetAll empties the cache.
+func (c *rowCache) forgetAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.rows, c.bytes = nil, 0
 	c.hashes.clear()
 }

@@ -127,3 +127,38 @@ func TestGetIsNeverBehindTheEngine(t *testing.T) {
 		s.release(r)
 	}
 }
+
+// A node that hands partitions over, or drops a bucket, goes on serving all the others.
+func TestDropsLeaveOtherKeysCached(t *testing.T) {
+	for name, drop := range map[string]func(*Store, object.Ref) error{
+		"partition": func(s *Store, ref object.Ref) error { return s.DropPartition(ref.Partition) },
+		"bucket": func(s *Store, ref object.Ref) error {
+			return s.DropBucket(ref.Partition, ref.Bucket, func(int) error { return nil })
+		},
+	} {
+		s, o := openFor(t, small(vfs.NewMem())), foreign(7, 1, "v")
+		dropped, kept := testRef(1, "k"), testRef(2, "")
+		stripeOf := func(ref object.Ref) uint64 { return nameHash(appendDataKey(nil, ref)) % stripeCount }
+		for i := 0; kept.Key == "" || stripeOf(kept) != stripeOf(dropped); i++ {
+			kept.Key = key(i)
+		}
+		recalled := func(ref object.Ref) bool { return s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) }
+		mustMerge(t, s, kept, o)
+		mustGet(t, s, kept)
+		cached := &mustGet(t, s, kept).Siblings[0].Value[0]
+		for range 2 { // a partition may come back, with the same objects
+			if mustMerge(t, s, dropped, o); !recalled(dropped) {
+				t.Fatalf("%s: what was written is not recalled", name)
+			}
+			if err := drop(s, dropped); err != nil {
+				t.Fatal(err)
+			}
+			if recalled(dropped) || !recalled(kept) {
+				t.Errorf("%s: recalled are the dropped key: %v, the other: %v", name, recalled(dropped), recalled(kept))
+			}
+			if &mustGet(t, s, kept).Siblings[0].Value[0] != cached {
+				t.Errorf("%s: the other row has left the cache", name)
+			}
+		}
+	}
+}

@@ -25,14 +25,14 @@ type stripe struct {
 	_     [24]byte // cache lines of its own
 }
 
-// lockRows locks the stripe for a change to any of its rows.
+// lockRows locks the stripe for a change to any of its rows. The cache must be made to forget them.
 func (s *stripe) lockRows() {
 	s.mu.Lock()
 	s.cache.begin()
 }
 
 func (s *stripe) unlockRows() {
-	s.cache.endAll()
+	s.cache.endForgotten()
 	s.mu.Unlock()
 }
 
