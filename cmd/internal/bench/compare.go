@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // compare has "starling bench compare" measure three nodes that sync every write beside a
@@ -18,6 +19,7 @@ import (
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 	more := f.String("flags", "", "flags of starling bench compare, in one text: \"--rounds 3 --records 1000\"")
 	r := defineRounds(f, 5)
+	longTurn := f.Duration("long-turn", 15*time.Second, "length of a turn at half load; shorter ones may have no flush of a memtable in them")
 	return func(ctx context.Context) error {
 		if err := r.ready(ctx, standard(opUpdate), b); err != nil {
 			return err
@@ -44,7 +46,7 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
 		measure.Stdout, measure.Stderr = os.Stdout, os.Stderr
 		measure.Cancel = func() error { return measure.Process.Signal(syscall.SIGTERM) }
-		return errors.Join(measure.Run(), b.costs(ctx, r))
+		return errors.Join(measure.Run(), b.costs(ctx, r, *longTurn))
 	}
 }
 
@@ -52,12 +54,15 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 const tailGoal = 5
 
 // costs measures each operation at full load, and at fixed shares of that rate.
-func (b *bench) costs(ctx context.Context, r *rounds) error {
+func (b *bench) costs(ctx context.Context, r *rounds, longTurn time.Duration) error {
 	b.row("\tLOAD\t%s", turnHeadings)
 	for _, op := range operations {
 		var full float64
 		for _, percent := range []float64{100, 75, 50, 25} {
-			t := standard(op)
+			t, r := standard(op), *r
+			if percent == 50 {
+				r.length = longTurn
+			}
 			t.rate = full * percent / 100
 			turns, err := r.inTurns(ctx, contender{b, t})
 			if err != nil {

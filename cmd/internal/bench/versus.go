@@ -94,6 +94,7 @@ func speedup(of, over []turn) (ratio float64, text string) {
 // versus measures this tree and other builds in turns.
 func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 	others := f.String("with", "HEAD", "commits, or absolute paths of checkouts that are built, separated by commas")
+	rate := f.Float64("rate", 0, "requests a second, to compare latencies; 0 is as many as are answered")
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
 		names, clusters := strings.Split("this tree,"+*others, ","), []*bench{b}
@@ -110,9 +111,11 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", turnHeadings)
 		for _, op := range operations {
 			lab.Say("measuring: %s", op)
+			t := standard(op)
+			t.rate = *rate
 			var all []contender
 			for _, c := range clusters {
-				all = append(all, contender{c, standard(op)})
+				all = append(all, contender{c, t})
 			}
 			turns, err := r.inTurns(ctx, all...)
 			if err != nil {
