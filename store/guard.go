@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -39,6 +40,7 @@ type guardedFS struct {
 	dir   string
 	fatal func(error)
 	space *space
+	pacer *pacer
 	// serving is set once the store is open: until then a file that cannot be
 	// made is an error of Open.
 	serving *atomic.Bool
@@ -59,7 +61,7 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		if err != nil {
 			return nil, err
 		}
-		return newTable(&compactedTable{File: f, fs: g}), nil
+		return g.newTable(&compactedTable{File: f, fs: g}), nil
 	}
 	return g.begin(name, "creating", func() (vfs.File, error) {
 		if err := g.beforeMarker(name); err != nil {
@@ -111,7 +113,7 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		if f, err = open(); err != nil {
 			return nil, err
 		}
-		return newTable(f), nil
+		return g.newTable(f), nil
 	}
 	number, isLog := g.logNumber(name)
 	err = g.onceThereIsSpace(func() error {
@@ -246,10 +248,20 @@ func (f neededFile) Write(p []byte) (n int, err error) {
 // a file only after it has synced it, and one that is removed while open keeps its space.
 type table struct {
 	bufferedFile
+	pacer  *pacer
+	since  time.Time // its writer has not rested
 	failed error
 }
 
-func newTable(f vfs.File) *table { return &table{bufferedFile: buffered(f, tableBufferBytes)} }
+func (g *guardedFS) newTable(f vfs.File) *table {
+	return &table{bufferedFile: buffered(f, tableBufferBytes), pacer: g.pacer, since: time.Now()}
+}
+
+// Write implements vfs.File.
+func (f *table) Write(p []byte) (int, error) {
+	f.since = f.pacer.step(f.since)
+	return f.bufferedFile.Write(p)
+}
 
 // Sync implements vfs.File.
 func (f *table) Sync() error { return f.syncOrClose(f.bufferedFile.Sync) }

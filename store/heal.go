@@ -47,6 +47,7 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 		return err
 	}
 	begun := time.Now()
+	defer s.pacer.hurry()()
 	defer s.lockAll()()
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()

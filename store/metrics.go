@@ -161,6 +161,7 @@ var metricList = []metric{
 	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 { return s.Compact.Duration.Seconds() }),
 	counter("compaction_read_bytes_total", "Bytes of tables that compactions read.", func(s sample) float64 { return float64(s.levels.TableBytesRead) }),
 	counter("compaction_written_bytes_total", "Bytes of tables that compactions wrote.", func(s sample) float64 { return float64(s.levels.TableBytesCompacted) }),
+	counter("paced_seconds_total", "Total time that flushes and compactions rested, so as not to delay requests.", func(s sample) float64 { return time.Duration(s.store.pacer.rested.Load()).Seconds() }),
 	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 { return float64(s.Compact.NumInProgress) }),
 	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 { return load(&s.store.counts.backgroundErrors) }),
 	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 { return load(&s.store.counts.slowDisk) }),

@@ -165,6 +165,7 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 // disk is full, these free nothing of what was deleted in memory only: that is written out
 // meanwhile.
 func (s *Store) compact(ctx context.Context, start, end []byte) error {
+	defer s.pacer.hurry()() // the caller has a pace of its own
 	done := make(chan error, 1)
 	go func() { done <- s.db.Compact(ctx, start, end, false) }()
 	for flushed := int64(0); ; {
@@ -244,6 +245,7 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 // full disk that may take for ever.
 func (s *Store) flushUntil(ctx context.Context) error {
 	defer s.endOnPanic()
+	defer s.pacer.hurry()()
 	done, err := s.db.AsyncFlush()
 	if err != nil {
 		return wrap("flushing", err)

@@ -53,6 +53,7 @@ type Store struct {
 	hints    *hints
 	states   partitionStates
 	space    *space
+	pacer    *pacer
 	garbage  *garbage
 	losses   *losses
 	unlisted unlisted
@@ -89,7 +90,7 @@ func Open(o Options) (*Store, error) {
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
-	s.salt = maphash.MakeSeed()
+	s.salt, s.pacer = maphash.MakeSeed(), newPacer()
 	s.syncer = newSyncer(s.syncLog, s.synced)
 	s.unlisted.slots = map[object.Ref]byte{}
 	s.thenSynced = s.syncer.after
@@ -148,6 +149,7 @@ func (s *Store) start(ctx context.Context) error {
 	s.writers.Go(s.syncer.run)
 	s.writers.Go(func() { s.listPromisesEvery(ctx) })
 	s.tasks.Go(s.space.run)
+	s.tasks.Go(func() { s.pacer.run(ctx, s.rests) })
 	s.tasks.Go(func() { s.reclaim(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
 	s.tasks.Go(func() { s.keepFilter(ctx) })
@@ -459,7 +461,7 @@ func (s *Store) engineOptions() *pebble.Options {
 // guarded is the file system as the engine sees it: a write that meets a full
 // disk is tried once more, and a log that cannot be written ends the process.
 func (s *Store) guarded(fs vfs.FS) *guardedFS {
-	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, serving: &s.serving}
+	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, pacer: s.pacer, serving: &s.serving}
 	if _, real := s.opts.FS.(privateFS); real {
 		g.direct = s.ringFor
 	}

@@ -405,6 +405,8 @@ func storage() Dashboard {
 				graph("Compaction", "Bps", "Bytes that flushes and compactions write.",
 					Query{Expr: `rate(starling_store_flushed_bytes_total{@}[$r])`, Legend: "{{instance}} flushed"},
 					Query{Expr: `rate(starling_store_compaction_written_bytes_total{@}[$r])`, Legend: "{{instance}} compacted"}),
+				graph("Pacing", "percentunit", "Time that flushes and compactions rest, so as not to delay requests. They stop resting when they fall behind.",
+					Query{Expr: `rate(starling_store_paced_seconds_total{@}[$r])`, Legend: "{{instance}}"}),
 			}},
 			{"Are reads cheap?", []Panel{
 				graph("Blocks found in the cache", "percentunit", "Low, with a disk that is busy: more cache_bytes help.",

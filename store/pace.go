@@ -1,0 +1,101 @@
+package store
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+const (
+	// A table is written for paceStint at a time, and then rests for a multiple of what that took.
+	paceStint = 500 * time.Microsecond
+	// maxPaceRest bounds one rest, so that a slow disk is not slowed further.
+	maxPaceRest = 20 * time.Millisecond
+	// paceEvery is how often the pace is set while tables are written.
+	paceEvery = 50 * time.Millisecond
+)
+
+// pacer spreads flushes and compactions over time while the store takes writes. At full speed each
+// takes a core, and the disk, for some tenths of a second. Replicas get the same writes, and so do
+// that at the same moment, where no quorum hides it.
+//
+// The pace follows the engine's backlog, and is full speed long before writes would stall. See Balmau
+// et al., "SILK: Preventing Latency Spikes in Log-Structured Merge Key-Value Stores", USENIX ATC 2019.
+type pacer struct {
+	rests   atomic.Int64 // time of rest for each unit of work
+	written atomic.Bool  // the store took a write since the pace was set
+	hurried atomic.Int64 // callers that wait for a flush or a compaction
+	rested  atomic.Int64 // nanoseconds, in all
+	working chan struct{}
+}
+
+func newPacer() *pacer { return &pacer{working: make(chan struct{}, 1)} }
+
+// restsAt is the time of rest for each unit of work at a backlog. Compactions begin at two
+// sublevels; writes stall at 36, or at four full memtables.
+func restsAt(m *pebble.Metrics) int64 {
+	if m.MemTable.Count > 2 { // the next one is full before the last was flushed
+		return 0
+	}
+	behind := max(0, m.Levels[0].Sublevels-2)
+	return 7 >> behind // an eighth of the time, a quarter, half, all
+}
+
+// wrote notes a write.
+func (p *pacer) wrote() {
+	if !p.written.Load() { // most writers leave the cache line shared
+		p.written.Store(true)
+	}
+}
+
+// hurry has tables written at full speed until done is called.
+func (p *pacer) hurry() (done func()) {
+	p.hurried.Add(1)
+	return func() { p.hurried.Add(-1) }
+}
+
+// run sets the pace until ctx is done. rests gives it for a store that takes writes.
+func (p *pacer) run(ctx context.Context, rests func() int64) {
+	defer p.rests.Store(0)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.working:
+		}
+		if p.written.Swap(false) {
+			p.rests.Store(rests())
+		} else {
+			p.rests.Store(0)
+		}
+		rest(ctx, paceEvery)
+	}
+}
+
+// step is called by the writer of a table, which has worked since a time. It may rest, and
+// returns the time for the next call.
+func (p *pacer) step(since time.Time) time.Time {
+	worked := time.Since(since)
+	if worked < paceStint {
+		return since
+	}
+	select {
+	case p.working <- struct{}{}:
+	default:
+	}
+	if pause := min(worked*time.Duration(p.rests.Load()), maxPaceRest); pause > 0 && p.hurried.Load() == 0 {
+		time.Sleep(pause)
+		p.rested.Add(int64(pause))
+	}
+	return time.Now()
+}
+
+// rests is the pace of a store that takes writes. On a full disk the work may be what frees space.
+func (s *Store) rests() int64 {
+	if s.space.full.Load() {
+		return 0
+	}
+	return restsAt(s.db.Metrics())
+}
