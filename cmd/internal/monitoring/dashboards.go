@@ -398,7 +398,7 @@ func storage() Dashboard {
 					Query{Expr: `rate(starling_store_wal_bytes_total{@}[$r])`, Legend: "{{instance}}"}),
 			}},
 			{"Does compaction keep up?", []Panel{
-				graph("Compaction debt", "bytes", "Bytes that wait to be compacted. May rise under load, and must fall after it.",
+				graph("Compaction debt", "bytes", "Bytes that wait to be compacted. It may rise under load, and must fall after it, though not to 0: an idle node may keep a few hundred MB.",
 					Query{Expr: `starling_store_compaction_debt_bytes{@}`, Legend: "{{instance}}"}),
 				graph("Level 0", "short", "Tables of level 0 that a read may visit. Beyond 20 reads get slow, at 36 writes stop.",
 					Query{Expr: `starling_store_l0_sublevels{@}`, Legend: "{{instance}}"}),
