@@ -43,7 +43,7 @@ func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
 func (s *Store) applyLazily(b *pebble.Batch) (seq uint64) {
 	defer s.endOnPanic()
 	s.space.wrote(b.Len())
-	s.pacer.wrote()
+	s.pacer.wrote(b.Len())
 	s.must(s.db.Apply(b, pebble.NoSync))
 	s.unsynced.Store(true)
 	seq = uint64(b.SeqNum())

@@ -23,7 +23,7 @@ const (
 type tag uint64
 
 // tagOf is the tag of the object with that hash in a data row. A drop of the partition changes all
-// its tags: the old ones cannot be found among the others, and stay until they are displaced.
+// its tags: the old ones cannot be told from the others, and take up room until they are displaced.
 func (s *Store) tagOf(key []byte, hash uint64) tag {
 	drops := s.states.of(partitionOf(key)).drops.Load()
 	return tag(maphash.Bytes(s.salt, key) ^ maphash.Comparable(s.salt, drops) ^ hash)

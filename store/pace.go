@@ -21,34 +21,34 @@ const (
 // takes a core, and the disk, for some tenths of a second. Replicas get the same writes, and so do
 // that at the same moment, where no quorum hides it.
 //
-// The pace follows the engine's backlog, and is full speed long before writes would stall. See Balmau
+// The pace follows the engine's backlog, and is full speed well before writes would stall. See Balmau
 // et al., "SILK: Preventing Latency Spikes in Log-Structured Merge Key-Value Stores", USENIX ATC 2019.
 type pacer struct {
+	// behind is the value of unflushed from which on nothing rests: the memtable after the one that
+	// is being flushed is half full. Writes stall at four memtables.
+	behind int64
+	// unflushed is about the bytes of the flush under way, if any, and of the writes since it began.
+	unflushed atomic.Int64
+
 	rests   atomic.Int64 // time of rest for each unit of work
-	written atomic.Bool  // the store took a write since the pace was set
 	hurried atomic.Int64 // callers that wait for a flush or a compaction
 	rested  atomic.Int64 // nanoseconds, in all
 	working chan struct{}
 }
 
-func newPacer() *pacer { return &pacer{working: make(chan struct{}, 1)} }
-
-// restsAt is the time of rest for each unit of work at a backlog. Compactions begin at two
-// sublevels; writes stall at 36, or at four full memtables.
-func restsAt(m *pebble.Metrics) int64 {
-	if m.MemTable.Count > 2 { // the next one is full before the last was flushed
-		return 0
-	}
-	behind := max(0, m.Levels[0].Sublevels-2)
-	return 7 >> behind // an eighth of the time, a quarter, half, all
+func newPacer(memtableBytes int64) *pacer {
+	return &pacer{behind: memtableBytes + memtableBytes/2, working: make(chan struct{}, 1)}
 }
 
-// wrote notes a write.
-func (p *pacer) wrote() {
-	if !p.written.Load() { // most writers leave the cache line shared
-		p.written.Store(true)
-	}
+// restsAt is the time of rest for each unit of work with so many sublevels in level 0. Compactions
+// begin at two, and writes stall at 36.
+func restsAt(sublevels int32) int64 {
+	return 7 >> max(0, sublevels-2) // work takes an eighth of the time, a quarter, half, all
 }
+
+func (p *pacer) wrote(bytes int)                { p.unflushed.Add(int64(bytes)) }
+func (p *pacer) flushBegins(i pebble.FlushInfo) { p.unflushed.Store(int64(i.InputBytes)) }
+func (p *pacer) flushEnds(pebble.FlushInfo)     { p.unflushed.Store(0) }
 
 // hurry has tables written at full speed until done is called.
 func (p *pacer) hurry() (done func()) {
@@ -59,13 +59,14 @@ func (p *pacer) hurry() (done func()) {
 // run sets the pace until ctx is done. rests gives it for a store that takes writes.
 func (p *pacer) run(ctx context.Context, rests func() int64) {
 	defer p.rests.Store(0)
-	for {
+	for seen := int64(0); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.working:
 		}
-		if p.written.Swap(false) {
+		if now := p.unflushed.Load(); now != seen {
+			seen = now
 			p.rests.Store(rests())
 		} else {
 			p.rests.Store(0)
@@ -85,7 +86,8 @@ func (p *pacer) step(since time.Time) time.Time {
 	case p.working <- struct{}{}:
 	default:
 	}
-	if pause := min(worked*time.Duration(p.rests.Load()), maxPaceRest); pause > 0 && p.hurried.Load() == 0 {
+	if p.hurried.Load() == 0 && p.unflushed.Load() < p.behind {
+		pause := min(worked*time.Duration(p.rests.Load()), maxPaceRest)
 		time.Sleep(pause)
 		p.rested.Add(int64(pause))
 	}
@@ -97,5 +99,5 @@ func (s *Store) rests() int64 {
 	if s.space.full.Load() {
 		return 0
 	}
-	return restsAt(s.db.Metrics())
+	return restsAt(s.db.Metrics().Levels[0].Sublevels)
 }

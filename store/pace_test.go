@@ -13,16 +13,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func TestPaceFollowsTheBacklog(t *testing.T) {
-	for _, c := range []struct {
-		memtables int64
-		sublevels int32
-		want      int64
-	}{{1, 0, 7}, {2, 2, 7}, {2, 3, 3}, {1, 4, 1}, {1, 5, 0}, {1, 100, 0}, {3, 0, 0}} {
-		var m pebble.Metrics
-		m.MemTable.Count, m.Levels[0].Sublevels = c.memtables, c.sublevels
-		if got := restsAt(&m); got != c.want {
-			t.Errorf("with %d memtables and %d sublevels it rests %d times as long as it works, want %d", c.memtables, c.sublevels, got, c.want)
+func TestPaceFollowsLevel0(t *testing.T) {
+	for sublevels, want := range map[int32]int64{0: 7, 2: 7, 3: 3, 4: 1, 5: 0, 100: 0} {
+		if got := restsAt(sublevels); got != want {
+			t.Errorf("with %d sublevels it rests %d times as long as it works, want %d", sublevels, got, want)
 		}
 	}
 }
@@ -30,7 +24,8 @@ func TestPaceFollowsTheBacklog(t *testing.T) {
 // The time is virtual.
 func TestTablesRestOnlyForWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPacer()
+		p := newPacer(2000)
+		write := func() { p.wrote(1) }
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		go p.run(ctx, func() int64 { return 7 })
@@ -52,46 +47,86 @@ func TestTablesRestOnlyForWrites(t *testing.T) {
 				t.Errorf("%s it rests for %v, want %v", when, got, want)
 			}
 		}
-		want("under writes", restAfter(time.Millisecond, p.wrote), 7*time.Millisecond)
-		want("on a slow disk", restAfter(time.Second, p.wrote), maxPaceRest)
+		want("under writes", restAfter(time.Millisecond, write), 7*time.Millisecond)
+		want("on a slow disk", restAfter(time.Second, write), maxPaceRest)
 		done := p.hurry()
-		want("in a hurry", restAfter(time.Millisecond, p.wrote), 0)
+		want("in a hurry", restAfter(time.Millisecond, write), 0)
 		done()
-		want("after a hurry", restAfter(time.Millisecond, p.wrote), 7*time.Millisecond)
+		want("after a hurry", restAfter(time.Millisecond, write), 7*time.Millisecond)
+		p.flushBegins(pebble.FlushInfo{InputBytes: 2000})
+		want("early in a flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
+		p.wrote(1000)
+		want("when the next memtable is half full", restAfter(time.Millisecond, write), 0)
+		p.flushEnds(pebble.FlushInfo{})
+		want("after that flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
 		want("without writes", restAfter(time.Millisecond, func() {}), 0)
-		restAfter(time.Millisecond, p.wrote)
+		restAfter(time.Millisecond, write)
 		stop()
-		want("while the store closes", restAfter(time.Millisecond, p.wrote), 0)
+		want("while the store closes", restAfter(time.Millisecond, write), 0)
 	})
 }
 
-// In virtual time the disk takes a millisecond for each write to a table.
+// pacedStore opens a store whose disk takes a millisecond for each write to a table, and writes
+// 8 KiB so many times, with pauses. It is for virtual time.
+func pacedStore(t *testing.T, memtableBytes int64, writes int, pause time.Duration) *Store {
+	o := small(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
+			time.Sleep(time.Millisecond)
+		}
+		return nil
+	})))
+	o.MemtableBytes = memtableBytes
+	s := openFor(t, o)
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 8<<10)
+	for i := range writes {
+		_, _ = random.Read(value)
+		mustMerge(t, s, testRef(uint32(i%16), key(i)), foreign(7, 1, string(value)))
+		time.Sleep(pause)
+	}
+	return s
+}
+
 func TestPacedStoreKeepsUp(t *testing.T) {
-	for name, between := range map[string]time.Duration{"few writes": 5 * time.Millisecond, "a flood": 200 * time.Microsecond} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				o := small(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-					if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
-						time.Sleep(time.Millisecond)
-					}
-					return nil
-				})))
-				o.MemtableBytes = 4 << 20
-				s := mustOpen(t, o)
-				defer mustClose(t, s)
-				random, value := rand.NewChaCha8([32]byte{}), make([]byte, 8<<10)
-				for i := range 4000 {
-					_, _ = random.Read(value)
-					mustMerge(t, s, testRef(uint32(i%16), key(i)), foreign(7, 1, string(value)))
-					time.Sleep(between)
-				}
-				if s.pacer.rested.Load() == 0 {
-					t.Error("nothing has rested")
-				}
-				if n, _ := s.counts.stallTotals(); n > 0 {
-					t.Errorf("writes have stalled %d times", n)
-				}
-			})
+	for _, c := range []struct {
+		memtableBytes int64
+		writes        int
+		pause         time.Duration
+	}{{4 << 20, 3000, 5 * time.Millisecond}, {4 << 20, 4000, 200 * time.Microsecond}, {1 << 20, 1500, 120 * time.Microsecond}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := pacedStore(t, c.memtableBytes, c.writes, c.pause)
+			if s.pacer.rested.Load() == 0 {
+				t.Errorf("%+v: nothing has rested", c)
+			}
+			if n, _ := s.counts.stallTotals(); n > 0 {
+				t.Errorf("%+v: writes have stalled %d times", c, n)
+			}
 		})
 	}
+}
+
+func TestWorkThatIsWaitedForDoesNotRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := pacedStore(t, 16<<20, 500, 0) // no flush is due
+		if err := s.flushUntil(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if n := s.pacer.unflushed.Load(); n > 0 {
+			t.Errorf("%d bytes count as unflushed", n)
+		}
+		time.Sleep(2 * paceEvery) // the next pace is set after the write
+		mustMerge(t, s, testRef(1, key(1)), foreign(7, 2, "next"))
+		start, end := garbageRange(0, 15)
+		if err := s.compact(t.Context(), start, end); err != nil {
+			t.Fatal(err)
+		}
+		if rested := time.Duration(s.pacer.rested.Load()); rested > 0 {
+			t.Errorf("it has rested for %v", rested)
+		}
+		if s.rests() == 0 {
+			t.Error("other work would not rest either")
+		}
+		if s.space.note(ErrDiskFull); s.rests() > 0 {
+			t.Error("work rests on a full disk")
+		}
+	})
 }

@@ -39,7 +39,7 @@ func (s *Store) DropPartition(partition uint32) error {
 	}
 	s.states.of(partition).drops.Add(1)
 	for i := range s.stripes {
-		s.stripes[i].cache.forgetPartition(partition)
+		s.stripes[i].cache.forgetRows() // writers would wait for a search, and a hot row is back after one miss
 	}
 	s.dropRows(s.db.NewBatch(), []uint32{partition})
 	s.garbage.add(partition, int64(size))

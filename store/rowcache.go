@@ -116,15 +116,11 @@ func (c *rowCache) forget(hash uint64, t tag) {
 	c.hashes.remove(t)
 }
 
-// forgetPartition takes the rows of a partition out. For their tags see [Store.tagOf].
-func (c *rowCache) forgetPartition(partition uint32) {
+// forgetRows takes all rows out, and leaves the tags.
+func (c *rowCache) forgetRows() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for hash, r := range c.rows {
-		if partitionOf(r.data) == partition {
-			c.remove(hash)
-		}
-	}
+	c.rows, c.bytes = nil, 0
 }
 
 // forgetAll empties the cache.

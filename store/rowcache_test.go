@@ -137,7 +137,7 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 		},
 	} {
 		s, o := openFor(t, small(vfs.NewMem())), foreign(7, 1, "v")
-		dropped, kept := testRef(1, "k"), testRef(2, "")
+		dropped, kept := testRef(1, "k"), object.Ref{Partition: 2, Bucket: "other"}
 		stripeOf := func(ref object.Ref) uint64 { return nameHash(appendDataKey(nil, ref)) % stripeCount }
 		for i := 0; kept.Key == "" || stripeOf(kept) != stripeOf(dropped); i++ {
 			kept.Key = key(i)
@@ -156,8 +156,8 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 			if recalled(dropped) || !recalled(kept) {
 				t.Errorf("%s: recalled are the dropped key: %v, the other: %v", name, recalled(dropped), recalled(kept))
 			}
-			if &mustGet(t, s, kept).Siblings[0].Value[0] != cached {
-				t.Errorf("%s: the other row has left the cache", name)
+			if name == "bucket" && &mustGet(t, s, kept).Siblings[0].Value[0] != cached {
+				t.Error("the row of another bucket has left the cache")
 			}
 		}
 	}

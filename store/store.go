@@ -90,7 +90,7 @@ func Open(o Options) (*Store, error) {
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
-	s.salt, s.pacer = maphash.MakeSeed(), newPacer()
+	s.salt, s.pacer = maphash.MakeSeed(), newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.synced)
 	s.unlisted.slots = map[object.Ref]byte{}
 	s.thenSynced = s.syncer.after
@@ -482,7 +482,9 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 			s.counts.corruptions.Add(1)
 			s.losses.suspect(i.Path, time.Now())
 		},
-		DiskSlow: s.onSlowDisk,
+		DiskSlow:   s.onSlowDisk,
+		FlushBegin: s.pacer.flushBegins,
+		FlushEnd:   s.pacer.flushEnds,
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 			s.counts.stallBegins()
 			s.log.Warn("writes stall", "reason", i.Reason)
