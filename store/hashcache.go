@@ -130,6 +130,7 @@ func (s *Store) Recalls(ref object.Ref, hash uint64) bool {
 		return false
 	}
 	defer s.gate.leave()
+	s.pacer.use()
 	r := rows.Get().(*row)
 	defer rows.Put(r)
 	r.key = appendDataKey(r.key[:0], ref)

@@ -40,6 +40,7 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 			return err
 		}
 	}
+	defer s.pacer.hurry()()
 	// What is in memory is written out first, so that writers hardly wait.
 	ctx, cancel := context.WithTimeout(context.Background(), spacePatience)
 	defer cancel()
@@ -47,7 +48,6 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 		return err
 	}
 	begun := time.Now()
-	defer s.pacer.hurry()()
 	defer s.lockAll()()
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()

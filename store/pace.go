@@ -17,7 +17,7 @@ const (
 	paceEvery = 50 * time.Millisecond
 )
 
-// pacer spreads flushes and compactions over time while the store takes writes. At full speed each
+// pacer spreads flushes and compactions over time while the store is in use. At full speed each
 // takes a core, and the disk, for some tenths of a second. Replicas get the same writes, and so do
 // that at the same moment, where no quorum hides it.
 //
@@ -30,6 +30,7 @@ type pacer struct {
 	// unflushed is about the bytes of the flush under way, if any, and of the writes since it began.
 	unflushed atomic.Int64
 
+	used    atomic.Bool  // a key was read or written since the pace was set
 	rests   atomic.Int64 // time of rest for each unit of work
 	hurried atomic.Int64 // callers that wait for a flush or a compaction
 	rested  atomic.Int64 // nanoseconds, in all
@@ -46,7 +47,18 @@ func restsAt(sublevels int32) int64 {
 	return 7 >> max(0, sublevels-2) // work takes an eighth of the time, a quarter, half, all
 }
 
-func (p *pacer) wrote(bytes int)                { p.unflushed.Add(int64(bytes)) }
+// use notes a read or a write.
+func (p *pacer) use() {
+	if !p.used.Load() { // most callers leave the cache line shared
+		p.used.Store(true)
+	}
+}
+
+func (p *pacer) wrote(bytes int) {
+	p.unflushed.Add(int64(bytes))
+	p.use()
+}
+
 func (p *pacer) flushBegins(i pebble.FlushInfo) { p.unflushed.Store(int64(i.InputBytes)) }
 func (p *pacer) flushEnds(pebble.FlushInfo)     { p.unflushed.Store(0) }
 
@@ -56,17 +68,16 @@ func (p *pacer) hurry() (done func()) {
 	return func() { p.hurried.Add(-1) }
 }
 
-// run sets the pace until ctx is done. rests gives it for a store that takes writes.
+// run sets the pace until ctx is done. rests gives it for a store that is in use.
 func (p *pacer) run(ctx context.Context, rests func() int64) {
 	defer p.rests.Store(0)
-	for seen := int64(0); ; {
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.working:
 		}
-		if now := p.unflushed.Load(); now != seen {
-			seen = now
+		if p.used.Swap(false) {
 			p.rests.Store(rests())
 		} else {
 			p.rests.Store(0)
@@ -94,7 +105,7 @@ func (p *pacer) step(since time.Time) time.Time {
 	return time.Now()
 }
 
-// rests is the pace of a store that takes writes. On a full disk the work may be what frees space.
+// rests is the pace of a store that is in use. On a full disk the work may be what frees space.
 func (s *Store) rests() int64 {
 	if s.space.full.Load() {
 		return 0

@@ -22,7 +22,7 @@ func TestPaceFollowsLevel0(t *testing.T) {
 }
 
 // The time is virtual.
-func TestTablesRestOnlyForWrites(t *testing.T) {
+func TestTablesRestWhileTheStoreIsInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(2000)
 		write := func() { p.wrote(1) }
@@ -59,7 +59,8 @@ func TestTablesRestOnlyForWrites(t *testing.T) {
 		want("when the next memtable is half full", restAfter(time.Millisecond, write), 0)
 		p.flushEnds(pebble.FlushInfo{})
 		want("after that flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		want("without writes", restAfter(time.Millisecond, func() {}), 0)
+		want("under reads", restAfter(time.Millisecond, p.use), 7*time.Millisecond)
+		want("without requests", restAfter(time.Millisecond, func() {}), 0)
 		restAfter(time.Millisecond, write)
 		stop()
 		want("while the store closes", restAfter(time.Millisecond, write), 0)
@@ -104,17 +105,33 @@ func TestPacedStoreKeepsUp(t *testing.T) {
 	}
 }
 
-func TestWorkThatIsWaitedForDoesNotRest(t *testing.T) {
+// Some time after the last write a store flushes, to give its logs back.
+func TestReadsSlowAFlushDown(t *testing.T) {
+	for name, read := range map[string]func(*Store){
+		"nothing": func(*Store) {},
+		"Get":     func(s *Store) { _, _ = s.Get(testRef(1, "k")) },
+		"Recalls": func(s *Store) { s.Recalls(testRef(1, "k"), 1) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := pacedStore(t, 32<<20, 1500, 0) // no flush is due
+			s.pacer.used.Store(false)
+			for range 3 * reclaimEvery / (paceEvery / 2) {
+				read(s)
+				time.Sleep(paceEvery / 2)
+			}
+			if rested := time.Duration(s.pacer.rested.Load()); (rested > 0) != (name != "nothing") {
+				t.Errorf("beside %s it has rested for %v", name, rested)
+			}
+			if n := s.pacer.unflushed.Load(); n > 0 {
+				t.Errorf("%d bytes count as unflushed", n)
+			}
+		})
+	}
+}
+
+func TestWorkThatFreesSpaceDoesNotRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := pacedStore(t, 16<<20, 500, 0) // no flush is due
-		if err := s.flushUntil(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if n := s.pacer.unflushed.Load(); n > 0 {
-			t.Errorf("%d bytes count as unflushed", n)
-		}
-		time.Sleep(2 * paceEvery) // the next pace is set after the write
-		mustMerge(t, s, testRef(1, key(1)), foreign(7, 2, "next"))
 		start, end := garbageRange(0, 15)
 		if err := s.compact(t.Context(), start, end); err != nil {
 			t.Fatal(err)

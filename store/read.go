@@ -127,6 +127,7 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 		return object.Object{}, ErrClosed
 	}
 	defer s.gate.leave()
+	s.pacer.use()
 	r := rows.Get().(*row)
 	defer rows.Put(r)
 	r.key = appendDataKey(r.key[:0], ref)

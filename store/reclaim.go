@@ -245,7 +245,6 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 // full disk that may take for ever.
 func (s *Store) flushUntil(ctx context.Context) error {
 	defer s.endOnPanic()
-	defer s.pacer.hurry()()
 	done, err := s.db.AsyncFlush()
 	if err != nil {
 		return wrap("flushing", err)
