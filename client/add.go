@@ -55,7 +55,7 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 		return nil, err
 	}
 	timeout, until := c.addBounds(o.Timeout)
-	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict}, timeout, o.TTL); err != nil {
+	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, timeout, o.TTL); err != nil {
 		return nil, err
 	}
 	k.path, k.rawPath, k.until = k.path+"/add", k.rawPath+"/add", until

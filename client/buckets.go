@@ -48,6 +48,11 @@ type BucketProperties struct {
 	// replicas of a key, win over it.
 	Consistency Level
 	R, W        int
+	// Sloppy says whether fallback nodes may stand in for owners that are down,
+	// for requests that do not choose for themselves. Nil selects the default:
+	// false for "redis" and "linearizable", and true otherwise. In a response it
+	// is the value in force.
+	Sloppy *bool
 	// TTL is how long a value is kept that is put without a time of its own.
 	TTL time.Duration
 	// MaxSiblings and MaxValueBytes bound what a put may bring a key to.
@@ -72,6 +77,7 @@ type propertiesDocument struct {
 	Consistency   Level   `json:"consistency,omitempty"`
 	R             *int    `json:"r"`
 	W             *int    `json:"w"`
+	Sloppy        *bool   `json:"sloppy"`
 	TTL           *string `json:"ttl"`
 	MaxSiblings   *int    `json:"max_siblings"`
 	MaxValueBytes *int64  `json:"max_value_bytes"`
@@ -85,7 +91,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 	}
 	d := &doc.Properties
 	*b = Bucket{Name: doc.Name, Declared: doc.Declared, Incarnation: doc.Incarnation, Pending: doc.Pending, Usage: doc.Usage, Properties: BucketProperties{
-		Conflicts: d.Conflicts, Consistency: d.Consistency, R: orZero(d.R), W: orZero(d.W),
+		Conflicts: d.Conflicts, Consistency: d.Consistency, R: orZero(d.R), W: orZero(d.W), Sloppy: d.Sloppy,
 		MaxSiblings: orZero(d.MaxSiblings), MaxValueBytes: orZero(d.MaxValueBytes),
 	}}
 	if d.TTL != nil {
@@ -103,7 +109,7 @@ func (b Bucket) MarshalJSON() ([]byte, error) {
 }
 
 func (p *BucketProperties) document() propertiesDocument {
-	d := propertiesDocument{Conflicts: p.Conflicts, Consistency: p.Consistency, R: orNull(p.R), W: orNull(p.W),
+	d := propertiesDocument{Conflicts: p.Conflicts, Consistency: p.Consistency, R: orNull(p.R), W: orNull(p.W), Sloppy: p.Sloppy,
 		MaxSiblings: orNull(p.MaxSiblings), MaxValueBytes: orNull(p.MaxValueBytes)}
 	if p.TTL != 0 {
 		d.TTL = orNull(DurationText(p.TTL))

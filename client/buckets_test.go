@@ -43,10 +43,10 @@ func bucketClient(t *testing.T, status int, body string) (*Client, *bucketNode) 
 	return newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true}), n
 }
 
-const sessionsDoc = `{"name":"sessions","declared":true,"incarnation":2,"properties":{"conflicts":"lww","consistency":"one","r":1,"w":2,"ttl":"1h30m","max_siblings":7,"max_value_bytes":1000}}`
+const sessionsDoc = `{"name":"sessions","declared":true,"incarnation":2,"properties":{"conflicts":"lww","consistency":"one","r":1,"w":2,"sloppy":false,"ttl":"1h30m","max_siblings":7,"max_value_bytes":1000}}`
 
 var sessions = Bucket{Name: "sessions", Declared: true, Incarnation: 2, Properties: BucketProperties{
-	Conflicts: "lww", Consistency: One, R: 1, W: 2, TTL: 90 * time.Minute, MaxSiblings: 7, MaxValueBytes: 1000}}
+	Conflicts: "lww", Consistency: One, R: 1, W: 2, Sloppy: new(false), TTL: 90 * time.Minute, MaxSiblings: 7, MaxValueBytes: 1000}}
 
 func TestBuckets(t *testing.T) {
 	c, n := bucketClient(t, 200, `{"buckets":[`+sessionsDoc+`,{"name":"x","declared":false,"incarnation":1,"properties":{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"ttl":null,"max_siblings":null,"max_value_bytes":null}}]}`)
@@ -72,7 +72,7 @@ func TestCreateBucket(t *testing.T) {
 	if _, err := c.CreateBucket(context.Background(), "sessions", sessions.Properties); err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": 1.0, "w": 2.0, "ttl": "1h30m", "max_siblings": 7.0, "max_value_bytes": 1000.0}
+	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": 1.0, "w": 2.0, "sloppy": false, "ttl": "1h30m", "max_siblings": 7.0, "max_value_bytes": 1000.0}
 	if !reflect.DeepEqual(n.sent, want) || n.method+n.path != "PUT/v1/buckets/sessions" {
 		t.Errorf("%s %s %v", n.method, n.path, n.sent)
 	}

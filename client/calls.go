@@ -36,8 +36,10 @@ type Consistency struct {
 	// PR and PW count the same among the key's owners alone, fallbacks left
 	// out, 1..N.
 	PR, PW int
-	// Strict forbids fallbacks (sloppy=false).
-	Strict bool
+	// Strict forbids fallbacks (sloppy=false), and Sloppy allows them
+	// (sloppy=true). With neither, the bucket's property applies. Setting both is
+	// an [ErrInvalid].
+	Strict, Sloppy bool
 }
 
 // GetOptions refine a [Client.Get]. Nil and the zero value are quorum reads.
@@ -190,8 +192,11 @@ func (k *call) params(c Consistency, timeout, ttl time.Duration) error {
 			q.Set(n.name, strconv.Itoa(n.value))
 		}
 	}
-	if c.Strict {
-		q.Set("sloppy", "false")
+	if c.Strict && c.Sloppy {
+		return fmt.Errorf("%w: Strict and Sloppy are both set; set at most one", ErrInvalid)
+	}
+	if c.Strict || c.Sloppy {
+		q.Set("sloppy", strconv.FormatBool(c.Sloppy))
 	}
 	if timeout > 0 {
 		q.Set("timeout", timeout.String())
@@ -310,7 +315,7 @@ func newGetCall(op, bucket, key string, o *GetOptions) (*call, error) {
 	if o == nil {
 		o = &GetOptions{}
 	}
-	if err := k.params(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, Strict: o.Consistency.Strict}, o.Timeout, 0); err != nil {
+	if err := k.params(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, 0); err != nil {
 		return nil, err
 	}
 	k.header.Set("Accept", acceptSiblings)
@@ -328,7 +333,7 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	if err != nil {
 		return nil, err
 	}
-	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict}, o.Timeout, o.TTL); err != nil {
+	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, o.TTL); err != nil {
 		return nil, err
 	}
 	k.body = data

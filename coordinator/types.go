@@ -61,13 +61,21 @@ type Consistency struct {
 	PR, PW int
 	// Strict forbids fallbacks (sloppy=false).
 	Strict bool
+	// Sloppy allows fallbacks even if the bucket forbids them by default
+	// (sloppy=true). Only [Consistency.In] reads it.
+	Sloppy bool `rpc:"-"`
 	// linearizable is the mode of the bucket, under which nothing else counts. It comes with
 	// the request, because a caller may know of a new bucket before the coordinator does.
 	linearizable bool
 }
 
-// In is c with a bucket's mode, and with its defaults unless it names a level of its own.
+// In returns c with a bucket's mode and defaults applied. The bucket's level, R
+// and W apply unless c names a level. The bucket's sloppiness applies unless c
+// sets Strict or Sloppy, or names LevelAny, which asks for fallbacks by definition.
 func (c Consistency) In(p bucket.Properties) Consistency {
+	if !p.IsSloppy() && !c.Sloppy && c.Level != LevelAny {
+		c.Strict = true
+	}
 	if c.linearizable = p.Mode == bucket.Linearizable; c.Level != LevelDefault {
 		return c
 	}

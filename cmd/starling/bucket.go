@@ -74,6 +74,7 @@ var conflictModes = []string{"siblings", "lww", "max", "min", "union", "json-mer
 func newBucketCreateCommand(a *app) *cobra.Command {
 	var p client.BucketProperties
 	var level string
+	var sloppy bool
 	cmd := &cobra.Command{
 		Use:   "create BUCKET",
 		Short: "Declare a bucket, or give it other properties",
@@ -99,6 +100,7 @@ release without that mode: see "starling cluster features".`,
 	f.StringVar(&level, "consistency", "", "consistency `level` of requests that name none: "+strings.Join(levels[:len(levels)-1], ", ")+" (default quorum)")
 	f.IntVar(&p.R, "r", 0, "replicas that must answer such a read; wins over --consistency")
 	f.IntVar(&p.W, "w", 0, "replicas that must acknowledge such a write; wins over --consistency")
+	f.BoolVar(&sloppy, "sloppy", false, "let fallbacks stand in for owners that are down; --sloppy=false forbids it (default true, but false for redis and linearizable)")
 	f.DurationVar(&p.TTL, "ttl", 0, "how long values are kept that are put without a TTL (default for ever)")
 	f.IntVar(&p.MaxSiblings, "max-siblings", 0, "most siblings that a put may bring a key to (default the nodes')")
 	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "most bytes of a value (default the nodes')")
@@ -119,6 +121,9 @@ release without that mode: see "starling cluster features".`,
 			}
 		}
 		p.Consistency = client.Level(level)
+		if cmd.Flags().Changed("sloppy") {
+			p.Sloppy = &sloppy
+		}
 		b, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
 			return c.CreateBucket(ctx, args[0], p)
 		})
@@ -246,6 +251,7 @@ type propertiesDoc struct {
 	Consistency   client.Level `json:"consistency,omitempty"`
 	R             int          `json:"r,omitempty"`
 	W             int          `json:"w,omitempty"`
+	Sloppy        *bool        `json:"sloppy,omitempty"`
 	TTL           string       `json:"ttl,omitempty"`
 	MaxSiblings   int          `json:"max_siblings,omitempty"`
 	MaxValueBytes int64        `json:"max_value_bytes,omitempty"`
@@ -254,7 +260,7 @@ type propertiesDoc struct {
 func newBucketDoc(b *client.Bucket) bucketDoc {
 	p := &b.Properties
 	d := bucketDoc{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation, Pending: b.Pending, Usage: b.Usage, Properties: propertiesDoc{
-		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes}}
+		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, Sloppy: p.Sloppy, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes}}
 	if p.TTL != 0 {
 		d.Properties.TTL = p.TTL.String()
 	}
@@ -301,7 +307,8 @@ func usageCells(u *client.BucketUsage) []string {
 	return []string{about + strconv.FormatInt(u.Keys, 10), about + words.Bytes(u.Bytes)}
 }
 
-// consistencyText is the level with the numbers that win over it.
+// consistencyText is the level, the numbers that override it, and whether
+// fallbacks are forbidden.
 func consistencyText(p client.BucketProperties) string {
 	text := string(p.Consistency)
 	if p.R > 0 {
@@ -309,6 +316,9 @@ func consistencyText(p client.BucketProperties) string {
 	}
 	if p.W > 0 {
 		text += " w=" + strconv.Itoa(p.W)
+	}
+	if p.Sloppy != nil && !*p.Sloppy {
+		text += " sloppy=false"
 	}
 	return text
 }

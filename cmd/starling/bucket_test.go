@@ -13,7 +13,7 @@ import (
 // withBuckets gives the fake node two buckets.
 func (f *fakeNode) withBuckets(pending ...string) {
 	sessions := map[string]any{"name": "sessions", "declared": true, "incarnation": 2, "properties": map[string]any{
-		"conflicts": "lww", "consistency": "one", "r": nil, "w": 2, "ttl": "24h", "max_siblings": 7, "max_value_bytes": 65536}}
+		"conflicts": "lww", "consistency": "one", "r": nil, "w": 2, "sloppy": false, "ttl": "24h", "max_siblings": 7, "max_value_bytes": 65536}}
 	old := map[string]any{"name": "old", "declared": false, "incarnation": 1, "properties": map[string]any{
 		"conflicts": "siblings", "consistency": "quorum", "r": nil, "w": nil, "ttl": nil, "max_siblings": nil, "max_value_bytes": nil}}
 	f.docs["/v1/buckets"] = func(r *http.Request) any {
@@ -58,9 +58,9 @@ func TestBucketCommands(t *testing.T) {
 		t.Errorf("drop sent %s", f.last.Method)
 	}
 	wantGolden(t, c, "bucket-create", exitDone, "bucket", "create", "sessions", "--conflicts", "lww", "--consistency", "one", "--w", "2",
-		"--ttl", "24h", "--max-siblings", "7", "--max-value-bytes", "65536")
+		"--sloppy=false", "--ttl", "24h", "--max-siblings", "7", "--max-value-bytes", "65536")
 	var sent map[string]any
-	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": nil, "w": 2.0, "ttl": "24h", "max_siblings": 7.0, "max_value_bytes": 65536.0}
+	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": nil, "w": 2.0, "sloppy": false, "ttl": "24h", "max_siblings": 7.0, "max_value_bytes": 65536.0}
 	if err := json.Unmarshal(f.body, &sent); err != nil || !reflect.DeepEqual(sent, want) || f.last.Method != http.MethodPut {
 		t.Errorf("create sent %s %s", f.last.Method, f.body)
 	}

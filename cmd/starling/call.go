@@ -49,13 +49,16 @@ func (q *quorumFlags) add(cmd *cobra.Command, reads, writes bool) {
 		f.IntVar(&q.w, "w", 0, "replicas that must acknowledge the write; wins over --consistency")
 		f.IntVar(&q.pw, "pw", 0, "owners, not counting fallbacks, that must acknowledge the write")
 	}
-	f.BoolVar(&q.sloppy, "sloppy", true, "let fallbacks stand in for owners that are down")
+	f.BoolVar(&q.sloppy, "sloppy", false, "let fallbacks stand in for owners that are down; --sloppy=false forbids it (default the bucket's)")
 	complete(cmd, "consistency", allowed...)
 }
 
 // consistency checks what was given.
 func (q *quorumFlags) consistency(f *pflag.FlagSet, writes bool) (client.Consistency, error) {
-	c := client.Consistency{Level: client.Level(q.level), R: q.r, W: q.w, PR: q.pr, PW: q.pw, Strict: !q.sloppy}
+	c := client.Consistency{Level: client.Level(q.level), R: q.r, W: q.w, PR: q.pr, PW: q.pw}
+	if f.Changed("sloppy") {
+		c.Strict, c.Sloppy = !q.sloppy, q.sloppy
+	}
 	if q.level != "" {
 		if err := checkLevel(q.level, writes); err != nil {
 			return c, err

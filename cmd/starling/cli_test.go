@@ -344,6 +344,7 @@ func TestRequests(t *testing.T) {
 			url.Values{"consistency": {"all"}, "w": {"2"}, "pw": {"1"}, "sloppy": {"false"}, "ttl": {"1h0m0s"}, "timeout": {"750ms"}},
 			map[string]string{"X-Starling-Context": "c", "Content-Type": "text/x", "X-Starling-Meta-A": "1", "Idempotency-Key": "op"}, "v",
 		},
+		{[]string{"put", "b", "k", "v", "--sloppy"}, "PUT /v1/buckets/b/keys/k", url.Values{"sloppy": {"true"}}, nil, "v"},
 		{[]string{"put", "b", "k", "-"}, "PUT /v1/buckets/b/keys/k", url.Values{}, nil, c.in},
 		{[]string{"put", "b", "k", "@" + file}, "PUT /v1/buckets/b/keys/k", url.Values{}, nil, "from a file"},
 		{[]string{"put", "b", "k", ""}, "PUT /v1/buckets/b/keys/k", url.Values{}, nil, ""},

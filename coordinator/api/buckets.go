@@ -63,7 +63,7 @@ func bucketDocument(r bucket.Record) client.Bucket {
 	p := r.Properties
 	b := client.Bucket{Name: r.Name, Declared: r.Declared, Incarnation: r.Incarnation, Properties: client.BucketProperties{
 		Conflicts: p.Mode.String(), Consistency: client.Level(p.Level), R: int(p.R), W: int(p.W), TTL: p.TTL,
-		MaxSiblings: int(p.MaxSiblings), MaxValueBytes: int64(p.MaxValueBytes),
+		MaxSiblings: int(p.MaxSiblings), MaxValueBytes: int64(p.MaxValueBytes), Sloppy: new(p.IsSloppy()),
 	}}
 	if p.Level == "" {
 		b.Properties.Consistency = client.Level(defaultLevel)
@@ -225,6 +225,7 @@ var propertySpecs = []propertySpec{
 	{"consistency", setBucketLevel},
 	{"r", setCount(func(p *bucket.Properties) *uint32 { return &p.R }, func(c *propertyScope) uint64 { return uint64(c.replicas) })},
 	{"w", setCount(func(p *bucket.Properties) *uint32 { return &p.W }, func(c *propertyScope) uint64 { return uint64(c.replicas) })},
+	{"sloppy", setBucketSloppy},
 	{"ttl", setBucketTTL},
 	{"max_siblings", setCount(func(p *bucket.Properties) *uint32 { return &p.MaxSiblings }, func(*propertyScope) uint64 { return bucket.MaxSiblings })},
 	{"max_value_bytes", setMaxValueBytes},
@@ -259,8 +260,8 @@ func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p buc
 	if _, err := d.Token(); err != io.EOF {
 		return p, noProperties()
 	}
-	if p.Mode == bucket.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0) {
-		return p, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w and max_siblings.")
+	if p.Mode == bucket.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
+		return p, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w, sloppy and max_siblings.")
 	}
 	return p, nil
 }
@@ -343,6 +344,18 @@ func setBucketLevel(c *propertyScope, p *bucket.Properties, value json.RawMessag
 		return fmt.Errorf("this cluster keeps no more than %s of a key", words.Count(c.replicas, "replica"))
 	}
 	p.Level = text
+	return nil
+}
+
+func setBucketSloppy(_ *propertyScope, p *bucket.Properties, value json.RawMessage) error {
+	var sloppy bool
+	if json.Unmarshal(value, &sloppy) != nil {
+		return errors.New("it must be true, false, or null for the default")
+	}
+	p.Sloppy = bucket.SloppyFalse
+	if sloppy {
+		p.Sloppy = bucket.SloppyTrue
+	}
 	return nil
 }
 

@@ -81,13 +81,13 @@ func testDeadline(t *testing.T) context.Context {
 	return ctx
 }
 
-const noProps = `{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"ttl":null,"max_siblings":null,"max_value_bytes":null}`
+const noProps = `{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"sloppy":true,"ttl":null,"max_siblings":null,"max_value_bytes":null}`
 
 func TestABucketIsDeclaredShownAndDropped(t *testing.T) {
 	f, b := serveBuckets(t)
 	f.do("GET", "/v1/buckets", "").want(200).wantBody(`{"buckets":[]}`)
 	f.do("GET", "/v1/buckets/new", "").want(200).wantBody(`{"name":"new","declared":false,"incarnation":0,"properties":` + noProps + `}`)
-	all := `{"conflicts":"lww","consistency":"one","r":1,"w":3,"ttl":"90m","max_siblings":7,"max_value_bytes":1000}`
+	all := `{"conflicts":"lww","consistency":"one","r":1,"w":3,"sloppy":false,"ttl":"90m","max_siblings":7,"max_value_bytes":1000}`
 	shown := strings.Replace(all, "90m", "1h30m", 1)
 	declared := `{"name":"b","declared":true,"incarnation":0,"properties":` + shown + `}`
 	f.do("PUT", "/v1/buckets/b", all).want(200).wantBody(declared)
@@ -109,35 +109,61 @@ func TestABucketIsDeclaredShownAndDropped(t *testing.T) {
 	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").wantProblem(405, "method-not-allowed")
 }
 
+func TestSloppyComesFromTheBucketUnlessTheRequestChooses(t *testing.T) {
+	for _, test := range []struct {
+		properties, query string
+		strict            bool
+	}{
+		{`{}`, "", false},
+		{`{}`, "?sloppy=false", true},
+		{`{"sloppy":false}`, "", true},
+		{`{"conflicts":"redis"}`, "", true},
+		{`{"conflicts":"redis"}`, "?consistency=all", true},
+		{`{"conflicts":"redis"}`, "?sloppy=true", false},
+		{`{"conflicts":"redis"}`, "?consistency=any", false},
+		{`{"conflicts":"redis"}`, "?consistency=any&sloppy=false", true},
+		{`{"conflicts":"redis","sloppy":true}`, "", false},
+	} {
+		f, _ := serveBuckets(t)
+		f.do("PUT", "/v1/buckets/b", test.properties).want(200)
+		f.do("PUT", "/v1/buckets/b/keys/k"+test.query, "v").want(204)
+		if got := f.kv.lastPut().Consistency.Strict; got != test.strict {
+			t.Errorf("bucket %s, query %q: strict is %v, want %v", test.properties, test.query, got, test.strict)
+		}
+	}
+}
+
 func TestPropertiesAreChecked(t *testing.T) {
 	f, b := serveBuckets(t)
 	for body, words := range map[string][]string{
-		`{"conflict":"lww"}`:                 {`"conflict"`, `Did you mean "conflicts"?`},
-		`{"n_val":3}`:                        {`"n_val". Allowed are`},
-		`{"max_sibling":3}`:                  {`"max_siblings"`},
-		`{"TTL":"1h"}`:                       {`"TTL"`, `"ttl"`},
-		`{"r":1,"r":2}`:                      {`"r"`, "twice"},
-		`{"conflicts":"newest"}`:             {"lww", "counter"},
-		`{"conflicts":1}`:                    {"string"},
-		`{"consistency":"any"}`:              {"quorum", "any"},
-		`{"consistency":"most"}`:             {"quorum"},
-		`{"r":0}`:                            {"1 to 3"},
-		`{"w":4}`:                            {"1 to 3"},
-		`{"w":1.5}`:                          {"1 to 3"},
-		`{"w":"1"}`:                          {"1 to 3"},
-		`{"ttl":3600}`:                       {"string"},
-		`{"ttl":"soon"}`:                     {"1h"},
-		`{"ttl":"999ms"}`:                    {"1s to 87600h"},
-		`{"ttl":"87601h"}`:                   {"1s to 87600h"},
-		`{"max_siblings":10001}`:             {"10000"},
-		`{"max_value_bytes":1073741825}`:     {"1073741824"},
-		`{"max_value_bytes":-1}`:             {"1 to"},
-		`[]`:                                 {"JSON object"},
-		`{"r":1}{}`:                          {"JSON object"},
-		`{"r":1`:                             {"JSON object"},
-		`"lww"`:                              {"JSON object"},
-		`{"r":` + strings.Repeat(" ", 5000):  {"4096 bytes"},
-		`{"` + strings.Repeat("x", 500) + ``: {"JSON object"},
+		`{"conflict":"lww"}`:                         {`"conflict"`, `Did you mean "conflicts"?`},
+		`{"n_val":3}`:                                {`"n_val". Allowed are`},
+		`{"max_sibling":3}`:                          {`"max_siblings"`},
+		`{"TTL":"1h"}`:                               {`"TTL"`, `"ttl"`},
+		`{"r":1,"r":2}`:                              {`"r"`, "twice"},
+		`{"conflicts":"newest"}`:                     {"lww", "counter"},
+		`{"conflicts":1}`:                            {"string"},
+		`{"consistency":"any"}`:                      {"quorum", "any"},
+		`{"consistency":"most"}`:                     {"quorum"},
+		`{"sloppy":"false"}`:                         {"true, false"},
+		`{"conflicts":"linearizable","sloppy":true}`: {"sloppy"},
+		`{"r":0}`:                                    {"1 to 3"},
+		`{"w":4}`:                                    {"1 to 3"},
+		`{"w":1.5}`:                                  {"1 to 3"},
+		`{"w":"1"}`:                                  {"1 to 3"},
+		`{"ttl":3600}`:                               {"string"},
+		`{"ttl":"soon"}`:                             {"1h"},
+		`{"ttl":"999ms"}`:                            {"1s to 87600h"},
+		`{"ttl":"87601h"}`:                           {"1s to 87600h"},
+		`{"max_siblings":10001}`:                     {"10000"},
+		`{"max_value_bytes":1073741825}`:             {"1073741824"},
+		`{"max_value_bytes":-1}`:                     {"1 to"},
+		`[]`:                                         {"JSON object"},
+		`{"r":1}{}`:                                  {"JSON object"},
+		`{"r":1`:                                     {"JSON object"},
+		`"lww"`:                                      {"JSON object"},
+		`{"r":` + strings.Repeat(" ", 5000):          {"4096 bytes"},
+		`{"` + strings.Repeat("x", 500) + ``:         {"JSON object"},
 	} {
 		f.do("PUT", "/v1/buckets/b", body).wantProblem(400, "bad-body", append(words, "Nothing changed")...)
 	}

@@ -233,7 +233,7 @@ paths:
         first. The change is durable at the node that answers, and in force at
         every member that is not in `pending`; these learn of it later.
         Only an empty bucket can become `linearizable`, which takes no
-        `consistency`, `r`, `w` or `max_siblings`.
+        `consistency`, `r`, `w` or `max_siblings`, and cannot be `sloppy`.
       requestBody:
         required: false
         content:
@@ -2267,8 +2267,10 @@ components:
     sloppy:
       name: sloppy
       in: query
-      description: Whether other nodes may stand in for owners that are down.
-      schema: {type: string, enum: ['true', 'false'], default: 'true'}
+      description: |
+        Whether other nodes may stand in for owners that are down. The default is
+        the bucket's `sloppy` property, or true with `consistency=any`.
+      schema: {type: string, enum: ['true', 'false']}
     timeout:
       name: timeout
       in: query
@@ -3169,7 +3171,7 @@ components:
             name: sessions
             declared: true
             incarnation: 1
-            properties: {conflicts: lww, consistency: one, r: null, w: null, ttl: 24h, max_siblings: null, max_value_bytes: null}
+            properties: {conflicts: lww, consistency: one, r: null, w: null, sloppy: true, ttl: 24h, max_siblings: null, max_value_bytes: null}
     BucketDropped:
       description: The bucket is empty. Some members have not confirmed it.
       headers:
@@ -3711,6 +3713,13 @@ components:
           description: The consistency of requests that name none.
         r: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'Replicas that must answer a read that names neither `consistency` nor `r`, up to N; it wins over `consistency` here.'}
         w: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'The same for the acknowledgements of a write.'}
+        sloppy:
+          type: [boolean, 'null']
+          description: |
+            Whether other nodes may stand in for owners that are down, for requests
+            without a `sloppy` parameter and for all Redis commands. The default is
+            false with `conflicts` `redis` or `linearizable`, and true otherwise.
+            Responses contain the value that is in force.
         ttl: {type: [string, 'null'], description: 'How long a value is kept that is put without a time of its own, 1s to 87600h; null: for ever.', example: 24h}
         max_siblings: {type: [integer, 'null'], minimum: 1, maximum: 10000, description: The most siblings that a put may bring a key to; the node's own bound counts where it is less.}
         max_value_bytes: {type: [integer, 'null'], minimum: 1, maximum: 1073741824, description: The most bytes of a value; the node's own bound counts where it is less.}

@@ -210,7 +210,7 @@ func setSloppy(_ *paramScope, p *params, value string) error {
 	if value != "true" && value != "false" {
 		return fmt.Errorf("allowed are true and false")
 	}
-	p.consistency.Strict = value == "false"
+	p.consistency.Strict, p.consistency.Sloppy = value == "false", value == "true"
 	return nil
 }
 

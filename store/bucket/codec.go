@@ -35,7 +35,8 @@ const (
 	recordMaxSiblings   = 11 // varint
 	recordMaxValueBytes = 12 // varint
 	recordClosing       = 13 // 16 bytes
-	recordLast          = recordClosing
+	recordSloppy        = 14 // varint
+	recordLast          = recordSloppy
 )
 
 // Append appends the registry's encoding to dst: nothing for an empty one.
@@ -65,6 +66,7 @@ func (r Record) append(dst []byte) []byte {
 	if r.closing() {
 		dst = protowire.AppendBytes(protowire.AppendTag(dst, recordClosing, protowire.BytesType), r.Closing[:])
 	}
+	dst = appendNumber(dst, recordSloppy, uint64(p.Sloppy))
 	return append(dst, r.extra...)
 }
 
@@ -146,6 +148,8 @@ func (r *Record) decode(b []byte) (err error) {
 			p.MaxValueBytes = f.value
 		case recordClosing:
 			copy(r.Closing[:], f.bytes)
+		case recordSloppy:
+			p.Sloppy = Sloppiness(f.value)
 		}
 		return nil
 	})

@@ -20,8 +20,8 @@ var update = flag.Bool("update", false, "rewrite the golden file")
 // full uses every field.
 var full = Record{
 	Name: "birds", Incarnation: 3, Declared: true, Version: 300, Writer: [16]byte{0xaa, 15: 0xbb},
-	Properties: Properties{Mode: Counter, Level: "quorum", R: 1, W: 2, TTL: time.Hour, MaxSiblings: 50, MaxValueBytes: 4096},
-	extra:      "\x72\x03new", // field 13
+	Properties: Properties{Mode: Counter, Level: "quorum", R: 1, W: 2, TTL: time.Hour, MaxSiblings: 50, MaxValueBytes: 4096, Sloppy: SloppyFalse},
+	extra:      "\xf2\x01\x03new", // field 30
 }
 
 func goldenRegistry() Registry {
@@ -130,6 +130,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"short TTL":           bad(func(r *Record) { r.Properties.TTL = 1 }),
 		"long TTL":            bad(func(r *Record) { r.Properties.TTL = MaxTTL + 1 }),
 		"negative TTL":        bad(func(r *Record) { r.Properties.TTL = -time.Hour }),
+		"sloppy":              bad(func(r *Record) { r.Properties.Sloppy = SloppyFalse + 1 }),
 		"siblings":            bad(func(r *Record) { r.Properties.MaxSiblings = MaxSiblings + 1 }),
 		"value bytes":         bad(func(r *Record) { r.Properties.MaxValueBytes = MaxValueBytes + 1 }),
 		"too much unknown":    bad(func(r *Record) { r.extra = string(text(99, strings.Repeat("x", MaxExtraBytes))) }),

@@ -62,6 +62,17 @@ const (
 	MaxReplicas = 255
 )
 
+// Sloppiness says whether fallback nodes count towards a quorum in place of
+// owners that are down.
+type Sloppiness uint8
+
+// The values of [Sloppiness]. The numbers are stored.
+const (
+	SloppyDefault Sloppiness = iota // depends on the mode; see [Properties.IsSloppy]
+	SloppyTrue
+	SloppyFalse
+)
+
 // Properties are what a bucket differs in. The zero value of each is the
 // default of the node that serves a request.
 type Properties struct {
@@ -75,6 +86,19 @@ type Properties struct {
 	// MaxSiblings and MaxValueBytes bound what a put may bring a key to.
 	MaxSiblings   uint32
 	MaxValueBytes uint64
+	// Sloppy applies to requests that do not choose for themselves.
+	Sloppy Sloppiness
+}
+
+// IsSloppy reports whether requests use sloppy quorums unless they choose
+// otherwise. The default is false in mode Redis, because Redis clients expect to
+// read every acknowledged write and have no way to ask for a strict quorum.
+// Linearizable buckets never use fallbacks.
+func (p Properties) IsSloppy() bool {
+	if p.Sloppy == SloppyDefault {
+		return p.Mode != Redis && p.Mode != Linearizable
+	}
+	return p.Sloppy == SloppyTrue
 }
 
 // Validate is ErrInvalid, wrapped, if a property is out of bounds.
@@ -86,6 +110,8 @@ func (p Properties) Validate() error {
 		return fmt.Errorf("%w: consistency %q: one, two, three, quorum or all", ErrInvalid, p.Level)
 	case p.R > MaxReplicas || p.W > MaxReplicas:
 		return fmt.Errorf("%w: r %d, w %d: at most %d", ErrInvalid, p.R, p.W, MaxReplicas)
+	case p.Sloppy > SloppyFalse:
+		return fmt.Errorf("%w: sloppy %d: must be true, false or unset", ErrInvalid, p.Sloppy)
 	case p.TTL != 0 && (p.TTL < MinTTL || p.TTL > MaxTTL):
 		return fmt.Errorf("%w: ttl %v: %v to %v, or 0 for none", ErrInvalid, p.TTL, MinTTL, MaxTTL)
 	case p.MaxSiblings > MaxSiblings:

@@ -34,7 +34,7 @@ func TestPropertiesValidate(t *testing.T) {
 		says string // "": valid
 	}{
 		{Properties{}, ""},
-		{Properties{Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes}, ""},
+		{Properties{Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse}, ""},
 		{Properties{Level: "one", TTL: MinTTL}, ""},
 		{Properties{Level: "two"}, ""},
 		{Properties{Level: "three"}, ""},

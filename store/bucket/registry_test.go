@@ -18,7 +18,7 @@ func randomRecord(r *rand.Rand, name string) Record {
 	if rec.Declared = rec.Incarnation == 0 || r.IntN(2) == 0; rec.Declared {
 		rec.Properties = randomProperties(r)
 	}
-	rec.extra = []string{"", "\x72\x03new"}[r.IntN(2)]
+	rec.extra = []string{"", "\xf2\x01\x03new"}[r.IntN(2)]
 	return rec
 }
 

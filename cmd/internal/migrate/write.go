@@ -182,7 +182,7 @@ func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (refusals
 		return refusals, nil
 	}
 	o := c.Batch
-	o.Consistency.Level, o.Consistency.Strict = cmp.Or(o.Consistency.Level, "quorum"), true // see read
+	o.Consistency.Level, o.Consistency.Strict, o.Consistency.Sloppy = cmp.Or(o.Consistency.Level, "quorum"), true, false // see read
 	for len(ops) > 0 {
 		n := batchLen(ops)
 		results, err := c.Client.Batch(ctx, t.Name, ops[:n], &o)

@@ -151,11 +151,11 @@ export function mount(root) {
 
   value.wrote = () => { if (bucket.value.trim()) list(); };
 
-  // buckets offers the buckets that were declared.
+  // buckets offers the declared buckets, each labelled with its mode and whether its quorums are sloppy.
   async function buckets() {
     try {
       const doc = await json('v1/buckets');
-      known.replaceChildren(...doc.buckets.slice(0, 200).map((b) => h('option', { value: b.name })));
+      known.replaceChildren(...doc.buckets.slice(0, 200).map((b) => h('option', { value: b.name }, `conflicts=${b.properties.conflicts}, sloppy=${b.properties.sloppy}`)));
     } catch {
       // It only helps to type.
     }
