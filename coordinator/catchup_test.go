@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,7 +30,7 @@ func (c *cluster) missWrite(at ring.NodeID, absent ...ring.NodeID) {
 	synctest.Wait()
 }
 
-func TestAnOwnerThatHasMissedWritesNeedsTwoRounds(t *testing.T) {
+func TestAnOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 	swap := func(c *cluster, at ring.NodeID, latest PutResult) {
 		req := putReq("k", "mine", agreed)
 		req.If = register.Unchanged(register.Ballot(latest.Dot.Seq))
@@ -66,7 +65,11 @@ func TestAnOwnerThatHasMissedWritesNeedsTwoRounds(t *testing.T) {
 						case "lacks a partner":
 							c.setFault(owners[n-1], refused)
 						}
-						c.wantRounds(2, func() { do(c, late, latest) })
+						rounds := 3.0 // the lost round, prepare and accept
+						if what == "get" {
+							rounds = 2
+						}
+						c.wantRounds(rounds, func() { do(c, late, latest) })
 					})
 				})
 			}
@@ -77,7 +80,7 @@ func TestAnOwnerThatHasMissedWritesNeedsTwoRounds(t *testing.T) {
 func TestAReadBringsALaggingPartnerUpToDate(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[1], owners[2])
-		c.gateVotes(owners[0], func(_ ring.NodeID, deliver func() error) error {
+		c.gateVotes(owners[0], func(_ ring.NodeID, _ voteRequest, deliver func() error) error {
 			time.Sleep(time.Millisecond) // of the bubble's clock: the proposer's own vote comes first
 			return deliver()
 		})
@@ -86,36 +89,13 @@ func TestAReadBringsALaggingPartnerUpToDate(t *testing.T) {
 	})
 }
 
-func TestASecondOwnerThatHasMissedWritesIsAskedAgain(t *testing.T) {
+func TestASecondOwnerThatHasMissedWritesCostsNoExtraRound(t *testing.T) {
 	withRegistersOf(t, 5, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[2], owners[0], owners[1])
 		c.setFault(owners[3], refused)
 		c.setFault(owners[4], refused)
 		c.wantRounds(3, func() { c.mustPut(owners[0], putReq("k", "mine", agreed)) })
 	})
-}
-
-func TestALateRequestLeavesNoPromiseOpen(t *testing.T) {
-	for earlier := range 2 { // so the late one is an offer, then an accept
-		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-			put := func() { c.mustPut(owners[0], putReq("k", "v", agreed)); synctest.Wait() }
-			for range earlier {
-				put()
-			}
-			late := make(chan struct{})
-			var held atomic.Bool
-			c.gateVotes(owners[0], func(to ring.NodeID, deliver func() error) error {
-				if to == owners[2] && held.CompareAndSwap(false, true) {
-					<-late
-				}
-				return deliver()
-			})
-			put()
-			put()
-			close(late)
-			c.wantRounds(1, func() { c.wantRegister(owners[2], "v") })
-		})
-	}
 }
 
 func TestAnOwnerThatSeemsDownIsAskedInTheEnd(t *testing.T) {

@@ -58,7 +58,7 @@ type Options struct {
 	// (default 2).
 	RepairQueue, RepairWorkers int
 	// NextEpoch raises the epoch of the cluster map above the given one, when a register has used
-	// up its ballots, or a member takes no openings in that one. Default: that is an error.
+	// up its ballots. Default: that is an error.
 	NextEpoch func(above uint64) error
 	// Verified reports whether this node's copy of a partition is known not to be an older one.
 	// Until it is, the node's votes are provisional. Default: every copy is verified.
@@ -129,10 +129,7 @@ type Coordinator struct {
 	compactions compactions
 	tries       tries
 	turns       *turns
-	openings    *openings
 	tasks       tasks
-
-	noOffersUntil atomic.Pointer[time.Time] // see offersPause
 }
 
 // New makes a coordinator that answers [rpc.ErrNotReady] until it has a view.
@@ -141,7 +138,7 @@ func New(o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pulse: newPulse(), tries: newTries(o.Replica.Self()), turns: newTurns(), openings: newOpenings()}
+	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pulse: newPulse(), tries: newTries(o.Replica.Self()), turns: newTurns()}
 	c.metrics, err = newMetrics(o.Metrics, peerCollector{c})
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: metrics: %w", err)
@@ -165,7 +162,6 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	loops.Go(func() { c.pulseLoop(ctx) })
 	loops.Go(func() { c.pruneLoop(ctx) })
-	loops.Go(func() { c.surveyLoop(ctx) })
 	<-ctx.Done()
 	loops.Wait()
 	c.tasks.closeAndWait()

@@ -61,8 +61,7 @@
 //     whole objects. See buckets.go. No increment is minted by a fallback, and a
 //     counter forgets one only with the copies of all members. See counter.go.
 //  11. A key of a linearizable bucket is read and written only by rounds among its replicas,
-//     each under one stamp: there are no fallbacks, hints or read repairs. See register.go,
-//     and opening.go for a key's first write.
+//     each under one stamp: there are no fallbacks, hints or read repairs. See register.go.
 //
 // Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe
 // the scheme, hinted handoff included; the put's dotted version vectors are those of Preguiça et al.,

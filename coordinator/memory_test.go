@@ -79,26 +79,21 @@ func (s *memStore) Update(ref object.Ref, op object.OpID, make store.Maker) (obj
 }
 
 func (s *memStore) Merge(ref object.Ref, in object.Object) (object.Written, error) {
-	return s.MergeIf(ref, in, func(object.Object) bool { return true })
+	return s.merge(ref, in, nil)
 }
 
 func (s *memStore) MergeOver(ref object.Ref, in, base object.Object) (object.Written, error) {
-	return s.MergeIf(ref, in, func(old object.Object) bool {
-		if !old.Equal(base) {
-			s.reads++
-		}
-		return true
-	})
+	return s.merge(ref, in, &base)
 }
 
-func (s *memStore) MergeIf(ref object.Ref, in object.Object, holds func(object.Object) bool) (object.Written, error) {
+func (s *memStore) merge(ref object.Ref, in object.Object, base *object.Object) (object.Written, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fail != nil {
 		return object.Written{}, s.fail
 	}
-	if !holds(s.objects[ref]) {
-		in = object.Object{}
+	if base != nil && !s.objects[ref].Equal(*base) {
+		s.reads++
 	}
 	merged := object.Merge(s.objects[ref], in)
 	changed := !merged.Equal(s.objects[ref])

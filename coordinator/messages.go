@@ -13,7 +13,6 @@ import (
 	"starling/store/bucket/cell"
 	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
-	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -32,7 +31,6 @@ var (
 	countMethod      = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
 	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
-	surveyMethod     = rpc.NewMethod(72, "survey", rpc.Bulk, rpc.Message(codeSurveyRequest), rpc.Message(codeSurveyReply)).Checked(rootForEachClaim)
 
 	// The answers to a batch are those to the first of its entries, in order and at least
 	// one: what is not answered was not begun, and may be asked for again.
@@ -49,7 +47,7 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleCopy), forwardMethod.Handle(c.HandleForward),
 		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations),
-		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote), surveyMethod.Handle(c.handleSurvey),
+		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
@@ -197,23 +195,11 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 	c.Bytes(10, &d.Edited.Old, math.MaxInt)
 }
 
-// codeVoteRequest: an opening has a field of its own, so that a release without its rules takes none.
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
 	codePlaced(c, &q.Ref, &q.Stamp)
 	c.Object(5, &q.Merge)
 	c.Flag(6, &q.Fetch)
 	rpc.Number(c, 7, &q.Have, math.MaxUint64)
-	if !q.Opens() {
-		if c.Object(8, &q.Offer); q.Opens() {
-			c.Refuse("an opening in the field of other offers")
-		}
-	}
-	rpc.Number(c, 9, &q.Floor, math.MaxUint64)
-	if q.Opens() || q.Offer.Absent() {
-		if c.Object(10, &q.Offer); !q.Opens() && !q.Offer.Absent() {
-			c.Refuse("another offer in the field of openings")
-		}
-	}
 }
 
 func codeVoteReply(c *rpc.Codec, a *register.Reply) {
@@ -222,20 +208,6 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	c.Flag(3, &a.Changed)
 	c.Object(4, &a.Object)
 	c.Flag(5, &a.Provisional)
-	c.Flag(6, &a.Instead)
-}
-
-func codeSurveyRequest(c *rpc.Codec, q *surveyRequest) {
-	c.Claims(&q.Claims)
-	c.Fixed(2, &q.Basis)
-}
-
-func codeSurveyReply(c *rpc.Codec, a *surveyReply) {
-	rpc.List(c, 1, &a.Roots, ring.MaxPartitions, func(c *rpc.Codec, root *merkle.Node) {
-		c.Fixed(1, &root.Sum)
-		rpc.Number(c, 2, &root.Keys, math.MaxUint64)
-	})
-	c.Flag(2, &a.Forgetful)
 }
 
 func codeEdit(c *rpc.Codec, e *cell.Edit) {

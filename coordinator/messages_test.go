@@ -20,7 +20,6 @@ import (
 	"starling/store/bucket/cell"
 	"starling/store/bucket/register"
 	"starling/store/bucket/resolve"
-	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -182,7 +181,6 @@ func messages() []rpctest.Message {
 	based := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, Base: testObject.Bare(), For: nodeB, Alone: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
-	opening := object.Object{Vector: version.Vector{register.Opening(1).Dot()}}
 	return []rpctest.Message{
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
@@ -195,11 +193,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
 			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
 		}}, proposeMethod.Reply),
-		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: testObject, Have: 256, Floor: 512}}, voteMethod.Request),
-		rpctest.Of("vote-request-opening", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Offer: opening, Have: 256, Floor: 512}}, voteMethod.Request),
-		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Instead: true, Object: testObject}, voteMethod.Reply),
-		rpctest.Of("survey-request", surveyRequest{Claims: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, Basis: 3}, surveyMethod.Request),
-		rpctest.Of("survey-reply", surveyReply{Roots: []merkle.Node{{Sum: 1 << 63, Keys: 2}, {Sum: 1, Keys: 1}}, Forgetful: true}, surveyMethod.Reply),
+		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
+		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},

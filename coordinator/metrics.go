@@ -70,15 +70,11 @@ type roundKind int
 const (
 	roundPrepare roundKind = iota
 	roundAccept
-	roundOffer
-	roundOpening
 	roundConfirm
 	numRounds
 )
 
-var roundNames = [numRounds]string{"prepare", "accept", "offer", "opening", "confirm"}
-
-func (k roundKind) offers() bool { return k == roundOffer || k == roundOpening }
+var roundNames = [numRounds]string{"prepare", "accept", "confirm"}
 
 type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }
@@ -140,7 +136,7 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		}
 	}
 	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_register_rounds_total",
-		Help: "Rounds of messages that this node began for keys of linearizable buckets, by kind (prepare, accept, offer, opening, confirm) and result."}, []string{"round", "result"})
+		Help: "Rounds of messages that this node began for keys of linearizable buckets, by kind (prepare, accept, confirm) and result."}, []string{"round", "result"})
 	for kind, name := range roundNames {
 		r := &m.rounds[kind]
 		r.won, r.outvoted, r.failed = rounds.WithLabelValues(name, "won"), rounds.WithLabelValues(name, "outvoted"), rounds.WithLabelValues(name, "failed")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -23,19 +24,15 @@ func votesNeeded(pl ring.Placement) int { return quorum.Majority(len(pl.Owners))
 // poll is one round on its way.
 type poll struct {
 	*proposer
-	kind  roundKind
-	first bool // of the request
-	req   voteRequest
+	kind roundKind
+	req  voteRequest
 	// reply is this node's, and merged what the request has done to its copy.
 	reply  register.Reply
 	merged object.Written
 	// spare are the other replicas that have not been asked, the likeliest first. down are those
 	// that are asked only if the round cannot do without them.
 	spare, down []ring.NodeID
-	votes       chan vote   // with room for those of all replicas
-	asked       int         // how many other replicas
-	slow        *time.Timer // see patience
-	refusals    []vote      // the answers that count has seen and that were no votes
+	votes       chan vote // with room for those of all replicas
 }
 
 // vote is one replica's answer.
@@ -49,6 +46,8 @@ type vote struct {
 // replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
 	q, quorate := p.newPoll(kind, r)
+	// This node records the ballot before any other replica sees it. If a voter is later restored from
+	// a snapshot, anti-entropy with this node returns the ballot to it. See [poll.corroborate].
 	if err := q.castOwn(r.Request); err != nil {
 		return err
 	}
@@ -61,14 +60,17 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	} else {
 		q.ask(ctx, votesNeeded(p.pl)-1)
 	}
-	return q.end(r, q.count(ctx, r))
+	err = q.count(ctx, r)
+	p.highest = max(p.highest, r.Highest)
+	p.c.metrics.round(kind, err)
+	return err
 }
 
 // newPoll also reports whether enough replicas seem to be up.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
 	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
-	if q.first = !p.begun; q.first {
-		p.allowForMissedWrites(&q.req.Request)
+	if !p.hasTurn { // a read fetches the writes that this node has missed; see catchUp
+		q.req.Fetch = true
 	}
 	replicas := p.pl.AppendWriters(nil)
 	order, usable := p.c.preferred(replicas, health.Write)
@@ -104,18 +106,10 @@ func (q *poll) syncOwn(ctx context.Context, step string) {
 	})
 }
 
-// end takes note of a round's result, and returns it.
-func (q *poll) end(r *register.Round, err error) error {
-	q.highest = max(q.highest, r.Highest)
-	q.c.metrics.round(q.kind, err)
-	return err
-}
-
 // ask starts a task for each of n more replicas. They go on after the round is over, until the
 // deadline of ctx, or for long enough to tell that a replica is tardy.
 func (q *poll) ask(ctx context.Context, n int) {
 	asked := q.spare[:n]
-	q.asked, q.begun = q.asked+n, q.begun || n > 0
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
 		for _, id := range asked {
 			q.votes <- vote{from: id, err: rpc.ErrNotReady}
@@ -134,12 +128,6 @@ func (q *poll) ask(ctx context.Context, n int) {
 			if late := time.Since(d.began) >= corroborationWait; late || err == nil {
 				q.c.setTardy(id, late)
 			}
-			if reply.Provisional {
-				q.c.pauseOffers()
-			}
-			if q.kind == roundOpening && err == nil && reply.Promised == 0 { // it has a rival, or takes none at all
-				q.c.openings.doubt(q.req.Ref.Partition)
-			}
 			q.votes <- vote{id, reply, err}
 		}
 		d.start(q.c, id, opReplicate)
@@ -152,23 +140,13 @@ func (q *poll) askAll(ctx context.Context) {
 	q.ask(ctx, len(q.spare))
 }
 
-// patience starts the timer after which a replica counts as slow. The caller stops it.
-func (q *poll) patience() *time.Timer {
-	if q.slow == nil {
-		q.slow = time.NewTimer(stragglersWait)
-	} else {
-		q.slow.Reset(stragglersWait)
-	}
-	return q.slow
-}
-
 // count waits for a quorum of votes. It turns to the spare replicas when one does not vote, or is slow.
 func (q *poll) count(ctx context.Context, r *register.Round) error {
 	needed := votesNeeded(q.pl)
 	fail := &QuorumError{Op: opOf(&q.Change), Required: needed}
 	q.voters = make([]ring.NodeID, 0, needed)
 	provisional := false
-	slow := q.patience()
+	slow := time.NewTimer(stragglersWait)
 	defer slow.Stop()
 	for fail.Received < needed {
 		if cap(q.votes)-len(q.down)-len(fail.Causes) < needed {
@@ -182,21 +160,16 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 			if errors.Is(v.err, replica.ErrGone) {
 				return v.err
 			}
-			if errors.Is(v.err, errAskAgain) {
-				q.spare = append(q.spare, v.from)
-				break
-			}
 			if v.err == nil && r.Take(v.reply) {
 				q.voters = append(q.voters, v.from)
 				provisional = provisional || v.reply.Provisional
-				if fail.Received++; q.kind.offers() && fail.Received == 1 {
-					q.follow(ctx)
-				}
+				fail.Received++
 				continue
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
-			if q.refused(v) {
+			if !q.hasTurn && !v.reply.Object.Absent() {
+				q.missed = v.reply.Object
 				return fail
 			}
 			slow.Reset(stragglersWait)
@@ -211,50 +184,72 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 		}
 		q.ask(ctx, len(q.spare))
 	}
-	if q.behind = nil; provisional {
+	if provisional {
 		return q.corroborate(ctx, r, fail)
 	}
 	return nil
 }
 
 const (
-	// corroborationWait is how long a round that has its quorum waits for one more vote.
+	// corroborationWait is how long a round that has its quorum waits for the vote of a replica that
+	// the failure detector reports as down. The detector may be out of date, especially after a start.
 	corroborationWait = 500 * time.Millisecond
-	// tardyFor is how long no round waits for a replica that took longer, unless it votes in time again.
+	// tardyFor is how long rounds skip that wait after the replica has let it pass.
 	tardyFor = 2 * time.Second
 )
 
-// corroborate seeks one vote more for a quorum in which a replica may have been rolled back. Only the
-// others can know what it forgot, so if they object the round is lost. If they cannot answer, the
-// quorum stands: a majority must be able to go on after a crash, which looks just the same.
+// errUncorroborated means that a quorum needs one more vote, and that the replica which could cast
+// it is up but did not reply. The proposer retries until its deadline.
+var errUncorroborated = errors.New("coordinator: an owner has restarted, and another owner must confirm its vote")
+
+// corroborate collects one more vote for a quorum that contains a provisional vote. The provisional
+// voter may have been restored from a snapshot, and only the remaining replicas can know what it has
+// forgotten, so the round is lost if they reject it.
+//
+// The round waits for a slow replica until the request's deadline. The quorum stands without the extra
+// vote only if the remaining replicas are down, unreachable or unable to use their disks: a majority
+// must keep serving after a crash, and a crash cannot be told from a restored snapshot.
 func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
 	q.askAll(ctx)
 	fail.Required++
-	awaited := func(id ring.NodeID) bool {
-		failed := slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id })
-		return !failed && !slices.Contains(q.voters, id) && !q.c.tardy(id)
+	began := time.Now()
+	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
+	isAwaited := func(id ring.NodeID) bool {
+		if slices.Contains(q.voters, id) || slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id }) {
+			return false
+		}
+		return isUp(id) || time.Since(began) < corroborationWait && !q.c.tardy(id)
 	}
 	replicas := q.pl.AppendWriters(nil)
-	patience := time.NewTimer(corroborationWait)
-	defer patience.Stop()
-	for len(q.votes) > 0 || slices.ContainsFunc(replicas, awaited) {
+	recheck := time.NewTicker(stragglersWait)
+	defer recheck.Stop()
+	for len(q.votes) > 0 || slices.ContainsFunc(replicas, isAwaited) {
 		select {
 		case v := <-q.votes:
 			if v.err == nil && r.Take(v.reply) {
 				return nil
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
-		case <-patience.C:
-			replicas = nil
-		case <-ctx.Done(): // a client's haste must not count as their silence
+		case <-recheck.C:
+		case <-ctx.Done(): // a short client timeout must not weaken the quorum
 			fail.Timeout = true
 			return fail
 		}
 	}
-	if q.mayWinLater(fail) {
+	for i, cause := range fail.Causes {
+		if isUp(cause.Node) && isTransient(cause.Err) {
+			fail.Causes[i].Err = fmt.Errorf("%w: %w", errUncorroborated, cause.Err)
+		}
+	}
+	if q.mayWinLater(fail) || errors.Is(fail, replica.ErrGone) {
 		return fail
 	}
 	return nil
+}
+
+// isTransient reports whether a call failed because its receiver was slow or its reply was lost.
+func isTransient(err error) bool {
+	return errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // tardy reports whether a replica's latest vote was recent, and took too long to corroborate anything.

@@ -24,19 +24,14 @@ type proposer struct {
 	ref object.Ref
 	// highest is the highest promise heard of. Ballots below confirmFrom are not worth confirming.
 	highest, confirmFrom register.Ballot
-	// offered: the one try to do without a Prepare has been made.
-	offered bool
 	// ahead: this node's copy was later than those of a quorum, and its own vote too slow to vouch for it.
 	ahead bool
-	// begun: a round has asked another replica.
-	begun bool
-	// behind is the first round, if it has shown that this node has missed writes.
-	behind *poll
+	// missed is the later proposal that another replica returned to a read. See catchUp.
+	missed object.Object
 	// hasTurn: no other request of this node proposes for the key.
 	hasTurn bool
 
 	// Of the present attempt:
-	view   *ring.View
 	epoch  uint64
 	pl     ring.Placement
 	own    object.Object
@@ -72,7 +67,11 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 // run makes attempts until a proposal is chosen.
 func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 	if p.Reads() { // most need not wait for their turn
-		if chosen, err := p.attempt(ctx); !p.mayWinLater(err) {
+		chosen, err := p.attempt(ctx)
+		if !p.missed.Absent() && errors.Is(err, ErrContended) {
+			err = p.catchUp(ctx)
+		}
+		if !p.mayWinLater(err) {
 			return chosen, err
 		}
 	}
@@ -101,21 +100,12 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 }
 
 func (p *proposer) mayWinLater(err error) bool {
-	return errors.Is(err, ErrContended) || errors.Is(err, replica.ErrStaleRing) && p.pl.Keeps(p.c.self)
+	return errors.Is(err, ErrContended) || errors.Is(err, errUncorroborated) ||
+		errors.Is(err, replica.ErrStaleRing) && p.pl.Keeps(p.c.self)
 }
 
 // attempt tries once to have a proposal chosen. It proposes only if it has the turn.
-func (p *proposer) attempt(ctx context.Context) (register.Proposal, error) {
-	next, err := p.fromOwnCopy(ctx)
-	if lost := p.behind; lost != nil && errors.Is(err, ErrContended) {
-		p.behind = nil
-		return p.catchUp(ctx, lost)
-	}
-	return next, err
-}
-
-// fromOwnCopy takes the shortest way that this node's copy suggests.
-func (p *proposer) fromOwnCopy(ctx context.Context) (next register.Proposal, err error) {
+func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err error) {
 	if err := p.look(); err != nil {
 		return next, err
 	}
@@ -139,16 +129,6 @@ func (p *proposer) fromOwnCopy(ctx context.Context) (next register.Proposal, err
 	if !ok {
 		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRing(p.ref.Partition))
 	}
-	if !p.offered && next.Differs && p.mayOffer() { // this node's copy seems to be the latest
-		p.offered = true
-		if p.highest == 0 && p.c.openings.promise(p.ref, p.view) {
-			return p.open(ctx)
-		}
-		if next, err = p.Propose(p.own, ballot, p.c.nowMS()); err != nil {
-			return next, err
-		}
-		return next, p.won(next, p.offer(ctx, next))
-	}
 	if p.ahead {
 		p.own = object.Object{}
 	}
@@ -156,11 +136,6 @@ func (p *proposer) fromOwnCopy(ctx context.Context) (next register.Proposal, err
 	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
 		return next, err
 	}
-	return p.prepared(ctx, prepare, ballot)
-}
-
-// prepared goes on after the Prepare of a ballot was won.
-func (p *proposer) prepared(ctx context.Context, prepare *register.Round, ballot register.Ballot) (next register.Proposal, err error) {
 	if !prepare.Founded() {
 		p.ahead = true
 		return next, ErrContended
@@ -174,7 +149,7 @@ func (p *proposer) prepared(ctx context.Context, prepare *register.Round, ballot
 // look places the key and reads this node's copy.
 func (p *proposer) look() (err error) {
 	v := p.c.replica.View()
-	p.view, p.epoch, p.pl = v, v.Epoch(), v.Placement(int(p.ref.Partition))
+	p.epoch, p.pl = v.Epoch(), v.Placement(int(p.ref.Partition))
 	if v.InDoubt(p.pl.Partition) {
 		return ErrInDoubt
 	}
@@ -193,11 +168,7 @@ func (p *proposer) confirm(ctx context.Context, b register.Ballot) error {
 
 func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 	p.highest = max(p.highest, next.Ballot)
-	return p.won(next, p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) }))
-}
-
-// won keeps the term of a proposal for the next request, unless its round has ended with an error.
-func (p *proposer) won(next register.Proposal, err error) error {
+	err := p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) })
 	if err == nil {
 		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Stamp})
 	}

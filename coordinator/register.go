@@ -194,23 +194,8 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
-	// A provisional promise does not complete a quorum, so it takes no offer.
-	switch {
-	case req.Offer.Absent() || !verified:
-		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
-	case req.Opens():
-		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, func(old object.Object) bool {
-			return c.openings.free(req.Ref, req.Offered().Epoch()) && req.Takes(old)
-		})
-	default:
-		w, err = c.replica.MergeIf(req.Ref, req.Stamp, req.Offer, req.Takes)
-	}
-	prepare, instead := req.Instead(w)
-	if instead {
-		req.Request = prepare
-		w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
-	}
+	w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
 	reply = req.Reply(w)
-	reply.Provisional, reply.Instead = !verified, instead
+	reply.Provisional = !verified
 	return reply, w, err
 }

@@ -69,15 +69,13 @@ func TestRoundsOfARegister(t *testing.T) {
 			rounds float64
 		}{
 			{"a read of nothing", func() { c.wantRegister(owners[1]) }, 1},
-			{"the first write", write(owners[0]), 1},
+			{"the first write", write(owners[0]), 2},
 			{"the next", write(owners[0]), 1},
 			{"a read elsewhere", func() { c.wantRegister(owners[1], "v") }, 1},
 			{"a forwarded write", write(c.others("k")[0]), 1},
-			{"another owner's", write(owners[2]), 1},
-			{"the first owner's again", write(owners[0]), 1},
+			{"another owner's", write(owners[2]), 2},
+			{"the first owner's again", write(owners[0]), 2},
 			{"that of an owner that has just started", func() { c.restarted(owners[1]); write(owners[1])() }, 2},
-			{"one that finds this out", write(owners[0]), 1},
-			{"that of the started owner, who missed it", write(owners[1]), 2},
 			{"the other's next", write(owners[0]), 2},
 		} {
 			before := c.rounds()
@@ -107,8 +105,6 @@ func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
 		}
 		_, err := c.put(owners[0], putReq("k", "proposed", agreed))
 		wantQuorumError(t, err, 2, 1, true)
-		_, err = c.put(owners[0], putReq("k", "offered", agreed))
-		wantQuorumError(t, err, 2, 0, true)
 		_, err = c.put(owners[0], putReq("k", "not even prepared", agreed))
 		wantQuorumError(t, err, 2, 1, false)
 		if n := c.held(owners[1]) + c.held(owners[2]); n > 0 {
@@ -137,6 +133,7 @@ func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 			witness.mu.Unlock()
 			c.wantRegister(owners[at], "first")
 
+			c.credulous.Store(false)
 			for _, absent := range []fault{hung, refused} {
 				c.setFault(owners[2], absent)
 				c.mustPut(owners[1], putReq("k", "a majority is still enough", agreed))
@@ -145,10 +142,9 @@ func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 	}
 }
 
-// Anti-entropy never finds a busy partition equal at an owner that lags, so votes stay provisional.
-func TestProvisionalVotesDoNotKeepWaitingForASlowOwner(t *testing.T) {
+// Votes stay provisional for as long as an owner is down.
+func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-		c.credulous.Store(true)
 		c.restarted(owners[1])
 		c.setFault(owners[2], hung)
 		hasty := func() error {

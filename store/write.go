@@ -314,25 +314,11 @@ func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.Writt
 	if !replaceable(base, obj) {
 		base = object.Object{}
 	}
-	return s.mergeIf(ref, obj, base, func(object.Object) bool { return true })
-}
-
-// MergeIf is [Store.Merge] if the stored object meets a condition, in one atomic step of the
-// key, and otherwise changes nothing. The condition is bound by the rules of a [Maker].
-func (s *Store) MergeIf(ref object.Ref, obj object.Object, holds func(old object.Object) bool) (object.Written, error) {
-	return s.mergeIf(ref, obj, object.Object{}, holds)
-}
-
-// mergeIf is MergeIf with the base of lockExpecting.
-func (s *Store) mergeIf(ref object.Ref, obj, base object.Object, holds func(old object.Object) bool) (object.Written, error) {
 	r, err := s.lockExpecting(ref, base)
 	if err != nil {
 		return object.Written{}, err
 	}
 	defer s.release(r)
-	if !holds(r.old.Object) {
-		return s.unchanged(r, version.Dot{}), nil
-	}
 	s.actors.observe(r.key, ref.Partition, r.old.Vector, obj.Vector)
 	return s.merge(r, obj)
 }

@@ -295,15 +295,3 @@ func TestMergeOrder(t *testing.T) {
 		}
 	}
 }
-
-func TestMergeIf(t *testing.T) {
-	s, ref := openFor(t, small(vfs.NewMem())), testRef(0, "k")
-	for i, value := range []string{"first", "second"} {
-		w, err := s.MergeIf(ref, foreign(version.Actor(i+1), 1, value), object.Object.Absent)
-		if err != nil || w.Wait() != nil || w.Changed != (i == 0) {
-			t.Errorf("the %s merge: changed %v, %v", value, w.Changed, err)
-		}
-		wantValues(t, w.Object, "first")
-	}
-	wantValues(t, mustGet(t, s, ref), "first")
-}

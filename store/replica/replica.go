@@ -41,7 +41,6 @@ type Store interface {
 	Update(ref object.Ref, op object.OpID, make store.Maker) (object.Written, error)
 	Merge(ref object.Ref, o object.Object) (object.Written, error)
 	MergeOver(ref object.Ref, o, base object.Object) (object.Written, error)
-	MergeIf(ref object.Ref, o object.Object, holds func(old object.Object) bool) (object.Written, error)
 
 	Root(partition uint32) (merkle.Node, error)
 	Leaves(partition uint32) ([]merkle.Node, error)
@@ -216,11 +215,6 @@ func (r *Replica) Merge(ref object.Ref, stamp uint64, o object.Object) (object.W
 // MergeOver is [Replica.Merge] of an object that has replaced base at another replica.
 func (r *Replica) MergeOver(ref object.Ref, stamp uint64, o, base object.Object) (object.Written, error) {
 	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.MergeOver(ref, o, base) })
-}
-
-// MergeIf is [Replica.Merge] if the copy meets a condition, in one atomic step of the key.
-func (r *Replica) MergeIf(ref object.Ref, stamp uint64, o object.Object, holds func(old object.Object) bool) (object.Written, error) {
-	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.MergeIf(ref, o, holds) })
 }
 
 // Update puts what make makes of this node's copy, in one atomic step of the key.

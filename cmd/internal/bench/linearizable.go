@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"starling/client"
 	"starling/cmd/internal/lab"
 	"starling/cmd/internal/lab/rig"
 	"starling/cmd/internal/sim/clients"
@@ -30,7 +28,7 @@ func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
 	runs := f.Int("runs", 20, "histories of ten clients to check")
 	names := f.Int("names", 20, "names that a hundred clients race to create")
 	return func(ctx context.Context) error {
-		b.row("RUN\tSECONDS\tFAULTS\tDONE\tBY AN OPENING\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
+		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
 		for run := 1; run <= *runs; run++ {
 			lab.Say("run %d of %d", run, *runs)
 			if err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) }); err != nil {
@@ -65,35 +63,7 @@ func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err er
 	if err := lab.Declare(ctx, c.Endpoints[0], linear.Bucket, "linearizable"); err != nil {
 		return err
 	}
-	if err := t.awaitOpenings(ctx); err != nil {
-		return err
-	}
 	return use(t)
-}
-
-// awaitOpenings creates keys until every node makes openings, so that the first faults strike those.
-func (t *trial) awaitOpenings(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
-	defer cancel()
-	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
-		text, err := lab.Do(ctx, http.MethodGet, t.Endpoints[0]+"/v1/convergence", "")
-		if doc := (client.Convergence{}); err == nil && (json.Unmarshal(text, &doc) != nil || !doc.Converged) {
-			return errors.New("votes are still provisional")
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return each(ctx, len(t.Endpoints), len(t.Endpoints), func(ctx context.Context, i int) error {
-		return lab.Until(ctx, 20*time.Millisecond, func(ctx context.Context) error {
-			url := fmt.Sprint(t.Endpoints[i], "/v1/buckets/", linear.Bucket, "/keys/early-", rand.Uint64())
-			if a := clients.Send(ctx, t.http, clients.Request{Method: http.MethodPut, URL: url}); !linear.Opened(a) {
-				return fmt.Errorf("%v is no opening", a)
-			}
-			return nil
-		})
-	})
 }
 
 func (t *trial) anyNode() string {
@@ -118,8 +88,8 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	recorder.Report(h.Check()...)
 	result := recorder.Result()
 	n := result.Counts
-	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
-		n["calls done"], n["calls done by an opening"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
+	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
+		n["calls done"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
 	for _, v := range result.Violations {
 		r.miss("run %d: %v", t.seed, v)
 	}
@@ -128,9 +98,6 @@ func (t *trial) history(ctx context.Context, r *report) error {
 
 // disturb makes one fault after another, each kind at least once, for as long as the members change.
 func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
-	if err := lab.Await(ctx, time.Second); err != nil { // there are openings only while all is well
-		return 0, err
-	}
 	both, ctx := errgroup.WithContext(ctx)
 	var changed atomic.Bool
 	both.Go(func() error {

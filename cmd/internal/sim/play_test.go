@@ -124,7 +124,6 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		r.eventually("the counters are declared", r.succeeds("PUT", "/v1/buckets/"+scenario.Counters, `{"conflicts":"counter"}`))
 		if s.Registers > 0 {
 			r.eventually("the registers are declared", r.succeeds("PUT", "/v1/buckets/"+linear.Bucket, `{"conflicts":"linearizable"}`))
-			r.beginOpenings()
 		}
 		time.Sleep(time.Until(r.began))
 		use(r)
@@ -135,14 +134,6 @@ const (
 	partitions = 8
 	setUpTime  = 10 * time.Second
 )
-
-// beginOpenings has each node create keys, so that faults do not strike before its first survey.
-func (r *run) beginOpenings() {
-	for i := range 4 * r.size() {
-		r.request(1+i%r.size(), "PUT", fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/early-", i), "")
-		time.Sleep(200 * time.Millisecond)
-	}
-}
 
 func (r *run) now() time.Duration { return time.Since(r.began) }
 

@@ -10,10 +10,8 @@ import (
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
-	"time"
 
 	"starling/cmd/internal/sim/clients"
-	"starling/cmd/internal/sim/linear"
 )
 
 // Stories that a search has once found, told by themselves.
@@ -166,38 +164,6 @@ func TestWritesThatMeetANewRing(t *testing.T) {
 		s.await("all nodes hold what they own", s.settled)
 		for k := range keys {
 			s.await("the replicas of a key are equal", func() error { return s.agree(fmt.Sprint(k)) })
-		}
-	})
-}
-
-func TestOpeningsGoOnInANewEpochAfterRestarts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := New(t, Options{Nodes: 3, Seed: 1})
-		defer c.End()
-		c.request(1, "PUT", "/v1/buckets/names", `{"conflicts":"linearizable"}`)
-		var keys int
-		var version uint64
-		opens := func() error {
-			keys++
-			a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/names/keys/", keys), "v")
-			if version = linear.Version(a); !linear.Opened(a) {
-				return fmt.Errorf("%v, version %x", a, version)
-			}
-			return nil
-		}
-		c.await("a key is opened", opens)
-		before := version
-		for i := 2; i <= 3; i++ {
-			c.Kill(i)
-			c.Start(i)
-		}
-		time.Sleep(2 * time.Minute) // of virtual time, in which nobody creates a key
-		c.await("a key is opened again", opens)
-		if version <= before {
-			t.Errorf("openings go on under the ballot %x, which the others may have promised", version)
-		}
-		if err := c.exposes(1, `starling_register_rounds_total{result="outvoted",round="opening"} 0`); err != nil {
-			t.Error(err)
 		}
 	})
 }

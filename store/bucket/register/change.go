@@ -149,7 +149,7 @@ func (p *Proposer) recall(next *Proposal) bool {
 		next.Outcome = s.writes[i].outcome()
 		for _, sent := range p.sent {
 			if sent.Ballot == next.Outcome.Version {
-				next.Outcome.Edited = sent.Outcome.Edited // all else may be that of another try's offer
+				next.Outcome.Edited = sent.Outcome.Edited // the register does not remember the result of an edit
 			}
 		}
 	case slices.Contains(s.refusals, op):

@@ -189,9 +189,6 @@ type network struct {
 
 func (n *network) ask(i int, q Request) Reply {
 	before, merged := n.acceptors[i], q.Merge
-	if !q.Offer.Absent() && q.Takes(before) {
-		merged = q.Offer
-	}
 	if b, value := BallotsOf(merged.Vector).Accepted, text(Shown(merged)); b != 0 {
 		if other, ok := n.proposals[b]; ok && other != value {
 			n.t.Fatalf("the ballot %v has the proposals %q and %q", b, other, value)
@@ -200,35 +197,7 @@ func (n *network) ask(i int, q Request) Reply {
 	}
 	n.acceptors[i] = object.Merge(before, merged)
 	w := object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])}
-	reply := q.Reply(w)
-	if prepare, ok := q.Instead(w); ok {
-		reply = n.ask(i, prepare)
-		reply.Instead = true
-	}
-	return reply
-}
-
-// offer is a round that the acceptor self begins with its promise, and joins after the first vote.
-func (n *network) offer(self int, r *Round, won func()) {
-	if !r.Promised(n.ask(self, r.Promise())) {
-		return
-	}
-	voters := map[int]bool{}
-	var send func(i int, q Request)
-	send = func(i int, q Request) {
-		n.underWay = append(n.underWay, func() {
-			if reply := n.ask(i, q); len(voters) == 2 || !r.Take(reply) {
-				return
-			}
-			if voters[i] = true; len(voters) == 2 {
-				won()
-			} else {
-				send(self, Request{Merge: r.Request.Offer})
-			}
-		})
-	}
-	send((self+1)%3, r.Request)
-	send((self+2)%3, r.Request)
+	return q.Reply(w)
 }
 
 func (n *network) round(r *Round, won func()) {
@@ -240,34 +209,6 @@ func (n *network) round(r *Round, won func()) {
 					won()
 				}
 			}
-		})
-	}
-}
-
-// behind sends a request of the acceptor self that is lost, and goes on with what is promised instead.
-func (n *network) behind(self int, q Request, won func(r *Round, b Ballot)) {
-	own := n.acceptors[self]
-	q.Floor, _ = BallotsOf(own.Vector).Promised.NextTerm(0)
-	var r *Round
-	voters := map[int]bool{}
-	take := func(i int, reply Reply) {
-		if len(voters) < 2 && r.Take(reply) {
-			if voters[i] = true; len(voters) == 2 {
-				won(r, r.ballot)
-			}
-		}
-	}
-	for _, i := range []int{(self + 1) % 3, (self + 2) % 3} {
-		n.underWay = append(n.underWay, func() {
-			reply := n.ask(i, q)
-			if !reply.Instead {
-				return
-			}
-			if r == nil {
-				r = Prepare(reply.Promised, own)
-				n.underWay = append(n.underWay, func() { take(self, n.ask(self, r.Request)) })
-			}
-			take(i, reply)
 		})
 	}
 }
@@ -285,7 +226,7 @@ func (n *network) deliver() {
 
 // Each proposal appends to its base, so the chosen ones must be prefixes of each other.
 func TestChosenProposalsFormALine(t *testing.T) {
-	answers, caughtUp := 0, 0
+	answers := 0
 	for seed := range uint64(600) {
 		n := &network{rng: rand.New(rand.NewPCG(seed, 0)), proposals: map[Ballot]string{}, t: t}
 		latest, ops := "", 0
@@ -315,14 +256,6 @@ func TestChosenProposalsFormALine(t *testing.T) {
 			own, atStart := n.acceptors[self], latest
 			b, _ := BallotsOf(own.Vector).Promised.NextTerm(0)
 			switch dice := n.rng.IntN(16); {
-			case dice == 3:
-				next, won := propose(own, b, atStart)
-				n.underWay = append(n.underWay, func() { n.offer(self, Offer(next, own), won) })
-			case dice == 4:
-				n.behind(self, Confirm(BallotsOf(own.Vector).Accepted).Request, func(r *Round, b Ballot) {
-					caughtUp++
-					accept(r.Base, b, atStart)
-				})
 			case dice == 0 || len(n.underWay) == 0:
 				r := Prepare(b, own)
 				n.round(r, func() { accept(r.Base, b, atStart) })
@@ -337,8 +270,8 @@ func TestChosenProposalsFormALine(t *testing.T) {
 			}
 		}
 	}
-	if answers < 3000 || caughtUp < 100 {
-		t.Errorf("only %d rounds were won, and %d proposers caught up", answers, caughtUp)
+	if answers < 3000 {
+		t.Errorf("only %d rounds were won", answers)
 	}
 }
 

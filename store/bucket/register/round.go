@@ -2,7 +2,6 @@ package register
 
 import (
 	"fmt"
-	"slices"
 
 	"starling/store/object"
 	"starling/store/version"
@@ -21,13 +20,9 @@ const (
 // NextTerm is the first ballot of an epoch that begins a term after b. It reports false if the
 // epoch has none left.
 func (b Ballot) NextTerm(epoch uint64) (Ballot, bool) {
-	next := (max(b, Opening(epoch)) | lastStep) + 1
+	next := (max(b, Ballot(epoch<<epochShift)) | lastStep) + 1
 	return next, next.Epoch() == epoch
 }
-
-// Opening is the lowest ballot of an epoch, which must be from 1 to 2^32-1. No Prepare uses its term. An
-// [Offer] under it needs no promise on the proposer's disk; see the package's documentation.
-func Opening(epoch uint64) Ballot { return Ballot(epoch << epochShift) }
 
 // Epoch is the epoch that b belongs to.
 func (b Ballot) Epoch() uint64 { return uint64(b >> epochShift) }
@@ -57,51 +52,8 @@ type Request struct {
 	Merge object.Object
 	// Fetch asks for the result, if its proposal is later than Have.
 	Fetch bool
-	// Offer, unless absent, is to be merged instead, and only if [Request.Takes] says so.
-	Offer object.Object
 	// Have is the ballot of the latest proposal that the proposer has.
 	Have Ballot
-	// Floor, unless 0, is the first ballot of the proposer's next term. See [Request.Instead].
-	Floor Ballot
-}
-
-// Offered is the ballot of the offer.
-func (q Request) Offered() Ballot { return BallotsOf(q.Offer.Vector).Accepted }
-
-// Opens reports whether there is an offer, and it is an [Opening].
-func (q Request) Opens() bool {
-	b := q.Offered()
-	return b != 0 && b == Opening(b.Epoch())
-}
-
-// Takes reports whether a replica that holds old takes the offer: whether it would vote for the
-// Prepare of its ballot, and tell the proposer nothing new.
-func (q Request) Takes(old object.Object) bool {
-	r := BallotsOf(old.Vector)
-	return r.Promised < q.Offered() && r.Accepted <= q.Have
-}
-
-// Instead is what a replica carries out next if the merge shows that the proposer has missed
-// writes: the Prepare that would have to follow. It reports false if the proposer has not asked
-// for that, is not behind, or has a rival whose promise is still open.
-func (q Request) Instead(w object.Written) (Request, bool) {
-	r := BallotsOf(w.Object.Vector)
-	if q.Floor == 0 || w.Changed || r.Accepted <= q.Have || r.Promised > r.Accepted {
-		return Request{}, false
-	}
-	if remembers(w.Object, q.Merge) || remembers(w.Object, q.Offer) {
-		return Request{}, false // the request is merely late, and nobody would use the promise
-	}
-	b, ok := max(r.Promised, q.Floor).NextTerm(q.Floor.Epoch())
-	return Request{Merge: promiseOf(b), Fetch: true, Have: q.Have}, ok
-}
-
-// remembers reports whether a copy lists the write that a proposal has made.
-func remembers(held, proposal object.Object) bool {
-	h, _ := stateOf(held) // a malformed one lists nothing
-	p, _ := stateOf(proposal)
-	i := slices.IndexFunc(p.writes, func(w write) bool { return w.version == BallotsOf(proposal.Vector).Accepted })
-	return i >= 0 && slices.Contains(h.writes, p.writes[i])
 }
 
 // Reply is a replica's answer to a [Request].
@@ -111,8 +63,6 @@ type Reply struct {
 	Changed bool
 	// Provisional reports that the replica may have forgotten earlier votes without knowing it.
 	Provisional bool
-	// Instead reports that this is the reply to [Request.Instead].
-	Instead bool
 	// Object is absent unless it was fetched.
 	Object object.Object
 }
@@ -157,21 +107,6 @@ func Repeat(own object.Object) *Round {
 	return &Round{ballot: BallotsOf(own.Vector).Accepted, Request: Request{Merge: own}}
 }
 
-// Offer is Prepare and Accept in one, where two replicas are a quorum. p is made from own. The
-// round may begin once the proposer's replica has given its promise, see [Round.Promised].
-func Offer(p Proposal, own object.Object) *Round {
-	return &Round{ballot: p.Ballot, Request: Request{Offer: p.state.object(p.Ballot), Have: BallotsOf(own.Vector).Accepted}}
-}
-
-// Promise is what an Offer asks of the proposer's own replica first.
-func (r *Round) Promise() Request { return Request{Merge: promiseOf(r.ballot)} }
-
-// Promised reports whether the reply to [Round.Promise] is one that others may rely on.
-func (r *Round) Promised(own Reply) bool {
-	r.Highest = max(r.Highest, own.Promised)
-	return own.Changed && own.Accepted == r.Request.Have && !own.Provisional
-}
-
 // Confirm asks for votes for a proposal that the replicas should have already. It writes nothing.
 // The ballot 0 stands for a key that nobody has heard of.
 func Confirm(b Ballot) *Round { return &Round{ballot: b, Request: Request{Have: b}} }
@@ -179,10 +114,7 @@ func Confirm(b Ballot) *Round { return &Round{ballot: b, Request: Request{Have: 
 // Take takes in a reply, and reports whether it is a vote.
 func (r *Round) Take(reply Reply) bool {
 	r.Highest = max(r.Highest, reply.Promised)
-	switch {
-	case !r.Request.Offer.Absent():
-		return reply.Backs(r.ballot) && reply.Changed // or it may hold a rival's proposal of that ballot
-	case !r.Request.Fetch:
+	if !r.Request.Fetch {
 		return reply.Backs(r.ballot)
 	}
 	if !reply.Changed || reply.Promised != r.ballot {

@@ -167,9 +167,7 @@ func (h *History) take(c *call, a clients.Answer) bool {
 	case a.Status == http.StatusPreconditionFailed:
 		c.outcome = refused
 	case c.method == "PUT":
-		if c.found = c.began; Opened(a) {
-			h.Recorder.Count("calls done by an opening", 1)
-		}
+		c.found = c.began
 	case a.Status == http.StatusOK:
 		if c.found, _ = strconv.ParseInt(string(a.Body), 10, 64); c.found <= 0 {
 			h.Recorder.Violatef(oracle.Invented, "%v reads %q", c, a.Body)
@@ -183,9 +181,6 @@ func Version(a clients.Answer) uint64 {
 	version, _ := strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64) // an error gives 0
 	return version
 }
-
-// Opened reports whether an answer has the lowest version of an epoch, which only openings give.
-func Opened(a clients.Answer) bool { return Version(a) != 0 && uint32(Version(a)) == 0 }
 
 // MaybeApplied reports whether a write that did not succeed may have had an effect.
 func MaybeApplied(a clients.Answer) bool {
