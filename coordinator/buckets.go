@@ -70,7 +70,7 @@ func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) st
 		} else {
 			s = req.Sibling
 			s.Dot = dot
-			if p.Mode != bucket.Siblings {
+			if p.Mode != bucket.Siblings && p.Mode != bucket.Redis {
 				s.Run = object.RunOnly // other values may have been folded into this one
 			}
 			seen = req.Context

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/bucket/cell"
+	"starling/store/bucket/resolve"
 	"starling/store/object"
 )
 
@@ -72,7 +74,7 @@ func TestARepeatedPutOfACellUndoesNothing(t *testing.T) {
 	})
 }
 
-func TestAPutOfACellTakesOneRound(t *testing.T) {
+func TestAPutOfACellIsReplicatedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		for i, id := range c.owners("k") {
@@ -151,5 +153,154 @@ func TestABucketsLimitStopsACellFromGrowing(t *testing.T) {
 		}
 		c.mustPut(c.ids[0], putReq("k", "0123456789", Consistency{}))
 		c.mustPut(c.ids[0], editReq(cell.Edit{Verb: cell.Expire}))
+	})
+}
+
+// isolate makes all nodes but the given ones unreachable, and returns a function that heals
+// the network. Requests must be sent only through the given nodes in between.
+func (c *cluster) isolate(side ...ring.NodeID) (heal func()) {
+	for _, id := range c.ids {
+		if !slices.Contains(side, id) {
+			c.setFault(id, refused)
+		}
+	}
+	return func() {
+		synctest.Wait()
+		for _, id := range c.ids {
+			c.setFault(id, healthy)
+		}
+		for _, id := range c.ids {
+			c.untilUsable(id)
+		}
+	}
+}
+
+// sides splits five nodes so that the minority has one owner of "k" and the majority two.
+// Each side begins with an owner and ends with a node that is no owner.
+func (c *cluster) sides() (minority, majority []ring.NodeID) {
+	owners, others := c.owners("k"), c.others("k")
+	return []ring.NodeID{owners[0], others[0]}, []ring.NodeID{owners[1], owners[2], others[1]}
+}
+
+func sloppyDelete() PutRequest {
+	req := deleteReq("k")
+	req.Consistency = Consistency{}
+	return req
+}
+
+func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
+	for _, test := range []struct {
+		name string
+		mode bucket.Mode
+		del  func() PutRequest
+	}{
+		{"lww", bucket.LWW, sloppyDelete},
+		{"redis over HTTP", bucket.Redis, sloppyDelete},
+		{"DEL", bucket.Redis, func() PutRequest { return editReq(cell.Edit{Verb: cell.Delete}) }},
+	} {
+		for _, deleteAtMinority := range []bool{false, true} {
+			for _, deletedBefore := range []bool{false, true} {
+				t.Run(fmt.Sprintf("%s/minority=%v/deletedBefore=%v", test.name, deleteAtMinority, deletedBefore), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: test.mode})
+						if deletedBefore {
+							c.mustPut(c.ids[0], putReq("k", "first", all))
+							c.mustPut(c.ids[0], test.del())
+							synctest.Wait()
+						}
+						putSide, deleteSide := c.sides()
+						if deleteAtMinority {
+							putSide, deleteSide = deleteSide, putSide
+						}
+						time.Sleep(time.Second)
+						heal := c.isolate(putSide...)
+						c.mustPut(putSide[0], putReq("k", "session", Consistency{}))
+						heal()
+						time.Sleep(time.Second)
+						heal = c.isolate(deleteSide...)
+						if c.mustPut(deleteSide[len(deleteSide)-1], test.del()).Edited.Existed {
+							t.Error("the delete reports that the key existed")
+						}
+						heal()
+						c.deliverAll()
+						for _, id := range c.owners("k") {
+							_, res := c.show(id, test.mode, GetRequest{Key: "k", Consistency: Consistency{Level: LevelOne}})
+							if live := resolve.Read(test.mode, res.Object, time.Now().UnixMilli()).Live; len(live) > 0 {
+								t.Errorf("%s holds %q after the delete", id, live[0].Value)
+							}
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestAFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
+	for _, knowsOfPartition := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := cellCluster(t, nil).withHints()
+			strict := Consistency{Strict: true}
+			c.mustPut(c.ids[0], putReq("k", "10", all))
+			minority, majority := c.sides()
+			c.credulous.Store(!knowsOfPartition)
+			heal := c.isolate(minority...)
+			_, err := c.put(minority[0], putReq("k", "0", strict))
+			wantQuorumError(t, err, 2, 1, false)
+			heal()
+			heal = c.isolate(majority...)
+			for range 5 {
+				c.mustPut(majority[0], editReq(incrementCell))
+			}
+			heal()
+			c.deliverAll()
+			c.wantCell(minority[0], "15")
+		})
+	}
+}
+
+// One client changes a hash through alternating sides of a partition, in a sloppy bucket.
+func TestARemovedFieldDoesNotReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil).withHints()
+		field := func(verb cell.Verb, value string) PutRequest {
+			return editReq(cell.Edit{Verb: verb, Kind: cell.Hash, Fields: []cell.Field{{Name: "f", Value: []byte(value)}}})
+		}
+		minority, majority := c.sides()
+		// A hint on the minority's side lets its fallback vote in sloppy reads.
+		heal := c.isolate(minority...)
+		c.mustPut(minority[0], sloppyDelete())
+		_, _ = c.put(minority[0], field(cell.Add, "a"))
+		heal()
+		heal = c.isolate(majority...)
+		c.mustPut(majority[0], field(cell.Add, "b"))
+		c.mustPut(majority[0], field(cell.Remove, ""))
+		heal()
+		c.deliverAll()
+		c.wantCell(minority[0], "")
+	})
+}
+
+func TestGetDelReturnsEachValueOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		var taken sync.Map
+		var clients sync.WaitGroup
+		for i := range 20 {
+			clients.Go(func() {
+				for j := range 50 {
+					res, err := c.put(c.ids[(i+j)%5], putReq("k", fmt.Sprint(i, "-", j), Consistency{}))
+					if err != nil || res.Coordinator != c.owners("k")[0] {
+						t.Errorf("SET was coordinated by %s, want the first owner: %v", res.Coordinator, err)
+						return
+					}
+					res, err = c.put(c.ids[i%5], editReq(cell.Edit{Verb: cell.Delete, Kind: cell.String, Fetch: true}))
+					if _, twice := taken.LoadOrStore(string(res.Edited.Old), true); err != nil || twice && res.Edited.Existed {
+						t.Errorf("GETDEL returned %q again: %v", res.Edited.Old, err)
+					}
+				}
+			})
+		}
+		clients.Wait()
 	})
 }

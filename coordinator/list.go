@@ -225,13 +225,31 @@ func (l *Lister) untilPlaced(ctx context.Context, p *pageOf) error {
 		before := l.c.replica.Changes()
 		g, err := l.gather(ctx, p.scan(), p.req)
 		if err == nil {
-			p.add(g, l.c.nowMS())
-			return nil
+			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
 		}
 		if !l.c.again(ctx, err, try, before) {
 			return err
 		}
 	}
+}
+
+// isVisible reports whether a reader of the key sees a value in e, a merged row of page p.
+func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool, error) {
+	o, nowMS := e.Object, l.c.nowMS()
+	if alive := live(p.mode, o, nowMS); !alive || p.mode != bucket.Redis || len(o.Siblings) == 1 {
+		return alive, nil
+	}
+	// A cell may have lost to a concurrent delete. Only its value tells.
+	if !p.req.Values {
+		cons := p.req.Consistency
+		cons.Strict = true
+		res, err := l.c.Get(ctx, GetRequest{Bucket: p.req.Bucket, Key: e.Ref.Key, Consistency: cons})
+		if err != nil {
+			return false, err
+		}
+		o = res.Object
+	}
+	return len(resolve.Read(p.mode, o, nowMS).Live) > 0, nil
 }
 
 // pageOf is a page on its way.
@@ -256,14 +274,18 @@ func (p *pageOf) scan() ScanRequest {
 }
 
 // add takes what a round gathered.
-func (p *pageOf) add(g *gathering, nowMS int64) {
+func (p *pageOf) add(g *gathering, isVisible func(object.Entry) (bool, error)) error {
 	for _, e := range g.merged() {
-		if !live(p.mode, e.Object, nowMS) {
+		visible, err := isVisible(e)
+		if err != nil {
+			return err
+		}
+		if !visible {
 			continue
 		}
 		if len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes {
 			p.more = true
-			return
+			return nil
 		}
 		p.entries = append(p.entries, e)
 		p.bytes += rowBytes(e)
@@ -272,6 +294,7 @@ func (p *pageOf) add(g *gathering, nowMS int64) {
 	if p.done = g.done; !p.done {
 		p.after = g.upTo
 	}
+	return nil
 }
 
 func (p *pageOf) full() bool {

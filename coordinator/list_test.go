@@ -15,6 +15,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -481,4 +482,23 @@ func TestAnswersThatLeadAstray(t *testing.T) {
 	if err := checkReply("a", &listCall{claims: claims, reply: good}); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestListOmitsACellThatLostToADelete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3, nil)
+		c.inMode(bucket.Properties{Mode: bucket.Redis})
+		dot := version.Dot{Actor: 8, Seq: 2}
+		tombstone := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Tombstone: true, ModifiedMS: 5}}}
+		for key, writtenMS := range map[string]uint64{"before": 4, "after": 6} {
+			c.store(key, written(writtenMS, "v", false), 0, 1, 2)
+			c.store(key, tombstone, 0, 1, 2)
+		}
+		for _, values := range []bool{false, true} {
+			got, _ := c.listAll(c.ids[0], ListRequest{Limit: 10, Values: values})
+			if !slices.Equal(names(got), []string{"after"}) {
+				t.Errorf("with values=%v the listing has %q, want only the key that was written after the delete", values, names(got))
+			}
+		}
+	})
 }

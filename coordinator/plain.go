@@ -59,6 +59,12 @@ func (c *Coordinator) keepsSiblings(stored string) bool {
 	return c.properties(stored).Mode == bucket.Siblings
 }
 
+// newestWins reports whether a bucket has conflicts=lww. A delete there writes its tombstone
+// even if it finds nothing, because it must beat an earlier put that has not arrived yet.
+func (c *Coordinator) newestWins(stored string) bool {
+	return c.properties(stored).Mode == bucket.LWW
+}
+
 // besides says whether others' values stand beside those of a copy, now that it
 // is merged. It is false where a value of the copy is gone: then others have seen it.
 func besides(sent, merged object.Object, nowMS int64) bool {
@@ -148,7 +154,11 @@ func (c *Coordinator) readFirst(ctx context.Context, req *PutRequest) (seen GetR
 		seen, all = c.readOwners(ctx, get)
 	}
 	if !all {
-		if seen, err = c.Get(ctx, get); err != nil {
+		read := c.Get
+		if req.Sibling.Tombstone && c.newestWins(req.Bucket) {
+			read = c.readToOverwrite
+		}
+		if seen, err = read(ctx, get); err != nil {
 			return seen, false, err
 		}
 	}

@@ -47,7 +47,6 @@ type put struct {
 	core       *quorum.Put
 	self       int // the replica that this node is, or stands in for
 	asFallback bool
-	ranked     bool        // replicas are to say whether they hold a cell that outranks it
 	span       *trace.Span // of the request; set by run
 
 	replicas  []ring.NodeID
@@ -98,7 +97,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
 	}
-	p.req.Plain, p.ranked = p.req.Plain && written.Changed, p.ranked && written.Changed // a repetition replaces nothing
+	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
 	p.send(ctx, written)
 	timeout := p.collect(ctx)
 	if p.gone != nil {
@@ -265,7 +264,7 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 }
 
 func (p *put) copyOf(w object.Written) ReplicateRequest {
-	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Base: w.Base, Alone: p.req.Plain || p.ranked}
+	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Base: w.Base, Alone: p.req.Plain}
 }
 
 // answered reports what replica i made of its copy, and sees to one that did not take it.

@@ -7,7 +7,6 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket/cell"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -73,13 +72,7 @@ func (c *Coordinator) handleCopy(_ context.Context, req ReplicateRequest) (Repli
 
 // replyTo is the answer to whoever sent a copy, once that is durable.
 func (c *Coordinator) replyTo(req ReplicateRequest, w object.Written) (reply ReplicateReply) {
-	switch {
-	case !req.Alone:
-	case c.holdsCells(req.Ref.Bucket):
-		if cell.Outranked(req.Object, w.Object) {
-			reply.Beside = w.Object
-		}
-	case besides(req.Object, w.Object, c.nowMS()):
+	if req.Alone && besides(req.Object, w.Object, c.nowMS()) {
 		reply.Beside = w.Object.Bare()
 	}
 	return reply

@@ -126,7 +126,7 @@ type PutRequest struct {
 	Context version.Vector
 	// ReadFirst makes a write without a context supersede what a read at the
 	// same consistency sees. A delete that sees nothing is then not done, unless
-	// another read might see something.
+	// another read might see something or the bucket has conflicts=lww or redis.
 	ReadFirst bool
 	// Plain: the writer did not say what it has seen. In a bucket that keeps
 	// siblings the put then replaces what is there; see plain.go.
@@ -247,7 +247,6 @@ type ReplicateRequest struct {
 type ReplicateReply struct {
 	// Beside is the replica's object without the values, where it was asked for
 	// and has values that the object which was sent does not replace. Else zero.
-	// A cell comes with its values, which hold its stamps.
 	Beside object.Object
 }
 

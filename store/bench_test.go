@@ -231,3 +231,25 @@ func BenchmarkMergeHint(b *testing.B) {
 		return w.Wait()
 	})
 }
+
+// BenchmarkTombstoneSpace reports the disk space of one replica's tombstones for keys that
+// never existed, after a flush and a full compaction. The keys look like session IDs: a
+// prefix and 32 random hexadecimal digits. Each tombstone has a random operation ID, as
+// that of an HTTP DELETE has.
+func BenchmarkTombstoneSpace(b *testing.B) {
+	s := benchStore(b, Options{})
+	rng := rand.New(rand.NewPCG(1, 2))
+	for i := range b.N {
+		ref := object.Ref{Partition: rng.Uint32N(1024), Bucket: "redis", Key: fmt.Sprintf("sess:%016x%016x", rng.Uint64(), rng.Uint64())}
+		sib := object.Sibling{Tombstone: true, ModifiedMS: 1_700_000_000_000 + int64(i)}
+		binary.BigEndian.PutUint64(sib.Op[:], rng.Uint64())
+		binary.BigEndian.PutUint64(sib.Op[8:], rng.Uint64())
+		if _, err := s.Put(ref, nil, sib); err != nil {
+			b.Fatal(err)
+		}
+	}
+	if err := s.db.Compact(b.Context(), []byte{0}, []byte{0xff}, true); err != nil {
+		b.Fatal(err)
+	}
+	b.ReportMetric(float64(s.db.Metrics().Total().TablesSize)/float64(b.N), "disk-B/tombstone")
+}

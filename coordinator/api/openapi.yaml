@@ -469,7 +469,8 @@ paths:
         only then are `r` and `pr` allowed, and `consistency=any` reads one
         replica. A delete that is concurrent with a write loses: the value
         stays, and in a bucket whose `conflicts` merge, all that it was made of;
-        with `conflicts=lww` the later of the two wins. Deleting what is not there
+        with `conflicts=lww` or `redis` the later of the two wins, even if the delete
+        found nothing. Deleting what is not there
         succeeds. A counter begins again at 0.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'

@@ -108,8 +108,18 @@ func expire(f timeForm) handler {
 		if e.ExpiresMS, err = c.expiry(f, args[1], math.MinInt64/f.unitMS); err != nil {
 			return err
 		}
-		return c.edit(args[0], e)
+		return c.setExpiry(args[0], e)
 	}
+}
+
+// setExpiry applies e, an edit with the verb Expire. An expiry in the past deletes the key,
+// as it does in Redis. It must write a tombstone, because an expiry applies only to the value
+// that it finds, and would let an earlier SET that has not arrived yet survive.
+func (c *conn) setExpiry(key []byte, e cell.Edit) error {
+	if e.ExpiresMS == longAgoMS {
+		e.Verb = cell.Delete
+	}
+	return c.edit(key, e)
 }
 
 func persist(c *conn, args [][]byte) error {

@@ -279,10 +279,10 @@ func (db *database) pick(found []string, entries []object.Entry, f filter) ([]st
 		if !f.pattern.matches(e.Ref.Key) {
 			return nil
 		}
-		// Listings come without values, which alone tell the kind, and what siblings add up to.
-		if f.kind != "" || len(e.Object.Siblings) > 1 {
+		// Listings come without values, which alone tell the kind.
+		if f.kind != "" {
 			v, err := db.peek([]byte(e.Ref.Key))
-			if err != nil || v.Kind == cell.None || f.kind != "" && f.kind != v.Kind.String() {
+			if err != nil || v.Kind == cell.None || f.kind != v.Kind.String() {
 				return err
 			}
 		}

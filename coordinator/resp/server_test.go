@@ -234,3 +234,18 @@ func TestGlob(t *testing.T) {
 		}
 	}
 }
+
+func TestAnExpiryInThePastWritesATombstone(t *testing.T) {
+	for _, command := range []string{"EXPIRE k -1", "PEXPIREAT k 5", "GETEX k EXAT 1"} {
+		inWorld(t, nil, func(w *world) {
+			u := w.dial()
+			u.do("SET k v")
+			u.do(command)
+			for _, o := range w.objects {
+				if !o.Siblings[0].Tombstone {
+					t.Errorf("%s stored %+v, want a tombstone", command, o.Siblings[0])
+				}
+			}
+		})
+	}
+}

@@ -138,7 +138,7 @@ func getex(c *conn, args [][]byte) (err error) {
 	default:
 		return errSyntax
 	}
-	return c.edit(args[0], e)
+	return c.setExpiry(args[0], e)
 }
 
 // incr is INCR and INCRBY or, with the sign -1, DECR and DECRBY.

@@ -198,13 +198,3 @@ func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Si
 	s.ContentType, s.Value = encodedType, cell{floor: at, lives: []life{l}}.encode()
 	return s
 }
-
-// Outranked reports whether a replica that has merged the outcome of a [Replace] holds
-// something with a later stamp, which therefore was not replaced. A SET or DEL that had seen
-// that outcome does not count: it came after it, and must not be undone.
-func Outranked(sent, merged object.Object) bool {
-	if newest(merged).compare(newest(sent)) <= 0 {
-		return false
-	}
-	return len(merged.Siblings) > 1 || of(merged).floor.dot != merged.Siblings[0].Dot
-}

@@ -274,7 +274,6 @@ func TestSetAndGetDoNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(10, func() {
 		Read(r.Object, 100)
 		Replace(r.Object, object.Sibling{}, 100)
-		Outranked(r.Object, r.Object)
 	}); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -309,23 +308,6 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("%+v comes back as %+v", c, again)
 		}
 	})
-}
-
-// A put that a delete has already consumed must not be stamped again.
-func TestOnlyWhatDidNotSeeAPutOutranksIt(t *testing.T) {
-	write := func(o object.Object, actor version.Actor, s object.Sibling) object.Object {
-		s.Dot = version.Dot{Actor: actor, Seq: 1}
-		next, err := o.Update(o.Vector, Replace(o, s, int64(actor)), object.Limits{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return next
-	}
-	sent := write(object.Object{}, 1, object.Sibling{Value: []byte("v")})
-	after, unaware := write(sent, 2, object.Sibling{Tombstone: true}), write(object.Object{}, 3, object.Sibling{Tombstone: true})
-	if Outranked(sent, object.Merge(after, sent)) || !Outranked(sent, object.Merge(unaware, sent)) {
-		t.Error("a delete outranks a put exactly if it had not seen it")
-	}
 }
 
 func TestFieldsAreBounded(t *testing.T) {

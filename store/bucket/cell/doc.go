@@ -28,7 +28,7 @@
 //     of an actor that knows all its own writes to the key. Their sibling supersedes all others.
 //   - A write is ordered after those in the object that it is given, whatever the clocks
 //     say. To order it after all acknowledged writes, the caller merges a quorum's copies
-//     first, or asks a quorum afterwards whether it was [Outranked].
+//     first.
 //   - Clocks differ by less than the age at which deleted keys are purged: a write must
 //     outrank a purged tombstone that a slower replica hands back.
 //

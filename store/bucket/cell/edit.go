@@ -87,6 +87,12 @@ func (e *Edit) Repeatable() bool {
 	return e.Verb == Expire || e.Verb != Increment && e.Verb != Add && !e.Fetch
 }
 
+// AlwaysDeletes reports whether the edit is a delete without conditions.
+func (e *Edit) AlwaysDeletes() bool { return e.Verb == Delete && e.If == 0 }
+
+// ChangesFields reports whether the edit adds, increments or removes fields of a set or hash.
+func (e *Edit) ChangesFields() bool { return e.Verb == Remove || e.Grows() }
+
 // Grows reports whether the edit can give a set or hash more content.
 func (e *Edit) Grows() bool { return e.Verb == Add || e.Verb == Increment && e.Kind == Hash }
 
