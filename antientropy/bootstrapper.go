@@ -367,13 +367,15 @@ type plan struct {
 	// lost are the partitions without an owner: what counts as an owner's there is
 	// what the other members have left.
 	lost map[uint32]bool
+	// needsAll are the partitions in which an acknowledged write may be on a single owner.
+	needsAll map[uint32]bool
 }
 
 func emptyPlan() *plan {
 	return &plan{
 		owners: map[uint32]int{}, claims: map[ring.NodeID][]ring.Claim{},
 		confirmed: map[uint32][]ring.NodeID{}, refused: map[uint32]bool{}, stamps: map[uint32]uint64{},
-		rivals: map[uint32][]ring.NodeID{}, lost: map[uint32]bool{},
+		rivals: map[uint32][]ring.NodeID{}, lost: map[uint32]bool{}, needsAll: map[uint32]bool{},
 	}
 }
 
@@ -385,7 +387,7 @@ func emptyPlan() *plan {
 func newPlan(v *ring.View, self ring.NodeID, leave []uint32, givenUp bool) *plan {
 	p := emptyPlan()
 	for _, part := range v.PendingFor(self) {
-		if slices.Contains(leave, uint32(part)) || !v.Turn(self, part) {
+		if slices.Contains(leave, uint32(part)) || !v.Turn(self, part) || v.LogLoss(part) == ring.MajorityLost {
 			continue
 		}
 		pl := v.Placement(part)
@@ -397,6 +399,7 @@ func newPlan(v *ring.View, self ring.NodeID, leave []uint32, givenUp bool) *plan
 		default:
 			continue // nobody could confirm
 		}
+		p.needsAll[uint32(part)] = v.LogLoss(part) == ring.MinorityLost
 		if v.Short(part) {
 			p.addRivals(pl, self)
 		}
@@ -464,6 +467,9 @@ func (p *plan) ready() []uint32 {
 	var ready []uint32
 	for part, owners := range p.owners {
 		enough := p.lost[part] || len(p.confirmed[part]) >= quorum.Majority(owners)
+		if p.needsAll[part] {
+			enough = len(p.confirmed[part]) == owners
+		}
 		if enough && !p.refused[part] && len(p.rivals[part]) == 0 {
 			ready = append(ready, part)
 		}

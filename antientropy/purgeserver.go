@@ -29,6 +29,9 @@ type PurgeServerOptions struct {
 	// Hold has this node's exchanges leave partitions alone for a while; may be
 	// nil.
 	Hold func(partitions []uint32, d time.Duration)
+	// Persist returns when a loss of the log can no longer bring back an older version of the
+	// keys, or a hint or copy that was deleted. It may be nil if the replica has no log.
+	Persist func(ctx context.Context, refs []object.Ref) error
 	// MinAge is how old, by this node's clock, a tombstone must be before it is
 	// a candidate, and how long ago a value must have expired.
 	MinAge time.Duration
@@ -52,6 +55,9 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	}
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
+	}
+	if o.Persist == nil {
+		o.Persist = func(context.Context, []object.Ref) error { return nil }
 	}
 	if o.Now == nil {
 		o.Now = time.Now
@@ -140,7 +146,16 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 		reply.Actors = slices.Collect(maps.Keys(actors))
 	}
 	reply.Epoch = s.opts.Replica.View().Epoch()
-	return reply, s.opts.Replica.Sync()
+	var agreed []object.Ref
+	for i, state := range reply.States {
+		if state == purge.Agreed {
+			agreed = append(agreed, req.Keys[i].Ref)
+		}
+	}
+	if err := s.opts.Replica.Sync(); err != nil {
+		return purge.Verification{}, err
+	}
+	return reply, s.opts.Persist(ctx, agreed)
 }
 
 // refusePrunes leaves nothing to prune in the partitions whose actors are too many
@@ -254,6 +269,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	}
 	s.opts.Hold(held, holdTime)
 	var waits []func() error
+	var oldCopies []object.Ref // unlike an owner's row, an old copy may hold a value that was deleted
 	for i := range req.Keys {
 		if err = ctx.Err(); err != nil {
 			break
@@ -266,6 +282,9 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		finished, wait, failure := s.forgetUnder(pl, k)
 		if wait != nil {
 			waits = append(waits, wait)
+			if !contains(pl.Owners, s.opts.Replica.Self()) {
+				oldCopies = append(oldCopies, k.Ref)
+			}
 		}
 		if failure == nil && finished {
 			done++
@@ -273,6 +292,9 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	}
 	for _, wait := range slices.Backward(waits) { // the last one covers all
 		err = errors.Join(err, wait())
+	}
+	if err == nil && len(oldCopies) > 0 {
+		err = s.opts.Persist(ctx, oldCopies)
 	}
 	if err != nil {
 		return 0, err

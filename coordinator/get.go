@@ -77,12 +77,18 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if err != nil {
 		return GetResult{}, err
 	}
+	needed := max(required(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
+	switch c.replica.View().LogLoss(pl.Partition) {
+	case ring.MajorityLost:
+		return GetResult{}, ErrInDoubt
+	case ring.MinorityLost:
+		needed = max(needed, len(pl.Owners)) // an acknowledged write may be on any one of them
+	}
 	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.sloppy(req.Consistency), session: req.Session, nodes: pl.Owners}
 	order, usable := c.preferred(pl.Owners, health.Read)
 	cfg := quorum.GetConfig{
 		Owners: len(pl.Owners), Order: order,
-		R:  max(required(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR),
-		PR: req.Consistency.PR, Session: g.session,
+		R: needed, PR: req.Consistency.PR, Session: g.session,
 	}
 	if usable < len(order) && g.sloppy {
 		cfg.Order = slices.Insert(order, usable, g.fallbacks()...)

@@ -197,7 +197,7 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // must have a deadline. Where it passes, or owners fail, after part of the page
 // was gathered, that part is the page.
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
-	if v := l.c.replica.View(); req.Consistency.linearizable && v != nil && len(v.Doubts()) > 0 {
+	if v := l.c.replica.View(); v != nil && (req.Consistency.linearizable && len(v.Doubts()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
 		return ListPage{}, ErrInDoubt
 	}
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {

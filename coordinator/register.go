@@ -23,7 +23,7 @@ import (
 // ErrContended says that other requests for a register won every round until the deadline.
 var ErrContended = errors.New("coordinator: other requests for the key came first")
 
-// ErrInDoubt says that the latest write of a register may have been lost with its owners.
+// ErrInDoubt says that the latest write of a key may have been lost with its owners.
 var ErrInDoubt = errors.New("coordinator: the key may have lost its latest write")
 
 // ConditionError says that a write was refused, because its condition did not hold.

@@ -199,7 +199,7 @@ func (g *Gossip) AcceptLosses() error {
 	if err := g.stopped(); err != nil {
 		return err
 	}
-	return g.commitChange(g.current.Load().AcceptLosses().RaiseEpoch(g.self.ID, epochsUnheardOf))
+	return g.commitChange(g.current.Load().AcceptLosses().AcceptLogLosses().RaiseEpoch(g.self.ID, epochsUnheardOf))
 }
 
 // Merge takes in another node's map and returns the merged one: it serves a peer's exchange. The first that has members

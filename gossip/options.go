@@ -61,6 +61,9 @@ type Options struct {
 	// Replace, if not zero, is a member that does not run any more and whose slot this node takes when it becomes a member:
 	// one saved change adds the one and removes the other. Later starts find it done.
 	Replace ring.NodeID
+	// LostLog says that the node's store may have lost acknowledged writes. The first record that this start
+	// publishes then gives up all votes; see [state.Map.LoseLog].
+	LostLog bool
 	// Map is what was saved last, or what Join or NewCluster returned. It must have settings.
 	Map state.Map
 	// Save makes a map durable. It is called for every change, one call at a time, and blocks whoever caused it.

@@ -119,6 +119,9 @@ func (g *Gossip) begin(m state.Map, heard bool) (state.Map, error) {
 		if m, err = startRecord(m, g.opt.Self, g.opt.Replace); err != nil {
 			return m, err
 		}
+		if g.opt.LostLog {
+			m = m.LoseLog(g.self.ID)
+		}
 		self, _ = m.Member(g.self.ID)
 		g.seq = uint32(self.Version)
 	}
@@ -148,6 +151,7 @@ func startRecord(m state.Map, self state.Member, replace ring.NodeID) (state.Map
 			self.Version = old.Version + 1
 		}
 		self.State, self.Settled, self.Epoch, self.Starts, self.Saved = old.State, old.Settled, old.Epoch, old.Starts, old.Saved
+		self.Losses = old.Losses
 	} else if self.State == 0 {
 		self.State = state.Joining
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"iter"
+	"maps"
 	"math/bits"
 	"slices"
 
@@ -64,6 +65,7 @@ type View struct {
 	settled    []bitset // the partitions of each member
 	placements []Placement
 	doubts     []int
+	logLosses  map[int]LogLoss
 }
 
 // NewView is NewViewIn without an epoch.
@@ -174,10 +176,48 @@ func (v *View) WithDoubts(partitions []int) *View {
 // Doubts lists the partitions that have lost so many owners that a write to a majority may be gone. It must not be modified.
 func (v *View) Doubts() []int { return v.doubts }
 
-// InDoubt reports whether partition p is among [View.Doubts].
+// InDoubt reports whether partition p is among [View.Doubts], or has a [View.LogLoss].
 func (v *View) InDoubt(p int) bool {
 	_, found := slices.BinarySearch(v.doubts, p)
-	return found
+	return found || v.LogLoss(p) != QuorumIntact
+}
+
+// LogLoss says how many owners of a partition have lost their write-ahead log and not caught up yet.
+type LogLoss uint8
+
+const (
+	// QuorumIntact means that a majority of the remaining owners has every acknowledged write.
+	QuorumIntact LogLoss = iota
+	// MinorityLost means that every acknowledged write is still on some owner, but that a majority
+	// of the remaining owners may miss it. A node must be filled from all of them.
+	MinorityLost
+	// MajorityLost means that acknowledged writes may be gone. No node is filled until an
+	// administrator accepts the loss.
+	MajorityLost
+)
+
+// WithLogLosses returns the view with these losses, by partition, or v itself if it already has them.
+func (v *View) WithLogLosses(losses map[int]LogLoss) *View {
+	if maps.Equal(v.logLosses, losses) {
+		return v
+	}
+	next := *v
+	next.logLosses = losses
+	return &next
+}
+
+// LogLoss returns the state of partition p. Quorum reads are safe only if it is [QuorumIntact].
+func (v *View) LogLoss(p int) LogLoss { return v.logLosses[p] }
+
+// CountLogLosses returns the number of partitions whose loss is at least as bad as the given one,
+// which must not be [QuorumIntact].
+func (v *View) CountLogLosses(least LogLoss) (n int) {
+	for _, loss := range v.logLosses {
+		if loss >= least {
+			n++
+		}
+	}
+	return n
 }
 
 // Ring is the ring of the view.

@@ -68,7 +68,7 @@ func (s *Store) dropOperations(partition uint32, bucket string) error {
 	}
 	b := s.db.NewBatch()
 	_ = b.DeleteRange(start, end, nil) // fails for indexed batches alone
-	s.applyLazily(b)
+	s.removals.commit(func() { s.applyLazily(b) })
 	return nil
 }
 
@@ -116,7 +116,7 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	}
 	p := s.states.of(partition)
 	p.begin()
-	s.applyLazily(b)
+	s.removals.commit(func() { s.applyLazily(b) })
 	p.end(change, 0)
 	for _, key := range keys[:seen] {
 		if ref, err := parseDataKey(key); err == nil {

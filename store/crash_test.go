@@ -258,6 +258,9 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 // dead; those to hints may be with their targets instead.
 func (h *history) check(t testing.TB, s *Store, p past) {
 	t.Helper()
+	if loss := s.LogLoss(); loss != "" {
+		t.Errorf("a power failure was taken for a loss: %s", loss)
+	}
 	objects := checkHints(t, s)
 	tombstones := int64(0)
 	for p := range uint32(crashPartitions) {

@@ -18,6 +18,10 @@
 //   - A purge deletes the very object that it was asked for, or nothing: a put
 //     that comes first stays, and the purge says so.
 //   - A row that cannot be read is an error, never an absent key.
+//   - Open detects a log or manifest that is missing, replaced, damaged, or shorter
+//     than its recorded position, before anything is deleted. It restores a manifest
+//     from its mirror, and reports a bad log through [Store.LogLoss]. A crash or a
+//     power failure is never taken for such a loss.
 //   - A failed log write ends the process ([Options.OnFatal]). A full disk
 //     does not: new values are [ErrDiskFull] until there is space again, deletes
 //     only below a lower reserve, reads go on, and nothing needs to be restarted.
@@ -29,6 +33,8 @@
 //
 //   - Refs name the partition that the key falls into; objects that are passed
 //     in are not changed afterwards, nor are those that come out.
+//   - While [Store.LogLoss] reports a loss, the store counts in no quorum.
+//   - [Store.Persist] is called before other replicas forget a deletion.
 //   - [Store.Vouch] is called once a peer knows of no later boot of this store.
 //   - The partitions that [Store.Damaged] names are dropped by
 //     [Store.DropDamaged] and filled from their other replicas.

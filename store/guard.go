@@ -41,6 +41,8 @@ type guardedFS struct {
 	fatal func(error)
 	space *space
 	pacer *pacer
+	// positions follows how far the logs and the manifest are synced.
+	positions *positionTracker
 	// serving is set once the store is open: until then a file that cannot be
 	// made is an error of Open.
 	serving *atomic.Bool
@@ -83,6 +85,7 @@ func (g *guardedFS) beforeMarker(name string) error {
 
 // ReuseForWrite implements vfs.FS.
 func (g *guardedFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	g.untrack(oldname)
 	return g.begin(newname, "reusing", func() (vfs.File, error) { return g.FS.ReuseForWrite(oldname, newname, c) })
 }
 
@@ -95,6 +98,7 @@ func (g *guardedFS) Remove(name string) error {
 	if err := g.beforeMarker(name); err != nil {
 		return err
 	}
+	g.untrack(name)
 	return g.FS.Remove(name)
 }
 
@@ -133,9 +137,9 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		}
 		return f, err
 	case isLog:
-		return g.newLog(name, f), nil
+		return g.track(name, g.newLog(name, f))
 	}
-	return neededFile{f, g}, nil
+	return g.track(name, neededFile{f, g})
 }
 
 // logNumber gives the number in the name of a log file.
@@ -345,7 +349,7 @@ type guardedDir struct {
 
 // Sync implements vfs.File.
 func (d *guardedDir) Sync() error {
-	err := d.File.Sync()
+	err := d.fs.positions.syncDir(d.File.Sync)
 	if d.fs.serving.Load() {
 		d.fs.fail("syncing the directory of", err)
 	}

@@ -109,7 +109,7 @@ func (s *Store) dropRows(b *pebble.Batch, partitions []uint32) {
 			_ = b.DeleteRange(appendPrefix(nil, kind, first), appendPrefix(nil, kind, last+1), nil)
 		}
 	}
-	s.saveRows(b)
+	s.removals.commit(func() { s.saveRows(b) })
 	for _, ref := range s.unlisted.keys() {
 		if slices.Contains(partitions, ref.Partition) {
 			s.unlisted.remove(ref)

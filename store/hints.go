@@ -129,7 +129,7 @@ func (s *Store) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, er
 	countHints(b, target, freed)
 	countExpiry(b, r, object.Object{})
 	s.actors.dropHint(r.key)
-	s.applyLazily(b)
+	s.removals.commit(func() { s.applyLazily(b) })
 	s.hints.add(target, freed) // now, when the room is free
 	s.garbage.add(hintGarbage, int64(r.old.size))
 	s.counts.hintsDeleted.Add(1)

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
 )
 
 // formatVersion is the version of the key space and of the records below.
@@ -81,7 +82,7 @@ func (s *Store) SetCluster(id [16]byte) error {
 	setMeta(b, metaCluster, id[:])
 	s.saveRows(b)
 	s.identity.Cluster = id
-	return nil
+	return s.copyRecords()
 }
 
 // SaveMeta stores a record under a name of 1 to [MaxMetaNameBytes] bytes, on
@@ -105,7 +106,7 @@ func (s *Store) SaveMeta(name string, b []byte) error {
 	_ = batch.Set(metaKey(scopeUser, name), b, nil) // fails for indexed batches alone
 	s.saveRows(batch)
 	s.records[name] = append([]byte{}, b...)
-	return nil
+	return s.copyRecords()
 }
 
 // LoadMeta reads the record under a name, nil if there is none.
@@ -135,7 +136,7 @@ func (s *Store) loadRecords() error {
 }
 
 // metaRows gives all records as they are on disk while the store is open, in order.
-// metaMu is held, and the locks of all keys.
+// metaMu is held. The sequence is current only while the locks of all keys are held too.
 func (s *Store) metaRows() (rows []keyValue) {
 	add := func(scope byte, name string, value []byte) {
 		rows = append(rows, keyValue{metaKey(scope, name), value})
@@ -267,10 +268,66 @@ func (s *Store) boot() error {
 	if err := s.loadHints(b); err != nil {
 		return errors.Join(err, b.Close())
 	}
+	setMeta(b, metaID, id) // makes the first record of this log differ from that of any other store's
 	setMetaNumber(b, metaBoot, s.identity.Boot)
 	setMetaNumber(b, metaSequence, s.actors.limit)
 	deleteMeta(b, metaClean)
 	deleteMeta(b, metaActors)
+	s.saveRows(b)
+	if err := s.recordsCopy.open(s.opts.FS, s.opts.Dir, recordsName); err != nil {
+		return s.explain(err)
+	}
+	return s.copyRecords()
+}
+
+// recordsName is the slotFile that holds a copy of the records. With it, a store that loses its
+// log still knows who it is, and everything that its node has told other nodes.
+const recordsName = "RECORDS"
+
+// encodeRecords returns the records in the form of a batch. metaMu is held.
+func (s *Store) encodeRecords() []byte {
+	var b pebble.Batch
+	for _, row := range s.metaRows() {
+		_ = b.Set(row.key, row.value, nil) // fails for indexed batches alone
+	}
+	return b.Repr()
+}
+
+// copyRecords makes the copy of the records current and durable. metaMu is held.
+func (s *Store) copyRecords() error {
+	err := s.recordsCopy.save(s.encodeRecords())
+	if isDiskFull(err) {
+		return fmt.Errorf("%w: writing %s: %w", ErrDiskFull, recordsName, err)
+	}
+	return wrap("writing "+recordsName, err)
+}
+
+// restoreRecords takes the records from their copy if the log was lost. It also removes the mark
+// of a clean stop, so that no actor which may have forgotten a write mints again.
+func (s *Store) restoreRecords() error {
+	saved := s.savedRecords
+	s.savedRecords = nil
+	if s.LogLoss() == "" {
+		return nil
+	}
+	b := s.db.NewBatch()
+	for r := batchrepr.Read(saved); ; {
+		_, key, value, ok, _ := r.Next() // the slotFile has verified the checksum
+		if !ok {
+			break
+		}
+		if name := string(key[2:]); key[1] == scopeStore && (name == metaBoot || name == metaSequence) {
+			stored, err := s.meta(scopeStore, name)
+			if err != nil {
+				return errors.Join(err, b.Close())
+			}
+			if bytes.Compare(stored, value) > 0 {
+				continue // these counters never go back
+			}
+		}
+		_ = b.Set(key, value, nil) // fails for indexed batches alone
+	}
+	deleteMeta(b, metaClean)
 	s.saveRows(b)
 	return nil
 }

@@ -279,7 +279,7 @@ func TestDamagedEngineFiles(t *testing.T) {
 		}
 	}
 
-	for _, part := range []string{"/MANIFEST-", "marker.manifest", "marker.format-version", ".sst"} {
+	for _, part := range []string{"marker.format-version", ".sst"} {
 		fs := copyFS(intact)
 		remove(fs, newest(part))
 		tables := filesWith(t, fs, ".sst")
@@ -304,61 +304,6 @@ func TestDamagedEngineFiles(t *testing.T) {
 
 // quiet is an engine's logger for databases that are no store yet.
 var quiet = engineLogger{&Store{log: slog.New(slog.DiscardHandler)}}
-
-// TestDamagedLog flips a byte in the middle of the first log of a store. The
-// rows behind it were told to be durable: opening must not lose them silently.
-func TestDamagedLog(t *testing.T) {
-	fs := vfs.NewCrashableMem()
-	s := mustOpen(t, small(fs))
-	checkDamagedLog(t, s, fs)
-	mustClose(t, s)
-}
-
-// TestOldEngineFormat is the same with a store that was written before the
-// engine's file formats of today.
-func TestOldEngineFormat(t *testing.T) {
-	fs := vfs.NewCrashableMem()
-	db, err := pebble.Open(testDir, &pebble.Options{
-		FS: fs, FormatMajorVersion: pebble.FormatMinSupported, Merger: leafMerger, Logger: quiet,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	old := Store{db: db, opts: Options{Rand: newRand(1)}}
-	if err := errors.Join(old.create(), db.Close()); err != nil {
-		t.Fatal(err)
-	}
-	s := mustOpen(t, small(fs))
-	checkDamagedLog(t, s, fs)
-	mustClose(t, s)
-}
-
-func checkDamagedLog(t *testing.T, s *Store, fs *vfs.MemFS) {
-	t.Helper()
-	for i := range 150 {
-		mustPut(t, s, testRef(1, key(i)), nil, strings.Repeat("v", 1000))
-	}
-	after := crash(fs, 0, 1)
-	var log string
-	for _, name := range filesWith(t, after, ".log") {
-		if log == "" || size(t, after, name) > size(t, after, log) {
-			log = name
-		}
-	}
-	if size(t, after, log) < 150_000 {
-		t.Fatalf("the log has only %d bytes", size(t, after, log))
-	}
-	intact := crash(after, 0, 1)
-	damage(t, after, log, 70_000)
-	_, err := Open(small(after))
-	wantError(t, err, ErrCorrupt)
-	if err != nil && !strings.Contains(err.Error(), testDir) {
-		t.Errorf("the message does not say where: %v", err)
-	}
-	if n := len(checkPartition(t, openFor(t, small(intact)), 1)); n != 150 {
-		t.Errorf("the intact log had %d rows", n)
-	}
-}
 
 func TestBadOptions(t *testing.T) {
 	for _, o := range []Options{

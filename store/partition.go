@@ -55,7 +55,20 @@ func (s *Store) Checkpoint(dir string) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
-	return wrap("writing a checkpoint", s.db.Checkpoint(dir, pebble.WithFlushedWAL()))
+	if err := s.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
+		return wrap("writing a checkpoint", err)
+	}
+	s.metaMu.Lock()
+	defer s.metaMu.Unlock()
+	save := func(name string, value []byte) error {
+		var f slotFile
+		err := f.open(s.opts.FS, dir, name)
+		if err == nil {
+			err = f.save(value)
+		}
+		return errors.Join(err, f.close())
+	}
+	return wrap("writing a checkpoint", errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
 }
 
 // leafValueBytes is the size of the value of a leaf row.

@@ -69,6 +69,13 @@ type Store struct {
 	metaMu   sync.Mutex
 	identity Identity
 	records  map[string][]byte // those of SaveMeta
+	// recordsCopy holds the records outside the log. savedRecords is its value at the start of Open.
+	recordsCopy  *slotFile
+	savedRecords []byte
+
+	positions *positionTracker
+	logLoss   atomic.Pointer[string] // see LogLoss
+	removals  removals
 
 	cancel    context.CancelFunc
 	tasks     sync.WaitGroup
@@ -123,6 +130,9 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.openEngine(); err != nil {
 		return err
 	}
+	if err := s.restoreRecords(); err != nil {
+		return err
+	}
 	known, err := s.known()
 	if err != nil {
 		return err
@@ -142,6 +152,12 @@ func (s *Store) start(ctx context.Context) error {
 		return err
 	}
 	s.space.measure()
+	if err := s.salvageLogs(); err != nil {
+		return err
+	}
+	if err := s.positions.save(); err != nil {
+		return s.explain(err)
+	}
 	if err := s.registerMetrics(); err != nil {
 		return fmt.Errorf("store: metrics: %w", err)
 	}
@@ -149,6 +165,7 @@ func (s *Store) start(ctx context.Context) error {
 	s.writers.Go(s.syncer.run)
 	s.writers.Go(func() { s.listPromisesEvery(ctx) })
 	s.tasks.Go(s.space.run)
+	s.tasks.Go(func() { s.recordPositions(ctx) })
 	s.tasks.Go(func() { s.pacer.run(ctx, s.rests) })
 	s.tasks.Go(func() { s.reclaim(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
@@ -212,6 +229,10 @@ func syncDir(fsys vfs.FS, dir string) error {
 // newer file formats on the way, except for the log that is already begun: so
 // it is opened once more.
 func (s *Store) openEngine() error {
+	check, err := s.checkFiles()
+	if err != nil {
+		return err
+	}
 	old, err := pebble.Peek(s.opts.Dir, s.opts.FS)
 	if err != nil {
 		return s.explain(err)
@@ -225,7 +246,14 @@ func (s *Store) openEngine() error {
 			return err
 		}
 	}
-	if err := s.openOnce(); err != nil {
+	err = s.openOnce()
+	if errors.Is(err, ErrCorrupt) && strings.Contains(err.Error(), "replaying WAL") {
+		// The damage lies behind the recorded position. The engine has not changed any file yet.
+		if err = s.setLogsAside(check, "a log file is damaged"); err == nil {
+			err = s.openOnce()
+		}
+	}
+	if err != nil {
 		return err
 	}
 	if old.Exists && old.FormatMajorVersion < engineFormat {
@@ -365,6 +393,13 @@ func (s *Store) closeEngine() error {
 	if s.db != nil {
 		err = wrap("closing the engine", s.db.Close())
 	}
+	if s.serving.Load() {
+		_ = s.positions.save() // if this fails, the older positions are still correct
+	}
+	if s.positions != nil {
+		err = errors.Join(err, wrap("closing "+positionsName, s.positions.file.close()))
+	}
+	err = errors.Join(err, wrap("closing "+recordsName, s.recordsCopy.close()))
 	return errors.Join(err, wrap("unlocking the directory", s.dir.Close()))
 }
 
@@ -461,7 +496,7 @@ func (s *Store) engineOptions() *pebble.Options {
 // guarded is the file system as the engine sees it: a write that meets a full
 // disk is tried once more, and a log that cannot be written ends the process.
 func (s *Store) guarded(fs vfs.FS) *guardedFS {
-	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, pacer: s.pacer, serving: &s.serving}
+	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, pacer: s.pacer, positions: s.positions, serving: &s.serving}
 	if _, real := s.opts.FS.(privateFS); real {
 		g.direct = s.ringFor
 	}

@@ -130,10 +130,11 @@ func newAcceptLossCommand(a *app) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "accept-loss",
-		Short: "Serve linearizable keys again that may have lost writes",
+		Short: "Serve keys again that may have lost writes",
 		Long: `Where a partition has lost two owners at once, its keys in linearizable buckets are
-unavailable, because their latest writes may be gone. This command has them go on
-from what is left: a key may show an older value or none, and a lease may be
+unavailable, because their latest writes may be gone. Where most owners, or the only
+one, have lost their write-ahead log, the keys of all buckets are. This command has
+them go on from what is left: a key may show an older value or none, and a lease may be
 forgotten while it is held. Versions and fencing numbers still grow.
 
 First make sure that the removed nodes are stopped, and that nothing moves any more.`,
@@ -143,7 +144,7 @@ First make sure that the removed nodes are stopped, and that nothing moves any m
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !yes {
-			const question = "Linearizable keys may go back to older values"
+			const question = "Keys may go back to older values"
 			if !isTerminal(a.in) || !isTerminal(a.err) {
 				return usagef("--yes is missing. %s", question)
 			}

@@ -152,7 +152,7 @@ func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
 	if partitions > 0 {
-		s.opts.Logger.Warn("api: a loss of linearizable keys was accepted", "partitions", partitions, "from", r.RemoteAddr)
+		s.opts.Logger.Warn("api: a loss of data was accepted", "partitions", partitions, "from", r.RemoteAddr)
 		s.acted(r, "accepted the loss in %s", words.Count(partitions, "partition"))
 	}
 	return answerFresh(w, client.AcceptedLoss{Partitions: partitions, Pending: nodeNames(s.opts.Cluster.Map(), pending)})

@@ -85,7 +85,7 @@ var errorTable = []errorRow{
 	{resolve.ErrFuture, &kindFuture, "A value of this key was written by a clock far ahead, so nothing was written. Read the key, write with the context of that answer, and check the clocks of the nodes.", true, false},
 	{resolve.ErrBusy, &kindCounterBusy, "The counter has reached its limit of increments that a node which is gone may have counted. It forgets them once all nodes are up or removed: try again then.", false, false},
 	{register.ErrForgotten, &kindForgotten, "An earlier try of this write may have been applied, but the key has been written too often since to tell. This try changed nothing.", false, true},
-	{coordinator.ErrInDoubt, &kindInDoubt, `Two owners were lost at once, and the latest write may have gone with them. Such keys are unavailable until an administrator runs "starling cluster accept-loss".`, false, false},
+	{coordinator.ErrInDoubt, &kindInDoubt, `Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can restore it, such keys are unavailable until an administrator runs "starling cluster accept-loss".`, false, false},
 	{coordinator.ErrContended, &kindContended, "Other requests for the key came first until the deadline. Try again.", false, false},
 	{store.ErrDiskFull, &kindDiskFull, "A replica's disk is full, and accepts no new values until there is space again. Deleting values makes room.", false, false},
 	{store.ErrHintsFull, &kindHintsFull, "A replica is down, and its fallbacks have no space left for hints. Try again when it is back, or with a lower consistency.", false, false},

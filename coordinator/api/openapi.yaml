@@ -919,10 +919,11 @@ paths:
       operationId: acceptLoss
       tags: [cluster]
       x-access: [admin]
-      summary: Serve linearizable keys again that may have lost writes.
+      summary: Serve keys again that may have lost writes.
       description: |
         Where a partition has lost two owners at once, its keys in linearizable
-        buckets answer `in-doubt`. After this they go on from what is left, which may
+        buckets answer `in-doubt`. Where most owners, or the only one, have lost their
+        write-ahead log, the keys of all buckets do. After this they go on from what is left, which may
         be older; later writes get higher versions than all that were lost. If
         nothing is in doubt, nothing is done.
       responses:

@@ -126,6 +126,15 @@ groups:
         annotations:
           summary: "Linearizable keys are unavailable because their owners were lost"
           runbook_url: docs/runbooks/KeysInDoubt.md
+      - alert: WritesLost
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="WritesLost",severity!="note"})
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Acknowledged writes may be lost because most owners lost their log"
+          runbook_url: docs/runbooks/WritesLost.md
       - alert: WritesRefused
         expr: |-
           max by (cluster, subject) (starling_finding{finding="WritesRefused",severity!="note"})

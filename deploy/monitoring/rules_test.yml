@@ -180,6 +180,37 @@ tests:
       - eval_time: 2m
         alertname: KeysInDoubt
         exp_alerts: []
+  - name: WritesLost fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="WritesLost",subject="n3",severity="critical"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="WritesLost",subject="n3",severity="critical"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: WritesLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Acknowledged writes may be lost because most owners lost their log"
+              runbook_url: docs/runbooks/WritesLost.md
+  - name: WritesLost is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="WritesLost",subject="n3",severity="critical"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="WritesLost",severity="note"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: WritesLost
+        exp_alerts: []
   - name: WritesRefused fires
     interval: 1m
     input_series:

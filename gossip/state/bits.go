@@ -51,6 +51,16 @@ func (b Bits) Without(partitions ...int) Bits {
 	return c.trim()
 }
 
+// List returns the partitions of the set in ascending order.
+func (b Bits) List() (partitions []int) {
+	for p := range b.end() {
+		if b.Get(p) {
+			partitions = append(partitions, p)
+		}
+	}
+	return partitions
+}
+
 // Count is the size of the set.
 func (b Bits) Count() int {
 	n := 0

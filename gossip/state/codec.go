@@ -42,14 +42,17 @@ const (
 	memberEpoch     = 12 // varint
 	memberSuccessor = 13 // 16 bytes
 	// 14 stays free: the frozen file has it, as a field that this release does not know.
-	memberForced    = 15 // varint, 1
-	memberStarts    = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
-	memberSaved     = 17 // varint
-	memberFeatures  = 18 // varint
-	memberLost      = 19 // varint
-	memberAccepted  = 20 // varint
-	memberDoubted   = 21 // bytes
-	memberDoubtedAt = 22 // varint
+	memberForced         = 15 // varint, 1
+	memberStarts         = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
+	memberSaved          = 17 // varint
+	memberFeatures       = 18 // varint
+	memberLost           = 19 // varint
+	memberAccepted       = 20 // varint
+	memberDoubted        = 21 // bytes
+	memberDoubtedAt      = 22 // varint
+	memberBehind         = 24 // bytes
+	memberBehindAt       = 25 // varint
+	memberBehindAccepted = 26 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -118,6 +121,11 @@ func (r Member) append(dst []byte) []byte {
 		dst = appendBytes(dst, memberDoubted, r.Losses.Doubted)
 	}
 	dst = appendNumber(dst, memberDoubtedAt, r.Losses.DoubtedAt)
+	if len(r.Losses.Behind) > 0 {
+		dst = appendBytes(dst, memberBehind, r.Losses.Behind)
+	}
+	dst = appendNumber(dst, memberBehindAt, r.Losses.BehindAt)
+	dst = appendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
 	return append(dst, r.extra...)
 }
 
@@ -291,6 +299,15 @@ func (r *Member) decode(b []byte) error {
 		case memberDoubted:
 			r.Losses.Doubted = bytes.Clone(f.bytes)
 			return f.want(protowire.BytesType)
+		case memberBehind:
+			r.Losses.Behind = bytes.Clone(f.bytes)
+			return f.want(protowire.BytesType)
+		case memberBehindAt:
+			r.Losses.BehindAt = f.value
+			return f.want(protowire.VarintType)
+		case memberBehindAccepted:
+			r.Losses.BehindAccepted = f.value
+			return f.want(protowire.VarintType)
 		case memberFeatures:
 			r.Features = Features(f.value)
 			return f.want(protowire.VarintType)

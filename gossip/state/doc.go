@@ -10,7 +10,7 @@
 //
 // A member's record has two parts. Its State is written by anyone and only moves forward, and with State Removed its
 // Successor, the member that has its slot in the ring, and Forced, the mark of a removal that gave partitions up. Saved is written by
-// anyone, too, and only grows, as do two numbers of its [Losses].
+// anyone, too, and only grows, as do three numbers of its [Losses].
 // All else is written by the owner alone, who raises Version with every change.
 //
 // # Requirements

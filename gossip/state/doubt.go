@@ -25,6 +25,13 @@ type Losses struct {
 	// DoubtedAt. The member alone writes these two.
 	Doubted   Bits
 	DoubtedAt uint64
+	// Behind are the partitions that the member held when it lost its write-ahead log, last at
+	// BehindAt, and has not caught up with since. Only the member writes these two fields.
+	Behind   Bits
+	BehindAt uint64
+	// BehindAccepted is the latest BehindAt whose consequences an administrator has accepted.
+	// Any member raises it.
+	BehindAccepted uint64
 }
 
 // LoseCopies notes that the member's copies may be gone: some of them in the change that it is
@@ -37,9 +44,9 @@ func (r *Member) LoseCopies() {
 
 // Settle adds partitions that the member was filled with under a view, in a change to its own record.
 func (r *Member) Settle(v *ring.View, partitions ...int) {
-	r.Settled = r.Settled.With(partitions...)
+	r.Settled, r.Losses.Behind = r.Settled.With(partitions...), r.Losses.Behind.Without(partitions...)
 	for _, p := range partitions {
-		if v.InDoubt(p) {
+		if _, doubted := slices.BinarySearch(v.Doubts(), p); doubted {
 			r.Losses.Doubted, r.Losses.DoubtedAt = r.Losses.doubted().With(p), r.Version+1
 		}
 	}

@@ -430,7 +430,7 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 		i, _ := m.index(id)
 		return m.Members[i].Settled
 	})
-	return v.WithDoubts(m.inDoubt(v)), nil
+	return v.WithDoubts(m.inDoubt(v)).WithLogLosses(m.logLosses(v)), nil
 }
 
 // SameRing says whether both maps place partitions alike, whatever their settled bits.

@@ -98,6 +98,7 @@ func mergeMember(a, b Member) Member {
 	r.State, r.Epoch = max(a.State, b.State), max(a.Epoch, b.Epoch)
 	r.Forced = a.Forced || b.Forced
 	r.Losses.Lost, r.Losses.Accepted = max(a.Losses.Lost, b.Losses.Lost), max(a.Losses.Accepted, b.Losses.Accepted)
+	r.Losses.BehindAccepted = max(a.Losses.BehindAccepted, b.Losses.BehindAccepted)
 	r.Starts, r.Saved = mergeStarts(a.Starts, b.Starts), max(a.Saved, b.Saved)
 	if r.Successor = a.Successor; r.Successor.Compare(b.Successor) < 0 {
 		r.Successor = b.Successor
@@ -130,6 +131,8 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.Features, b.Features),
 		cmp.Compare(a.Losses.DoubtedAt, b.Losses.DoubtedAt),
 		bytes.Compare(a.Losses.Doubted, b.Losses.Doubted),
+		cmp.Compare(a.Losses.BehindAt, b.Losses.BehindAt),
+		bytes.Compare(a.Losses.Behind, b.Losses.Behind),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
@@ -207,7 +210,7 @@ func (r Member) check() error {
 		return fmt.Errorf("%d bytes of unknown fields: at most %d", len(r.extra), MaxExtraBytes)
 	case r.Settled.end() > ring.MaxPartitions:
 		return fmt.Errorf("settled partition %d: at most %d partitions", r.Settled.end()-1, ring.MaxPartitions)
-	case len(r.Losses.Doubted) > ring.MaxPartitions/8:
+	case max(len(r.Losses.Doubted), len(r.Losses.Behind)) > ring.MaxPartitions/8:
 		return fmt.Errorf("doubts about more than %d partitions", ring.MaxPartitions)
 	case len(r.Settled) != len(r.Settled.trim()):
 		return fmt.Errorf("settled bits end in zero bytes")

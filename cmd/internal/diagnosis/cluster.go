@@ -44,7 +44,7 @@ func (j *judge) isolation() bool {
 // quorums finds keys that cannot be read or written as usual.
 func (j *judge) quorums() {
 	writable := len(names(j.nodes, (*node).writable))
-	if writable == len(j.nodes) && len(j.Map.Lost()) == 0 {
+	if writable == len(j.nodes) && len(j.Map.Lost()) <= j.View.CountLogLosses(ring.MajorityLost) { // doubts reports those
 		return
 	}
 	all := j.View.Ring().Config().Partitions
@@ -85,6 +85,12 @@ func (j *judge) quorums() {
 }
 
 func (j *judge) doubts() {
+	if n := j.View.CountLogLosses(ring.MajorityLost); n > 0 {
+		behind := names(j.nodes, func(n *node) bool { return len(n.Losses.Behind) > 0 })
+		j.find(writesLost, "", "The write-ahead log of %s was missing or damaged, and %s of the keys may have lost acknowledged writes.", words.List(behind), percent(n, j.View.Ring().Config().Partitions)).
+			means("Too few owners are intact to restore these writes, so reads of these keys fail.").
+			do("To continue with the data that is left, in which keys may have older values or none:", "starling cluster accept-loss")
+	}
 	if n := len(j.View.Doubts()); n > 0 && len(j.Map.Buckets.Linearizable()) > 0 {
 		j.find(keysInDoubt, "", "%s of the keys in linearizable buckets may have lost their latest write with their owners.", percent(n, j.View.Ring().Config().Partitions)).
 			means("They can be neither read nor written. Other buckets are served.").

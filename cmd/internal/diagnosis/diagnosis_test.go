@@ -247,7 +247,11 @@ var situations = []struct {
 	{"damaged", soon, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions, n.Damaged = 1, 2 }},
 	{"healing", soon, "CorruptionDetected n3", func(w *world, n *machine) {
 		n.Total.Corruptions = 1
-		w.edit(3, func(m *state.Member) { m.Settled = nil })
+		w.edit(3, loseLog)
+	}},
+	{"most logs lost", soon, "WritesLost; CorruptionDetected n3; CorruptionDetected n4", func(w *world, _ *machine) {
+		w.edit(3, loseLog)
+		w.edit(4, loseLog)
 	}},
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
@@ -396,5 +400,12 @@ func TestMemoryIsBounded(t *testing.T) {
 	w.pass(61*time.Minute, nil)
 	if tracker.peers[id(3)] != nil || tracker.history.series["n3"] != nil || len(tracker.samples) > 2 || len(tracker.actions) > MaxActions {
 		t.Errorf("%d peers, %d series, %d samples, %d actions", len(tracker.peers), len(tracker.history.series), len(tracker.samples), len(tracker.actions))
+	}
+}
+
+// loseLog changes a member's record as the loss of its log does.
+func loseLog(m *state.Member) {
+	if m.Settled != nil {
+		m.Settled, m.Losses = nil, state.Losses{Behind: m.Settled, BehindAt: 1}
 	}
 }

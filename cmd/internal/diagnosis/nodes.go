@@ -159,9 +159,9 @@ func (j *judge) disk(n *node, r *Report) {
 	}
 }
 
-// healing reports whether the partitions that a node lacks were lost to damage.
+// healing reports whether the partitions that a node lacks were lost with its log.
 func (n *node) healing() bool {
-	return n.pending > 0 && n.report != nil && n.report.Total.Corruptions > 0 && n.report.DamageAge < time.Hour
+	return n.pending > 0 && len(n.Losses.Behind) > 0
 }
 
 func (j *judge) damage(n *node, r *Report) {
@@ -171,8 +171,8 @@ func (j *judge) damage(n *node, r *Report) {
 		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
 			means("It cannot read some keys. It heals by itself if another owner is up; otherwise reads of these keys fail.")
 	case n.healing():
-		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and is copying %s from the other owners.", n.Name, words.Count(n.pending, "partition")).
-			means(j.reassure("Reads and writes go on."), "Until it is done these keys have one copy fewer.")
+		f = j.find(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
+			means(j.reassure("Reads and writes go on."), "Until it is done, it does not count towards read quorums.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
 		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and has repaired it from the other owners.", n.Name).
 			means("Clients notice nothing now, but a disk that has damaged data once may do so again.")

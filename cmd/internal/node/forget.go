@@ -194,10 +194,14 @@ var bucketsMethod = rpc.NewMethod(26, "buckets", rpc.Bulk, rpc.None, rpc.Message
 func codeBuckets(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }
 
 // held names the dropped buckets of which this node holds anything.
-func (f *forgetter) held(context.Context, struct{}) ([]string, error) {
+func (f *forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
 	deleting := f.n.sweeper.Deleting() // keys of that name that came now would be deleted too
 	stored, err := f.n.store.BucketNames()
 	if err != nil {
+		return nil, err
+	}
+	// Once the bucket is forgotten, keys that came back with the loss of a log would stay.
+	if err := f.n.store.Persist(ctx, nil); err != nil {
 		return nil, err
 	}
 	for _, s := range deleting {

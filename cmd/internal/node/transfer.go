@@ -22,7 +22,10 @@ func (n *Node) assembleTransfer() (err error) {
 		Prepare: n.healAll, HandOver: func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error {
 			return n.reclaimer.HandOver(ctx, c, owners) // which is made later
 		},
-		Learn: n.coord.LearnOperations, GivenUp: func() bool { return cluster{n}.Map().GivenUp() },
+		Learn: n.coord.LearnOperations, GivenUp: func() bool {
+			m := cluster{n}.Map()
+			return m.GivenUp() || m.HasAcceptedLogLoss()
+		},
 		OnSettled: n.becomeActive, Logger: n.log, Metrics: n.registry,
 	})
 	if err != nil {

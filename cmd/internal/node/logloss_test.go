@@ -1,0 +1,116 @@
+package node
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/store/object"
+)
+
+// loseLog stops a node and returns a copy of its directory from before the stop, without its logs.
+func (p *proc) loseLog(t *testing.T) (dir string) {
+	t.Helper()
+	// A clean stop flushes, so the copy is made while the node runs. It is idle by then.
+	eventually(t, "a copy of the directory", func() bool {
+		dir = filepath.Join(t.TempDir(), "copy")
+		return os.CopyFS(dir, os.DirFS(p.cfg.DataDir)) == nil
+	})
+	p.shut()
+	// The node may have published a change since, which a real crash would not undo.
+	for _, name := range []string{"RECORDS-0", "RECORDS-1"} {
+		if err := os.Rename(filepath.Join(p.cfg.DataDir, name), filepath.Join(dir, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	logs, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+	for _, log := range logs {
+		if err := os.Remove(log); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+func (p *proc) mustPut(path, value string) {
+	p.t.Helper()
+	eventually(p.t, "a put of "+path, func() bool {
+		code, _ := p.request("PUT", path, value)
+		return code/100 == 2
+	})
+}
+
+func (p *proc) eventuallyReads(path string, code int, part string) {
+	p.t.Helper()
+	eventually(p.t, fmt.Sprint(path, " to be ", code, " with ", part), func() bool {
+		got, body := p.request("GET", path, "")
+		if got == 404 && code != 404 {
+			p.t.Fatalf("%s is not found", path)
+		}
+		return got == code && strings.Contains(body, part)
+	})
+}
+
+func TestLostLogs(t *testing.T) {
+	for _, c := range []struct {
+		nodes, lost   int
+		needsOperator bool
+	}{{1, 1, true}, {2, 1, false}, {3, 1, false}, {3, 2, true}, {3, 3, true}} {
+		t.Run(fmt.Sprintf("%d of %d", c.lost, c.nodes), func(t *testing.T) {
+			t.Parallel()
+			const kept, logged, lock = "/v1/buckets/b/keys/kept", "/v1/buckets/b/keys/logged", "/v1/buckets/locks/keys/name"
+			nodes := form(t, c.nodes, "STARLING_PARTITIONS=4")
+			nodes[0].mustPut("/v1/buckets/locks", `{"conflicts":"linearizable"}`)
+			nodes[0].mustPut(kept+"?consistency=all", "flushed")
+			for _, p := range nodes {
+				for partition := range uint32(4) {
+					for e := range p.store.Scan(partition, object.Ref{}) {
+						if err := p.store.Persist(t.Context(), []object.Ref{e.Ref}); err != nil {
+							t.Fatal(err)
+						}
+					}
+				}
+			}
+			nodes[0].mustPut(logged+"?consistency=all", "logged")
+			nodes[0].mustPut(lock, "ada")
+			dirs := make([]string, c.lost)
+			for i := range dirs {
+				dirs[i] = nodes[i].loseLog(t)
+			}
+			for i, dir := range dirs {
+				nodes[i] = nodes[i].again(dir)
+			}
+			n := nodes[0]
+			if c.needsOperator {
+				n.eventuallyReads(logged, 503, "in-doubt")
+				n.eventuallyReads(lock, 503, "in-doubt")
+				n.eventuallyReads("/v1/health", 200, "starling cluster accept-loss")
+				// A restart must not make the node forget the loss.
+				n.shut()
+				n = n.again(n.cfg.DataDir)
+				nodes[0] = n
+				n.eventuallyReads(logged, 503, "in-doubt")
+				eventually(t, "the loss to be accepted", func() bool {
+					n.request("POST", "/v1/cluster/accept-loss", "")
+					return n.Pending() == 0
+				})
+			}
+			eventually(t, "all nodes to vote again", func() bool {
+				return !slices.ContainsFunc(nodes, func(p *proc) bool { return !p.ready() || p.Pending() > 0 || !samePlacement(p, n) })
+			})
+			n.eventuallyReads(kept, 200, "flushed")
+			if c.lost < c.nodes {
+				n.eventuallyReads(logged, 200, "logged")
+			} else {
+				n.eventuallyReads(logged, 404, "")
+			}
+			if !c.needsOperator {
+				n.eventuallyReads(lock, 200, "ada")
+			}
+			n.mustPut(lock, "bob")
+		})
+	}
+}

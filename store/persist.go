@@ -1,0 +1,83 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/object"
+)
+
+// removals counts the commits that deleted hints, partitions or the keys of dropped buckets.
+type removals struct {
+	mu        sync.RWMutex // held for reading from the commit of a removal until it is counted
+	committed atomic.Uint64
+	flushed   atomic.Uint64 // at least this many are in tables
+}
+
+// commit runs apply, which commits a removal.
+func (r *removals) commit(apply func()) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	apply()
+	r.committed.Add(1)
+}
+
+// count returns a number that includes every removal that a reader may have observed.
+func (r *removals) count() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.committed.Load()
+}
+
+// Persist returns when a loss of the write-ahead log can no longer bring back an older version of
+// one of the keys, or a hint, partition or bucket that has been deleted. A caller must do this
+// before it lets other replicas forget their tombstones; otherwise deleted values could return.
+//
+// Persist flushes the memtables only if necessary, which is rare for old tombstones. It fails
+// with [ErrClosed], [ErrDiskFull], or the error of ctx.
+func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
+	if !s.gate.enter() {
+		return ErrClosed
+	}
+	defer s.gate.leave()
+	committed := s.removals.count()
+	if s.removals.flushed.Load() == committed && s.areFlushed(refs) {
+		return nil
+	}
+	if err := s.mayDelete(); err != nil {
+		return err
+	}
+	if err := s.flushUntil(ctx); err != nil {
+		return err
+	}
+	s.removals.flushed.Store(committed)
+	return nil
+}
+
+// areFlushed reports whether the tables hold the current data rows of the keys.
+func (s *Store) areFlushed(refs []object.Ref) (flushed bool) {
+	all, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
+	if err != nil {
+		return false
+	}
+	tables, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true})
+	if err != nil {
+		_ = all.Close() // the caller flushes instead
+		return false
+	}
+	defer func() { flushed = errors.Join(all.Close(), tables.Close()) == nil && flushed }()
+	var key []byte
+	for _, ref := range refs {
+		key = appendDataKey(key[:0], ref)
+		found := all.SeekPrefixGE(key)
+		if found != tables.SeekPrefixGE(key) || all.Error() != nil || tables.Error() != nil || found && !bytes.Equal(all.Value(), tables.Value()) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,323 @@
+package store
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Pebble cannot tell a log or a manifest that was cut short from one that a crash interrupted, and
+// it does not notice a log that is gone. The store therefore records, outside the engine, which of
+// these files exist and how far each has been synced. Only facts that a power failure cannot undo
+// are recorded, so a record may be stale but is never wrong. recovery.go compares the files with it.
+
+const (
+	// positionsName is the slotFile that holds the positions.
+	positionsName = "POSITIONS"
+	// positionsWriteInterval is the shortest time between two writes of the positions. It bounds
+	// how stale they are after a crash of the process.
+	positionsWriteInterval = 10 * time.Millisecond
+	// positionsSyncInterval bounds how stale the positions are after a power failure.
+	positionsSyncInterval = time.Second
+
+	manifestPrefix = "MANIFEST-"
+	// mirrorPrefix names the second copy of a manifest.
+	mirrorPrefix = "mirror-"
+)
+
+// position describes the prefix of a file that has been synced.
+type position struct {
+	Length   int64
+	Checksum uint32 // CRC-32C of the prefix
+	// Head is the start of the file, where Pebble puts the checksum of the first record. It
+	// distinguishes a log that was damaged from one that was replaced.
+	Head [4]byte
+}
+
+// positionSet is the recorded state of the engine's files, which are identified by their numbers.
+type positionSet struct {
+	// manifest is the current manifest, or 0. A newer manifest may have replaced it since.
+	manifest int
+	// files holds that manifest and the logs, including some that have been flushed.
+	files map[int]position
+}
+
+type encodedPosition struct {
+	Number   int64
+	Position position
+}
+
+func (p positionSet) encode() []byte {
+	b := binary.BigEndian.AppendUint64(nil, uint64(p.manifest))
+	for _, number := range slices.Sorted(maps.Keys(p.files)) {
+		b, _ = binary.Append(b, binary.BigEndian, encodedPosition{int64(number), p.files[number]}) // the type has a fixed size
+	}
+	return b
+}
+
+// decodePositions is the inverse of encode. ok is false if b is not an encoded positionSet.
+func decodePositions(b []byte) (p positionSet, ok bool) {
+	p.files = make(map[int]position)
+	if len(b) < 8 {
+		return p, false
+	}
+	p.manifest = int(binary.BigEndian.Uint64(b))
+	for b = b[8:]; len(b) > 0; {
+		var e encodedPosition
+		n, err := binary.Decode(b, binary.BigEndian, &e)
+		if err != nil {
+			return positionSet{files: make(map[int]position)}, false
+		}
+		p.files[int(e.Number)], b = e.Position, b[n:]
+	}
+	return p, true
+}
+
+// positionTracker follows the engine's writes to logs and manifests.
+type positionTracker struct {
+	changed chan struct{}
+	file    *slotFile // used by one goroutine at a time: Open, recordPositions, then Close
+
+	mu       sync.Mutex
+	recorded positionSet
+	// synced has the positions of all tracked files. A file is recorded only once its
+	// directory entry is durable, and a manifest only once its marker is durable too.
+	synced map[int]position
+	// unlinked lists the files that wait for a sync of the directory.
+	unlinked []engineFile
+}
+
+type engineFile struct {
+	number   int
+	manifest bool
+}
+
+func newPositionTracker(file *slotFile, recorded positionSet) *positionTracker {
+	return &positionTracker{changed: make(chan struct{}, 1), file: file, recorded: recorded, synced: maps.Clone(recorded.files)}
+}
+
+// update changes the tracker under its lock, and wakes recordPositions.
+func (t *positionTracker) update(change func()) {
+	t.mu.Lock()
+	change()
+	t.mu.Unlock()
+	select {
+	case t.changed <- struct{}{}:
+	default:
+	}
+}
+
+// created notes that a log, or the marker that makes a manifest current, has been created.
+func (t *positionTracker) created(f engineFile) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unlinked = append(t.unlinked, f)
+}
+
+// syncDir calls sync, and then records the files that were created before the call.
+func (t *positionTracker) syncDir(sync func() error) error {
+	t.mu.Lock()
+	files := slices.Clone(t.unlinked)
+	t.mu.Unlock()
+	if err := sync(); err != nil || len(files) == 0 {
+		return err
+	}
+	t.update(func() {
+		for _, f := range files {
+			i := slices.Index(t.unlinked, f)
+			if i < 0 {
+				continue // a concurrent sync has recorded it
+			}
+			t.unlinked = slices.Delete(t.unlinked, i, i+1)
+			if f.manifest {
+				delete(t.recorded.files, t.recorded.manifest)
+				t.recorded.manifest = f.number
+			}
+			t.recorded.files[f.number] = t.synced[f.number]
+		}
+	})
+	return nil
+}
+
+// advance notes that a file has been synced up to p.
+func (t *positionTracker) advance(number int, p position) {
+	t.update(func() {
+		t.synced[number] = p
+		if _, ok := t.recorded.files[number]; ok {
+			t.recorded.files[number] = p
+		}
+	})
+}
+
+// forget stops tracking a file that the engine no longer needs. The record on disk need not change
+// first, because recovery ignores the logs that the manifest declares flushed.
+func (t *positionTracker) forget(number int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.synced, number)
+	delete(t.recorded.files, number)
+}
+
+func (t *positionTracker) encode() []byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.recorded.encode()
+}
+
+// save records the positions durably.
+func (t *positionTracker) save() error { return t.file.save(t.encode()) }
+
+// recordPositions writes the positions whenever they change, until ctx is done. No write of a
+// client waits for it.
+func (s *Store) recordPositions(ctx context.Context) {
+	t := s.positions
+	var syncDue, pause <-chan time.Time
+	failing := false
+	for changed := t.changed; ; {
+		var err error
+		select {
+		case <-ctx.Done():
+			return
+		case <-pause:
+			changed, pause = t.changed, nil
+			continue
+		case <-changed:
+			err = t.file.write(t.encode())
+			changed, pause = nil, time.After(positionsWriteInterval)
+			if syncDue == nil {
+				syncDue = time.After(positionsSyncInterval)
+			}
+		case <-syncDue:
+			if syncDue, err = nil, t.save(); err != nil {
+				syncDue = time.After(positionsSyncInterval)
+			}
+		}
+		if err != nil && !failing {
+			s.log.Error("cannot record how far the log is synced, so a shortened log may go undetected", "error", err)
+		}
+		failing = err != nil
+	}
+}
+
+// trackedFile reports the synced prefix of a log or manifest to a positionTracker.
+type trackedFile struct {
+	vfs.File
+	tracker *positionTracker
+	number  int
+	written position
+}
+
+// Write implements vfs.File.
+func (f *trackedFile) Write(p []byte) (int, error) {
+	if f.written.Length < int64(len(f.written.Head)) {
+		copy(f.written.Head[f.written.Length:], p)
+	}
+	// A vfs.File may modify p, so the checksum comes first. The engine does not use a log or
+	// manifest again after a write to it has failed.
+	f.written.Checksum = crc32.Update(f.written.Checksum, castagnoli, p)
+	f.written.Length += int64(len(p))
+	return f.File.Write(p)
+}
+
+// Sync implements vfs.File.
+func (f *trackedFile) Sync() error { return f.syncWith(f.File.Sync) }
+
+// SyncData implements vfs.File.
+func (f *trackedFile) SyncData() error { return f.syncWith(f.File.SyncData) }
+
+func (f *trackedFile) syncWith(sync func() error) error {
+	err := sync()
+	if err == nil {
+		f.tracker.advance(f.number, f.written)
+	}
+	return err
+}
+
+// mirroredFile writes a manifest twice. Without a manifest the tables cannot be used, and a
+// manifest is small, so a second copy is the cheapest way to survive damage to it.
+type mirroredFile struct {
+	vfs.File
+	mirror vfs.File
+}
+
+// Write implements vfs.File.
+func (f mirroredFile) Write(p []byte) (int, error) {
+	n, err := f.File.Write(slices.Clone(p)) // a vfs.File may modify its argument
+	if err == nil {
+		_, err = f.mirror.Write(p)
+	}
+	return n, err
+}
+
+// Sync implements vfs.File.
+func (f mirroredFile) Sync() error { return errors.Join(f.File.Sync(), f.mirror.Sync()) }
+
+// SyncData implements vfs.File.
+func (f mirroredFile) SyncData() error { return f.Sync() }
+
+// Close implements vfs.File.
+func (f mirroredFile) Close() error { return errors.Join(f.File.Close(), f.mirror.Close()) }
+
+// numberedName returns the name of a manifest or of its mirror.
+func numberedName(prefix string, number int) string { return fmt.Sprintf("%s%06d", prefix, number) }
+
+// numberAfter parses the number that follows the last occurrence of prefix in a file name.
+func numberAfter(name, prefix string) (number int, ok bool) {
+	i := strings.LastIndex(name, prefix)
+	if i < 0 {
+		return 0, false
+	}
+	number, err := strconv.Atoi(name[i+len(prefix):])
+	return number, err == nil
+}
+
+// track wraps a file that the engine has just created, if it is a log or a manifest of the store.
+func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
+	if !g.isOwn(name) {
+		return f, nil // part of a checkpoint
+	}
+	base := g.PathBase(name)
+	if number, ok := g.logNumber(name); ok {
+		g.positions.created(engineFile{number: number})
+		return &trackedFile{File: f, tracker: g.positions, number: number}, nil
+	}
+	number, ok := numberAfter(base, manifestPrefix)
+	switch {
+	case !ok:
+		return f, nil
+	case strings.HasPrefix(base, "marker."):
+		g.positions.created(engineFile{number: number, manifest: true})
+		return f, nil
+	}
+	mirror, err := g.Create(g.PathJoin(g.dir, numberedName(mirrorPrefix, number)), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return &trackedFile{File: mirroredFile{f, mirror}, tracker: g.positions, number: number}, nil
+}
+
+// untrack is called before the engine removes or reuses a file.
+func (g *guardedFS) untrack(name string) {
+	if !g.isOwn(name) {
+		return
+	}
+	if number, ok := g.logNumber(name); ok {
+		g.positions.forget(number)
+	} else if number, ok := numberAfter(name, manifestPrefix); ok && strings.HasPrefix(g.PathBase(name), manifestPrefix) {
+		g.positions.forget(number)
+		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number))) // the next Open removes a leftover
+	}
+}
+
+// isOwn reports whether a file is in the store's directory.
+func (g *guardedFS) isOwn(name string) bool { return name == g.PathJoin(g.dir, g.PathBase(name)) }

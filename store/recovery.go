@@ -1,0 +1,430 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
+	"github.com/cockroachdb/pebble/v2/record"
+	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
+)
+
+// Before the engine is opened, and so before it deletes anything, the manifest and the logs are
+// compared with their recorded positions. A bad manifest is restored from its mirror. If a log is
+// bad, the store recovers in these steps, each of which may be repeated after a crash:
+//
+//  1. It writes the file lossName, which stays until [Store.AcknowledgeLogLoss].
+//  2. It renames all logs that were not flushed. Replaying the logs behind a hole would leave
+//     Merkle leaves and counts that disagree with the rows.
+//  3. It opens the engine on the tables, and restores its own records from their copy.
+//  4. It merges every object that can be read from the renamed logs, and then removes them.
+
+const (
+	// lossName is the file that describes a loss which has not been acknowledged.
+	lossName = "LOST-WRITES"
+	// salvagePrefix begins the name of a log whose objects are still to be merged.
+	salvagePrefix = "salvage-"
+	// foreignPrefix begins the name of a log that this store did not write. It is left to the operator.
+	foreignPrefix = "foreign-"
+	// logBlockBytes is the size of the blocks of a Pebble log. Reading can resume at any block.
+	logBlockBytes = 32 << 10
+)
+
+// LogLoss describes how the write-ahead log was found missing, shortened, replaced or damaged, or
+// returns "" if it was intact. After a loss the store is consistent and has all that could be
+// read, and its identity and the records of [Store.SaveMeta] are current. But it may lack any
+// write that it acknowledged, so the caller must not count it in a quorum before it has caught up
+// with other replicas. The loss is reported by every Open until [Store.AcknowledgeLogLoss].
+func (s *Store) LogLoss() string {
+	if loss := s.logLoss.Load(); loss != nil {
+		return *loss
+	}
+	return ""
+}
+
+// AcknowledgeLogLoss makes the store stop reporting a loss, once the caller has durably recorded
+// its consequences. It does nothing if there is no loss.
+func (s *Store) AcknowledgeLogLoss() error {
+	if s.LogLoss() == "" {
+		return nil
+	}
+	if err := s.opts.FS.Remove(s.path(lossName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return wrap("removing "+lossName, err)
+	}
+	if err := syncDir(s.opts.FS, s.opts.Dir); err != nil {
+		return wrap("removing "+lossName, err)
+	}
+	s.logLoss.Store(nil)
+	return nil
+}
+
+// path returns the path of a file in the store's directory.
+func (s *Store) path(name string) string { return s.opts.FS.PathJoin(s.opts.Dir, name) }
+
+// fileCheck is the state of the comparison between the engine's files and their positions.
+type fileCheck struct {
+	recorded positionSet
+	// known is false if the positions themselves are missing or damaged.
+	known bool
+	// firstLog is the lowest number of a log that has not been flushed.
+	firstLog int
+}
+
+// checkFiles verifies the manifest and the logs, repairs what it can, and starts tracking positions.
+func (s *Store) checkFiles() (c fileCheck, err error) {
+	fsys, dir := s.opts.FS, s.opts.Dir
+	encoded, file, err := readSlots(fsys, dir, positionsName)
+	if err != nil {
+		return c, wrap("reading "+positionsName, err)
+	}
+	c.recorded, c.known = decodePositions(encoded)
+	if s.savedRecords, s.recordsCopy, err = readSlots(fsys, dir, recordsName); err != nil {
+		return c, wrap("reading "+recordsName, err)
+	}
+	engine, err := pebble.Peek(dir, fsys)
+	if err != nil {
+		return c, s.explain(err)
+	}
+	if engine.Exists && !c.known && s.savedRecords == nil {
+		return c, fmt.Errorf("%w: %s has a database without the files %s-* and %s-*: another program or an older release wrote it, or the files were deleted; "+
+			"to keep the data of an older release, start that release, export the buckets, and import them here", ErrFormat, dir, positionsName, recordsName)
+	}
+	current, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
+	if c.firstLog, err = s.checkManifest(current, c.recorded); err != nil {
+		return c, err
+	}
+	loss, err := s.checkLogs(c)
+	if err != nil {
+		return c, err
+	}
+	if !c.known && engine.Exists {
+		loss = fmt.Sprintf("the log cannot be verified, because the files %s-* are missing or damaged", positionsName)
+	}
+	if earlier, err := readFile(fsys, s.path(lossName)); err != nil {
+		return c, wrap("reading "+lossName, err)
+	} else if earlier != nil {
+		text := string(earlier) + " (found at an earlier start)"
+		s.logLoss.Store(&text)
+	}
+	s.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
+	if err := file.open(fsys, dir, positionsName); err != nil {
+		return c, s.explain(err)
+	}
+	if loss != "" {
+		return c, s.setLogsAside(c, loss)
+	}
+	if !c.known {
+		// A new directory gets its positions first, so that a database without them is never ours.
+		if err := s.positions.save(); err != nil {
+			return c, s.explain(err)
+		}
+	}
+	return c, nil
+}
+
+// checkManifest verifies the manifest that the marker names, and restores it and its marker if
+// necessary. It returns the lowest number of a log that has not been flushed.
+func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, err error) {
+	fsys := s.opts.FS
+	number := max(marked, recorded.manifest)
+	if number == 0 {
+		return 0, nil
+	}
+	name := numberedName(manifestPrefix, number)
+	primary, err1 := readFile(fsys, s.path(name))
+	mirror, err2 := readFile(fsys, s.path(numberedName(mirrorPrefix, number)))
+	names, err3 := fsys.List(s.opts.Dir)
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return 0, wrap("reading the manifest", err)
+	}
+	// scan returns no edits for a copy that contradicts the recorded position.
+	scan := func(b []byte) (edits, firstLog int) {
+		if p := recorded.files[number]; int64(len(b)) < p.Length || crc32.Checksum(b[:p.Length], castagnoli) != p.Checksum {
+			return 0, 0
+		}
+		return scanManifest(b)
+	}
+	edits, firstLog := scan(primary)
+	mirrorEdits, mirrorFirstLog := scan(mirror)
+	if edits == 0 && mirrorEdits == 0 {
+		return 0, fmt.Errorf("%w: %s and its mirror are both missing or damaged; no file was deleted", ErrCorrupt, s.path(name))
+	}
+	for _, other := range names {
+		if n, ok := numberAfter(other, mirrorPrefix); ok && n > number && marked != number {
+			return 0, fmt.Errorf("%w: the marker.manifest file in %s is missing or outdated, and it is unknown which manifest is current; no file was deleted", ErrCorrupt, s.opts.Dir)
+		}
+	}
+	// The mirror may also be one edit ahead after a power failure. Either copy is correct then.
+	if mirrorEdits > edits {
+		if err := writeFile(fsys, s.path(name), mirror); err != nil {
+			return 0, s.explain(err)
+		}
+		firstLog = mirrorFirstLog
+	}
+	if marked != number {
+		marker, _, err := atomicfs.LocateMarker(fsys, s.opts.Dir, "manifest")
+		if err == nil {
+			err = errors.Join(marker.Move(name), marker.Close())
+		}
+		if err != nil {
+			return 0, s.explain(err)
+		}
+	}
+	if edits == 0 || marked != number {
+		s.counts.corruptions.Add(1)
+		s.log.Error("the manifest or its marker was missing or damaged, and has been restored without loss", "manifest", s.path(name))
+	}
+	for _, other := range names {
+		if n, ok := numberAfter(other, mirrorPrefix); ok && n < number {
+			_ = fsys.Remove(s.path(other)) // it only takes space
+		}
+	}
+	return firstLog, nil
+}
+
+// scanManifest counts the intact version edits at the start of a manifest, and returns the lowest
+// number of a log that they leave unflushed.
+func scanManifest(b []byte) (edits, firstLog int) {
+	// These are the first two fields of a version edit, both optional. Pebble's decoder is internal.
+	const tagComparator, tagLogNumber = 1, 2
+	for r := record.NewReader(bytes.NewReader(b), 0); ; edits++ {
+		edit, err := nextRecord(r)
+		if err != nil {
+			return edits, firstLog
+		}
+		if len(edit) > 0 && edit[0] == tagComparator {
+			edit, _, _ = batchrepr.DecodeStr(edit[1:])
+		}
+		if len(edit) > 0 && edit[0] == tagLogNumber {
+			number, _ := binary.Uvarint(edit[1:])
+			firstLog = int(number)
+		}
+	}
+}
+
+func nextRecord(r *record.Reader) ([]byte, error) {
+	one, err := r.Next()
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(one)
+}
+
+// checkLogs describes the first unflushed log that contradicts its recorded position, or returns "".
+func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
+	for _, number := range slices.Sorted(maps.Keys(c.recorded.files)) {
+		if number < c.firstLog || number == c.recorded.manifest {
+			continue
+		}
+		if loss, err = s.checkLog(number, c.recorded.files[number]); loss != "" || err != nil {
+			break
+		}
+	}
+	return loss, wrap("verifying the log", err)
+}
+
+// checkLog describes how a log contradicts its position, or returns "".
+func (s *Store) checkLog(number int, p position) (loss string, err error) {
+	name := fmt.Sprintf("%06d.log", number)
+	f, err := s.opts.FS.Open(s.path(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Sprintf("the log file %s is missing", name), nil
+	}
+	if err != nil {
+		return "", err
+	}
+	sum := crc32.New(castagnoli)
+	n, err := io.Copy(sum, io.LimitReader(f, p.Length))
+	switch err = errors.Join(err, f.Close()); {
+	case err != nil:
+		return "", err
+	case n < p.Length:
+		return fmt.Sprintf("the log file %s is damaged: it has %d bytes, but %d were synced", name, n, p.Length), nil
+	case sum.Sum32() != p.Checksum:
+		return fmt.Sprintf("the log file %s is damaged or was replaced: its first %d bytes differ from those that were synced", name, p.Length), nil
+	}
+	return "", nil
+}
+
+// setLogsAside records a loss, and takes the unflushed logs away from the engine.
+func (s *Store) setLogsAside(c fileCheck, loss string) error {
+	if s.savedRecords == nil {
+		return fmt.Errorf("%w: in %s %s, and the files %s-* are missing or damaged too; no file was deleted", ErrCorrupt, s.opts.Dir, loss, recordsName)
+	}
+	fsys := s.opts.FS
+	if err := writeFile(fsys, s.path(lossName), []byte(loss)); err != nil {
+		return s.explain(err)
+	}
+	s.logLoss.Store(&loss)
+	s.counts.corruptions.Add(1)
+	logs, _, err := s.guarded(fsys).logFiles()
+	if err != nil {
+		return wrap("listing the logs", err)
+	}
+	for _, l := range logs {
+		if l.number < c.firstLog {
+			continue
+		}
+		prefix := salvagePrefix
+		if p, listed := c.recorded.files[l.number]; c.known && (!listed || s.isForeign(l, p)) {
+			prefix = foreignPrefix
+			s.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
+		}
+		// The engine may use the number again, so the generation keeps the new name unique.
+		name := fmt.Sprintf("%s%020d-%06d", prefix, s.positions.file.generation, l.number)
+		if err := fsys.Rename(l.path, s.path(name)); err != nil {
+			return s.explain(err)
+		}
+	}
+	for number := range c.recorded.files {
+		if number != c.recorded.manifest {
+			s.positions.forget(number)
+		}
+	}
+	if err = syncDir(fsys, s.opts.Dir); err == nil {
+		err = s.positions.save()
+	}
+	if err != nil {
+		return s.explain(err)
+	}
+	return nil
+}
+
+// isForeign reports whether a log has intact records that the store did not write: either its first
+// record differs, or it contradicts its position without showing any damage.
+func (s *Store) isForeign(l logFile, p position) bool {
+	if loss, _ := s.checkLog(l.number, p); loss == "" {
+		return false // if the log cannot be read, salvageLog reports that
+	}
+	f, err := s.opts.FS.Open(l.path)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	var head [len(p.Head)]byte
+	_, _ = f.ReadAt(head[:], 0) // a file that is too short has no intact record
+	for r := newLogReader(record.NewReader, f, l.number); ; {
+		if _, err := nextRecord(r); err != nil {
+			return false
+		}
+		if head != p.Head || r.Offset() >= p.Length {
+			return true
+		}
+	}
+}
+
+// newLogReader calls record.NewReader, whose second parameter has a type that is internal to Pebble.
+func newLogReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, r io.Reader, number int) *record.Reader {
+	return newReader(r, N(number))
+}
+
+// salvageLogs merges the contents of the logs that were set aside, and removes the logs.
+func (s *Store) salvageLogs() error {
+	names, err := s.opts.FS.List(s.opts.Dir)
+	if err != nil {
+		return wrap("listing the logs", err)
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, salvagePrefix) })
+	slices.Sort(names)
+	for _, name := range names {
+		if err := s.salvageLog(name); err != nil {
+			return wrap("salvaging "+name, err)
+		}
+		s.syncLog()
+		// The removal must be durable: a log that came back later could undo a purge.
+		if err := errors.Join(s.opts.FS.Remove(s.path(name)), syncDir(s.opts.FS, s.opts.Dir)); err != nil {
+			return wrap("removing "+name, err)
+		}
+	}
+	return nil
+}
+
+// salvageLog merges every batch of a log that can be read, before and behind any damage.
+func (s *Store) salvageLog(name string) error {
+	f, err := s.opts.FS.Open(s.path(name))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	number, _ := numberAfter(name, "-")
+	for start := int64(0); start < info.Size(); {
+		r := newLogReader(record.NewReader, io.NewSectionReader(f, start, info.Size()-start), number)
+		var intact int64 // bytes behind start
+		batch, err := nextRecord(r)
+		for ; err == nil; batch, err = nextRecord(r) {
+			intact = r.Offset()
+			if err := s.mergeBatch(batch); err != nil {
+				return err
+			}
+		}
+		switch {
+		case errors.Is(err, record.ErrInvalidChunk), errors.Is(err, record.ErrZeroedChunk):
+			// The reader returns these errors only if it has seen intact records further on.
+			start += (intact/logBlockBytes + 1) * logBlockBytes
+		case errors.Is(err, io.EOF), errors.Is(err, record.ErrUnexpectedEOF):
+			return nil
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+// mergeBatch merges the objects, hints and operation records that a batch of a log sets. All other
+// rows are derived from these. Deletions are skipped, which is safe because nothing relies on a
+// deletion before [Store.Persist] has moved it out of the log.
+func (s *Store) mergeBatch(batch []byte) error {
+	for r := batchrepr.Read(batch); ; {
+		kind, key, value, ok, err := r.Next()
+		if !ok || err != nil {
+			return nil
+		}
+		if kind != pebble.InternalKeyKindSet || len(key) == 0 {
+			continue
+		}
+		// A key in a damaged table is recovered from the other replicas later.
+		if err := unlessCorrupt(s.mergeRow(key, value)); err != nil && !errors.Is(err, ErrHintsFull) {
+			return err
+		}
+	}
+}
+
+// mergeRow merges a data or hint row, or stores an operation record. It ignores other rows.
+func (s *Store) mergeRow(key, value []byte) error {
+	switch key[0] {
+	case kindData:
+		ref, err1 := parseDataKey(key)
+		o, err2 := decode(value)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		_, err := s.Merge(ref, o)
+		return err
+	case kindHint:
+		target, ref, err1 := parseHintKey(key)
+		o, err2 := decode(value)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		_, err := s.MergeHint(target, ref, o)
+		return err
+	case kindOperation:
+		b := s.db.NewBatch()
+		_ = b.Set(key, value, nil) // fails for indexed batches alone
+		s.applyLazily(b)
+	}
+	return nil
+}

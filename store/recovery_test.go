@@ -1,0 +1,239 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"starling/store/object"
+)
+
+// A crashed store has flushedKeys keys in a table, and loggedKeys more only in its log.
+const flushedKeys, loggedKeys = 10, 150
+
+// crashedStore returns the files of a store that lost power, and the path of its live log.
+func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Identity) {
+	t.Helper()
+	live := vfs.NewCrashableMem()
+	mustClose(t, mustOpen(t, small(live))) // leaves the mark of a clean stop in a table
+	s := mustOpen(t, small(live))
+	defer mustClose(t, s)
+	for i := range flushedKeys + loggedKeys {
+		if i == flushedKeys {
+			if err := errors.Join(s.flush(), s.SaveMeta("map", []byte("latest"))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		mustPut(t, s, testRef(1, key(i)), nil, strings.Repeat(value, 1000))
+	}
+	if err := s.SaveMeta("map", []byte("latest")); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the positions are on disk", func() bool {
+		fs = crash(live, 0, 1)
+		saved, _, _ := readSlots(fs, testDir, positionsName)
+		return slices.Equal(saved, s.positions.encode())
+	})
+	return fs, slices.Max(filesWith(t, fs, ".log")), s.Identity()
+}
+
+func replaceFile(t *testing.T, fs vfs.FS, path string, b []byte) {
+	t.Helper()
+	if err := writeFile(fs, path, b); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func removeFiles(t *testing.T, fs vfs.FS, part string) {
+	t.Helper()
+	for _, path := range filesWith(t, fs, "") {
+		if strings.Contains(path, part) {
+			if err := fs.Remove(path); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestLostLog(t *testing.T) {
+	intact, log, id := crashedStore(t, "v")
+	other, otherLog, _ := crashedStore(t, "w")
+	whole := content(t, intact, log)
+	const all = flushedKeys + loggedKeys
+	for name, c := range map[string]struct {
+		harm        func(fs vfs.FS)
+		least, most int // keys that are left
+	}{
+		"missing":           {func(fs vfs.FS) { removeFiles(t, fs, ".log") }, flushedKeys, flushedKeys},
+		"empty":             {func(fs vfs.FS) { replaceFile(t, fs, log, nil) }, flushedKeys, flushedKeys},
+		"zeroed":            {func(fs vfs.FS) { replaceFile(t, fs, log, make([]byte, len(whole))) }, flushedKeys, flushedKeys},
+		"shortened":         {func(fs vfs.FS) { replaceFile(t, fs, log, whole[:100_000]) }, 80, 110},
+		"damaged at first":  {func(fs vfs.FS) { damage(t, fs, log, 1) }, all - 35, all - 1},
+		"damaged in middle": {func(fs vfs.FS) { damage(t, fs, log, 70_000) }, all - 35, all - 1},
+		"damaged at end":    {func(fs vfs.FS) { damage(t, fs, log, int64(strings.LastIndex(string(whole), "vvvv"))) }, all - 1, all - 1},
+		"replaced":          {func(fs vfs.FS) { replaceFile(t, fs, log, content(t, other, otherLog)) }, flushedKeys, flushedKeys},
+		"no positions":      {func(fs vfs.FS) { removeFiles(t, fs, positionsName) }, all, all},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := copyFS(intact)
+			c.harm(fs)
+			for boot := id.Boot + 1; boot <= id.Boot+3; boot++ {
+				s := mustOpen(t, small(fs))
+				if acknowledged := boot == id.Boot+3; (s.LogLoss() == "") != acknowledged {
+					t.Errorf("boot %d reports the loss %q", boot, s.LogLoss())
+				}
+				if got := s.Identity(); got.ID != id.ID || got.Boot != boot || got.Clean && s.LogLoss() != "" {
+					t.Errorf("boot %d has the identity %+v", boot, got)
+				}
+				if b, _ := s.LoadMeta("map"); string(b) != "latest" {
+					t.Errorf("the record is %q", b)
+				}
+				if n := len(checkPartition(t, s, 1)); n < c.least || n > c.most {
+					t.Errorf("%d keys are left, want %d to %d", n, c.least, c.most)
+				}
+				if boot == id.Boot+2 {
+					if err := s.AcknowledgeLogLoss(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				mustClose(t, s)
+			}
+		})
+	}
+}
+
+// atEveryWrite runs use, and returns what a power failure before each of its writes would leave.
+func atEveryWrite(mem *vfs.MemFS, use func(vfs.FS)) (moments []*vfs.MemFS) {
+	var mu sync.Mutex
+	use(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose {
+			mu.Lock()
+			defer mu.Unlock()
+			n := len(moments)
+			moments = append(moments, crash(mem, [...]int{0, 50, 100}[n%3], uint64(n)))
+		}
+		return nil
+	})))
+	return moments
+}
+
+func TestPowerFailureDuringRecoveryKeepsTheLoss(t *testing.T) {
+	fs, log, _ := crashedStore(t, "v")
+	replaceFile(t, fs, log, content(t, fs, log)[:20_000])
+	want := 0
+	moments := atEveryWrite(fs, func(fs vfs.FS) {
+		s := mustOpen(t, small(fs))
+		want = len(checkPartition(t, s, 1))
+		mustClose(t, s)
+	})
+	for i, after := range moments {
+		s := mustOpen(t, small(after))
+		if n := len(checkPartition(t, s, 1)); s.LogLoss() == "" || n != want {
+			t.Errorf("moment %d: loss %q and %d keys, want a loss and %d keys", i, s.LogLoss(), n, want)
+		}
+		mustClose(t, s)
+	}
+}
+
+func TestPowerFailureIsNoLoss(t *testing.T) {
+	for durability := range None + 1 {
+		moments := atEveryWrite(vfs.NewCrashableMem(), func(fs vfs.FS) {
+			for range 2 {
+				o := small(fs)
+				o.Durability, o.MemtableBytes = durability, MinMemtableBytes
+				s := mustOpen(t, o)
+				for i := range 12 { // enough to rotate and reuse logs
+					mustPut(t, s, testRef(1, fmt.Sprint(s.Identity().Boot, i)), nil, strings.Repeat("v", 20_000))
+				}
+				mustClose(t, s)
+			}
+		})
+		for i, after := range moments {
+			s := mustOpen(t, small(after))
+			if s.LogLoss() != "" || s.Stats().Corruptions > 0 {
+				t.Errorf("%v, moment %d: loss %q, %d corruptions", durability, i, s.LogLoss(), s.Stats().Corruptions)
+			}
+			mustClose(t, s)
+		}
+	}
+}
+
+func TestLostManifest(t *testing.T) {
+	intact, _, _ := crashedStore(t, "v")
+	other, _, _ := crashedStore(t, "wx")
+	newest := func(fs vfs.FS) string {
+		return slices.Max(slices.DeleteFunc(filesWith(t, fs, ""), func(p string) bool { return !strings.Contains(p, "/"+manifestPrefix) }))
+	}
+	manifest := newest(intact)
+	whole := content(t, intact, manifest)
+	harms := []func(fs vfs.FS){
+		func(fs vfs.FS) { removeFiles(t, fs, "/"+manifestPrefix) },
+		func(fs vfs.FS) { removeFiles(t, fs, manifestPrefix) }, // with the marker
+		func(fs vfs.FS) { removeFiles(t, fs, mirrorPrefix) },
+		func(fs vfs.FS) { replaceFile(t, fs, manifest, content(t, other, newest(other))) },
+	}
+	for at := 0; at < len(whole); at += 17 {
+		harms = append(harms,
+			func(fs vfs.FS) { damage(t, fs, manifest, int64(at)) },
+			func(fs vfs.FS) { replaceFile(t, fs, manifest, whole[:at]) })
+	}
+	for i, harm := range harms {
+		fs := copyFS(intact)
+		harm(fs)
+		s := mustOpen(t, small(fs))
+		if n := len(checkPartition(t, s, 1)); n != flushedKeys+loggedKeys || s.LogLoss() != "" {
+			t.Errorf("case %d: %d keys, loss %q", i, n, s.LogLoss())
+		}
+		mustClose(t, s)
+	}
+
+	fs := copyFS(intact)
+	damage(t, fs, manifest, int64(len(whole)-1))
+	removeFiles(t, fs, mirrorPrefix)
+	before := filesWith(t, fs, "")
+	_, err := Open(small(fs))
+	wantError(t, err, ErrCorrupt)
+	if after := filesWith(t, fs, ""); !slices.Equal(before, after) {
+		t.Errorf("a refused start changed the files %v to %v", before, after)
+	}
+}
+
+// What Persist was called for must survive the loss of the log, or deleted values would return.
+func TestPersist(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s := openFor(t, hinting(fs))
+	ref, hint := testRef(1, "k"), hintName{testTarget(1), testRef(2, "k")}
+	hinted := foreign(9, 1, "v")
+	mustPut(t, s, ref, nil, "v")
+	mustMergeHint(t, s, hint, hinted)
+	persist := func(refs ...object.Ref) *Store {
+		if err := s.Persist(t.Context(), refs); err != nil {
+			t.Fatal(err)
+		}
+		after := copyFS(fs)
+		removeFiles(t, after, ".log")
+		return openFor(t, hinting(after))
+	}
+	persist(ref)
+	mustDelete(t, s, ref, 1)
+	if o := mustGet(t, persist(ref), ref); !onlyTombstones(o) {
+		t.Errorf("the deleted value is back: %v", o)
+	}
+	if _, err := s.DropHint(hint.target, hint.ref, hinted.Hash(hint.ref.Bucket, hint.ref.Key)); err != nil {
+		t.Fatal(err)
+	}
+	if hints := checkHints(t, persist()); len(hints) > 0 {
+		t.Errorf("the deleted hint is back: %v", hints)
+	}
+	flushes := s.db.Metrics().Flush.Count
+	mustPut(t, s, testRef(1, "other"), nil, "v")
+	if persist(ref); s.db.Metrics().Flush.Count != flushes {
+		t.Error("Persist flushed although the key was in a table already")
+	}
+}
