@@ -64,6 +64,9 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) store.Maker {
 	p, nowMS := c.properties(ref.Bucket), c.nowMS()
 	return func(o object.Object, dot version.Dot) (seen version.Vector, s object.Sibling, err error) {
+		if err := c.checkTimeToUpdate(o); err != nil {
+			return nil, object.Sibling{}, err
+		}
 		if req.Increment {
 			seen, s, err = run.Add(o, dot, req.Sibling.Op, req.Delta, nowMS)
 			s.ExpiresMS = req.Sibling.ExpiresMS

@@ -65,8 +65,10 @@ type Options struct {
 	Verified func(partition uint32) bool
 	// MaxObjectBytes bounds what edits may grow a register to; 0 is no bound.
 	MaxObjectBytes int
-	// Now is the wall clock that stamps values; default time.Now.
+	// Now returns the time by which values are timestamped and expire; default time.Now.
 	Now func() time.Time
+	// Clock reports whether Now can be trusted. If it is nil, Now is always trusted.
+	Clock Clock
 	// Tracer continues the traces of forwarded puts; it may be nil.
 	Tracer *trace.Tracer
 	// Logger defaults to slog.Default; Metrics may be nil.

@@ -114,7 +114,7 @@ func describe(ref object.Ref, o object.Object) Copy {
 
 // HandleStatus says how this node is.
 func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
-	s := NodeStatus{Draining: c.draining.Load(), NowMS: c.nowMS()}
+	s := NodeStatus{Draining: c.draining.Load()}
 	for _, t := range c.replica.HintTotals() {
 		s.Hints += t.Hints
 		s.HintBytes += t.Bytes

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"starling/ring"
 )
@@ -80,9 +79,8 @@ func TestStatusOfANodeThatMoves(t *testing.T) {
 		r := ringOf(t, 4)
 		c.nodes[c.ids[0]].replica.SetView(ring.NewView(r, func(id ring.NodeID, _ int) bool { return id != nodeID(0) }))
 		all := c.nodes[c.ids[1]].Statuses(t.Context())
-		now := time.Now().UnixMilli()
-		want := NodeStatus{Pending: r.Load(nodeID(0)), TransferDone: 5, TransferTotal: 7, Leaving: waits, NowMS: now}
-		if want.Pending == 0 || all[c.ids[0]] != want || all[c.ids[2]] != (NodeStatus{NowMS: now}) {
+		want := NodeStatus{Pending: r.Load(nodeID(0)), TransferDone: 5, TransferTotal: 7, Leaving: waits}
+		if want.Pending == 0 || all[c.ids[0]] != want || all[c.ids[2]] != (NodeStatus{}) {
 			t.Fatalf("got %+v, want %+v and nothing of the others", all, want)
 		}
 	})

@@ -29,6 +29,10 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 		before := c.replica.Changes()
 		res, err := c.getOnce(ctx, req)
 		if err == nil {
+			// The caller will hide what has expired. A Redis value keeps expiry times inside its bytes.
+			err = c.awaitTimeIf(ctx, hasExpiry(res.Object) || c.holdsCells(req.Bucket))
+		}
+		if err == nil {
 			return res, nil
 		}
 		if !c.again(ctx, err, try, before) {

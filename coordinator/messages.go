@@ -438,7 +438,6 @@ func codeNodeStatus(c *rpc.Codec, a *NodeStatus) {
 	rpc.Count(c, 5, &a.TransferDone, math.MaxInt64)
 	rpc.Count(c, 6, &a.TransferTotal, math.MaxInt64)
 	c.Short(7, &a.Leaving)
-	rpc.Count(c, 8, &a.NowMS, math.MaxInt64)
 }
 
 func codeQuorumError(c *rpc.Codec, q *QuorumError) {

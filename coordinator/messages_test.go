@@ -111,13 +111,8 @@ func uncounted(a PutResult) PutResult {
 func testStatus() NodeStatus {
 	return NodeStatus{
 		Hints: 3, HintBytes: math.MaxInt64, Draining: true, Pending: ring.MaxPartitions,
-		TransferDone: 1 << 40, TransferTotal: math.MaxInt64, Leaving: "12 partitions are still here alone", NowMS: 1_800_000_000_000,
+		TransferDone: 1 << 40, TransferTotal: math.MaxInt64, Leaving: "12 partitions are still here alone",
 	}
-}
-
-func unclocked(s NodeStatus) NodeStatus {
-	s.NowMS = 0
-	return s
 }
 
 func testInspectReply() InspectReply {
@@ -202,7 +197,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("operations-page", OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1}, operationsMethod.Reply),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
 		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
-		rpctest.Of("status-reply-clock", testStatus(), statusMethod.Reply),
+		rpctest.Of("status-reply-leaving", testStatus(), statusMethod.Reply),
 		rpctest.Of("list-request", testScan(), listMethod.Request),
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
 		rpctest.Of("count-request", countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
@@ -240,7 +235,6 @@ func earlier() []rpctest.Message {
 		rpctest.Of("forward-request", putOf(testForward()), forwardMethod.Request),
 		rpctest.Of("forward-reply", uncounted(testResult(ring.NodeID{}, ring.NodeID{})), forwardMethod.Reply),
 		rpctest.Of("forward-reply-holder", uncounted(testResult(nodeB, nodeA)), forwardMethod.Reply),
-		rpctest.Of("status-reply-leaving", unclocked(testStatus()), statusMethod.Reply),
 		rpctest.Of("status-reply", NodeStatus{Hints: 3, HintBytes: math.MaxInt64, Draining: true}, statusMethod.Reply),
 	)
 }

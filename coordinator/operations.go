@@ -158,6 +158,9 @@ func (c *Coordinator) prune(ctx context.Context) error {
 // stale says whether the record of an operation may go.
 func (c *Coordinator) stale(ref object.Ref, op uint64, record []byte) bool {
 	r, err := resolve.DecodeRecord(record)
+	if err == nil && c.opts.Clock != nil {
+		err = c.opts.Clock.Check()
+	}
 	nowMS := c.nowMS()
 	if err != nil || c.replica.Gone(ref.Bucket) || !r.Stale(nowMS, false) {
 		return c.replica.Gone(ref.Bucket)

@@ -49,6 +49,9 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 	if _, ok := ctx.Deadline(); !ok {
 		return Decision{}, fmt.Errorf("%w: a request for a register needs a deadline", rpc.ErrInvalid)
 	}
+	if err := c.awaitTimeIf(ctx, true); err != nil { // even a read deletes a value that has expired
+		return Decision{}, err
+	}
 	p := &proposer{c: c, ref: ref, Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes}}
 	if own := int(c.properties(ref.Bucket).MaxValueBytes); own > 0 {
 		p.MaxBytes = min(own, cmp.Or(p.MaxBytes, own))

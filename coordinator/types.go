@@ -304,8 +304,6 @@ type NodeStatus struct {
 	// Leaving is what it waits for before it can leave; "" if it does not leave
 	// or waits for nothing.
 	Leaving string
-	// NowMS is its wall clock, Unix milliseconds.
-	NowMS int64
 }
 
 // Role is a node's part in the placement of a key.

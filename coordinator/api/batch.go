@@ -184,6 +184,9 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 
 // batch is one batch while it is served.
 type batch struct {
+	// timeUnknown is the problem of the operations with a TTL, if the node does not know the time.
+	timeUnknown *problem
+
 	s   *Server
 	q   *keyRequest
 	ops []batchOp
@@ -412,9 +415,13 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	if p != nil {
 		return p
 	}
+	expiresMS, p := b.expiresMS(ttl)
+	if p != nil {
+		return p
+	}
 	o.carried.Put = &coordinator.PutRequest{
 		Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Increment: true, Delta: *doc.Delta,
-		Sibling: object.Sibling{Op: addID(idempotency, b.q.bucket, o.key, *doc.Delta, ttl), ExpiresMS: b.s.expiresMS(b.q, ttl)},
+		Sibling: object.Sibling{Op: addID(idempotency, b.q.bucket, o.key, *doc.Delta, ttl), ExpiresMS: expiresMS},
 	}
 	return nil
 }
@@ -446,8 +453,22 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	if ttl, p = doc.ttl(); p != nil {
 		return 0, p
 	}
-	sib.ExpiresMS = b.s.expiresMS(b.q, ttl)
-	return ttl, nil
+	sib.ExpiresMS, p = b.expiresMS(ttl)
+	return ttl, p
+}
+
+// expiresMS is [Server.expiresMS] for one operation. If the node does not know the time, only the
+// first operation waits to find out.
+func (b *batch) expiresMS(ttl time.Duration) (int64, *problem) {
+	if b.timeUnknown != nil && cmp.Or(ttl, b.q.record.Properties.TTL) != 0 {
+		return 0, b.timeUnknown
+	}
+	ms, err := b.s.expiresMS(b.q.r.Context(), b.q, ttl)
+	if err != nil {
+		b.timeUnknown = b.s.problemOf(err, true, b.q.cluster)
+		return 0, b.timeUnknown
+	}
+	return ms, nil
 }
 
 func (d *opDocument) ttl() (time.Duration, *problem) {

@@ -467,16 +467,17 @@ func (q *keyRequest) consistency() coordinator.Consistency {
 	return q.params.consistency.In(q.record.Properties)
 }
 
-// expiresMS is when a value that is put now goes by its own time, or else by the
-// bucket's: Unix milliseconds; 0: never.
-func (s *Server) expiresMS(q *keyRequest, ttl time.Duration) int64 {
+// expiresMS returns when a value that is written now expires, in Unix milliseconds, or 0 if it never
+// does. A ttl of 0 selects the bucket's default. It fails if the node does not know the time.
+func (s *Server) expiresMS(ctx context.Context, q *keyRequest, ttl time.Duration) (int64, error) {
 	if ttl == 0 {
 		ttl = q.record.Properties.TTL
 	}
 	if ttl == 0 {
-		return 0
+		return 0, nil
 	}
-	return s.opts.Now().Add(ttl).UnixMilli()
+	start, err := s.opts.TTLStart(ctx)
+	return start.Add(ttl).UnixMilli(), err
 }
 
 // valueLimit is the most bytes that a value may have: the node's bound, or the

@@ -60,7 +60,7 @@ func (s *Server) getHost(w http.ResponseWriter, _ *http.Request) *problem {
 	}
 	doc := s.opts.Host.Report()
 	doc.Name, doc.ID, doc.ClusterID = s.opts.Name, s.opts.Self.String(), clusterID(s.opts.Cluster.Map().Settings)
-	doc.Now = client.Time{Time: s.opts.Now()}
+	doc.Now = client.Time{Time: s.opts.Wall()}
 	return answerFresh(w, doc)
 }
 

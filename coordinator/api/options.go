@@ -206,8 +206,13 @@ type Options struct {
 	// that (default 0).
 	DrainDelay time.Duration
 
-	// Now is the wall clock that ttl and expiry go by; default time.Now.
+	// Now returns the time by which values expire; default time.Now.
 	Now func() time.Time
+	// TTLStart returns the time from which a new value's TTL is counted, or an error if the node
+	// does not know the time. The default is Now.
+	TTLStart func(context.Context) (time.Time, error)
+	// Wall reads the machine's uncorrected clock, which /v1/node reports. The default is Now.
+	Wall func() time.Time
 	// Logger defaults to slog.Default. Metrics and Gatherer may be nil:
 	// then nothing is registered, and /metrics is empty.
 	Logger   *slog.Logger
@@ -240,6 +245,12 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if now := o.Now; o.TTLStart == nil {
+		o.TTLStart = func(context.Context) (time.Time, error) { return now(), nil }
+	}
+	if o.Wall == nil {
+		o.Wall = o.Now
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()

@@ -53,7 +53,10 @@ func (s *Server) write(q *keyRequest) *problem {
 
 func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (coordinator.PutResult, error) {
 	if q.op == opPut || q.op == opAdd {
-		sib.ExpiresMS = s.expiresMS(q, q.params.ttl)
+		var err error
+		if sib.ExpiresMS, err = s.expiresMS(ctx, q, q.params.ttl); err != nil {
+			return coordinator.PutResult{}, err
+		}
 	}
 	condition := q.condition
 	if !condition.Given() {

@@ -57,7 +57,9 @@ type Options struct {
 	Cluster  func() string
 	PeerName func(ring.NodeID) string
 	Now      func() time.Time
-	Logger   *slog.Logger
+	// AwaitTime, unless nil, returns an error while Now cannot be trusted.
+	AwaitTime func(context.Context) error
+	Logger    *slog.Logger
 }
 
 const (
@@ -176,6 +178,12 @@ func (s *Service) Start(ctx context.Context, r client.BackupRequest) (client.Bac
 func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled bool) (started *job, err error) {
 	if err := check(r); err != nil {
 		return nil, err
+	}
+	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
+	if s.opts.AwaitTime != nil {
+		if err := s.opts.AwaitTime(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if r.Kind == client.JobCreate || r.Kind == client.JobRestore {
 		if err := s.opts.Available(); err != nil {

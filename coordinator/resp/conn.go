@@ -51,6 +51,7 @@ type conn struct {
 	// Of the current command:
 	cmd        *command
 	db         database
+	ttlStartMS int64        // the Unix time from which relative expiries are counted
 	used, held atomic.Int64 // bytes in all, and of the node's budget
 }
 
@@ -191,6 +192,11 @@ func (c *conn) runAdmitted(args [][]byte) (err error) {
 			return err
 		}
 	}
+	ttlStart, err := c.opts.TTLStart(c.ctx)
+	if err != nil {
+		return c.failed(err, false)
+	}
+	c.ttlStartMS = ttlStart.UnixMilli()
 	return c.cmd.run(c, args)
 }
 

@@ -72,7 +72,7 @@ func (db *database) defaultExpiry(key []byte) int64 {
 	if ttl == 0 {
 		return 0
 	}
-	return db.c.nowMS() + ttl.Milliseconds()
+	return db.c.ttlStartMS + ttl.Milliseconds()
 }
 
 // fits refuses a value that is too large for the node or the key's bucket.

@@ -74,11 +74,11 @@ func (c *conn) expiry(f timeForm, arg []byte, least int64) (int64, error) {
 	if !ok {
 		return 0, errNotInteger
 	}
-	nowMS := c.nowMS()
-	if n < least || n > (math.MaxInt64-f.originMS(nowMS))/f.unitMS {
+	originMS := f.originMS(c.ttlStartMS)
+	if n < least || n > (math.MaxInt64-originMS)/f.unitMS {
 		return 0, reject("ERR invalid expire time in '%s' command", c.cmd.name)
 	}
-	if ms := f.originMS(nowMS) + n*f.unitMS; ms > nowMS {
+	if ms := originMS + n*f.unitMS; f.relative && n > 0 || !f.relative && ms > c.nowMS() {
 		return ms, nil
 	}
 	return longAgoMS, nil

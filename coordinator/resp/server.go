@@ -74,8 +74,11 @@ type Options struct {
 	// ShutdownGrace how long it then waits for running commands (default 10 s).
 	DrainDelay, ShutdownGrace time.Duration
 
-	// Now is the clock of expiries (default time.Now).
+	// Now returns the time by which values expire (default time.Now).
 	Now func() time.Time
+	// TTLStart returns the time from which a relative expiry is counted, or an error if the node
+	// does not know the time. The default is Now.
+	TTLStart func(context.Context) (time.Time, error)
 	// Logger defaults to slog.Default. Metrics may be nil.
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
@@ -96,6 +99,9 @@ func (o Options) withDefaults() (Options, error) {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if now := o.Now; o.TTLStart == nil {
+		o.TTLStart = func(context.Context) (time.Time, error) { return now(), nil }
 	}
 	return o, nil
 }

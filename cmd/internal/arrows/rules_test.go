@@ -36,6 +36,7 @@ var rules = map[string]rule{
 	"store":            {may: []string{"store/merkle", "store/object", "store/uring", "store/version"}},
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
+	"gossip/clock":     {may: []string{"gossip/rpc", "ring"}},
 	"gossip":           {may: []string{"config/certs", "ring", "gossip/rpc", "gossip/state", "store/bucket"}},
 	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},

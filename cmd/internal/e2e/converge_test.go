@@ -244,9 +244,8 @@ func TestConvergesWithAClockThatIsOff(t *testing.T) {
 				c.doAbout(204, "PUT", 1+(n+1)%3, key, "", "value of "+key)
 			}
 		}
-		// A delete is due when it is so by every owner's clock: those stamped by the
-		// clock that is behind are purged, the others wait.
-		c.awaitConvergence(3, func(v convergence) bool { return v.Tombstones == 30 && len(v.Blockers) > 0 })
+		// The two nodes have adopted the agreed time, so no tombstone lies in the future.
+		c.awaitConvergence(3, func(v convergence) bool { return v.Tombstones == 0 })
 		for n, key := range all {
 			if n < 30 && n%2 == 1 {
 				c.doAbout(404, "GET", 1+n%3, key, "?consistency=all", "")

@@ -22,7 +22,7 @@ func (n *Node) newBackups() *backup.Service {
 		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},
 		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
 		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
-		PeerName:  n.peerName, Now: n.now, Logger: n.log,
+		PeerName:  n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,
 	})
 }
 
@@ -43,7 +43,7 @@ func (r registers) EpochAbove(epoch uint64) error { return r.n.nextEpoch(epoch) 
 func (n *Node) sampleBackups(s *diagnosis.Sample) {
 	h := n.backups.Health()
 	if s.BackupMaxAge = n.cfg.BackupMaxAge; !h.Last.IsZero() {
-		s.BackupAge = max(n.now().Sub(h.Last), 1)
+		s.BackupAge = max(n.clock.Now().Sub(h.Last), 1)
 	}
 	if h.Err != nil {
 		s.BackupError = h.Err.Error()

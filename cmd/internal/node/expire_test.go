@@ -14,28 +14,16 @@ import (
 	"starling/store/object"
 )
 
-// TestExpiredValuesAreDropped runs an expirer among members whose clocks are right or
-// not. A value has gone within half a minute after it expired, and never before that
-// by the clock of anybody who answered.
+// TestExpiredValuesAreDropped checks that a value is dropped within half a minute after it has
+// expired, never before, and not at all while the node does not know the time.
 func TestExpiredValuesAreDropped(t *testing.T) {
 	const ttl, hour = 30 * time.Minute, time.Hour
 	for name, tt := range map[string]struct {
-		own    time.Duration   // how far the clock is ahead
-		others []time.Duration // so are those of others; nil: there are none
-		silent time.Duration   // from when on none of them answers; 0: never
-		drops  time.Duration   // when the value goes, or up to half a minute later; 0: never
-		past   time.Duration   // another value has expired for so long, by a right clock; 0: there is none
+		now   func() time.Time
+		drops time.Duration // when the value is dropped; 0 means never
 	}{
-		"alone":                             {drops: ttl},
-		"others agree":                      {others: []time.Duration{0, 0}, drops: ttl},
-		"own clock ahead":                   {own: hour, others: []time.Duration{0, 0}, drops: ttl},
-		"another ahead":                     {others: []time.Duration{hour, 0}, drops: ttl},
-		"another behind":                    {others: []time.Duration{0, -hour}, drops: ttl + hour},
-		"own clock behind":                  {own: -hour, others: []time.Duration{0, 0}, drops: ttl + hour},
-		"own clock behind, a value is due":  {own: -hour, others: []time.Duration{0, 0}, drops: ttl + hour, past: 2 * hour},
-		"others went down":                  {others: []time.Duration{0}, silent: ttl / 2, drops: ttl},
-		"others went down, own clock ahead": {own: hour, others: []time.Duration{0}, silent: ttl / 2, drops: ttl},
-		"nobody ever answered":              {own: hour, others: []time.Duration{0}, silent: 1},
+		"the time is known":   {now: time.Now, drops: ttl},
+		"the time is unknown": {now: func() time.Time { return time.Unix(0, 0) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -44,17 +32,7 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 					t.Fatal(err)
 				}
 				begun := time.Now()
-				e := &expirer{
-					rows: s, now: func() time.Time { return time.Now().Add(tt.own) }, pressure: func() float64 { return 0 }, log: slog.New(slog.DiscardHandler),
-					clocks: func(context.Context) (clocks []time.Time, alone bool) {
-						if tt.silent == 0 || time.Since(begun) < tt.silent {
-							for _, ahead := range tt.others {
-								clocks = append(clocks, time.Now().Add(ahead))
-							}
-						}
-						return clocks, tt.others == nil
-					},
-				}
+				e := &expirer{rows: s, now: tt.now, pressure: func() float64 { return 0 }, log: slog.New(slog.DiscardHandler)}
 				put := func(key string, ttl time.Duration) object.Ref {
 					ref := object.Ref{Bucket: "b", Key: key}
 					sib := object.Sibling{Value: bytes.Repeat([]byte(key), 1000), ExpiresMS: begun.Add(ttl).UnixMilli()}
@@ -71,11 +49,6 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 					return len(o.Siblings[0].Value) > 0
 				}
 				short, long := put("short", ttl), put("long", 10*hour)
-				late := short // lives by this clock alone
-				if tt.past > 0 {
-					put("past", -tt.past)
-					late = put("late", -tt.past/4)
-				}
 				ctx, stop := context.WithCancel(t.Context())
 				ended := make(chan error)
 				go func() { ended <- e.Run(ctx) }()
@@ -84,12 +57,7 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				if drops == 0 {
 					drops = 3 * hour
 				}
-				time.Sleep(ttl / 2)
-				synctest.Wait()
-				if !has(late) {
-					t.Error("a value went that this node shows")
-				}
-				time.Sleep(drops - ttl/2)
+				time.Sleep(drops)
 				synctest.Wait()
 				if !has(short) {
 					t.Error("the value went too early")

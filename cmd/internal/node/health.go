@@ -36,7 +36,7 @@ func (n *Node) assembleObserver() error {
 			_, err := n.gossip.Load().Reach(ctx, id)
 			return err == nil
 		},
-		Now: n.now, Logger: n.log,
+		Now: n.wall, Logger: n.log,
 	})
 	return n.registry.Register(n.observer)
 }

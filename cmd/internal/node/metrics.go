@@ -61,7 +61,7 @@ var (
 	stateDesc = prometheus.NewDesc("starling_node_state",
 		"1 for the state that this node has in its cluster map, 0 for the others.", []string{"state"}, nil)
 	clockDesc = prometheus.NewDesc("starling_clock_seconds",
-		"This node's wall clock, by which it stamps writes and expires values, since 1970.", nil, nil)
+		"This node's wall clock, before any correction by the other members, since 1970.", nil, nil)
 	partitionsDesc = prometheus.NewDesc("starling_ring_partitions",
 		"Partitions of the whole ring as this node sees them, by the state of their owners: all_alive, some_down (or missing), no_quorum (no majority is alive).",
 		[]string{"owners"}, nil)
@@ -90,7 +90,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	n := c.n
 	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
 	gauge(readyDesc, truth(n.Ready() == nil))
-	gauge(clockDesc, float64(n.now().UnixMicro())/1e6)
+	gauge(clockDesc, float64(n.wall().UnixMicro())/1e6)
 	g, view := n.gossip.Load(), n.copies.View()
 	if g == nil || view == nil {
 		return

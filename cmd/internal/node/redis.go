@@ -19,7 +19,7 @@ func (n *Node) assembleRedis(connections int) (err error) {
 		Databases: n.cfg.RedisDatabases, Routes: routes, Version: n.version,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
 		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
-		Now: n.now, Logger: n.log, Metrics: n.registry,
+		Now: n.clock.Now, TTLStart: n.clock.TTLStart, Logger: n.log, Metrics: n.registry,
 	})
 	return err
 }

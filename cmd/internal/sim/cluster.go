@@ -143,6 +143,9 @@ func (c *Cluster) Kill(i int) {
 	c.members[i].disk = c.crash(i, vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(c.o.Seed, 1))})
 }
 
+// SetClock makes the wall clock of node i jump, so that it is wrong by the given offset.
+func (c *Cluster) SetClock(i int, offset time.Duration) { c.member(i).clock.Store(int64(offset)) }
+
 // Wipe gives node i, which does not run, an empty disk.
 func (c *Cluster) Wipe(i int) { c.members[i].disk = vfs.NewCrashableMem() }
 

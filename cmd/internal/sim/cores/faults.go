@@ -57,9 +57,9 @@ func (n *node) suffer(f scenario.Fault) {
 	case scenario.Pause:
 		n.pausedUntil = w.now + f.For
 	case scenario.Ahead:
-		raise(w, &n.clock, w.s.Skew, f.For)
+		raise(w, &n.clock, w.s.CorrectedSkew(), f.For)
 	case scenario.Behind:
-		raise(w, &n.clock, -w.s.Skew, f.For)
+		raise(w, &n.clock, -w.s.CorrectedSkew(), f.For)
 	case scenario.SlowDisk:
 		raise(w, &n.slow, 1, f.For)
 	case scenario.Full:

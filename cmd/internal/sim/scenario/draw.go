@@ -43,6 +43,7 @@ func Draw(seed uint64) Scenario {
 	}
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	s.drawClients(rng)
+	s.drawLongSkew(rng)
 	return s
 }
 
@@ -68,7 +69,15 @@ func DrawRegisters(seed uint64) Scenario {
 		s.Settings = append(s.Settings, "durability=interval")
 	}
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	s.drawLongSkew(rng)
 	return s
+}
+
+// drawLongSkew makes the wrong clock jump by weeks, in most of the scenarios that allow it.
+func (s *Scenario) drawLongSkew(rng *rand.Rand) {
+	if s.Count(Ahead, Behind) > 0 && s.outvotesWrongClock() && rng.IntN(3) > 0 {
+		s.Skew = time.Duration(2+rng.IntN(7)) * 7 * 24 * time.Hour
+	}
 }
 
 // HasBallast reports whether large values are written beside what the clients do. Registers need

@@ -131,9 +131,38 @@ func (s Scenario) Loses() bool { return s.Count(losses...) > 0 }
 
 const hintsOnly = "antientropy_enabled=false"
 
+const (
+	// toleratedSkew is the most by which one wrong clock may move a node's time, as long as a
+	// majority of correct clocks outvotes it.
+	toleratedSkew = 2 * time.Second
+	// longSkew is the largest skew that a scenario may have without such a majority.
+	longSkew = time.Minute
+)
+
+// outvotesWrongClock reports whether at most one node ever has a wrong clock, and at least two
+// other nodes remain members.
+func (s Scenario) outvotesWrongClock() bool {
+	wrong := map[int]bool{}
+	for _, f := range s.Faults {
+		if (f.Kind == Ahead || f.Kind == Behind) && len(f.Nodes) > 0 {
+			wrong[f.Nodes[0]] = true
+		}
+	}
+	return len(wrong) <= 1 && s.Nodes-s.Count(Leave, Remove) >= 3
+}
+
+// CorrectedSkew is how far each clock fault may move a node's time once the other members have
+// corrected it. The cores apply it directly, because they do not model the comparison of clocks.
+func (s Scenario) CorrectedSkew() time.Duration {
+	if s.Skew > longSkew {
+		return toleratedSkew / time.Duration(max(1, s.Count(Ahead, Behind)))
+	}
+	return s.Skew
+}
+
 // History is the empty history of a run.
 func (s Scenario) History() *oracle.History {
-	skew := s.Skew * time.Duration(s.Count(Ahead, Behind))
+	skew := s.CorrectedSkew() * time.Duration(s.Count(Ahead, Behind))
 	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly)}
 }
 
@@ -164,8 +193,8 @@ func (s Scenario) Validate() error {
 		return errors.New("it takes a second node to tell that a copy is outdated")
 	case s.Count(Ahead, Behind) > 0 && s.Skew <= 0:
 		return errors.New(`a wrong clock needs a line such as "skew 5s"`)
-	case s.Skew > time.Minute:
-		return errors.New("the skew must be a minute or less: a tombstone from the future is not purged before its time")
+	case s.Skew > longSkew && !s.outvotesWrongClock():
+		return errors.New("the skew must be a minute or less, unless only one node has a wrong clock and three nodes stay")
 	case slices.ContainsFunc(s.Settings, func(x string) bool { return strings.HasPrefix(x, "replicas=") }):
 		return errors.New("replicas cannot be set: the oracle counts on three")
 	case slices.Contains(s.Settings, hintsOnly) && s.Count(harmless...) < len(s.Faults) && s.Count(Flip) < len(s.Faults):

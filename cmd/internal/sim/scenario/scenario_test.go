@@ -32,7 +32,7 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 		"at 1s for 1s cut n1":                             "must be 2",
 		"at 1s for 1s cut n1 n1":                          "twice",
 		"at 1s for 1s crash all":                          "a node such as n1",
-		"skew 48h":                                        "a minute or less",
+		"skew 48h\nat 1s for 1s leave n1":                 "a minute or less",
 		"set replicas=2":                                  "cannot be set",
 		"client own one a/b every 1s":                     "letters and digits",
 		"at 1s for 1s crash n4":                           "from n1 to n3",

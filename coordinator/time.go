@@ -1,0 +1,45 @@
+package coordinator
+
+import (
+	"context"
+	"slices"
+
+	"starling/store/bucket"
+	"starling/store/object"
+)
+
+// Clock reports whether this node knows the time. Both methods return an error that wraps
+// rpc.ErrNotReady if it does not; Await first waits briefly for the node to find out.
+//
+// A node that does not know the time still serves the keys that do not depend on it: those in
+// buckets that keep siblings, as long as none of their values has a TTL.
+type Clock interface {
+	Check() error
+	Await(ctx context.Context) error
+}
+
+// awaitTimeIf returns an error if a request depends on the time and this node does not know it.
+func (c *Coordinator) awaitTimeIf(ctx context.Context, dependsOnTime bool) error {
+	if !dependsOnTime || c.opts.Clock == nil {
+		return nil
+	}
+	return c.opts.Clock.Await(ctx)
+}
+
+// awaitTimeToWrite is awaitTimeIf for a write. All modes but siblings order writes by timestamp.
+func (c *Coordinator) awaitTimeToWrite(ctx context.Context, stored string) error {
+	return c.awaitTimeIf(ctx, c.properties(stored).Mode != bucket.Siblings)
+}
+
+// checkTimeToUpdate returns an error if updating o could discard a value as expired while this node
+// does not know the time. It does not block, because the caller holds the key's lock.
+func (c *Coordinator) checkTimeToUpdate(o object.Object) error {
+	if c.opts.Clock == nil || !hasExpiry(o) {
+		return nil
+	}
+	return c.opts.Clock.Check()
+}
+
+func hasExpiry(o object.Object) bool {
+	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone && s.ExpiresMS != 0 })
+}
