@@ -155,7 +155,8 @@ var metricList = []metric{
 	counter("file_cache_misses_total", "Tables that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
 	gauge("open_files", "Tables that are kept open.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
 	gauge("open_iterators", "Iterators over tables that are open now.", func(s sample) float64 { return float64(s.TableIters) }),
-	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 { return float64(s.levels.TableBytesFlushed) }),
+	// Only level 0 receives flushes. Pebble's total over the levels would add the bytes of the log.
+	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 { return float64(s.Levels[0].TableBytesFlushed) }),
 	counter("flushes_total", "Memtables flushed.", func(s sample) float64 { return float64(s.Flush.Count) }),
 	counter("compactions_total", "Compactions that ended.", func(s sample) float64 { return float64(s.Compact.Count) }),
 	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 { return s.Compact.Duration.Seconds() }),
