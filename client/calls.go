@@ -81,6 +81,8 @@ type PutOptions struct {
 	Meta map[string]string
 	// TTL, when not 0, is how long the value lives.
 	TTL time.Duration
+	// Expires, unless it is zero, is when the value expires. It cannot be combined with TTL.
+	Expires time.Time
 	// IdempotencyKey names this put. Two puts with the same key, value and
 	// context are one. Empty: drawn at random, one for all attempts of this call.
 	// Where it is given and Context is empty, the put may be a repetition of one
@@ -335,6 +337,9 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	}
 	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, o.TTL); err != nil {
 		return nil, err
+	}
+	if !o.Expires.IsZero() {
+		k.query = strings.TrimPrefix(k.query+"&expires_at="+url.QueryEscape(o.Expires.UTC().Format(time.RFC3339Nano)), "&")
 	}
 	k.body = data
 	k.header.Set("Content-Type", "application/octet-stream")

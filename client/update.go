@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"time"
 )
 
 // updateRounds bounds how often Update reads anew.
@@ -17,6 +18,11 @@ const updateRounds = 4
 // [*SiblingsError]. current is nil when the key has no value; fn must not keep
 // or change it, and may be called again. An error of fn ends the update and is
 // returned; nothing was written then.
+//
+// The new value keeps the content type, the metadata and the expiry time of the
+// current one. Merged siblings expire with the last of them, unless the resolver
+// sets [Sibling.Expires]. A value without an expiry time gets the bucket's default
+// TTL, if there is one.
 //
 // In a linearizable bucket Update is a compare-and-swap: if the key has changed
 // since the read it starts over, until ctx ends.
@@ -58,10 +64,28 @@ func (c *Client) updateOnce(ctx context.Context, bucket, key string, fn func(*Va
 		return nil, err
 	default:
 		put.Context, put.ContentType, put.Meta = current.Context, current.ContentType, current.Meta
+		put.Expires = expiryOf(current)
 	}
 	data, err := fn(current)
 	if err != nil {
 		return nil, fmt.Errorf("client: update %s/%q: %w", bucket, key, err)
 	}
 	return c.Put(ctx, bucket, key, data, put)
+}
+
+// expiryOf returns the expiry time that an update of v keeps, or zero if there is none.
+func expiryOf(v *Value) time.Time {
+	if !v.Expires.IsZero() {
+		return v.Expires
+	}
+	var last time.Time
+	for _, s := range v.Siblings {
+		if s.Expires.IsZero() {
+			return time.Time{}
+		}
+		if s.Expires.After(last) {
+			last = s.Expires
+		}
+	}
+	return last
 }

@@ -427,6 +427,7 @@ paths:
         - $ref: '#/components/parameters/timeout'
         - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/expiresAt'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/ifMatch'
@@ -2305,6 +2306,15 @@ components:
         to 87600h (ten years).
       schema: {$ref: '#/components/schemas/Duration'}
       example: 1h
+    expiresAt:
+      name: expires_at
+      in: query
+      description: |
+        When the value expires, in place of `ttl`. To keep a value's expiry time when
+        you update it, send the `Starling-Expires-At` header of the read. A time in
+        the past is accepted, and the value is then absent at once.
+      schema: {type: string, format: date-time}
+      example: '2030-01-31T12:00:00Z'
     conflicts:
       name: conflicts
       in: query

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -24,6 +25,8 @@ type params struct {
 	consistency coordinator.Consistency
 	timeout     time.Duration
 	ttl         time.Duration // 0: never expires
+	// expiresMS is the absolute alternative to ttl, in Unix milliseconds; 0 if it was not given.
+	expiresMS int64
 	// previous: the values that lost are wanted, not the one that won.
 	previous bool
 	// numbers: r, w, pr or pw was given.
@@ -84,6 +87,7 @@ var paramSpecs = []paramSpec{
 	{"sloppy", everyOp, setSloppy},
 	{"timeout", everyOp, setTimeout},
 	{"ttl", ttlOps, setTTL},
+	{"expires_at", putOp, setExpiresAt},
 	{"previous", getOps, setPrevious},
 	{"conflicts", everyOp, setConflicts},
 }
@@ -237,6 +241,24 @@ func setTTL(_ *paramScope, p *params, value string) error {
 		return fmt.Errorf("a duration from %s to %s, such as 1h", minTTL, maxTTL)
 	}
 	p.ttl = d
+	return p.checkOneExpiry()
+}
+
+// setExpiresAt accepts a time in the past: a value may expire between the read and the write of an
+// update that keeps its expiry time, and must then stay expired.
+func setExpiresAt(_ *paramScope, p *params, value string) error {
+	t, err := time.Parse(time.RFC3339, value)
+	if err != nil || t.UnixMilli() <= 0 {
+		return errors.New("a time after 1970 in the form of RFC 3339, such as 2030-01-31T12:00:00Z")
+	}
+	p.expiresMS = t.UnixMilli()
+	return p.checkOneExpiry()
+}
+
+func (p *params) checkOneExpiry() error {
+	if p.ttl != 0 && p.expiresMS != 0 {
+		return errors.New("give either ttl or expires_at, not both")
+	}
 	return nil
 }
 

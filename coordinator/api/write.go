@@ -29,7 +29,7 @@ func (s *Server) write(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
-	sib := object.Sibling{Tombstone: q.op == opDelete}
+	sib := object.Sibling{Tombstone: q.op == opDelete, ExpiresMS: q.params.expiresMS}
 	if q.op == opPut {
 		if p := s.readSibling(q, &sib); p != nil {
 			return p
@@ -40,7 +40,9 @@ func (s *Server) write(q *keyRequest) *problem {
 			return p
 		}
 	}
-	sib.Op = operationID(idempotency, q.bucket, q.key, q.context, &sib, q.params.ttl)
+	// A put has a TTL or an absolute expiry time, never both. The sign tells them apart in the ID.
+	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
+	sib.Op = operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry)
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		return s.put(ctx, q, sib)
 	})
@@ -52,7 +54,7 @@ func (s *Server) write(q *keyRequest) *problem {
 }
 
 func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (coordinator.PutResult, error) {
-	if q.op == opPut || q.op == opAdd {
+	if (q.op == opPut || q.op == opAdd) && sib.ExpiresMS == 0 {
 		var err error
 		if sib.ExpiresMS, err = s.expiresMS(ctx, q, q.params.ttl); err != nil {
 			return coordinator.PutResult{}, err

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"starling/client"
 )
 
 // Five hundred keys that live for five seconds, and some that their bucket gives
@@ -138,4 +140,32 @@ func (c *cluster) shipped() (sum float64) {
 		sum += c.metric(i+1, "starling_antientropy_shipped_keys_total")
 	}
 	return sum
+}
+
+func TestUpdateKeepsTheExpiryTime(t *testing.T) {
+	simulate(t, 1, nil, func(t *testing.T, c *cluster) {
+		cl, err := client.New(client.Options{Endpoints: []string{c.url(1, "")}, HTTPClient: c.http, DisableRing: true,
+			Resolve: func([]client.Sibling) (client.Sibling, error) { return client.Sibling{Data: []byte("merged")}, nil }})
+		noError(t, err)
+		defer cl.Close()
+		for _, mode := range []string{"siblings", "lww", "redis", "linearizable"} {
+			c.declare(mode, `{"conflicts":"`+mode+`","ttl":"1m"}`)
+			key := "/v1/buckets/" + mode + "/keys/session"
+			want := time.Now().Add(30 * time.Minute)
+			c.do(204, "PUT", 1, key+"?ttl=30m", "old")
+			if mode == "siblings" {
+				c.do(204, "PUT", 1, key+"?ttl=10m", "concurrent", "X-Starling-Context", "none")
+			}
+			time.Sleep(time.Minute) // of virtual time
+			_, err := cl.Update(t.Context(), mode, "session", func(*client.Value) ([]byte, error) { return []byte("new"), nil })
+			noError(t, err)
+			if v, err := cl.Get(t.Context(), mode, "session", nil); err != nil || string(v.Data) != "new" || v.Expires.Sub(want).Abs() > time.Second {
+				t.Errorf("%s: got %+v and error %v, want the new value to expire at %v", mode, v, err, want)
+			}
+			c.do(400, "PUT", 1, key+"?ttl=1h&expires_at=2100-01-01T00:00:00Z", "both")
+			c.do(400, "PUT", 1, key+"?expires_at=tomorrow", "malformed")
+			c.do(204, "PUT", 1, key+"?expires_at=1999-01-01T00:00:00Z", "expired")
+			c.do(404, "GET", 1, key, "")
+		}
+	})
 }
