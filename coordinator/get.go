@@ -88,7 +88,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	case ring.MinorityLost:
 		needed = max(needed, len(pl.Owners)) // an acknowledged write may be on any one of them
 	}
-	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.sloppy(req.Consistency), session: req.Session, nodes: pl.Owners}
+	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.sloppy(req.Consistency), session: c.requiredOf(req.Bucket, req.Session), nodes: pl.Owners}
 	order, usable := c.preferred(pl.Owners, health.Read)
 	cfg := quorum.GetConfig{
 		Owners: len(pl.Owners), Order: order,

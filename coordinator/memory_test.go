@@ -62,7 +62,7 @@ func (s *memStore) Update(ref object.Ref, op object.OpID, make store.Maker) (obj
 	if d, known := o.Knows(op); known {
 		return object.Written{Object: o, Dot: d, Wait: s.wait}, nil
 	}
-	s.seq++
+	s.seq += version.SeqStep
 	dot := version.Dot{Actor: s.actor, Seq: s.seq}
 	c, sib, err := make(o, dot)
 	if err != nil {
@@ -212,7 +212,7 @@ func (h *memHints) PutHint(target [16]byte, ref object.Ref, c version.Vector, si
 		}
 	}
 	h.actors++
-	sib.Dot = version.Dot{Actor: h.actors, Seq: 1}
+	sib.Dot = version.Dot{Actor: h.actors, Seq: version.SeqStep}
 	o, err := h.rows[row].Update(c, sib, object.Limits{})
 	if err != nil {
 		return object.Written{}, err

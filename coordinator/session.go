@@ -8,7 +8,20 @@ import (
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/version"
 )
+
+// requiredOf returns the vector that a read with the context session must satisfy.
+//
+// In a bucket that merges values, the context of a put has a gap for the put itself if
+// other values were merged into it, so that the writer's next put does not replace
+// them. A read must still return that put.
+func (c *Coordinator) requiredOf(stored string, session version.Vector) version.Vector {
+	if len(session) == 0 || !c.properties(stored).Mode.MergesValues() {
+		return session
+	}
+	return session.WithGapsFilled()
+}
 
 // searched settles a get whose session is not covered by what the owners hold.
 // The context may name writes that are gone for good: a deleted key that was
@@ -32,7 +45,7 @@ func (g *get) searched(ctx context.Context) (object.Object, bool) {
 	hinted, heard := g.readAll(ctx, others)
 	again, reread := g.readAll(ctx, g.pl.Owners)
 	merged = object.Merge(merged, object.Merge(hinted, again))
-	return merged, heard && reread || merged.Vector.Descends(g.session)
+	return merged, heard && reread || merged.Vector.Satisfies(g.session)
 }
 
 // readAll merges what some nodes hold of the key, their hints included, and

@@ -2,9 +2,13 @@ package coordinator
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
+	"starling/ring"
+	"starling/store/bucket"
 	"starling/store/version"
 )
 
@@ -101,6 +105,52 @@ func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 		close(c.letGo)
 		if err := <-done; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// Bob replaces Alice's value at one replica. Carol's put there learns that Alice's value is
+// gone, and her next put carries that to a replica that lacks Bob's value.
+func TestASessionShowsItsValueOrTheReplacement(t *testing.T) {
+	// Bob's write is at the end of its actor's entry in Carol's context, or inside it.
+	for _, carolWritesAt := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, nil)
+			owners := c.owners("k")
+			put := func(at int, value string, seen version.Vector, missedBy ...ring.NodeID) version.Vector {
+				defer c.isolate(slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return slices.Contains(missedBy, id) })...)()
+				req := putReq("k", value, one)
+				req.Context = seen
+				return c.mustPut(owners[at], req).Context
+			}
+			alice := put(0, "alice", nil)
+			put(0, "bob", alice, owners[2])
+			carol := put(carolWritesAt, "carol 1", nil, owners[2])
+			carol = put(2, "carol 2", carol, owners[0], owners[1])
+
+			heal := c.isolate(owners[2])
+			c.wantValues(owners[2], GetRequest{Key: "k", Consistency: one, Session: carol}, "carol 2")
+			if res, err := c.get(owners[2], GetRequest{Key: "k", Consistency: one, Session: alice}); !errors.Is(err, ErrNotVisible) {
+				t.Errorf("Alice read %q with error %v, want ErrNotVisible", shown(bucket.Siblings, res.Object), err)
+			}
+			heal()
+			if got, _ := c.show(owners[2], bucket.Siblings, GetRequest{Key: "k", Consistency: one, Session: alice}); !strings.Contains(got, "bob") {
+				t.Errorf("Alice read %q, want Bob's value among them", got)
+			}
+		})
+	}
+}
+
+func TestASessionShowsItsOwnMergedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: bucket.Union})
+		owners := c.owners("k")
+		c.mustPut(owners[0], putReq("k", "[1]", all))
+		heal := c.isolate(owners[1])
+		session := c.mustPut(owners[1], putReq("k", "[2]", one)).Context
+		heal()
+		if got, _ := c.show(owners[2], bucket.Union, GetRequest{Key: "k", Consistency: one, Session: session}); got != "[1,2]" {
+			t.Errorf("the writer read %s, want [1,2]", got)
 		}
 	})
 }

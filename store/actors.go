@@ -200,14 +200,15 @@ func (a *actors) fresh(vectors ...version.Vector) (version.Actor, error) {
 }
 
 // sequence gives the next sequence, and makes durable that a further block is
-// spent before it gives the first of it.
+// spent before it gives the first of it. The counters advance by one, and the
+// sequence is the counter times [version.SeqStep].
 func (a *actors) sequence() uint64 {
 	if a.next == a.limit {
 		a.reserve(a.limit + sequenceBlock)
 		a.limit += sequenceBlock
 	}
 	a.next++
-	return a.next - 1
+	return (a.next - 1) * version.SeqStep
 }
 
 // spent is the first sequence that is not reserved.

@@ -201,6 +201,9 @@ func TestSequencesOnlyRise(t *testing.T) {
 			if w.Dot.Seq <= last {
 				t.Errorf("boot %d: sequence %d after %d", i+1, w.Dot.Seq, last)
 			}
+			if gaps := w.Object.Vector.Gaps(); len(gaps) > 0 {
+				t.Errorf("boot %d: a put left the gaps %v", i+1, gaps)
+			}
 			last = w.Dot.Seq
 		}
 		put()

@@ -27,8 +27,8 @@
 //     none, so that what was acknowledged reaches every replica. If nobody
 //     takes the hint, the put fails.
 //  3. A get is done only when R nodes voted, PR of them owners, and the merge of
-//     their answers has everything that the reader's session context has
-//     seen. A fallback votes only with what it holds.
+//     their answers satisfies the reader's session context
+//     ([version.Vector.Satisfies]). A fallback votes only with what it holds.
 //  4. A verdict once reached does not change.
 //  5. Replicas that a verdict calls stale answered with less than the merged
 //     object; no other replica is repaired, and no fallback ever is.

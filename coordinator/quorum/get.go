@@ -129,7 +129,7 @@ func (g *Get) settle(i int, a answer) {
 	g.extra = max(0, g.extra-1)
 }
 
-func (g *Get) covered() bool { return g.merged.Vector.Descends(g.cfg.Session) }
+func (g *Get) covered() bool { return g.merged.Vector.Satisfies(g.cfg.Session) }
 
 func (g *Get) isOwner(i int) bool { return i < g.cfg.Owners }
 

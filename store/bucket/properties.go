@@ -42,6 +42,10 @@ func (m Mode) String() string {
 	return fmt.Sprintf("mode(%d)", uint8(m))
 }
 
+// MergesValues reports whether a write in mode m may be stored merged with other
+// values, instead of as it was given.
+func (m Mode) MergesValues() bool { return m != Siblings && m != LWW && m != Linearizable }
+
 // ParseMode is the inverse of [Mode.String].
 func ParseMode(s string) (Mode, error) {
 	for m, name := range modeNames {

@@ -18,7 +18,7 @@
 // have lost a write must take a new actor before it mints again; package object
 // shows what is lost otherwise. Sequences rise but need not be dense: one counter
 // may serve all keys of a store, and an entry may end at a number that no write
-// has.
+// has. They are multiples of [SeqStep], or [Vector.Gaps] reports writes that do not exist.
 //
 // # Invariants
 //

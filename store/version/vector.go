@@ -27,6 +27,11 @@ type Dot struct {
 	Seq   uint64
 }
 
+// SeqStep is the distance between the sequences of an actor's writes. Stores
+// mint only its multiples, which lets a vector record a gap at the end of an
+// actor's entry; see [Vector.Gaps].
+const SeqStep = 2
+
 // Compare orders dots by actor, then by sequence. The order says nothing
 // about which write came first.
 func (d Dot) Compare(o Dot) int {
@@ -212,6 +217,55 @@ func (v Vector) Without(unseen ...Dot) Vector {
 		}
 	}
 	return out
+}
+
+// Gaps returns, in order, the writes that v knows to exist but does not cover.
+// These are the dots that [Vector.Without] took out and no merge has put back.
+//
+// A gap inside an actor's entry is an exception. A gap at the end leaves the entry
+// one below the missing write, at a sequence that is never minted. So with
+// [SeqStep] 2, the gaps of {A:4, A:8, B:5} are A:4 and B:6.
+func (v Vector) Gaps() (gaps []Dot) {
+	for i, d := range v {
+		switch {
+		case !v.top(i):
+			gaps = append(gaps, d)
+		case d.Seq%SeqStep != 0:
+			gaps = append(gaps, Dot{d.Actor, d.Seq + 1})
+		}
+	}
+	return gaps
+}
+
+// WithGapsFilled returns a vector that covers everything that v covers, and its gaps.
+func (v Vector) WithGapsFilled() Vector {
+	for _, d := range v.Gaps() {
+		v = v.With(d)
+	}
+	return v
+}
+
+// Satisfies reports whether an object with the vector v may answer a read by a
+// client whose context is session. Every vector satisfies an empty session.
+//
+// Covering the session is not enough. The context of a put covers the values that
+// its replica knew to be superseded, but has gaps for the siblings that superseded
+// them. The writer's next put can carry that context to a replica that lacks those
+// siblings, and that replica then holds neither a value nor its replacement. So v
+// must not have gaps either. A gap that the session has too is harmless: that write
+// existed before the client last saw its values, and did not supersede them.
+func (v Vector) Satisfies(session Vector) bool {
+	if len(session) == 0 {
+		return true
+	}
+	if !v.Descends(session) {
+		return false
+	}
+	known := session.Gaps()
+	return !slices.ContainsFunc(v.Gaps(), func(d Dot) bool {
+		_, found := slices.BinarySearchFunc(known, d, Dot.Compare)
+		return !found
+	})
 }
 
 // narrowed is v, or a vector that covers less of it when v is too large for a

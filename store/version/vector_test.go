@@ -196,3 +196,22 @@ func TestDotString(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestGaps(t *testing.T) {
+	whole := Vector{{1, 8}, {2, 6}, {3, 2}}
+	for _, missing := range [][]Dot{nil, {{1, 4}}, {{1, 8}}, {{1, 6}, {1, 8}}, {{1, 4}, {2, 6}}, {{3, 2}}} {
+		v := whole.Without(missing...)
+		if got := v.Gaps(); !slices.Equal(got, missing) {
+			t.Errorf("%v has the gaps %v, want %v", v, got, missing)
+		}
+		if got := v.WithGapsFilled(); !got.Equal(whole) {
+			t.Errorf("%v with its gaps filled is %v, want %v", v, got, whole)
+		}
+		if got := v.Satisfies(Vector{{1, 2}}); got != (missing == nil) {
+			t.Errorf("%v satisfies an older session: %v", v, got)
+		}
+		if !v.Satisfies(v) || !v.Satisfies(nil) || !whole.Satisfies(v) {
+			t.Errorf("%v must satisfy itself and the empty session, and %v must satisfy it", v, whole)
+		}
+	}
+}

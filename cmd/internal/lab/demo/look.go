@@ -54,7 +54,7 @@ func (c *call) copies(ctx context.Context) error {
 	c.eachCopy(ctx, func(n node, r client.ExplainedReplica) string {
 		var vector []string
 		for actor, event := range r.Vector {
-			vector = append(vector, fmt.Sprint(c.actor(actor, ""), ":", event))
+			vector = append(vector, c.versionName(actor, "", event))
 		}
 		slices.Sort(vector)
 		return c.holding(ctx, n, r) + "\t" + strings.Join(vector, " ")

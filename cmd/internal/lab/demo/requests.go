@@ -16,6 +16,8 @@ import (
 	"starling/client"
 	"starling/cmd/internal/lab"
 	"starling/cmd/internal/sim/clients"
+	"starling/store/object"
+	"starling/store/version"
 )
 
 // maxContexts bounds what the people of a demo remember. Beyond it they start afresh.
@@ -112,7 +114,8 @@ func (c *call) describe(method string, a clients.Answer) string {
 		if a.Header.Get("Starling-Fence") != "" { // the versions of a linearizable key belong to no node
 			return "200 OK: agreed on version " + event
 		}
-		return fmt.Sprintf("200 OK: stored as version %s:%s", c.actor(actor, receipt.Coordinator), event)
+		seq, _ := strconv.ParseUint(event, 10, 64)
+		return "200 OK: stored as version " + c.versionName(actor, receipt.Coordinator, seq)
 	default:
 		return fmt.Sprint(a.Status, " OK")
 	}
@@ -173,4 +176,13 @@ func (c *call) actor(id, node string) string {
 		names[id] = node
 	}
 	return cmp.Or(names[id], fmt.Sprintf("%.4s", id))
+}
+
+// versionName formats a dot so that an actor's writes count 1, 2, 3. The ballots of a
+// linearizable key keep their numbers.
+func (c *call) versionName(actor, node string, seq uint64) string {
+	if actor != object.Accepted.String() && actor != object.Promised.String() {
+		seq /= version.SeqStep
+	}
+	return fmt.Sprint(c.actor(actor, node), ":", seq)
 }

@@ -112,7 +112,7 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 	if *actor == 0 {
 		*actor = version.Actor(1 + n.w.rng.Uint32())
 	}
-	s.Dot = version.Dot{Actor: *actor, Seq: n.w.next()}
+	s.Dot = version.Dot{Actor: *actor, Seq: n.w.next() * version.SeqStep}
 	if !s.Tombstone {
 		s.Value = valueOf(c)
 	}

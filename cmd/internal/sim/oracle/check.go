@@ -124,9 +124,10 @@ func (k *key) wrote(w *call) {
 }
 
 // explained is the writes that a read accounts for: those that it shows, those that leave nothing
-// to show, and whatever these may have replaced. Two puts that are both gone do not excuse each other.
-func (k *key) explained(r *call) (all set) {
-	followed, lenient := make([]bool, len(k.writes)), k.mayMissSuccessor(r)
+// to show, and whatever these may have replaced. Two puts that are both gone do not excuse each other,
+// unless lenient is set.
+func (k *key) explained(r *call, lenient bool) (all set) {
+	followed := make([]bool, len(k.writes))
 	for more := true; more; {
 		more = false
 		for i, w := range slices.Backward(k.writes) {
@@ -144,12 +145,11 @@ func (k *key) explained(r *call) (all set) {
 	return all
 }
 
-// mayMissSuccessor reports whether r may lack both a value and the put that replaced it. The answer
-// to a write covers all that its replicas knew to be replaced, and the client's next write can
-// carry that to replicas which have yet to hear by what. Strict quorums meet, and rule this out.
+// mayMissSuccessor reports whether r, a strict read, may lack both a strict write from outside its
+// session and the put that replaced it. That takes a put below a strict quorum, which r need not
+// see: another writer's context can tell the replicas of r what that put replaced.
 func (k *key) mayMissSuccessor(r *call) bool {
-	weak := func(c *call) bool { return c.Level != Strict }
-	return r.Level != Final && (weak(r) || slices.ContainsFunc(k.writes, weak))
+	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict })
 }
 
 // leavesNothing reports whether r may show nothing of a write that nobody has replaced.
@@ -297,7 +297,11 @@ func (k *key) undropped(r *call) *Violation {
 
 // current wants a read to reflect every write that it owes.
 func (k *key) current(r *call) *Violation {
-	shown, explained, session := k.shown(r), k.explained(r), k.context(r).session
+	shown, explained, session := k.shown(r), k.explained(r, false), k.context(r).session
+	excused := explained
+	if k.mayMissSuccessor(r) {
+		excused = k.explained(r, true)
+	}
 	for _, w := range k.writes {
 		var missing, back Rule
 		switch {
@@ -312,7 +316,7 @@ func (k *key) current(r *call) *Violation {
 		default:
 			continue
 		}
-		if !explained.has(w.index) {
+		if !excused.has(w.index) || session.has(w.index) && !explained.has(w.index) {
 			return k.violation(missing, fmt.Sprintf("#%d lacks #%d, and shows nothing that can have replaced it", r.ID, w.ID), w, r)
 		}
 		for _, v := range shown {

@@ -86,7 +86,9 @@ func TestCheck(t *testing.T) {
 		// What replaces a value must be accounted for in its turn.
 		"put, put unknown @1, get":                          Stale,
 		"put, put unknown @1, put, get 3":                   Stale,
-		"put one, put one @1, put one, get one @1 3":        "",
+		"put one, put one @1, put one, get one @1 3":        Session,
+		"put, put one @1, put one, get @1 3":                Stale,
+		"put, put one @1, put one, get 3":                   "",
 		"put, delete unknown @1, get":                       "",
 		"put plain overlaps, put plain, get final":          Lost,
 		"put, put unknown @1, get 2, put unknown @3, get 4": "",
