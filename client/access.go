@@ -213,7 +213,7 @@ func (c *Client) CreateUser(ctx context.Context, name string) (*User, error) {
 // RemoveUser ends a user with its grants, password, tokens, sessions and certificates. None of
 // them returns if the name is used again.
 func (c *Client) RemoveUser(ctx context.Context, name string) (*Spread, error) {
-	return ask[Spread](ctx, c, accessCall("remove-user", http.MethodDelete, nil, "users", name))
+	return ask[Spread](ctx, c, accessCall("remove-user", http.MethodDelete, nil, "users", name).confirm(name))
 }
 
 // SetPassword sets a password of 12 to 256 bytes, and ends the sessions of the old one. Users
@@ -224,7 +224,7 @@ func (c *Client) SetPassword(ctx context.Context, user, password string) (*User,
 
 // RemovePassword ends a user's password and its sessions.
 func (c *Client) RemovePassword(ctx context.Context, user string) (*User, error) {
-	return ask[User](ctx, c, accessCall("remove-password", http.MethodDelete, nil, "users", user, "password"))
+	return ask[User](ctx, c, accessCall("remove-password", http.MethodDelete, nil, "users", user, "password").confirm(user))
 }
 
 // Grant gives a user rights: all of them, or after an error none.
@@ -255,7 +255,7 @@ func (c *Client) RevokeToken(ctx context.Context, id string) (*Spread, error) {
 	if rest, ok := strings.CutPrefix(id, TokenPrefix); ok {
 		id, _, _ = strings.Cut(rest, "_")
 	}
-	return ask[Spread](ctx, c, accessCall("revoke-token", http.MethodDelete, nil, "tokens", id))
+	return ask[Spread](ctx, c, accessCall("revoke-token", http.MethodDelete, nil, "tokens", id).confirm(id))
 }
 
 // TokenPrefix begins every token, so that scanners can find one that has leaked.
@@ -268,7 +268,7 @@ func (c *Client) Revocations(ctx context.Context) (*RevocationsDocument, error) 
 
 // RevokeCertificate bars a client's or a node's certificate for good; see [Revocation].
 func (c *Client) RevokeCertificate(ctx context.Context, fingerprint string) (*Spread, error) {
-	return ask[Spread](ctx, c, accessCall("revoke-certificate", http.MethodPut, nil, "revocations", fingerprint))
+	return ask[Spread](ctx, c, accessCall("revoke-certificate", http.MethodPut, nil, "revocations", fingerprint).confirm(fingerprint))
 }
 
 // GossipKeys describes the keys that encrypt gossip.

@@ -204,7 +204,8 @@ func (c *Client) BackupJobs(ctx context.Context, node string) (*BackupJobs, erro
 
 // CancelBackupJob tells a job to stop, wherever it runs. What it has done stays.
 func (c *Client) CancelBackupJob(ctx context.Context, id string) (*BackupJob, error) {
-	return ask[BackupJob](ctx, c, &call{op: "cancel", method: http.MethodDelete, path: jobsPath + "/" + id})
+	k := &call{op: "cancel", method: http.MethodDelete, path: jobsPath + "/" + id}
+	return ask[BackupJob](ctx, c, k.confirm(id))
 }
 
 // AwaitBackupJob follows a job until it ends, and tells progress of it a few times a second.

@@ -206,7 +206,7 @@ func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperti
 	if k.body, err = json.Marshal(p.document()); err != nil { // strings and numbers cannot fail
 		panic(err)
 	}
-	return ask[Bucket](ctx, c, k)
+	return ask[Bucket](ctx, c, k.confirm(name))
 }
 
 // DropBucket makes a bucket empty, with the defaults, for good: what was in it
@@ -220,7 +220,7 @@ func (c *Client) DropBucket(ctx context.Context, name string) (pending []string,
 		return nil, err
 	}
 	k := &call{op: "drop-bucket", method: http.MethodDelete, path: "/v1/buckets/" + name, write: true, timeout: bucketTimeout, header: make(http.Header)}
-	a, err := c.do(ctx, k)
+	a, err := c.do(ctx, k.confirm(name))
 	if err != nil || a.status == http.StatusNoContent {
 		return nil, err
 	}
@@ -229,4 +229,10 @@ func (c *Client) DropBucket(ctx context.Context, name string) (pending []string,
 		return nil, fmt.Errorf("client: %s: %w", k.op, err)
 	}
 	return doc.Pending, nil
+}
+
+// confirm adds the parameter that destructive routes require, and returns k.
+func (k *call) confirm(name string) *call {
+	k.query = url.Values{"confirm": {name}}.Encode()
+	return k
 }

@@ -23,7 +23,7 @@ func (s *Server) backupRoutes() {
 	s.get("/v1/backups/{id}", s.admin(forAdmins, withTarget(s.backups(s.showBackup)), "target"))
 	s.get("/v1/backup-jobs", s.admin(forAdmins, s.backups(s.listJobs), "node"))
 	s.router.Post("/v1/backup-jobs", s.admin(forAdmins, s.backups(s.startJob)))
-	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forAdmins, s.backups(s.cancelJob)))
+	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forAdmins, confirmed("id", s.backups(s.cancelJob)), "confirm"))
 }
 
 func withTarget(h adminHandler) adminHandler {

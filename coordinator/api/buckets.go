@@ -94,9 +94,15 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	properties, p := readProperties(w, r, int(s.opts.Cluster.Map().Settings.Replicas))
+	properties, named, p := readProperties(w, r, int(s.opts.Cluster.Map().Settings.Replicas))
 	if p != nil {
 		return p
+	}
+	// An empty value or {} for the key ".." must not reset the properties of its bucket.
+	if !named || r.URL.Query().Has("confirm") {
+		if p := checkConfirm(r, name, "This request replaces all properties of the bucket"); p != nil {
+			return p
+		}
 	}
 	var empty string // the incarnation that was found to be
 	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == bucket.Linearizable && !was.Declared {
@@ -232,38 +238,39 @@ var propertySpecs = []propertySpec{
 }
 
 // readProperties reads the body that declares a bucket; no body is an object
-// without any property. What is misspelt or repeated is refused.
-func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, _ *problem) {
+// without any property. What is misspelt or repeated is refused. named reports whether the body
+// names at least one property.
+func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, named bool, _ *problem) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFieldsBytes))
 	var over *http.MaxBytesError
 	switch {
 	case errors.As(err, &over):
-		return p, badBody(fmt.Sprintf("The body has more than %d bytes.", maxFieldsBytes))
+		return p, false, badBody(fmt.Sprintf("The body has more than %d bytes.", maxFieldsBytes))
 	case err != nil:
-		return p, badBody(fmt.Sprintf("The body ended or stalled after %s, before it was whole.", words.Count(len(body), "byte")))
+		return p, false, badBody(fmt.Sprintf("The body ended or stalled after %s, before it was whole.", words.Count(len(body), "byte")))
 	case len(body) == 0:
-		return p, nil
+		return p, false, nil
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	scope, given := &propertyScope{replicas: replicas}, make([]bool, len(propertySpecs))
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return p, noProperties()
+		return p, false, noProperties()
 	}
 	for d.More() {
 		if problem := scope.read(d, &p, given); problem != nil {
-			return p, problem
+			return p, false, problem
 		}
 	}
 	if _, err := d.Token(); err != nil { // the closing brace
-		return p, noProperties()
+		return p, false, noProperties()
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return p, noProperties()
+		return p, false, noProperties()
 	}
 	if p.Mode == bucket.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
-		return p, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w, sloppy and max_siblings.")
+		return p, false, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w, sloppy and max_siblings.")
 	}
-	return p, nil
+	return p, slices.Contains(given, true), nil
 }
 
 // read reads one property and its value.

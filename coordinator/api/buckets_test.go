@@ -96,14 +96,14 @@ func TestABucketIsDeclaredShownAndDropped(t *testing.T) {
 	if v := f.cluster.Map().Buckets.Find("b").Version; v != 1 {
 		t.Errorf("version %d after the same was declared twice", v)
 	}
-	f.do("PUT", "/v1/buckets/c", "").want(200).wantBody(`{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}`)
-	f.do("DELETE", "/v1/buckets/b", "").want(204).wantBody("")
+	f.do("PUT", "/v1/buckets/c?confirm=c", "").want(200).wantBody(`{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}`)
+	f.do("DELETE", "/v1/buckets/b?confirm=b", "").want(204).wantBody("")
 	gone := `{"name":"b","declared":false,"incarnation":3,"properties":` + noProps + `}`
 	f.do("GET", "/v1/buckets", "").want(200).wantBody(`{"buckets":[` + gone + `,{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}]}`)
 	f.do("HEAD", "/v1/buckets", "").want(200)
 	f.do("HEAD", "/v1/buckets/b", "").want(200)
 	b.pending = []ring.NodeID{nodeID(2), nodeID(4)}
-	f.do("DELETE", "/v1/buckets/b", "").want(200).wantBody(`{"pending":["n2","n4"]}`)
+	f.do("DELETE", "/v1/buckets/b?confirm=b", "").want(200).wantBody(`{"pending":["n2","n4"]}`)
 	f.do("PUT", "/v1/buckets/b", `{"ttl":"1h"}`).want(200).wantBody(
 		`{"name":"b","declared":true,"incarnation":4,"properties":` + strings.Replace(noProps, `"ttl":null`, `"ttl":"1h"`, 1) + `,"pending":["n2","n4"]}`)
 	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").wantProblem(405, "method-not-allowed")
@@ -125,7 +125,7 @@ func TestSloppyComesFromTheBucketUnlessTheRequestChooses(t *testing.T) {
 		{`{"conflicts":"redis","sloppy":true}`, "", false},
 	} {
 		f, _ := serveBuckets(t)
-		f.do("PUT", "/v1/buckets/b", test.properties).want(200)
+		f.do("PUT", "/v1/buckets/b?confirm=b", test.properties).want(200)
 		f.do("PUT", "/v1/buckets/b/keys/k"+test.query, "v").want(204)
 		if got := f.kv.lastPut().Consistency.Strict; got != test.strict {
 			t.Errorf("bucket %s, query %q: strict is %v, want %v", test.properties, test.query, got, test.strict)
@@ -169,14 +169,14 @@ func TestPropertiesAreChecked(t *testing.T) {
 	}
 	f.do("PUT", "/v1/buckets/b%2Fc", "{}").wantProblem(400, "bad-bucket")
 	f.do("PUT", "/v1/buckets/b~1", "{}").wantProblem(400, "bad-bucket")
-	f.do("DELETE", "/v1/buckets/b", "{}").wantProblem(400, "bad-body")
+	f.do("DELETE", "/v1/buckets/b?confirm=b", "{}").wantProblem(400, "bad-body")
 	f.do("DELETE", "/v1/buckets/b?force=1", "").wantProblem(400, "bad-parameter")
 	f.do("GET", "/v1/buckets?limit=1", "").wantProblem(400, "bad-parameter")
-	f.do("DELETE", "/v1/buckets/b", "", "Origin: http://elsewhere.example", "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin")
+	f.do("DELETE", "/v1/buckets/b?confirm=b", "", "Origin: http://elsewhere.example", "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin")
 	if b.changes != 0 {
 		t.Errorf("%d changes", b.changes)
 	}
-	serve(t).do("PUT", "/v1/buckets/b", "{}").wantProblem(503, "not-ready")
+	serve(t).do("PUT", "/v1/buckets/b?confirm=b", "{}").wantProblem(503, "not-ready")
 }
 
 // Values keep their form for as long as a bucket is not dropped.
@@ -194,7 +194,7 @@ func TestConflictsOfADeclaredBucket(t *testing.T) {
 				continue
 			}
 			again.wantProblem(409, "conflicts-differ", from, to, "drop", "Nothing changed")
-			f.do("DELETE", "/v1/buckets/"+name, "").want(204)
+			f.do("DELETE", "/v1/buckets/"+name+"?confirm="+name, "").want(204)
 			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+to+`"}`).want(200)
 		}
 	}
@@ -210,7 +210,7 @@ func TestAChangeThatWasGivenUp(t *testing.T) {
 	})
 	b.cluster = f.cluster
 	for _, method := range []string{"PUT", "DELETE"} {
-		f.do(method, "/v1/buckets/b", "").want(503)
+		f.do(method, "/v1/buckets/b?confirm=b", "").want(503)
 	}
 	if b.changes > 0 {
 		t.Errorf("%d changes were made", b.changes)
@@ -220,14 +220,14 @@ func TestAChangeThatWasGivenUp(t *testing.T) {
 func TestAChangeOfABucketThatFails(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.refuse = fmt.Errorf("%w: it is stopping", rpc.ErrNotReady)
-	f.do("DELETE", "/v1/buckets/b", "").wantProblem(503, "not-ready", "Nothing changed")
+	f.do("DELETE", "/v1/buckets/b?confirm=b", "").wantProblem(503, "not-ready", "Nothing changed")
 	b.refuse = errors.New("the disk fell out")
-	doc := f.do("DELETE", "/v1/buckets/b", "").wantProblem(500, "internal", "may have been made")
+	doc := f.do("DELETE", "/v1/buckets/b?confirm=b", "").wantProblem(500, "internal", "may have been made")
 	if doc["maybe_applied"] != true {
 		t.Errorf("maybe_applied is %v", doc["maybe_applied"])
 	}
 	b.refuse = fmt.Errorf("%w: 4096 buckets are declared or were dropped", bucket.ErrInvalid)
-	f.do("PUT", "/v1/buckets/b", "").wantProblem(400, "invalid-request", "4096 buckets")
+	f.do("PUT", "/v1/buckets/b?confirm=b", "").wantProblem(400, "invalid-request", "4096 buckets")
 }
 
 // What a caller names is looked up: nothing but the bucket's own name is seen,

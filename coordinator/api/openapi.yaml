@@ -234,6 +234,11 @@ paths:
         every member that is not in `pending`; these learn of it later.
         Only an empty bucket can become `linearizable`, which takes no
         `consistency`, `r`, `w` or `max_siblings`, and cannot be `sloppy`.
+      parameters:
+        - name: confirm
+          in: query
+          description: The name of the bucket. Required if the body is empty or names no property.
+          schema: {type: string}
       requestBody:
         required: false
         content:
@@ -264,6 +269,8 @@ paths:
         they serve where any other member is in reach, and bring nothing back.
         Writes that happen at the same time are in the bucket that goes or in the
         empty one. Contexts of before stand for nothing in it.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
       responses:
         '200': {$ref: '#/components/responses/BucketDropped'}
         '204': {$ref: '#/components/responses/BucketGone'}
@@ -1603,6 +1610,8 @@ paths:
       summary: End a user with its grants, password, tokens, sessions and certificates.
       description: |
         None of them returns if the name is used again. The last admin cannot be removed.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
       responses:
         '200': {$ref: '#/components/responses/Spread'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1652,6 +1661,8 @@ paths:
       tags: [access]
       x-access: [admin]
       summary: End a user's password and its sessions.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
       responses:
         '200': {$ref: '#/components/responses/User'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1859,6 +1870,8 @@ paths:
       tags: [backups]
       x-access: [admin]
       summary: Tell a job to stop. What it has done stays.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
       responses:
         '200': {$ref: '#/components/responses/BackupJob'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1941,6 +1954,8 @@ paths:
       tags: [access]
       x-access: [admin]
       summary: End a token and its sessions.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
       responses:
         '200': {$ref: '#/components/responses/Spread'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1996,6 +2011,8 @@ paths:
       tags: [access]
       x-access: [admin]
       summary: Refuse a client's or a node's certificate for good.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
       responses:
         '200': {$ref: '#/components/responses/Spread'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2174,6 +2191,14 @@ components:
     session: {type: apiKey, in: cookie, name: __Host-starling, description: From `POST /v1/session`.}
     certificate: {type: mutualTLS, description: Its common name is the user.}
   parameters:
+    confirm:
+      name: confirm
+      in: query
+      required: true
+      description: |
+        Must repeat the name or ID in the path. Many HTTP clients resolve `.` and `..`
+        in paths, and could otherwise turn a request for a key into this request.
+      schema: {type: string}
     BackupTarget:
       name: target
       in: query

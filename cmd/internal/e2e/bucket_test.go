@@ -35,7 +35,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		c.deleteAll(live, all[len(all)-20:])
 		eventually(t, "somebody keeps hints", func() bool { return c.keptHints(live) > 0 })
 		var pending struct{ Pending []string }
-		a := c.do(200, "DELETE", live[0], "/v1/buckets/b", "")
+		a := c.do(200, "DELETE", live[0], "/v1/buckets/b?confirm=b", "")
 		if err := json.Unmarshal(a.body, &pending); err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", away)}) {
 			t.Fatalf("pending %s: %v", a.body, err)
 		}

@@ -33,9 +33,9 @@ func TestCountsOfBuckets(t *testing.T) {
 		write("DELETE", "deleted", "k", "")
 		write("PUT", "expired", "k", "&ttl=1ms")
 		time.Sleep(time.Second)
-		c.do(200, "PUT", 1, "/v1/buckets/empty", "")
+		c.do(200, "PUT", 1, "/v1/buckets/empty?confirm=empty", "")
 		write("PUT", "dropped", "old", "")
-		c.do(204, "DELETE", 1, "/v1/buckets/dropped", "")
+		c.do(204, "DELETE", 1, "/v1/buckets/dropped?confirm=dropped", "")
 		write("PUT", "dropped", "k", "")
 
 		for _, victim := range []string{"2", "3", "4"} {

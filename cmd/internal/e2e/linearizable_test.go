@@ -256,7 +256,7 @@ func TestFencingNumbersOutliveTheirKey(t *testing.T) {
 			return strings.Contains(string(c.do(200, "GET", 1, "/v1/explain/b/k", "").body), "3 of 3 owners hold no version")
 		})
 		create("after a purge")
-		c.do(204, "DELETE", 2, "/v1/buckets/b", "")
+		c.do(204, "DELETE", 2, "/v1/buckets/b?confirm=b", "")
 		c.do(200, "PUT", 3, "/v1/buckets/b", linearizable)
 		create("after a drop")
 	})

@@ -44,7 +44,7 @@ func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
 			}
 		}
 	}
-	if status, text := nodes[1].request("DELETE", "/v1/buckets/b", ""); status != 204 {
+	if status, text := nodes[1].request("DELETE", "/v1/buckets/b?confirm=b", ""); status != 204 {
 		t.Fatal(status, text)
 	}
 	for i := range keys {
@@ -128,7 +128,7 @@ func TestRequestsGoOnOverDrops(t *testing.T) {
 	}
 	for range drops {
 		time.Sleep(100 * time.Millisecond)
-		if status, text := nodes[0].request("DELETE", "/v1/buckets/b", ""); status != 204 {
+		if status, text := nodes[0].request("DELETE", "/v1/buckets/b?confirm=b", ""); status != 204 {
 			t.Errorf("drop: %d %s", status, text)
 		}
 		dropped.Add(1)
@@ -171,7 +171,7 @@ func TestADropIsLearntBeforeServing(t *testing.T) {
 		t.Fatal(status, text)
 	}
 	nodes[1].shut()
-	if status, text := nodes[0].request("DELETE", "/v1/buckets/b", ""); status != 200 || !strings.Contains(text, `"pending":["n2"]`) {
+	if status, text := nodes[0].request("DELETE", "/v1/buckets/b?confirm=b", ""); status != 200 || !strings.Contains(text, `"pending":["n2"]`) {
 		t.Fatal(status, text)
 	}
 	back, err := New(Options{Config: configure(t, dir, "n2")})

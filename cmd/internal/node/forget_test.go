@@ -53,9 +53,9 @@ func TestDroppedBucketsAreForgotten(t *testing.T) {
 	each(func(_, path string, i int) { do(nodes[i%2], 204, "PUT", path, "old, with a hint") })
 	old := cluster.Map(cluster{leader.Node})
 	for i := range buckets {
-		do(nodes[i%2], 200, "DELETE", fmt.Sprint("/v1/buckets/run-", i), "")
+		do(nodes[i%2], 200, "DELETE", fmt.Sprint("/v1/buckets/run-", i, "?confirm=run-", i), "")
 	}
-	do(leader, 200, "DELETE", "/v1/buckets/hits", "")
+	do(leader, 200, "DELETE", "/v1/buckets/hits?confirm=hits", "")
 	dropped := cluster.Map(cluster{leader.Node})
 	if err := leader.forgetter.round(t.Context(), 0); err == nil {
 		t.Fatal("buckets were forgotten while a member was down")
@@ -114,7 +114,7 @@ func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
 	forgotten := 0
 	for i := range 60 {
 		at, other := nodes[i%3], nodes[(i+1)%3]
-		if status, text := at.insist("DELETE", "/v1/buckets/b", ""); status != 204 {
+		if status, text := at.insist("DELETE", "/v1/buckets/b?confirm=b", ""); status != 204 {
 			t.Fatalf("drop %d: %d %s", i, status, text)
 		}
 		if i%3 == 0 {
@@ -144,7 +144,7 @@ func TestAClosedBucketIsOpenedAgain(t *testing.T) {
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	eventually(t, "it is ready", p.ready)
 	for name, by := range map[string][16]byte{"own": p.id, "abandoned": {1}} {
-		if status, text := p.request("DELETE", "/v1/buckets/"+name, ""); status != 204 {
+		if status, text := p.request("DELETE", "/v1/buckets/"+name+"?confirm="+name, ""); status != 204 {
 			t.Fatal(status, text)
 		}
 		_, err := p.gossip.Load().UpdateBuckets(func(g bucket.Registry) (bucket.Registry, error) {

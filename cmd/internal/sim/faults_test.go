@@ -358,7 +358,7 @@ func (r *run) dropScratch(i int) {
 		return
 	}
 	c := r.ledger.Begin(oracle.Call{Client: "operator", Kind: oracle.Drop, Level: oracle.One, Bucket: scenario.Scratch})
-	a := r.request(i, "DELETE", "/v1/buckets/"+c.Bucket, "")
+	a := r.request(i, "DELETE", "/v1/buckets/"+c.Bucket+"?confirm="+c.Bucket, "")
 	c.Tries = []oracle.Try{{Node: i, Answer: a.String()}}
 	outcome := oracle.Unknown
 	switch {
