@@ -12,7 +12,7 @@ import (
 
 // bucketTimeout is the longest that a node takes over a change of a bucket; see
 // the HTTP interface.
-const bucketTimeout = 2 * time.Second
+const bucketTimeout = 6 * time.Second
 
 // Bucket is what a cluster knows of a bucket.
 type Bucket struct {
@@ -196,7 +196,8 @@ func (c *Client) ShowBucket(ctx context.Context, name string) (*Bucket, error) {
 // of them: what is zero is the default. That is in force at every member that is
 // not pending when it returns. How a declared bucket resolves conflicts can only
 // change between "siblings" and "lww"; else the answer is a [*Problem] of status
-// 409. What was written before stays as it is.
+// 409. What was written before stays as it is. A bucket can only become
+// "linearizable" while it is empty and every member responds.
 func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperties) (*Bucket, error) {
 	if err := checkBucket(name); err != nil {
 		return nil, err
@@ -215,6 +216,10 @@ func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperti
 // for example; they learn of it when they are back. A bucket that is empty may be
 // dropped too. A call that is repeated, because its answer was lost, drops what
 // was written since the first as well.
+//
+// A drop needs a majority of the owners of every partition. Without one the error
+// is a [*Problem] of status 503, and the drop never takes effect unless the
+// problem's MaybeApplied says otherwise.
 func (c *Client) DropBucket(ctx context.Context, name string) (pending []string, err error) {
 	if err := checkBucket(name); err != nil {
 		return nil, err

@@ -18,13 +18,20 @@ import (
 // openPause is between two looks whether a bucket is open again.
 const openPause = 5 * time.Millisecond
 
-// untilOpen waits while a bucket is about to be forgotten, which takes a moment.
+// untilOpen waits while a bucket is about to be forgotten or to get a new incarnation. Both take a moment.
 func (c *Coordinator) untilOpen(ctx context.Context, stored string) error {
 	for c.replica.Buckets().Closed(stored) {
 		select {
 		case <-time.After(openPause):
 		case <-ctx.Done():
 			return fmt.Errorf("%w: the bucket %q was dropped and is about to be forgotten, and the member that does so does not answer: bring it back, remove it, or take another name", rpc.ErrNotReady, stored)
+		}
+	}
+	for c.replica.CheckSuspended(stored) != nil {
+		select {
+		case <-time.After(openPause):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: writes to the bucket %q are suspended, because a member began to drop it or to make it linearizable and has not finished: bring that member back, remove it, or drop the bucket again", rpc.ErrNotReady, stored)
 		}
 	}
 	return c.replica.CheckBucket(stored)

@@ -99,9 +99,9 @@ func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (Li
 	return page, err
 }
 
-// Empty reports whether a listing at quorum finds no key in a bucket, named as it is stored.
-func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string) (bool, error) {
-	for req := (ListRequest{Bucket: bucket, Limit: 1}); ; {
+// Empty reports whether a listing at the given level finds no key in a bucket, named as it is stored.
+func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level) (bool, error) {
+	for req := (ListRequest{Bucket: bucket, Limit: 1, Consistency: Consistency{Level: level}}); ; {
 		page, err := list(ctx, req)
 		if err != nil || len(page.Entries) > 0 {
 			return false, err

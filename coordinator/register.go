@@ -94,6 +94,11 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 	}
 	for try := 1; ; try++ {
 		before := c.replica.Changes()
+		if !change.Reads() {
+			if err := c.untilOpen(ctx, bucket); err != nil {
+				return Decision{}, err
+			}
+		}
 		ref, pl, err := c.place(bucket, key)
 		if err != nil {
 			return Decision{}, err
@@ -192,6 +197,9 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.Written, err error) {
 	if c.properties(req.Ref.Bucket).Mode != bucket.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
+	}
+	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
+		return reply, w, err
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
 	w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)

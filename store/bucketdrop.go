@@ -268,6 +268,16 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 	return names, nil
 }
 
+// HintedBuckets returns the set of the stored names of the buckets for which the store holds hints.
+func (s *Store) HintedBuckets() (map[string]bool, error) {
+	if !s.gate.enter() {
+		return nil, ErrClosed
+	}
+	defer s.gate.leave()
+	names := map[string]bool{}
+	return names, wrap("looking for buckets in hints", s.bucketNames(names, kindHint, partitionBytes+targetBytes))
+}
+
 // bucketNames adds the names of the buckets in rows of a kind, whose keys have them
 // at an offset. It reads one row of each bucket in a partition.
 func (s *Store) bucketNames(names map[string]bool, kind byte, at int) error {

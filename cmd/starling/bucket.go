@@ -144,8 +144,8 @@ func newBucketDropCommand(a *app) *cobra.Command {
 may be used again at once, and is empty then. The keys are deleted in the
 background.
 
-Members that are down learn of it when they are back and bring nothing back. They
-are named.`,
+A majority of the owners of every partition must be reachable. Members that are
+down learn of the drop when they are back and bring nothing back. They are named.`,
 		Example: `  starling bucket drop sessions --dry-run
   starling bucket drop sessions --yes`,
 		Args: exactly("BUCKET"),

@@ -34,9 +34,12 @@ const bucketRoute = "/v1/buckets/{bucket}"
 type Buckets interface {
 	// ChangeBuckets makes of what is known of buckets what change says, durably
 	// here, and returns it; an error of change is returned as it is. change is
-	// given what is known now, and must not modify it. Then every other member is
-	// told, until ctx ends: pending are those that have not confirmed by then
-	// that they obey, and learn of it later.
+	// given what is known now, and must not modify it. It may be called several times.
+	// Then every other member is told: pending are those that have not confirmed
+	// within two seconds that they obey, and learn of it later.
+	//
+	// A change that starts a new incarnation can also fail with [bucket.ErrNoQuorum]
+	// or [bucket.ErrNotEmpty], and then never takes effect, or with [bucket.ErrUnconfirmed].
 	ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
 	// AcceptLoss makes the keys that are in doubt available again, and counts their partitions.
 	AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error)
@@ -104,23 +107,19 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 			return p
 		}
 	}
-	var empty string // the incarnation that was found to be
 	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == bucket.Linearizable && !was.Declared {
 		if p := s.mayBecomeLinearizable(r.Context(), was); p != nil {
 			return p
 		}
-		empty = was.Stored()
 	}
 	changed := false
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
 		was := g.Find(name)
-		switch {
+		switch changed = false; {
 		case was.Declared && !compatible(was.Properties.Mode, properties.Mode):
 			return was, &modeError{was.Properties.Mode, properties.Mode}
 		case was.Declared && was.Properties == properties:
 			return was, nil
-		case !was.Declared && properties.Mode == bucket.Linearizable && was.Stored() != empty:
-			return was, replica.ErrGone
 		}
 		changed = true
 		return g.Declare(name, properties, s.opts.Self), nil
@@ -189,7 +188,7 @@ func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket
 	if _, err := s.opts.Awake(r.Context()); err != nil {
 		return known, nil, s.problemOf(err, true, state.Map{})
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), changeTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout) // to probe, and to prepare
 	defer cancel()
 	all, missing, err := s.opts.Buckets.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) {
 		is, err := change(g)

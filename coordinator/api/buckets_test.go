@@ -28,7 +28,9 @@ type fakeBuckets struct {
 func (*fakeBuckets) AcceptLoss(context.Context) (int, []ring.NodeID, error) { return 2, nil, nil }
 
 func (f *fakeBuckets) ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, []ring.NodeID, error) {
-	wantDeadline(f.t, ctx)
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > 2*changeTimeout {
+		f.t.Errorf("deadline %v", deadline)
+	}
 	if f.refuse != nil {
 		return nil, nil, f.refuse
 	}

@@ -111,14 +111,15 @@ func conditionFailed(found *coordinator.ConditionError) *problem {
 }
 
 // mayBecomeLinearizable refuses a bucket that has keys, because they would be left behind in its
-// old incarnation. It takes a quorum in every partition, so only one side of a split can succeed.
+// old incarnation. [Buckets.ChangeBuckets] checks that again with writes suspended; this check spares
+// a bucket that is in use the suspension.
 func (s *Server) mayBecomeLinearizable(ctx context.Context, was bucket.Record) *problem {
 	if s.opts.Lists == nil {
 		return notOffered()
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.Stored())
+	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.Stored(), coordinator.LevelQuorum)
 	switch now := s.opts.Cluster.Map(); {
 	case now.Buckets.Find(was.Name).Declared: // somebody else was quicker
 		return nil

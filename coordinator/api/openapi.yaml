@@ -234,6 +234,7 @@ paths:
         every member that is not in `pending`; these learn of it later.
         Only an empty bucket can become `linearizable`, which takes no
         `consistency`, `r`, `w` or `max_siblings`, and cannot be `sloppy`.
+        That change needs every member, and otherwise gets a 503.
       parameters:
         - name: confirm
           in: query
@@ -269,6 +270,11 @@ paths:
         they serve where any other member is in reach, and bring nothing back.
         Writes that happen at the same time are in the bucket that goes or in the
         empty one. Contexts of before stand for nothing in it.
+
+        A drop needs a majority of the owners of every partition, and otherwise gets
+        a 503. If `maybe_applied` is false, the drop never takes effect. If it is true,
+        writes to the bucket may be suspended until this node is reachable again or
+        the drop is repeated.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:

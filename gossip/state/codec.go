@@ -50,6 +50,7 @@ const (
 	memberAccepted       = 20 // varint
 	memberDoubted        = 21 // bytes
 	memberDoubtedAt      = 22 // varint
+	memberPrepared       = 23 // message, as package bucket encodes it
 	memberBehind         = 24 // bytes
 	memberBehindAt       = 25 // varint
 	memberBehindAccepted = 26 // varint
@@ -121,6 +122,9 @@ func (r Member) append(dst []byte) []byte {
 		dst = appendBytes(dst, memberDoubted, r.Losses.Doubted)
 	}
 	dst = appendNumber(dst, memberDoubtedAt, r.Losses.DoubtedAt)
+	if len(r.Prepared) > 0 {
+		dst = appendBytes(dst, memberPrepared, r.Prepared.Append(nil))
+	}
 	if len(r.Losses.Behind) > 0 {
 		dst = appendBytes(dst, memberBehind, r.Losses.Behind)
 	}
@@ -299,6 +303,10 @@ func (r *Member) decode(b []byte) error {
 		case memberDoubted:
 			r.Losses.Doubted = bytes.Clone(f.bytes)
 			return f.want(protowire.BytesType)
+		case memberPrepared:
+			var err error
+			r.Prepared, err = bucket.Decode(f.bytes)
+			return err
 		case memberBehind:
 			r.Losses.Behind = bytes.Clone(f.bytes)
 			return f.want(protowire.BytesType)

@@ -99,6 +99,9 @@ type Member struct {
 	Features Features
 	// Losses are what puts the keys of linearizable buckets in doubt.
 	Losses Losses
+	// Prepared holds the new incarnations of buckets that the member is about to commit. Only the member
+	// writes it. See [bucket.Prepared].
+	Prepared bucket.Registry
 
 	// extra holds the encoded fields of a newer release.
 	extra string
@@ -175,6 +178,16 @@ func (m Map) Epoch() (epoch uint64) {
 		epoch = max(epoch, r.Epoch)
 	}
 	return epoch
+}
+
+// Prepared returns the prepared incarnations of all members that are not removed.
+func (m Map) Prepared() (all bucket.Prepared) {
+	for i := range m.Members {
+		if m.Members[i].State != Removed {
+			all = append(all, m.Members[i].Prepared...)
+		}
+	}
+	return all
 }
 
 // Member is the record of id.

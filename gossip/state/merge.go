@@ -131,6 +131,7 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.Features, b.Features),
 		cmp.Compare(a.Losses.DoubtedAt, b.Losses.DoubtedAt),
 		bytes.Compare(a.Losses.Doubted, b.Losses.Doubted),
+		bytes.Compare(a.Prepared.Append(nil), b.Prepared.Append(nil)),
 		cmp.Compare(a.Losses.BehindAt, b.Losses.BehindAt),
 		bytes.Compare(a.Losses.Behind, b.Losses.Behind),
 		cmp.Compare(a.extra, b.extra),
@@ -225,7 +226,7 @@ func (r Member) check() error {
 	case r.Successor == r.ID:
 		return fmt.Errorf("replaced by itself")
 	}
-	return checkStarts(r.Starts)
+	return cmp.Or(r.Prepared.Validate(), checkStarts(r.Starts))
 }
 
 func checkText(s string, maxBytes int) error {

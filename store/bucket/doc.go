@@ -15,6 +15,8 @@
 //   - Who changes a registry starts from the latest that it knows, makes the
 //     next record by [Registry.Declare] or [Registry.Drop], and makes the result
 //     durable before anyone else hears of it. [Step] checks what it can.
+//   - A record with a new incarnation is [Prepared] at a majority of the owners of
+//     every partition before it enters a registry.
 //   - A writer's name is its own: no two nodes change records under one.
 //   - A registry is not modified once it is shared.
 //   - A bucket is forgotten only as [Registry.Forget] says.

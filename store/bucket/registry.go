@@ -314,10 +314,6 @@ func (g Registry) Last() (last uint64) {
 	return last
 }
 
-// unheardChanges is more changes than a node makes while it is cut off. Skipping so many numbers keeps
-// a drop that it makes meanwhile from sharing the incarnation of a new linearizable bucket, or ending it.
-const unheardChanges = 1_000_000
-
 // Declare is the record of a bucket once a writer gave it properties. One that becomes
 // linearizable is dropped first, so that nobody who is unaware of the mode can write to its
 // keys. The caller has made sure that it is empty.
@@ -325,7 +321,6 @@ func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	r := g.Find(name)
 	if p.Mode == Linearizable && r.Properties.Mode != Linearizable {
 		r = g.Drop(name, writer)
-		r.Incarnation += unheardChanges
 	}
 	r.Version = g.Last()
 	return r.Declare(p, writer)

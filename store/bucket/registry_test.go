@@ -246,15 +246,3 @@ func TestStep(t *testing.T) {
 		t.Errorf("an incarnation back: %v", err)
 	}
 }
-
-func TestANewLinearizableBucketOutranksWhatItHasNotHeardOf(t *testing.T) {
-	var cutOff Registry
-	declared := cutOff.Declare("b", Properties{Mode: Linearizable}, [16]byte{1})
-	for range 3 {
-		cutOff = Registry{cutOff.Drop("b", [16]byte{2})}
-		cutOff = Registry{cutOff.Declare("b", Properties{Mode: LWW}, [16]byte{2})}
-		if g := Merge(cutOff, Registry{declared}); g.Find("b") != declared || !g.Gone(cutOff[0].Stored()) {
-			t.Errorf("merged with %+v it is %+v", cutOff, g)
-		}
-	}
-}

@@ -16,6 +16,9 @@
 //  4. A copy is dropped only while the node keeps nothing of the partition.
 //  5. A register that [Replica.Get] or [Replica.Scan] gives is on disk, and so may be
 //     copied to other nodes. Package register says why.
+//  6. When [Replica.SetPrepared] has returned, [Replica.Update] and [Replica.PutHint] create
+//     no new version in a bucket that it suspends. Merges continue, so that a suspended bucket
+//     does not hold up handoff, transfers or anti-entropy.
 //
 // # Dropped buckets
 //

@@ -80,11 +80,12 @@ type Replica struct {
 
 	// gate is held for reading while a placement is compared and a copy written,
 	// for writing while the view or the buckets change.
-	gate    sync.RWMutex
-	view    atomic.Pointer[ring.View]
-	buckets atomic.Pointer[bucket.Registry]
-	changes atomic.Uint64 // of the two
-	drops   atomic.Uint64 // copies that were dropped, or are being; see Undisturbed
+	gate     sync.RWMutex
+	view     atomic.Pointer[ring.View]
+	buckets  atomic.Pointer[bucket.Registry]
+	prepared atomic.Pointer[bucket.Prepared]
+	changes  atomic.Uint64 // of the three
+	drops    atomic.Uint64 // copies that were dropped, or are being; see Undisturbed
 }
 
 // New makes the replica of a node. It takes nothing before it has a view.
@@ -119,6 +120,26 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 	defer r.gate.Unlock()
 	r.buckets.Store(&g)
 	r.changes.Add(1)
+}
+
+// SetPrepared sets the incarnations that members have prepared. See guarantee 6.
+func (r *Replica) SetPrepared(p bucket.Prepared) {
+	if old := r.prepared.Load(); old == nil && len(p) == 0 || old != nil && slices.Equal(*old, p) {
+		return
+	}
+	r.gate.Lock()
+	defer r.gate.Unlock()
+	r.prepared.Store(&p)
+	r.changes.Add(1)
+}
+
+// CheckSuspended returns [ErrStaleRing] while a later incarnation of the bucket is prepared but not
+// yet committed, and otherwise nil.
+func (r *Replica) CheckSuspended(stored string) error {
+	if p := r.prepared.Load(); p != nil && p.Suspends(stored) && !r.Gone(stored) {
+		return fmt.Errorf("%w: the bucket %q is about to get a new incarnation", ErrStaleRing, stored)
+	}
+	return nil
 }
 
 // Changes counts the views and registries of buckets that came into force: while it
@@ -220,7 +241,12 @@ func (r *Replica) MergeOver(ref object.Ref, stamp uint64, o, base object.Object)
 // Update puts what make makes of this node's copy, in one atomic step of the key.
 // Its errors are those of [Replica.Merge], of the store and of make.
 func (r *Replica) Update(ref object.Ref, stamp uint64, op object.OpID, make store.Maker) (object.Written, error) {
-	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.Update(ref, op, make) })
+	return r.write(ref, stamp, r.self, func() (object.Written, error) {
+		if err := r.CheckSuspended(ref.Bucket); err != nil {
+			return object.Written{}, err
+		}
+		return r.Store.Update(ref, op, make)
+	})
 }
 
 // MergeHint merges an object into the hint that this node keeps for another, which
@@ -232,7 +258,12 @@ func (r *Replica) MergeHint(target ring.NodeID, ref object.Ref, stamp uint64, o 
 
 // PutHint is a put within the hint for another node.
 func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, stamp uint64, c version.Vector, s object.Sibling) (object.Written, error) {
-	return r.write(ref, stamp, target, func() (object.Written, error) { return r.Store.PutHint(target, ref, c, s) })
+	return r.write(ref, stamp, target, func() (object.Written, error) {
+		if err := r.CheckSuspended(ref.Bucket); err != nil {
+			return object.Written{}, err
+		}
+		return r.Store.PutHint(target, ref, c, s)
+	})
 }
 
 // write writes this node's copy, or that of target.

@@ -35,7 +35,7 @@ func (r registers) Decide(ctx context.Context, bucket, key string, c register.Ch
 }
 
 func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
-	return coordinator.Empty(ctx, r.n.lister.List, bucket)
+	return coordinator.Empty(ctx, r.n.lister.List, bucket, coordinator.LevelQuorum)
 }
 
 func (r registers) EpochAbove(epoch uint64) error { return r.n.nextEpoch(epoch) }

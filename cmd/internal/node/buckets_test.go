@@ -165,7 +165,7 @@ func values(status int, text string) (all []string) {
 // A node that was down during a drop knows of it before it serves anything, by
 // those whom it asks before it publishes itself; its gossip does not even run.
 func TestADropIsLearntBeforeServing(t *testing.T) {
-	nodes := form(t, 2, "STARLING_PARTITIONS=8", "STARLING_REPLICAS=2")
+	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	dir := nodes[1].cfg.DataDir
 	if status, text := nodes[1].request("PUT", "/v1/buckets/b/keys/k?consistency=all", "old"); status != 204 {
 		t.Fatal(status, text)

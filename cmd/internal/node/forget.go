@@ -88,6 +88,10 @@ func (f *forgetter) Run(ctx context.Context) error {
 		case <-f.kicks:
 		}
 		begun := time.Now()
+		if err := (bucketChanges{f.n}).withdraw(); err != nil {
+			f.n.log.Debug("failed to withdraw an unfinished change of buckets", "err", err)
+			f.kick()
+		}
 		if err := f.round(ctx, forgetAfter); err != nil && ctx.Err() == nil {
 			f.n.log.Debug("dropped buckets are not forgotten yet", "err", err)
 			if slices.ContainsFunc(f.n.gossip.Load().Map().Buckets, f.closedHere) {
@@ -150,6 +154,10 @@ func (f *forgetter) round(ctx context.Context, after time.Duration) error {
 	}
 	if now, _ := (roster{n}).Members(); err == nil && !slices.Equal(now, members) {
 		err = errors.New("a member joined or was removed")
+	}
+	// A record that is committed later must not have a number that counts as forgotten by then.
+	if err == nil && slices.ContainsFunc(g.Map().Prepared(), func(r bucket.Record) bool { return r.Incarnation <= closed.Last() }) {
+		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
 	if err != nil {
 		return errors.Join(err, f.open(n.id))

@@ -39,6 +39,7 @@ func TestMethods(t *testing.T) {
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
+		{Number: 85, Name: "hinted_buckets", Class: bulk},
 		{Number: 90, Name: "time"},
 	}
 	got := rpc.Endpoints()

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/client"
+	"starling/cmd/internal/sim/linear"
 	"starling/cmd/internal/sim/oracle"
 	"starling/cmd/internal/sim/scenario"
 	"starling/gossip"
@@ -364,8 +365,10 @@ func (r *run) dropScratch(i int) {
 	switch {
 	case a.Status == http.StatusNoContent:
 		outcome, c.Level = oracle.Acknowledged, oracle.Strict
-	case a.Status/100 == 2 && !r.s.Loses() && r.s.Count(scenario.Drop) == 1: // two that do not know of each other are one
+	case a.Status == http.StatusOK:
 		outcome = oracle.Acknowledged
+	case !linear.MaybeApplied(a):
+		outcome = oracle.Refused
 	}
 	r.Recorder.End(c, outcome)
 }

@@ -182,19 +182,23 @@ func precedes(w, c *call) bool {
 
 // over is the time after which a write can no longer be carried out.
 func (k *key) over(w *Call) time.Duration {
-	switch {
-	case w.Kind == Drop && (w.Outcome != Acknowledged || w.Level != Strict):
-		return never // some member has yet to hear of it
-	case w.Outcome == Acknowledged && !w.Repeated:
+	if w.Outcome == Acknowledged && !w.Repeated {
 		return w.Ended
-	default:
-		return w.Ended + 2*k.Timeout
 	}
+	return w.Ended + 2*k.Timeout
+}
+
+// mayMiss reports whether a call may have been served only by members that had not learned of a
+// drop. A strict call cannot, because a drop needs a majority of the owners of every partition.
+func mayMiss(c, drop *Call) bool {
+	return c.Level != Strict && c.Level != Final && drop.Level != Strict
 }
 
 // mayBeDropped reports whether a write may have gone into a bucket that was dropped before r ended.
 func (k *key) mayBeDropped(w, r *call) bool {
-	return slices.ContainsFunc(k.drops, func(d *Call) bool { return d.Began <= r.Ended && w.Began <= k.over(d) })
+	return slices.ContainsFunc(k.drops, func(d *Call) bool {
+		return d.Began <= r.Ended && (w.Began <= k.over(d) || mayMiss(w.Call, d))
+	})
 }
 
 // mayComeAgain reports whether a value may be written once more after r has shown it. A plain
@@ -287,7 +291,7 @@ func (k *key) unexpired(r *call) *Violation {
 func (k *key) undropped(r *call) *Violation {
 	for _, v := range k.shown(r) {
 		for _, d := range k.drops {
-			if d.Outcome == Acknowledged && k.over(v.Call) < d.Began && (k.over(d) < r.Began || r.Level == Final) {
+			if d.Outcome == Acknowledged && k.over(v.Call) < d.Began && k.over(d) < r.Began && !mayMiss(r.Call, d) {
 				return k.violation(Resurrected, fmt.Sprintf("#%d shows #%d, whose bucket was dropped", r.ID, v.ID), v, &call{Call: d}, r)
 			}
 		}

@@ -36,7 +36,7 @@ const (
 	// Add increments a counter. To the oracle that is a put which replaces nothing, so
 	// the deltas must be such that a sum tells how often each was counted.
 	Add Kind = "add"
-	// Drop drops a bucket. It is Strict if every member confirmed that.
+	// Drop drops a bucket. It is Strict if every member confirmed that, and otherwise One.
 	Drop Kind = "drop"
 )
 

@@ -100,6 +100,13 @@ func (s *Scenario) drawFault(rng *rand.Rand, kind Kind) Fault {
 	for _, i := range nodes[:min(n, len(nodes))] {
 		f.Nodes = append(f.Nodes, i+1)
 	}
+	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == Split }); kind == Drop && i >= 0 {
+		split := s.Faults[i] // a drop is at its most dangerous on either side of a split
+		f.At = (split.At + min(split.For, max(0, s.For-split.At))/4).Round(ms)
+		if nodes[0]%2 == 0 {
+			f.Nodes = split.Nodes[:1:1]
+		}
+	}
 	return f
 }
 
