@@ -96,12 +96,6 @@ func (f *Bootstrapper) outgoing() []int {
 // round does one pass of the protocol in the package comment. more: its time
 // was over before its work was.
 func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
-	var leave []uint32
-	if f.opts.Prepare != nil {
-		var anew []uint32
-		leave, anew = f.opts.Prepare(ctx)
-		f.fill.anew(anew)
-	}
 	v := f.opts.Replica.View()
 	if v == nil {
 		return false, nil
@@ -109,7 +103,7 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	if err := f.release(ctx, v); err != nil {
 		return false, err
 	}
-	if more, err = f.transfer(ctx, v, leave); err != nil {
+	if more, err = f.transfer(ctx, v); err != nil {
 		return more, err
 	}
 	if len(f.pending()) == 0 {
@@ -205,8 +199,8 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Clai
 }
 
 // transfer fills what is pending in a view.
-func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View, leave []uint32) (more bool, err error) {
-	p := newPlan(v, f.opts.Replica.Self(), leave, f.opts.GivenUp != nil && f.opts.GivenUp())
+func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
+	p := newPlan(v, f.opts.Replica.Self(), f.opts.GivenUp != nil && f.opts.GivenUp())
 	if f.fill.look(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.pace.held() {
 		return false, nil
 	}
@@ -309,11 +303,6 @@ type BootstrapperOptions struct {
 	RetryInterval time.Duration
 	// CallTimeout bounds one request to a peer; default [DefaultCallTimeout].
 	CallTimeout time.Duration
-	// Prepare is called before each round, and between two; may be nil. It names
-	// partitions that the round is to leave alone, and those whose copy was
-	// dropped, wholly or in part, since it was called before: whatever was
-	// known to be here of these is to be filled anew.
-	Prepare func(ctx context.Context) (leave, anew []uint32)
 	// Learn gets what an owner knows of partitions beyond their objects, which are
 	// here, and says of which it has. May be nil: there is nothing.
 	Learn func(ctx context.Context, owner ring.NodeID, claims []ring.Claim) (learned []ring.Claim, err error)
@@ -384,10 +373,10 @@ func emptyPlan() *plan {
 // pending nodes come one by one, and each other one has to agree to the order.
 // Those without any owner are begun again with what is left, if they were given
 // up.
-func newPlan(v *ring.View, self ring.NodeID, leave []uint32, givenUp bool) *plan {
+func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
 	p := emptyPlan()
 	for _, part := range v.PendingFor(self) {
-		if slices.Contains(leave, uint32(part)) || !v.Turn(self, part) || v.LogLoss(part) == ring.MajorityLost {
+		if !v.Turn(self, part) || v.LogLoss(part) == ring.MajorityLost {
 			continue
 		}
 		pl := v.Placement(part)

@@ -42,10 +42,10 @@ func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
 		pl := v.Placement(part)
 		first, second := pl.Pending[0], pl.Pending[1]
 		claim := ring.Claim{Partition: uint32(part), Stamp: pl.Stamp}
-		if p := newPlan(v, second, nil, false); p.owners[claim.Partition] != 0 {
+		if p := newPlan(v, second, false); p.owners[claim.Partition] != 0 {
 			t.Fatalf("partition %d: %v would settle before %v", part, second, first)
 		}
-		p := newPlan(v, first, nil, false)
+		p := newPlan(v, first, false)
 		p.heard(owner, p.claims[owner])
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready without the other pending node", part)
@@ -54,14 +54,14 @@ func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
 		if !slices.Contains(p.ready(), claim.Partition) || len(p.confirmed[claim.Partition]) != 1 {
 			t.Fatalf("partition %d: not ready though all agreed, or copied from one that is pending", part)
 		}
-		p = newPlan(v, first, nil, false)
+		p = newPlan(v, first, false)
 		p.heard(owner, p.claims[owner])
 		p.heard(second, nil)
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready though the other pending node goes by another placement", part)
 		}
 	}
-	if full := shortView(t, members, owner, a, b); len(newPlan(full, a, nil, false).owners) != 0 {
+	if full := shortView(t, members, owner, a, b); len(newPlan(full, a, false).owners) != 0 {
 		t.Fatal("there is a plan where nothing is pending")
 	}
 }

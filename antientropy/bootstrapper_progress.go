@@ -32,8 +32,6 @@ func (f *Bootstrapper) Progress() Progress { return f.fill.progress() }
 // the rounds, so that one that was broken off goes on where it was. It is used
 // by one goroutine at a time, but for the numbers.
 type filling struct {
-	// blind: rows were lost here and dropped, so nothing is to be read.
-	blind bool
 	// begun: it was decided whether there is anything to stream.
 	begun bool
 	// streamed: a snapshot is here, or was not needed. Up to then it is here
@@ -62,8 +60,6 @@ type fill struct {
 	mu    sync.Mutex
 	since time.Time
 	parts map[uint32]*filling
-	// blind are those to be filled without reading what is here.
-	blind map[uint32]bool
 	// done counts what was settled since then.
 	done      int
 	doneBytes int64
@@ -79,23 +75,10 @@ func (f *fill) look(pending []int) {
 	still := make(map[uint32]*filling, len(pending))
 	for _, p := range pending {
 		if still[uint32(p)] = f.parts[uint32(p)]; still[uint32(p)] == nil {
-			still[uint32(p)] = &filling{blind: f.blind[uint32(p)]}
+			still[uint32(p)] = &filling{}
 		}
 	}
 	f.parts = still
-}
-
-// anew has everything forgotten that is known of partitions.
-func (f *fill) anew(partitions []uint32) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.blind == nil {
-		f.blind = map[uint32]bool{}
-	}
-	for _, p := range partitions {
-		f.blind[p] = true
-		delete(f.parts, p)
-	}
 }
 
 // of gives a partition that look has seen.
@@ -117,7 +100,6 @@ func (f *fill) settled(claims []ring.Claim) {
 		f.done++
 		f.doneBytes += part.size.Load()
 		delete(f.parts, c.Partition)
-		delete(f.blind, c.Partition)
 	}
 }
 

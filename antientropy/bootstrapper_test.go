@@ -246,28 +246,6 @@ func TestAPlacementThatChangesDuringAPull(t *testing.T) {
 	})
 }
 
-// What Prepare names is left alone for that round.
-func TestPrepareKeepsPartitionsFromBeingFilled(t *testing.T) {
-	inWorld(t, 4, func(t *testing.T, w *world) {
-		ill := w.current().PendingFor(w.self())[0]
-		f, rounds := w.bootstrapper(), 0
-		f.opts.Prepare = func(context.Context) (leave, anew []uint32) {
-			if rounds++; rounds == 1 {
-				return []uint32{uint32(ill)}, nil
-			}
-			return nil, nil
-		}
-		_, _ = f.round(t.Context())
-		if w.settled[ill] || w.pending() != 1 {
-			t.Errorf("settled %v with %d pending", w.settled[ill], w.pending())
-		}
-		_, _ = f.round(t.Context())
-		if w.pending() != 0 {
-			t.Error("it was never filled")
-		}
-	})
-}
-
 // Run starts a round when it is kicked and retries while something is pending.
 func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -48,8 +48,6 @@
 //     round ends after some seconds, and the next one confirms again and goes on.
 //   - A stamp that changes, by a ring or an epoch, makes the proofs void and
 //     nothing else. If anything fails nothing is claimed.
-//   - Whoever drops rows of a partition that is pending here says so, by
-//     BootstrapperOptions.Prepare: all that was known of it is void.
 //
 // # How a partition that was lost begins again
 //

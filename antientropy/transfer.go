@@ -141,11 +141,7 @@ func (c *round) late() bool { return c.f.pace.held() || !time.Now().Before(c.unt
 // fill brings a group as far as it gets in this round.
 func (c *round) fill(ctx context.Context, g group) {
 	for _, p := range g.parts {
-		prepare := c.begin
-		if p.blind {
-			prepare = func(p *part) error { return c.copyWhole(ctx, p) }
-		}
-		if err := prepare(p); err != nil {
+		if err := c.begin(p); err != nil {
 			c.abandon(p, err)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // page by page. A partition whose placement has changed, there or here, is left
 // out, and the others go on.
 func (c *round) stream(ctx context.Context, g group) error {
-	rest := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.out || p.streamed || p.blind })
+	rest := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.out || p.streamed })
 	for len(rest) > 0 {
 		if c.late() {
 			c.goOn()
@@ -124,7 +124,7 @@ func advance(page PullPage, run []*part) {
 // confirmed, and gets what is lacking here.
 func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
-		return p.out || p.blind || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
+		return p.out || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
 	})
 	if len(open) == 0 || c.isLost(owner) {
 		return nil
@@ -218,56 +218,6 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 		if refs = refs[page.Done:]; len(refs) > 0 && c.late() {
 			return errTime // what was fetched will not differ any more
 		}
-	}
-	return nil
-}
-
-// copyWhole fills a partition without reading a row of it here: a file that was
-// damaged may still lie below what was dropped, and to look through such a
-// range fails, while to write there does not. Each owner that confirmed sends
-// all that it holds.
-func (c *round) copyWhole(ctx context.Context, p *part) error {
-	for _, owner := range p.confirmed {
-		if p.out || c.late() {
-			c.goOn()
-			return nil
-		}
-		if p.caughtUp[owner] || c.isLost(owner) {
-			continue
-		}
-		if err := c.pullWhole(ctx, owner, p); err != nil {
-			return err
-		}
-		if p.out {
-			break
-		}
-		if err := c.learn(ctx, owner, []*part{p}); err != nil {
-			return err
-		}
-	}
-	p.streamed = true
-	return nil
-}
-
-// pullWhole merges a partition as one owner has it.
-func (c *round) pullWhole(ctx context.Context, owner ring.NodeID, p *part) error {
-	run := []*part{p}
-	for p.after = (object.Ref{}); !p.out; {
-		page, err := c.page(ctx, owner, run)
-		if err != nil {
-			return err
-		}
-		bytes, err := c.merge(page, run)
-		if err != nil {
-			return err
-		}
-		if err := c.rest(ctx, bytes, 0); err != nil {
-			return err
-		}
-		if page.Done > 0 {
-			return nil
-		}
-		p.after = page.Entries[len(page.Entries)-1].Ref
 	}
 	return nil
 }

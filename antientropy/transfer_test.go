@@ -207,43 +207,6 @@ func TestProofsEndWithTheirStamp(t *testing.T) {
 	})
 }
 
-// A copy that is dropped between two rounds is filled from the beginning,
-// whatever was proven of it.
-func TestADroppedCopyIsFilledAnew(t *testing.T) {
-	inWorld(t, 4, func(t *testing.T, w *world) {
-		w.load(100, 100)
-		p := uint32(w.current().PendingFor(w.self())[0])
-		w.settlesWithEverything()
-		last := w.owners(p)[2].id
-		only := w.owners(p)[0] // has what the last one lacks
-		if _, err := only.merge(only.entries(p)[0].Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1})); err != nil {
-			t.Fatal(err)
-		}
-		w.fail = func(to ring.NodeID, method string) error {
-			if to == last && method != "confirm" && method != "pull" {
-				return errLost
-			}
-			return nil
-		}
-		var dropped []uint32
-		f := w.bootstrapper(func(o *BootstrapperOptions) {
-			o.Prepare = func(context.Context) (leave, anew []uint32) { return nil, dropped }
-		})
-		_, _ = f.round(t.Context())
-		if got := f.fill.of(p); w.settled[int(p)] || len(got.caughtUp) != 2 {
-			t.Fatalf("settled %v, caught up with %v", w.settled[int(p)], got.caughtUp)
-		}
-		for _, e := range w.newcomer().entries(p) {
-			w.newcomer().remove(e.Ref)
-		}
-		dropped, w.fail = []uint32{p}, nil
-		_, _ = f.round(t.Context())
-		if lacks := w.lacks(p); w.pending() != 0 || len(lacks) > 0 {
-			t.Errorf("%d pending, %d keys lacking", w.pending(), len(lacks))
-		}
-	})
-}
-
 // A few writes that come before the snapshot do not turn it into an exchange.
 func TestFewWritesBeforeTheSnapshot(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {

@@ -231,24 +231,6 @@ func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.
 	return errors.Join(errs...)
 }
 
-// Hand reads this node's own object of a key and sends it to another node that
-// keeps the partition. It is false where there was nothing to send. What it
-// sends is durable there when it returns nil, or of a bucket that is gone.
-func (c *Coordinator) Hand(ctx context.Context, to ring.NodeID, ref object.Ref, read func(object.Ref) object.Object) (bool, error) {
-	v := c.replica.View()
-	if v == nil {
-		return false, rpc.ErrNotReady
-	}
-	pl := v.Placement(int(ref.Partition)) // before the object is read
-	o := read(ref)
-	if o.Absent() {
-		return false, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, hintGrace)
-	defer cancel()
-	return true, c.deliverTo(ctx, to, ref, pl, o)
-}
-
 // deliverTo brings an object to one node that keeps the partition. One of a
 // bucket that is gone belongs nowhere: there is nothing left to do for it.
 func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement, o object.Object) error {

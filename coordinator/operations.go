@@ -89,6 +89,21 @@ func (c *Coordinator) LearnOperations(ctx context.Context, from ring.NodeID, par
 	return learned, nil
 }
 
+// ReadOperations returns all operation records that another replica has of a partition. It fails
+// with [replica.ErrStaleRing] if the two nodes place the partition differently.
+func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, partition uint32) (ops []object.Operation, err error) {
+	var after object.Operation
+	for {
+		claim := ring.Claim{Partition: partition, Stamp: c.replica.Stamp(partition)}
+		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.Claim{claim}, After: after})
+		if ops = append(ops, page.Operations...); err != nil || page.Done > 0 || len(page.Operations) == 0 {
+			return ops, err
+		}
+		after = ops[len(ops)-1]
+		after.Record = nil
+	}
+}
+
 // learn merges the records of a page into this node's own.
 func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error {
 	if int(page.Done) > len(partitions) || page.Done == 0 && len(page.Operations) == 0 {

@@ -10,6 +10,7 @@ import (
 	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/bucket/register"
 	"starling/store/object"
@@ -200,6 +201,9 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	}
 	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
 		return reply, w, err
+	}
+	if c.opts.IsLost(req.Ref) {
+		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
 	w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)

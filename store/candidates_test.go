@@ -282,18 +282,17 @@ func TestLostCandidates(t *testing.T) {
 			if !hit {
 				t.Fatal("nothing is damaged")
 			}
-			// Counts are made anew, without another replica.
-			left := 0
+			// Counts and candidates are made anew, without another replica.
+			const left = 1
 			if name == "counts" {
-				healAll(t, s, nil)
-				left = 1
+				healAll(t, s, nil, noCopy)
 			} else {
-				healAll(t, s, []uint32{3})
+				healAll(t, s, []uint32{3}, noCopy)
 			}
 			if got := candidates(t, s, 3, never); len(got) != left {
 				t.Errorf("afterwards there are %v", got)
 			}
-			wantTombstones(t, s, int64(left))
+			wantTombstones(t, s, left)
 			for p := range uint32(lossPartitions) {
 				checkPartition(t, s, p)
 			}

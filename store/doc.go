@@ -36,8 +36,8 @@
 //   - While [Store.LogLoss] reports a loss, the store counts in no quorum.
 //   - [Store.Persist] is called before other replicas forget a deletion.
 //   - [Store.Vouch] is called once a peer knows of no later boot of this store.
-//   - The partitions that [Store.Damaged] names are dropped by
-//     [Store.DropDamaged] and filled from their other replicas.
+//   - The partitions that [Store.Damaged] names are surveyed ([Store.Survey]) and
+//     given to [Store.Repair], with their unreadable keys from other replicas.
 //   - DropHint is called with the hash of an object that is durable where it
 //     belongs. Who takes the absence of hints for a proof, as a purge of
 //     tombstones does, has a later write synced before: a deletion that was

@@ -68,7 +68,7 @@ func TestHashesAreRecalledAfterAWriteOrARead(t *testing.T) {
 	}
 }
 
-// It would acknowledge a write to a partition that it is about to drop.
+// It would acknowledge a write to a partition that it cannot read.
 func TestDamagedStoreRecallsNothing(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, ref, o := openFor(t, healOptions(fs)), testRef(1, key(0)), foreign(7, 1, healValue(1, 0))
@@ -87,9 +87,9 @@ func TestDamagedStoreRecallsNothing(t *testing.T) {
 	if s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) {
 		t.Error("a lost row is recalled")
 	}
-	eventually(t, "it recalls again once it has dropped the damage", func() bool {
+	eventually(t, "it recalls again once it has repaired the damage", func() bool {
 		for _, partitions := range s.Damaged() {
-			if err := s.DropDamaged(partitions); err != nil {
+			if err := repair(t, s, partitions, noCopy, nil); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,17 +14,42 @@ import (
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/bucket/resolve"
+	"starling/store/merkle"
+	"starling/store/object"
 )
 
-// DropDamaged removes all that the store holds of the partitions of a group that
-// [Store.Damaged] names, as [Store.DropPartition] does, and the damaged parts of
-// tables with it: when it returns, no read and no compaction meets them again.
-// Hints that can be read stay, those that cannot are gone.
+// Recovery is what other replicas could contribute to the repair of one partition.
+type Recovery struct {
+	// Copies has an entry for every key that [Store.Survey] found unreadable.
+	Copies map[object.Ref]Copy
+	// Operations are the other replicas' records, if [Store.LostOperations] asked for them.
+	Operations []object.Operation
+	// Unnamed says that no replica could name all keys of the partition.
+	Unnamed bool
+	// Expendable says that keys which are not recovered need not be listed as lost.
+	Expendable bool
+}
+
+// Copy is the merge of the other replicas' objects of a key. It is absent if none had the key.
+type Copy struct {
+	Object object.Object
+	// Confirmed says that enough replicas contributed to include every write that a quorum acknowledged.
+	Confirmed bool
+}
+
+// Repair rewrites the damaged parts of the tables for a group that [Store.Damaged] names, so that no
+// read or compaction meets them again. The store keeps every row that it can read, takes the others
+// from the recoveries, and adds those that may have lost a write to [Store.LostKeys]. Hints that
+// cannot be read are dropped. A partition of the group without a recovery is taken to be empty.
 //
-// A group that Damaged does not name, or not any more because other partitions
-// came to it, is [ErrInvalid]. After another error the partitions may be dropped
-// or not, and Damaged names them until a call succeeds.
-func (s *Store) DropDamaged(partitions []uint32) error {
+// Readers see each key either repaired or damaged, and a crash at any point loses nothing. Writers
+// wait while the partitions are read and the damaged ranges are rewritten.
+//
+// Repair returns [ErrInvalid] if the group has changed or a recovery lacks a key, for example because
+// more damage was found. After any error the caller starts again with [Store.Damaged].
+func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[uint32]Recovery) error {
 	if !s.gate.enter() {
 		return ErrClosed
 	}
@@ -41,10 +67,8 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 		}
 	}
 	defer s.pacer.hurry()()
-	// What is in memory is written out first, so that writers hardly wait.
-	ctx, cancel := context.WithTimeout(context.Background(), spacePatience)
-	defer cancel()
-	if err := s.flushUntil(ctx); err != nil {
+	// What is in memory is written out first, so that writers wait less.
+	if err := s.flushSoon(ctx); err != nil {
 		return err
 	}
 	begun := time.Now()
@@ -55,29 +79,234 @@ func (s *Store) DropDamaged(partitions []uint32) error {
 		s.giveUp(loss{partitions: more, gaps: n.gaps})
 		return fmt.Errorf("%w: %d more partitions have rows by now where a table is damaged", ErrInvalid, len(more))
 	}
+	r := &rebuild{s: s, loss: n, batch: s.db.NewIndexedBatch(), lost: s.lostKeys.Load().clone(), roots: make(map[uint32]merkle.Node)}
 	hints := s.hintsIn(n.gaps)
-	b := s.db.NewBatch()
-	lost, err := s.recountHints(b, n.gaps, hints)
+	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
 	if err != nil {
-		return errors.Join(err, b.Close())
+		return errors.Join(err, r.batch.Close())
 	}
-	for i := range s.stripes {
-		s.stripes[i].cache.forgetAll()
-	}
-	s.dropRows(b, partitions)
-	if err := s.flushUntil(ctx); err != nil {
+	// The batch makes the store consistent, with new rows above the damaged ones. Each cut then
+	// replaces a range by what it logically holds already, so a crash between the steps is harmless.
+	if err := r.commit(); err != nil {
 		return err
 	}
+	if err := s.flushSoon(ctx); err != nil {
+		return err
+	}
+	rows = slices.Concat(rows, hints, s.hints.rows(), s.metaRows())
+	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
-		if err := s.cut(ctx, g, n, hints); err != nil {
+		if err := s.cut(ctx, g, rows, r.keys); err != nil {
 			return wrap("replacing a damaged table", err)
 		}
 	}
 	s.losses.healed(n, time.Now())
 	if len(n.gaps) > 0 {
 		s.counts.healed.Add(1)
-		s.log.Warn("replaced damaged tables with what could be read of them", "tables", n.tables,
-			"dropped_partitions", len(partitions), "lost_hints", lost, "took", time.Since(begun))
+		s.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
+			"recovered_keys", r.recovered, "lost_hints", lostHints, "took", time.Since(begun))
+	}
+	return nil
+}
+
+// rebuild collects the batch that makes the partitions of a loss consistent again. The locks of
+// all keys are held, and metaMu.
+type rebuild struct {
+	s     *Store
+	loss  loss
+	batch *pebble.Batch // indexed, so that the cuts can take their rows from it
+	lost  *lostKeys
+	roots map[uint32]merkle.Node
+	// keys are the keys that have a data row, in the order of the rows.
+	keys      []object.Ref
+	recovered int
+}
+
+// derivedKinds are the kinds of rows that follow from the data rows of a partition.
+var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
+
+// prepare fills the batch. It returns the derived rows and operation records that lie in the gaps.
+func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, hints []keyValue) (rows []keyValue, lostHints int64, err error) {
+	for _, p := range r.loss.partitions {
+		recovery, ok := recoveries[p]
+		if !ok {
+			continue
+		}
+		if err := errors.Join(r.addKeys(ctx, p, recovery), r.addOperations(ctx, p, recovery.Operations)); err != nil {
+			return nil, 0, err
+		}
+	}
+	for _, g := range r.loss.gaps {
+		it, err := r.batch.NewBatchOnlyIter(ctx, &pebble.IterOptions{LowerBound: g.start, UpperBound: g.end})
+		if err == nil {
+			err = visitAll(it, func(key, value []byte) error {
+				if key[0] != kindData {
+					rows = append(rows, keyValue{bytes.Clone(key), bytes.Clone(value)})
+				}
+				return nil
+			})
+		}
+		if err != nil {
+			return nil, 0, wrap("reading the repaired rows", err)
+		}
+	}
+	if slices.ContainsFunc(r.loss.gaps, func(g gap) bool { return g.start[0] == kindCounts }) {
+		counts, err := r.s.countRows(r.loss)
+		if err != nil {
+			return nil, 0, err
+		}
+		rows = append(rows, counts...)
+	}
+	lostHints, err = r.s.recountHints(r.batch, r.loss.gaps, hints)
+	return rows, lostHints, err
+}
+
+// addKeys adds the recovered data rows of a partition to the batch, and all its derived rows.
+func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) error {
+	var keys map[object.Ref]bool
+	if r.s.surveys.with(p, func(one *survey) {
+		if one.listed {
+			keys = maps.Clone(one.keys)
+		}
+	}); keys == nil {
+		return fmt.Errorf("%w: partition %d has no survey", ErrInvalid, p)
+	}
+	for _, kind := range derivedKinds {
+		start, end := partitionRange(kind, p)
+		_ = r.batch.DeleteRange(start, end, nil) // the error of a batch shows when it is read
+	}
+	leaves := make(map[uint16]merkle.Node)
+	suspects := make(map[uint16][]object.Ref) // keys that may have lost a write, by leaf
+	for _, ref := range slices.SortedFunc(maps.Keys(keys), CompareRefs) {
+		row := row{ref: ref, key: appendDataKey(nil, ref)}
+		row.hash = nameHash(row.key)
+		leaf := merkle.LeafOf(row.hash)
+		fetched, ok := recovery.Copies[ref]
+		o := fetched.Object
+		switch {
+		case !keys[ref]:
+			var err error
+			if o, err = r.s.readForRepair(ref); errors.Join(err, ctx.Err()) != nil {
+				return errors.Join(err, ctx.Err())
+			}
+		case !ok:
+			return fmt.Errorf("%w: no copy was fetched of an unreadable key of partition %d", ErrInvalid, p)
+		case o.Absent():
+			_ = r.batch.Delete(row.key, nil)
+			if !fetched.Confirmed || r.isIndexed(ref, leaf) { // this replica had the only copy
+				suspects[leaf] = append(suspects[leaf], ref)
+			}
+		default:
+			_ = r.batch.Set(row.key, o.Append(nil), nil)
+			r.s.filter.add(row.hash)
+			if r.recovered++; !fetched.Confirmed {
+				suspects[leaf] = append(suspects[leaf], ref)
+			}
+		}
+		if o.Absent() {
+			continue
+		}
+		hash := o.Hash(ref.Bucket, ref.Key)
+		leaves[leaf] = leaves[leaf].Plus(merkle.Node{Sum: hash, Keys: 1})
+		setIndex(r.batch, &row, hash)
+		countStanding(r.batch, &row, standingOf(o))
+		countExpiry(r.batch, &row, o)
+		r.keys = append(r.keys, ref)
+	}
+	var root merkle.Node
+	for _, leaf := range slices.Sorted(maps.Keys(leaves)) {
+		_ = r.batch.Set(appendLeafKey(nil, p, leaf), appendLeaf(nil, leaves[leaf]), nil)
+		root = root.Plus(leaves[leaf])
+	}
+	r.roots[p] = root
+	if recovery.Expendable {
+		return nil
+	}
+	for leaf, refs := range suspects {
+		// If the leaf has the same sum as before, the copies are exactly what this replica had.
+		if !r.loss.covers(kindLeaf, p) {
+			if old, err := r.s.readLeaf(appendLeafKey(nil, p, leaf)); err == nil && old == leaves[leaf] {
+				continue
+			}
+		}
+		for _, ref := range refs {
+			r.lost.named[ref] = true
+		}
+	}
+	if recovery.Unnamed {
+		r.lost.unnamed[p] = true
+	}
+	return nil
+}
+
+// isIndexed reports whether the index is known to name a key.
+func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
+	if r.loss.covers(kindIndex, ref.Partition) {
+		return false
+	}
+	_, closer, err := r.s.db.Get(appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
+	return err == nil && closer.Close() == nil
+}
+
+// addOperations adds the operation records of a partition to the batch if they lie in a gap: those
+// that can be read here, merged with those of the other replicas.
+func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.Operation) error {
+	if !r.loss.covers(kindOperation, p) {
+		return nil
+	}
+	records := make(map[string]resolve.Record)
+	add := func(key, encoded []byte) {
+		record, err := resolve.DecodeRecord(encoded)
+		if len(encoded) == 0 || err != nil {
+			return
+		}
+		if known, ok := records[string(key)]; ok {
+			record = known.Merge(record)
+		}
+		records[string(key)] = record
+	}
+	start, end := partitionRange(kindOperation, p)
+	_, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
+		record, err := r.s.operation(key)
+		add(key, record)
+		return unlessCorrupt(err)
+	})
+	for _, op := range others {
+		if op.Ref.Partition == p {
+			add(appendOperationKey(nil, op.Ref, op.Tag), op.Record)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(records)) {
+		_ = r.batch.Set([]byte(key), records[key].Append(nil), nil)
+	}
+	return err
+}
+
+// commit applies the batch, and brings what the store keeps in memory up to date.
+func (r *rebuild) commit() error {
+	s := r.s
+	lost := r.lost.encode()
+	if len(lost) > 0 {
+		_ = r.batch.Set(metaKey(scopeUser, lostKeysRecord), lost, nil)
+		s.records[lostKeysRecord] = lost
+		s.lostKeys.Store(r.lost) // before a reader can find the keys absent
+	}
+	for i := range s.stripes {
+		s.stripes[i].cache.forgetAll()
+	}
+	s.removals.commit(func() { s.saveRows(r.batch) })
+	for _, ref := range s.unlisted.keys() {
+		if _, rebuilt := r.roots[ref.Partition]; rebuilt {
+			s.unlisted.remove(ref)
+		}
+	}
+	for p, root := range r.roots {
+		s.states.of(p).reset(root)
+		s.actors.drop(p)
+		s.surveys.set(p, nil)
+	}
+	if len(lost) > 0 {
+		return s.copyRecords()
 	}
 	return nil
 }
@@ -91,34 +320,6 @@ func (s *Store) lockAll() (unlock func()) {
 		for i := range s.stripes {
 			s.stripes[i].unlockRows()
 		}
-	}
-}
-
-// dropRows commits a batch together with the deletion of all rows of some
-// partitions, which are in order, and waits until it is on disk. The locks of all
-// keys are held, and the caches have forgotten the rows.
-func (s *Store) dropRows(b *pebble.Batch, partitions []uint32) {
-	for _, kind := range partitionKinds {
-		for i := 0; i < len(partitions); {
-			first := partitions[i]
-			last := first
-			for i++; i < len(partitions) && partitions[i] == last+1; i++ {
-				last++
-			}
-			// Fails for indexed batches alone.
-			_ = b.DeleteRange(appendPrefix(nil, kind, first), appendPrefix(nil, kind, last+1), nil)
-		}
-	}
-	s.removals.commit(func() { s.saveRows(b) })
-	for _, ref := range s.unlisted.keys() {
-		if slices.Contains(partitions, ref.Partition) {
-			s.unlisted.remove(ref)
-		}
-	}
-	for _, p := range partitions {
-		s.states.of(p).dropped()
-		s.actors.drop(p)
-		s.losses.forget(p)
 	}
 }
 
@@ -167,24 +368,36 @@ func (s *Store) checkEdge(path string, g gap, before, behind bool) error {
 	return errors.Join(err, it.Close())
 }
 
-// cut replaces all that tables have in a gap by the rows of it that are to stay, in
-// one step. Nothing may be written meanwhile.
-func (s *Store) cut(ctx context.Context, g gap, n loss, hints []keyValue) error {
+// cut atomically replaces all that tables have in a gap by the rows that lie in it and by the data
+// rows of the keys that lie in it. Both lists are in order. Nothing may be written meanwhile.
+func (s *Store) cut(ctx context.Context, g gap, rows []keyValue, keys []object.Ref) error {
 	span := pebble.KeyRange{Start: g.start, End: g.end}
-	path := s.opts.FS.PathJoin(s.opts.Dir, "kept-rows")
+	path := s.path("kept-rows")
 	f, err := s.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.newTables)
 	kept := 0
-	rows, err := s.keptRows(g, n, hints)
-	for _, row := range rows {
-		if bytes.Compare(row.key, g.start) >= 0 && bytes.Compare(row.key, g.end) < 0 {
-			kept++
-			err = errors.Join(err, w.Set(row.key, row.value))
+	inGap := func(key []byte) bool { return bytes.Compare(key, g.start) >= 0 && bytes.Compare(key, g.end) < 0 }
+	writeRows := func(rows []keyValue) {
+		for _, row := range rows {
+			if err == nil && inGap(row.key) {
+				kept++
+				err = w.Set(row.key, row.value)
+			}
 		}
 	}
+	behindData, _ := slices.BinarySearchFunc(rows, kindData, func(row keyValue, kind byte) int { return cmp.Compare(row.key[0], kind) })
+	writeRows(rows[:behindData])
+	for _, ref := range keys {
+		if key := appendDataKey(nil, ref); err == nil && inGap(key) {
+			var o object.Object
+			o, err = s.readNewest(ref)
+			writeRows([]keyValue{{key, o.Append(nil)}})
+		}
+	}
+	writeRows(rows[behindData:])
 	if err = errors.Join(err, w.Close()); err == nil && kept > 0 {
 		_, err = s.db.IngestAndExcise(ctx, []string{path}, nil, nil, span) // takes the file
 		return err
@@ -195,20 +408,8 @@ func (s *Store) cut(ctx context.Context, g gap, n loss, hints []keyValue) error 
 	return errors.Join(err, s.opts.FS.Remove(path))
 }
 
-// keptRows gives the rows that stay where a gap is cut though partitions were
-// dropped, and some beside it, in order: counts are made anew, hints are those that
-// could be read, and of the rest the store has a copy in memory.
-func (s *Store) keptRows(g gap, n loss, hints []keyValue) (rows []keyValue, err error) {
-	if g.start[0] == kindCounts {
-		if rows, err = s.countRows(n); err != nil {
-			return nil, err
-		}
-	}
-	return slices.Concat(rows, hints, s.hints.rows(), s.metaRows()), nil
-}
-
-// countRows makes the counts of all partitions anew, but for those that were
-// dropped: only candidates count. Those that were kept have none in a gap; see lostRows.
+// countRows makes the counts of all partitions anew, but for those that are
+// rebuilt: only candidates count. Those that were kept have none in a gap; see lostRows.
 func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
 	count := func(first, behind uint32) error {

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"errors"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -12,8 +13,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/store/object"
 	"starling/store/version"
 )
+
+var healSeeds = flag.Int("store.healseeds", 8, "random patterns of damage in TestHeal")
 
 // healPartitions is how many partitions the stores of these tests have, healKeys how
 // many keys each.
@@ -68,13 +72,13 @@ func healStore(t *testing.T) *vfs.MemFS {
 	return copyFS(fs)
 }
 
-// TestHeal damages tables anywhere. What is lost has to be named and nothing more,
-// what is dropped has to be gone, with the damage, for good; and all else has to be
-// there.
+// TestHeal damages tables anywhere. After the repair from an intact replica the damage
+// has to be gone for good, and every key has to be there.
 func TestHeal(t *testing.T) {
 	whole := healStore(t)
-	for seed := range uint64(8) { // more find more
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { testHeal(t, copyFS(whole), rand.New(rand.NewPCG(seed, 15))) })
+	intact := openFor(t, healOptions(copyFS(whole)))
+	for seed := range uint64(*healSeeds) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { testHeal(t, copyFS(whole), intact, rand.New(rand.NewPCG(seed, 15))) })
 	}
 }
 
@@ -95,7 +99,7 @@ func TestHealASmallTable(t *testing.T) {
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
 	eventually(t, "the damage is looked into", func() bool { return len(s.Damaged()) > 0 })
-	if err := s.DropDamaged([]uint32{1}); err != nil {
+	if err := repair(t, s, []uint32{1}, noCopy, nil); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := s.Tombstones(); n != 0 || err != nil {
@@ -103,7 +107,7 @@ func TestHealASmallTable(t *testing.T) {
 	}
 }
 
-func testHeal(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
+func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	tables := filesWith(t, fs, ".sst")
 	for range 1 + rng.IntN(3) {
 		table := tables[rng.IntN(len(tables))]
@@ -118,7 +122,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
 
 	// Everything is read and compacted, as it would be in time. Both end at the first
 	// damage that they meet.
-	damagedIn, dropped := make(map[uint32]bool), make(map[uint32]bool)
+	damagedIn, repaired := make(map[uint32]bool), make(map[uint32]bool)
 	for round := 0; ; round++ {
 		before := s.counts.corruptions.Load()
 		maps.Copy(damagedIn, touchAll(s))
@@ -135,15 +139,17 @@ func testHeal(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
 		})
 		for _, group := range s.Damaged() {
 			for _, p := range group {
-				dropped[p] = true
+				repaired[p] = true
 			}
-			if err := s.DropDamaged(group); err != nil {
-				t.Logf("dropping %v: %v", group, err)
+			source := func(ref object.Ref) Copy { return Copy{Object: mustGet(t, intact, ref), Confirmed: true} }
+			names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
+			if err := repair(t, s, group, source, names); err != nil {
+				t.Logf("repairing %v: %v", group, err)
 			}
 		}
 	}
 	for p := range damagedIn {
-		if !dropped[p] {
+		if !repaired[p] {
 			t.Errorf("partition %d lost rows and was not named", p)
 		}
 	}
@@ -162,7 +168,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, rng *rand.Rand) {
 		if n := s.counts.corruptions.Load() - before; n > 0 {
 			t.Errorf("run %d: damage was met %d times again", again, n)
 		}
-		checkHealed(t, s, dropped)
+		checkHealed(t, s)
 		if t.Failed() {
 			return
 		}
@@ -192,18 +198,12 @@ func touchAll(s *Store) map[uint32]bool {
 	return bad
 }
 
-// checkHealed checks that the store has all but what was dropped.
-func checkHealed(t *testing.T, s *Store, dropped map[uint32]bool) {
+// checkHealed checks that the store has all its keys.
+func checkHealed(t *testing.T, s *Store) {
 	t.Helper()
 	tombstones := int64(0)
 	for p := range uint32(healPartitions) {
 		objects := checkPartition(t, s, p)
-		if dropped[p] {
-			if len(objects) > 0 {
-				t.Errorf("partition %d has %d keys after it was dropped", p, len(objects))
-			}
-			continue
-		}
 		if len(objects) != healKeys {
 			t.Errorf("partition %d has %d keys of %d, and lost none", p, len(objects), healKeys)
 		}

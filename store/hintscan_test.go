@@ -250,7 +250,7 @@ func TestDamagedHints(t *testing.T) {
 				break
 			}
 			// No partition is lost with them, and those that can be read stay.
-			healAll(t, s, nil)
+			healAll(t, s, nil, noCopy)
 			want := slices.DeleteFunc(slices.Clone(got), func(p place) bool { return p.failed })
 			if got := hintsFrom(t, s, target, object.Ref{}); !slices.Equal(got, want) {
 				t.Errorf("afterwards the hints are %v, want %v", got, want)

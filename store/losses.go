@@ -26,14 +26,14 @@ const (
 )
 
 // loss is what damaged tables, or rows, took from a store: partitions that have
-// to be dropped together. A damaged block may have held rows of several.
+// to be repaired together. A damaged block may have held rows of several.
 type loss struct {
 	partitions []uint32 // sorted
 	tables     []string // paths
 	gaps       []gap    // in order, and apart
 }
 
-// losses keeps what was lost and is not dropped yet.
+// losses keeps what was lost and is not repaired yet.
 type losses struct {
 	mu       sync.Mutex
 	list     []loss
@@ -93,7 +93,7 @@ func (l *losses) add(n loss) {
 	l.wake()
 }
 
-// meets reports whether two losses have to be dropped together.
+// meets reports whether two losses have to be repaired together.
 func (n loss) meets(o loss) bool {
 	return slices.ContainsFunc(n.partitions, func(p uint32) bool {
 		_, found := slices.BinarySearch(o.partitions, p)
@@ -166,7 +166,7 @@ func (l *losses) forget(partition uint32) {
 	})
 }
 
-// healed takes note that a loss is dropped, unless more came to it. A table that is
+// healed takes note that a loss is repaired, unless more came to it. A table that is
 // named after that has another damage, or is read by who began before.
 func (l *losses) healed(n loss, now time.Time) {
 	l.mu.Lock()
@@ -190,8 +190,8 @@ func (l *losses) find(partitions []uint32) (loss, bool) {
 	return l.list[i], true
 }
 
-// Damaged lists the partitions that lost rows, in groups that [Store.DropDamaged]
-// drops together. A group may have none, where what was lost can be made anew.
+// Damaged lists the partitions that lost rows, in groups that [Store.Repair]
+// repairs together. A group may have none, where what was lost can be made anew.
 func (s *Store) Damaged() [][]uint32 {
 	s.losses.mu.Lock()
 	defer s.losses.mu.Unlock()
@@ -203,7 +203,7 @@ func (s *Store) Damaged() [][]uint32 {
 }
 
 // failed wraps an error of the engine. A partition with rows that are damaged has
-// to be dropped.
+// to be repaired.
 func (s *Store) failed(doing string, partition uint32, err error) error {
 	return s.lost(partition, wrap(doing, err))
 }
@@ -220,7 +220,7 @@ func (s *Store) lost(partition uint32, err error) error {
 	return err
 }
 
-// giveUp has the partitions of a loss dropped. They lost their memory, so their
+// giveUp has the partitions of a loss repaired. They lost their memory, so their
 // actors must not mint again.
 func (s *Store) giveUp(n loss) {
 	for _, p := range n.partitions {

@@ -47,23 +47,47 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 // lostPartitions are those that a store names as damaged.
 func lostPartitions(s *Store) []uint32 { return slices.Concat(s.Damaged()...) }
 
-// healAll drops what is damaged, in the groups that the store names, until it names
-// no more. It wants the partitions among them to be those that are wanted.
-func healAll(t testing.TB, s *Store, want []uint32) {
+// repair repairs a group with the objects that source has of the unreadable keys.
+func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) Copy, names func(uint32) []object.Ref) error {
 	t.Helper()
-	eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
-	var dropped []uint32
-	for groups := s.Damaged(); len(groups) > 0; groups = s.Damaged() {
-		for _, group := range groups {
-			if err := s.DropDamaged(group); err != nil {
-				t.Fatal(err)
-			}
-			dropped = append(dropped, group...)
+	recoveries := make(map[uint32]Recovery)
+	for _, p := range group {
+		if p >= healPartitions {
+			break
+		}
+		unreadable, complete, err := s.Survey(t.Context(), p, nil)
+		if err == nil && !complete && names != nil {
+			unreadable, _, err = s.Survey(t.Context(), p, names(p))
+		}
+		if err != nil {
+			return err
+		}
+		recoveries[p] = Recovery{Copies: make(map[object.Ref]Copy), Unnamed: !complete && names == nil}
+		for _, ref := range unreadable {
+			recoveries[p].Copies[ref] = source(ref)
 		}
 	}
-	slices.Sort(dropped)
-	if !slices.Equal(dropped, want) {
-		t.Errorf("dropped %d: %.100s, want %v", len(dropped), fmt.Sprint(dropped), want)
+	return s.Repair(t.Context(), group, recoveries)
+}
+
+func noCopy(object.Ref) Copy { return Copy{} }
+
+// healAll repairs the groups that the store names until it names no more, and checks their partitions.
+func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) Copy) {
+	t.Helper()
+	eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	var repaired []uint32
+	for groups := s.Damaged(); len(groups) > 0; groups = s.Damaged() {
+		for _, group := range groups {
+			if err := repair(t, s, group, source, nil); err != nil {
+				t.Fatal(err)
+			}
+			repaired = append(repaired, group...)
+		}
+	}
+	slices.Sort(repaired)
+	if !slices.Equal(repaired, want) {
+		t.Errorf("repaired %d: %.100s, want %v", len(repaired), fmt.Sprint(repaired), want)
 	}
 }
 
@@ -84,17 +108,6 @@ func readAll(t *testing.T, s *Store) map[uint32]int {
 		}
 	}
 	return lost
-}
-
-// readableKeys counts the keys of a partition that can be read.
-func readableKeys(t *testing.T, s *Store, p uint32) (n int) {
-	t.Helper()
-	for i := range lossKeys {
-		if _, err := s.Get(testRef(p, key(i))); err == nil {
-			n++
-		}
-	}
-	return n
 }
 
 func TestDamagedTable(t *testing.T) {
@@ -141,30 +154,79 @@ func TestDamagedTable(t *testing.T) {
 		t.Error("no corruption was counted")
 	}
 
-	// What can be read of it is found, but for the key behind the damage, where the
-	// engine looks for an older row.
-	left := 0
-	for range s.Readable(0) {
-		left++
+	// Without another replica the damaged keys are lost by name, and all others stay.
+	healAll(t, s, []uint32{0}, noCopy)
+	named, unnamed := s.LostKeys()
+	if n := len(checkPartition(t, s, 0)); len(named) == 0 || len(named) > lost[0] || n != lossKeys-len(named) || unnamed != nil {
+		t.Fatalf("%d keys are left; %v and unnamed keys of %v are lost", n, named, unnamed)
 	}
-	if want := readableKeys(t, s, 0); left < want-1 || left > want || left == 0 {
-		t.Errorf("%d keys are found, %d can be read", left, want)
+	restarted := openFor(t, small(crash(fs, 0, 1)))
+	for _, ref := range named {
+		_, err := restarted.Get(ref)
+		wantError(t, err, ErrCorrupt)
 	}
-
-	// The partition can be dropped and filled again.
-	healAll(t, s, []uint32{0})
-	if n := len(checkPartition(t, s, 0)); n != 0 {
-		t.Errorf("%d keys after the drop", n)
+	wantValues(t, mustPut(t, restarted, named[0], nil, "again").Object, "again")
+	wantValues(t, mustGet(t, restarted, named[0]), "again")
+	if err := s.AcceptLostKeys(); err != nil || !mustGet(t, s, named[0]).Absent() {
+		t.Errorf("a key whose loss was accepted is not absent: %v", err)
 	}
-	for i := range lossKeys {
-		mustMerge(t, s, testRef(0, key(i)), foreign(9, uint64(i+1), lossValue(0, i)))
-	}
-	if lost := readAll(t, s); len(lost) > 0 {
-		t.Errorf("lost after refilling: %v", lost)
-	}
-	checkPartition(t, s, 0)
 	if len(told) > 0 || len(s.Damaged()) > 0 {
 		t.Errorf("one damage is told of %d times more, and named as %v", len(told), s.Damaged())
+	}
+}
+
+// A copy that too few replicas confirm counts only if the Merkle leaf shows that it is the lost one.
+func TestUnconfirmedCopies(t *testing.T) {
+	fs := damagedStore(t)
+	intact := openFor(t, small(copyFS(fs)))
+	table := slices.MaxFunc(filesWith(t, fs, ".sst"), func(a, b string) int { return int(size(t, fs, a) - size(t, fs, b)) })
+	damage(t, fs, table, size(t, fs, table)/200)
+	s := openFor(t, small(fs))
+	readAll(t, s)
+	var stale object.Ref
+	healAll(t, s, []uint32{0}, func(ref object.Ref) Copy {
+		if stale == (object.Ref{}) {
+			stale = ref
+			return Copy{Object: foreign(9, 1, "older")}
+		}
+		return Copy{Object: mustGet(t, intact, ref)}
+	})
+	if named, _ := s.LostKeys(); !slices.Equal(named, []object.Ref{stale}) || !s.IsLost(stale) {
+		t.Errorf("%v are lost, want %v", named, stale)
+	}
+	if n := len(checkPartition(t, s, 0)); n != lossKeys {
+		t.Errorf("%d keys are left", n)
+	}
+}
+
+// A power failure at any point of a repair must leave each key readable or damaged, never absent.
+func TestPowerFailureDuringRepair(t *testing.T) {
+	fs := damagedStore(t, 0.005)
+	source := func(ref object.Ref) Copy {
+		var i int
+		_, _ = fmt.Sscanf(ref.Key, "key-%d", &i)
+		return Copy{Object: foreign(9, 1, lossValue(0, i)), Confirmed: true}
+	}
+	scanFails := func(s *Store) (failed bool) {
+		for _, err := range s.Scan(0, object.Ref{}) {
+			failed = err != nil
+		}
+		return failed
+	}
+	for _, after := range atEveryWrite(fs, func(fs vfs.FS) {
+		s := mustOpen(t, small(fs))
+		scanFails(s)
+		healAll(t, s, []uint32{0}, source)
+		mustClose(t, s)
+	}) {
+		s := mustOpen(t, small(after))
+		if scanFails(s) {
+			healAll(t, s, []uint32{0}, source)
+		}
+		if n := len(checkPartition(t, s, 0)); n != lossKeys {
+			t.Fatalf("%d keys are left", n)
+		}
+		mustClose(t, s)
 	}
 }
 
@@ -223,13 +285,13 @@ func TestUndecodableRow(t *testing.T) {
 	if err := s.DropPartition(2); err != nil {
 		t.Fatal(err)
 	}
-	healAll(t, s, []uint32{3, 4, 5})
+	healAll(t, s, []uint32{3, 4, 5}, noCopy)
 	b = s.db.NewBatch()
 	_ = b.Set(appendDataKey(nil, testRef(2, "k")), []byte("nonsense"), nil)
 	s.saveRows(b)
 	_, err = s.Get(testRef(2, "k"))
 	wantError(t, err, ErrCorrupt)
-	healAll(t, s, []uint32{2})
+	healAll(t, s, []uint32{2}, noCopy)
 }
 
 func content(t *testing.T, fs vfs.FS, name string) []byte {

@@ -119,7 +119,7 @@ type Options struct {
 	Metrics prometheus.Registerer
 	// OnDamage is called when [Store.Damaged] names more than before: partitions
 	// where stored rows cannot be read any more. Those reads fail with [ErrCorrupt]
-	// until the partitions are dropped and filled again. It is called from a
+	// until the partitions are repaired. It is called from a
 	// goroutine of the store that Close waits for, so it must not call Close. May be
 	// nil.
 	OnDamage func()

@@ -41,7 +41,21 @@ func (s *Store) DropPartition(partition uint32) error {
 	for i := range s.stripes {
 		s.stripes[i].cache.forgetRows() // writers would wait for a search, and a hot row is back after one miss
 	}
-	s.dropRows(s.db.NewBatch(), []uint32{partition})
+	b := s.db.NewBatch()
+	for _, kind := range partitionKinds {
+		start, end := partitionRange(kind, partition)
+		_ = b.DeleteRange(start, end, nil) // fails for indexed batches alone
+	}
+	s.removals.commit(func() { s.saveRows(b) })
+	for _, ref := range s.unlisted.keys() {
+		if ref.Partition == partition {
+			s.unlisted.remove(ref)
+		}
+	}
+	s.states.of(partition).reset(merkle.Node{})
+	s.actors.drop(partition)
+	s.losses.forget(partition)
+	s.surveys.set(partition, nil)
 	s.garbage.add(partition, int64(size))
 	return nil
 }
@@ -143,11 +157,11 @@ func (p *partitionState) end(change merkle.Node, hintWrites uint64) {
 	p.hintWrites += hintWrites
 }
 
-// dropped says that the partition's rows are gone. No batch may be announced.
-func (p *partitionState) dropped() {
+// reset sets the root after the partition was dropped or rebuilt. No batch may be announced.
+func (p *partitionState) reset(root merkle.Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.sum, p.known = merkle.Node{}, true
+	p.sum, p.known = root, true
 }
 
 // statePage is how many partitions' states are made at a time, so that a store

@@ -135,9 +135,15 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if err := s.checkRef(ref, hash); err != nil {
 		return object.Object{}, err
 	}
+	if err := s.surveys.check(ref, false); err != nil {
+		return object.Object{}, err
+	}
 	o, gen, err := s.loadData(r.key, hash)
 	if err != nil {
 		return object.Object{}, err
+	}
+	if o.size == 0 && s.lostKeys.Load().covers(ref, true) {
+		return object.Object{}, errLostKey
 	}
 	if o.value != nil {
 		cache := &s.stripes[hash%stripeCount].cache
@@ -188,44 +194,6 @@ func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, er
 			}
 			return nil
 		}, func(err error) { yield(object.Ref{}, err) })
-	}
-}
-
-// Readable ranges over the keys of a damaged partition whose objects can be read: in
-// order from the first up to the damage, then from the last back to it. What lies
-// between two damaged parts, or next to one, may be left out.
-func (s *Store) Readable(partition uint32) iter.Seq[object.Ref] {
-	return func(yield func(object.Ref) bool) {
-		if partition >= MaxPartitions || !s.gate.enter() {
-			return
-		}
-		defer s.gate.leave()
-		start, end := partitionRange(kindData, partition)
-		if s.losses.swallowed(start, end) {
-			return // each try would take the engine long
-		}
-		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
-		if err != nil {
-			return
-		}
-		defer func() { _ = it.Close() }() // its errors are those of the reads
-		visit := func() bool {
-			ref, err := parseDataKey(it.Key())
-			return err != nil || yield(ref)
-		}
-		for ok := it.First(); ok; ok = it.Next() {
-			if !visit() {
-				return
-			}
-		}
-		if it.Error() == nil {
-			return
-		}
-		for ok := it.Last(); ok; ok = it.Prev() {
-			if !visit() {
-				return
-			}
-		}
 	}
 }
 

@@ -56,6 +56,8 @@ type Store struct {
 	pacer    *pacer
 	garbage  *garbage
 	losses   *losses
+	surveys  surveys
+	lostKeys atomic.Pointer[lostKeys]
 	unlisted unlisted
 	syncer   *syncer
 	counts   counts
@@ -148,6 +150,11 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.boot(); err != nil {
 		return err
 	}
+	lost, err := decodeLostKeys(s.records[lostKeysRecord])
+	if err != nil {
+		return err
+	}
+	s.lostKeys.Store(lost)
 	if err := s.loadPromises(); err != nil {
 		return err
 	}

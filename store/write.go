@@ -92,6 +92,9 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
 	err := s.checkRef(r.ref, hash)
+	if err == nil && !r.hint() {
+		err = s.surveys.check(r.ref, true)
+	}
 	switch {
 	case err != nil:
 	case r.hint():

@@ -133,9 +133,10 @@ func newAcceptLossCommand(a *app) *cobra.Command {
 		Short: "Serve keys again that may have lost writes",
 		Long: `Where a partition has lost two owners at once, its keys in linearizable buckets are
 unavailable, because their latest writes may be gone. Where most owners, or the only
-one, have lost their write-ahead log, the keys of all buckets are. This command has
-them go on from what is left: a key may show an older value or none, and a lease may be
-forgotten while it is held. Versions and fencing numbers still grow.
+one, have lost their write-ahead log, the keys of all buckets are. So are keys that
+were damaged on the disks of all their replicas. This command has them go on from what
+is left: a key may show an older value or none, and a lease may be forgotten while it
+is held. Versions and fencing numbers still grow.
 
 First make sure that the removed nodes are stopped, and that nothing moves any more.`,
 		Example: `  starling cluster accept-loss --yes`,

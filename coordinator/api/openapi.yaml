@@ -937,7 +937,8 @@ paths:
       description: |
         Where a partition has lost two owners at once, its keys in linearizable
         buckets answer `in-doubt`. Where most owners, or the only one, have lost their
-        write-ahead log, the keys of all buckets do. After this they go on from what is left, which may
+        write-ahead log, the keys of all buckets do. Keys that were damaged at all their
+        replicas answer with an error too. After this they go on from what is left, which may
         be older; later writes get higher versions than all that were lost. If
         nothing is in doubt, nothing is done.
       responses:

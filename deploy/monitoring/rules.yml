@@ -135,6 +135,15 @@ groups:
         annotations:
           summary: "Acknowledged writes may be lost because most owners lost their log"
           runbook_url: docs/runbooks/WritesLost.md
+      - alert: KeysLost
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="KeysLost",severity!="note"})
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.subject }} has damaged keys that no replica could restore"
+          runbook_url: docs/runbooks/KeysLost.md
       - alert: WritesRefused
         expr: |-
           max by (cluster, subject) (starling_finding{finding="WritesRefused",severity!="note"})

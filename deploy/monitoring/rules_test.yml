@@ -211,6 +211,37 @@ tests:
       - eval_time: 1m
         alertname: WritesLost
         exp_alerts: []
+  - name: KeysLost fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="KeysLost",subject="n3",severity="critical"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="KeysLost",subject="n3",severity="critical"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: KeysLost
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 has damaged keys that no replica could restore"
+              runbook_url: docs/runbooks/KeysLost.md
+  - name: KeysLost is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="KeysLost",subject="n3",severity="critical"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="KeysLost",severity="note"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: KeysLost
+        exp_alerts: []
   - name: WritesRefused fires
     interval: 1m
     input_series:

@@ -50,7 +50,6 @@ type Store interface {
 	Holds(partition uint32) (bool, error)
 	PartitionBytes(partition uint32) (int64, error)
 	DropPartition(partition uint32) error
-	DropDamaged(partitions []uint32) error
 
 	PutHint(target [16]byte, ref object.Ref, c version.Vector, s object.Sibling) (object.Written, error)
 	MergeHint(target [16]byte, ref object.Ref, o object.Object) (object.Written, error)
@@ -339,27 +338,6 @@ func (r *Replica) DropPartition(partition uint32, stamp uint64) error {
 	}
 	r.drops.Add(1) // before the first row goes
 	return r.Store.DropPartition(partition)
-}
-
-// DropDamaged deletes this node's copies of partitions that lost rows, while the node
-// has no vote in them. It is [ErrStaleRing], and nothing is deleted, where the node has
-// one. What is written meanwhile may be deleted with the rest. Reads are as with
-// [Replica.DropPartition].
-func (r *Replica) DropDamaged(partitions []uint32) error {
-	r.gate.RLock()
-	defer r.gate.RUnlock()
-	v := r.View()
-	if v == nil {
-		return ErrNoView
-	}
-	for _, p := range partitions {
-		pl, _ := v.At(p) // nobody votes in one that the ring does not have
-		if slices.Contains(pl.Owners, r.self) || slices.Contains(pl.Outgoing, r.self) {
-			return StaleRing(p)
-		}
-	}
-	r.drops.Add(1)
-	return r.Store.DropDamaged(partitions)
 }
 
 // Get reads this node's object of a key, whatever the placement. What is of a dropped

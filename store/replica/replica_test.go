@@ -46,7 +46,6 @@ type dropping struct {
 }
 
 func (s dropping) DropPartition(uint32) error { return s.drop() }
-func (s dropping) DropDamaged([]uint32) error { return s.drop() }
 
 func TestOnlyACopyOfNoOwnerIsDropped(t *testing.T) {
 	v := resting(ringOf(t, 5))
@@ -93,11 +92,6 @@ func TestACopyThatIsWrittenIsNotDropped(t *testing.T) {
 			r.SetView(v)
 			if err := r.DropPartition(0, pl.Stamp); !errors.Is(err, ErrStaleRing) || dropped {
 				t.Errorf("%s: %v, dropped %v", name, err, dropped)
-			}
-			// One that lost rows may go as soon as the node has no vote.
-			err := r.DropDamaged([]uint32{0})
-			if refused := errors.Is(err, ErrStaleRing); refused != (name == "outgoing") || refused == dropped {
-				t.Errorf("a damaged %s copy: %v, dropped %v", name, err, dropped)
 			}
 		}
 	}

@@ -253,6 +253,9 @@ var situations = []struct {
 		w.edit(3, loseLog)
 		w.edit(4, loseLog)
 	}},
+	{"lost keys", soon, "KeysLost n3", func(_ *world, n *machine) {
+		n.Total.Corruptions, n.LostKeys, n.UnnamedLosses, n.LostKeyNames = 1, 2, 1, ` "carts/ada" "carts/bob"`
+	}},
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},

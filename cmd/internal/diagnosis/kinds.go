@@ -29,7 +29,7 @@ func (k *Kind) Runbook() string {
 // Kinds are all kinds. Among findings of one severity this is the order: causes come
 // before their symptoms.
 var Kinds = []*Kind{
-	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, writesRefused, hintsRefused, requestErrors,
+	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRefused, hintsRefused, requestErrors,
 	certificateRefused, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
@@ -44,6 +44,7 @@ var (
 	nodeIsolated            = &Kind{"NodeIsolated", client.Critical, "SUBJECT reaches no other member", time.Minute}
 	partitionsWithoutQuorum = &Kind{"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute}
 	writesLost              = &Kind{"WritesLost", client.Critical, "Acknowledged writes may be lost because most owners lost their log", 0}
+	keysLost                = &Kind{"KeysLost", client.Critical, "SUBJECT has damaged keys that no replica could restore", 0}
 	keysInDoubt             = &Kind{"KeysInDoubt", client.Critical, "Linearizable keys are unavailable because their owners were lost", time.Minute}
 	writesRefused           = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
 	hintsRefused            = &Kind{"HintsRefused", client.Critical, "SUBJECT has no space left for hints", 2 * time.Minute}

@@ -165,15 +165,19 @@ func (n *node) healing() bool {
 }
 
 func (j *judge) damage(n *node, r *Report) {
+	lost := r.LostKeys+r.UnnamedLosses > 0
+	if lost {
+		j.lostKeys(n, r)
+	}
 	var f *finding
 	switch {
 	case r.Damaged > 0:
 		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
-			means("It cannot read some keys. It heals by itself if another owner is up; otherwise reads of these keys fail.")
+			means("It cannot read some keys. It gets them from the other owners as soon as those are up.")
 	case n.healing():
 		f = j.find(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
 			means(j.reassure("Reads and writes go on."), "Until it is done, it does not count towards read quorums.")
-	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
+	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour && !lost:
 		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and has repaired it from the other owners.", n.Name).
 			means("Clients notice nothing now, but a disk that has damaged data once may do so again.")
 		if r.DamageAge >= lingering {
@@ -183,6 +187,24 @@ func (j *judge) damage(n *node, r *Report) {
 		return
 	}
 	f.do("Check its disk with smartctl and in the kernel's log. If it is failing, add a node, and then retire this one:", "starling cluster leave "+words.Shell(n.Name))
+}
+
+// lostKeys reports the damage that a node could not repair from any replica.
+func (j *judge) lostKeys(n *node, r *Report) {
+	var what []string
+	if r.LostKeys > 0 {
+		what = append(what, words.Count(r.LostKeys, "key"))
+	}
+	if r.UnnamedLosses > 0 {
+		what = append(what, "unknown keys of "+words.Count(r.UnnamedLosses, "partition"))
+	}
+	names := fmt.Sprintf("The log of %s names all that are known.", n.Name)
+	if r.LostKeyNames != "" {
+		names = "They include" + r.LostKeyNames + ". " + names
+	}
+	j.find(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(what)).
+		means("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
+		do("Write the keys again, or restore them from a backup. Then, or to do without them:", "starling cluster accept-loss")
 }
 
 func (j *judge) process(n *node, r *Report) {

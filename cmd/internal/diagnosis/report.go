@@ -24,6 +24,11 @@ type Sample struct {
 	DiskFull                                 bool
 	// Damaged counts the partitions that lost rows and are not healed yet.
 	Damaged int
+	// LostKeys counts the damaged keys that no replica could restore, and UnnamedLosses the partitions
+	// that may have lost keys whose names are unknown. LostKeyNames has the first names, each
+	// quoted and after a space, or is empty if they are confidential.
+	LostKeys, UnnamedLosses int
+	LostKeyNames            string
 
 	// Descriptors and Connections count its open files, and the client connections among them.
 	Descriptors, DescriptorLimit int
@@ -153,3 +158,6 @@ type Action struct {
 	Age    time.Duration
 	Text   string
 }
+
+// MaxLostKeyNamesBytes bounds [Sample].LostKeyNames.
+const MaxLostKeyNamesBytes = 2048

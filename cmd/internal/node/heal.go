@@ -5,198 +5,397 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
-	"starling/antientropy"
+	"starling/coordinator/quorum"
+	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store"
+	"starling/store/bucket"
 	"starling/store/object"
+	"starling/store/replica"
 )
 
-// Pauses between two attempts to heal what could not be healed.
+// A node repairs damaged tables in place, and keeps its votes while it does: a key that it cannot
+// read answers with an error, which counts in no quorum. It fetches only those keys, from all other
+// replicas, which serve whatever they can read even if they are damaged themselves. So a key is
+// recovered if any replica has a good copy, however many replicas of its partition are damaged.
+
 const (
+	// healPause and maxHealPause bound the pause between two attempts at a repair.
 	healPause    = time.Second
-	maxHealPause = time.Minute
+	maxHealPause = 30 * time.Second
+	// salvageTimeout bounds one request to another replica, which may have to search damaged tables.
+	salvageTimeout = 30 * time.Second
+	// maxLostKeys is the number of keys without a good copy that a repair gives up without an
+	// operator. With more, a whole table is unreadable, and the file is worth keeping until then.
+	maxLostKeys = 10_000
+	// namesPerPage is the most keys in a namesPage.
+	namesPerPage = 4096
 )
 
-// errLastCopy: nobody could fill a partition again if this node dropped it.
-var errLastCopy = errors.New("no other node holds the partition: what cannot be read of it is lost, " +
-	"unless a backup of this node's directory has it; all else is served")
+var errNeedsOperator = errors.New(`too much would be lost to repair the damage automatically; "starling cluster accept-loss" gives it up`)
 
-// healing is how the attempts to heal went. It belongs to the bootstrapper.
-type healing struct {
-	pause time.Duration // before the next attempt; 0: the last went well
-	next  time.Time     // when that may begin
-	told  string        // the last failure, which is logged once
+// healer is the state of a node's repairs.
+type healer struct {
+	kick chan struct{}
+	// repairing keeps a repair and the acceptance of lost keys apart.
+	repairing sync.Mutex
+	// blocked is what repairs would give up if an operator allowed it, or nil.
+	blocked atomic.Pointer[lostData]
+	// accepted are the partitions in which an operator has allowed that.
+	accepted atomic.Pointer[[]uint32]
 }
 
-// damaged is told by the store of damage. The bootstrapper looks for it at its start, too.
+// lostData is what could not be recovered from any replica.
+type lostData struct {
+	keys []object.Ref
+	// unnamed are partitions that may have lost keys whose names are unknown.
+	unnamed []uint32
+}
+
+// partitions lists the affected partitions in ascending order.
+func (l lostData) partitions() []uint32 {
+	partitions := slices.Clone(l.unnamed)
+	for _, ref := range l.keys {
+		partitions = append(partitions, ref.Partition)
+	}
+	slices.Sort(partitions)
+	return slices.Compact(partitions)
+}
+
+// damaged wakes the healer. The store calls it when it finds damage.
 func (n *Node) damaged() {
-	if f := n.healer.Load(); f != nil {
-		f.Kick()
+	select {
+	case n.healer.kick <- struct{}{}:
+	default:
 	}
 }
 
-// healAll heals the partitions that lost rows and gives those that are not
-// healed yet, which must not be filled before, and those that are, whose copy
-// was dropped. It runs in the bootstrapper, between two rounds: a transfer that began
-// before the partition was dropped must not settle it.
-func (n *Node) healAll(ctx context.Context) (unhealed, dropped []uint32) {
-	groups := n.store.Damaged()
-	if time.Now().Before(n.healing.next) {
-		return slices.Concat(groups...), nil
-	}
-	var failure error
-	again := false
-	for _, group := range groups {
-		if err := n.heal(ctx, group); err != nil {
-			unhealed = append(unhealed, group...)
-			failure = errors.Join(failure, err)
-			again = again || !errors.Is(err, errLastCopy) // another owner comes with a new view
-			continue
-		}
-		dropped = append(dropped, group...)
-	}
-	if pause := n.healing.rest(again, time.Now()); pause > 0 {
-		time.AfterFunc(pause, n.bootstrapper.Kick)
-	}
-	told := fmt.Sprint(failure)
-	if failure != nil && ctx.Err() == nil && n.healing.told != told {
-		n.log.Error("damaged partitions are not healed yet", "partitions", len(unhealed), "err", failure)
-	}
-	n.healing.told = told
-	return unhealed, dropped
-}
-
-// rest gives the pause before the next attempt, if there has to be one.
-func (h *healing) rest(again bool, now time.Time) time.Duration {
-	if !again {
-		h.pause, h.next = 0, time.Time{}
-		return 0
-	}
-	h.pause = min(max(healPause, 2*h.pause), maxHealPause)
-	h.next = now.Add(h.pause)
-	return h.pause
-}
-
-// heal brings back partitions that lost rows with the same damage. The node gives
-// up its vote in them, gives the other owners what can still be read, in case that
-// some write is here alone, and drops the rest, with the damaged parts of files. It
-// is then a pending owner that holds nothing, and is filled like one that has just
-// joined.
-//
-// A write that comes between the first step and the last may be dropped again:
-// it counts as that of a pending node, on which no quorum relies, and the pull
-// of the whole partition begins after the last step.
-func (n *Node) heal(ctx context.Context, group []uint32) error {
-	v := n.copies.View()
-	if v == nil {
-		return errors.New("the node has no ring yet")
-	}
-	var partitions []int
-	for _, p := range group {
-		if _, exists := v.At(p); !exists { // a store that cannot read which partitions it has names all there could be
-			break
-		}
-		partitions = append(partitions, int(p))
-		if len(n.otherOwners(v, int(p))) == 0 {
-			return fmt.Errorf("partition %d: %w", p, errLastCopy)
-		}
-	}
-	if len(partitions) > 0 {
-		n.log.Warn("healing damaged partitions: this node has no vote in them until they are filled again", "partitions", len(partitions), "first", group[0])
-		if err := n.unsettle(partitions...); err != nil {
-			return err
-		}
-		owners, err := n.confirmedOwners(ctx, partitions)
-		if err != nil {
-			return err
-		}
-		if err := n.salvage(ctx, owners); err != nil {
-			return err
-		}
-	}
-	if err := n.copies.DropDamaged(group); err != nil || len(n.copies.Buckets().Linearizable()) == 0 {
-		return err
-	}
-	// The votes that it cast as a pending node are gone too, so their rounds must end.
-	return n.nextEpoch(n.copies.View().Epoch())
-}
-
-// otherOwners are the owners of a partition but for this node.
-func (n *Node) otherOwners(v *ring.View, partition int) []ring.NodeID {
-	return slices.DeleteFunc(slices.Clone(v.Placement(partition).Owners), func(id ring.NodeID) bool { return id == n.id })
-}
-
-// confirmedOwners are the owners of each partition that know that they are, and that
-// this node is none any more; it is an error if there is none. Without that, two
-// nodes that lost rows at the same time could each drop what the other relies on.
-func (n *Node) confirmedOwners(ctx context.Context, partitions []int) (map[int][]ring.NodeID, error) {
-	asked := make(map[ring.NodeID][]int)
-	for _, p := range partitions {
-		for _, id := range n.otherOwners(n.copies.View(), p) {
-			asked[id] = append(asked[id], p)
-		}
-	}
-	owners := make(map[int][]ring.NodeID)
-	var errs []error
-	for id, parts := range asked {
-		agreed, err := n.confirmPlacement(ctx, id, parts)
-		errs = append(errs, err)
-		for _, c := range agreed {
-			owners[int(c.Partition)] = append(owners[int(c.Partition)], id)
-		}
-	}
-	for _, p := range partitions {
-		if len(owners[p]) == 0 {
-			return nil, errors.Join(append(errs, fmt.Errorf("partition %d: no other owner has confirmed yet that it is one", p))...)
-		}
-	}
-	return owners, nil
-}
-
-// confirmPlacement tells a member of this node's map, and asks it for which
-// partitions it goes by the same placement.
-func (n *Node) confirmPlacement(ctx context.Context, id ring.NodeID, partitions []int) ([]ring.Claim, error) {
-	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
-	defer cancel()
-	if err := (members{n}).Refresh(ctx, id); err != nil {
-		return nil, err
-	}
-	v := n.copies.View() // which may have changed
-	claims := make([]ring.Claim, len(partitions))
-	for i, p := range partitions {
-		claims[i] = ring.Claim{Partition: uint32(p), Stamp: v.Placement(p).Stamp}
-	}
-	return antientropy.ConfirmMethod.Call(ctx, n.transport, id, claims)
-}
-
-// salvage sends what can be read of damaged partitions to owners of theirs. Those
-// that are down get it from the others.
-func (n *Node) salvage(ctx context.Context, owners map[int][]ring.NodeID) error {
-	sent := 0
-	for p, others := range owners {
-		for ref := range n.store.Readable(uint32(p)) {
-			for _, id := range others {
-				ok, err := n.coord.Hand(ctx, id, ref, n.readForSalvage)
-				if err != nil {
-					return fmt.Errorf("giving %s what is left: %w", n.peerName(id), err)
-				}
-				if !ok {
-					break
-				}
-				sent++
+// runHealer repairs what the store reports as damaged, until ctx ends.
+func (n *Node) runHealer(ctx context.Context) error {
+	var retry <-chan time.Time
+	pause, lastFailure, logged := healPause, "", map[object.Ref]bool{}
+	for {
+		for _, ref := range n.lostData().keys {
+			if !logged[ref] {
+				logged[ref] = true
+				n.log.Error("a key was damaged on disk, and no replica has a copy that is known to be current", "bucket", bucketName(ref), "key", ref.Key)
 			}
 		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-n.healer.kick:
+		case <-retry:
+		}
+		var failure error
+		var blocked lostData
+		for _, group := range n.store.Damaged() {
+			failure = errors.Join(failure, n.heal(ctx, group, &blocked))
+		}
+		n.healer.blocked.Store(&blocked)
+		if failure == nil {
+			n.healer.accepted.Store(nil)
+			retry, pause, lastFailure = nil, healPause, ""
+			continue
+		}
+		if ctx.Err() == nil && failure.Error() != lastFailure {
+			n.log.Error("damaged partitions are not repaired yet", "err", failure)
+		}
+		retry, pause, lastFailure = time.After(pause), min(2*pause, maxHealPause), failure.Error()
 	}
-	n.log.Info("gave the other owners what can be read of damaged partitions", "partitions", len(owners), "copies", sent)
-	return nil
 }
 
-// readForSalvage reads a key; one that cannot be read is absent.
-func (n *Node) readForSalvage(ref object.Ref) object.Object {
-	o, err := n.copies.Get(ref)
-	if err != nil {
-		return object.Object{}
+// bucketName returns the name by which clients know the bucket of a key.
+func bucketName(ref object.Ref) string {
+	name, _, _ := bucket.Split(ref.Bucket)
+	return name
+}
+
+// damagedPartition is one partition on its way through a repair.
+type damagedPartition struct {
+	ring.Placement
+	// peers are the other replicas. There are none if this node only has an old copy.
+	peers      []ring.NodeID
+	unreadable []object.Ref
+	recovery   store.Recovery
+}
+
+// heal repairs a group of partitions that share damage. If that needs an operator's consent, heal
+// adds what is at stake to blocked.
+func (n *Node) heal(ctx context.Context, group []uint32, blocked *lostData) error {
+	v := n.copies.View()
+	if v == nil || !n.takesPart.Load() {
+		return errors.New("the node has not reached its cluster yet")
 	}
-	return o
+	var parts []*damagedPartition
+	for _, p := range group {
+		pl, exists := v.At(p)
+		if !exists {
+			break // a store that cannot read which partitions it has names all there could be
+		}
+		part, err := n.surveyDamage(ctx, pl)
+		if err != nil {
+			return fmt.Errorf("partition %d: %w", p, err)
+		}
+		parts = append(parts, part)
+	}
+	reached, err := n.fenceOldRequests(ctx, parts)
+	if err != nil {
+		return err
+	}
+	recoveries := make(map[uint32]store.Recovery)
+	var lost lostData
+	alone := false
+	for _, part := range parts {
+		p := uint32(part.Partition)
+		if err := n.fetchCopies(ctx, part, reached); err != nil {
+			return fmt.Errorf("partition %d: %w", p, err)
+		}
+		if n.copies.View().Placement(part.Partition).Layout() != part.Layout() {
+			return fmt.Errorf("partition %d: its replicas changed during the repair", p)
+		}
+		if accepted := n.healer.accepted.Load(); accepted != nil && slices.Contains(*accepted, p) {
+			part.recovery.Expendable = true
+		}
+		if recoveries[p] = part.recovery; part.recovery.Expendable {
+			continue
+		}
+		for _, ref := range part.unreadable {
+			if c := part.recovery.Copies[ref]; !c.Confirmed && c.Object.Absent() {
+				lost.keys = append(lost.keys, ref)
+			}
+		}
+		if part.recovery.Unnamed {
+			lost.unnamed, alone = append(lost.unnamed, p), alone || len(part.peers) == 0
+		}
+	}
+	if alone || len(lost.keys) > maxLostKeys {
+		blocked.keys, blocked.unnamed = append(blocked.keys, lost.keys...), append(blocked.unnamed, lost.unnamed...)
+		return errNeedsOperator
+	}
+	n.healer.repairing.Lock()
+	defer n.healer.repairing.Unlock()
+	return n.store.Repair(ctx, group, recoveries)
+}
+
+// surveyDamage finds the keys of a partition that this node cannot read. If the damage hides some
+// of their names, it takes the names from the other replicas.
+func (n *Node) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedPartition, error) {
+	p := uint32(pl.Partition)
+	part := &damagedPartition{Placement: pl, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.Keeps(n.id)}}
+	if pl.Keeps(n.id) {
+		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == n.id })
+	}
+	var complete bool
+	var err error
+	if part.unreadable, complete, err = n.store.Survey(ctx, p, nil); err != nil || complete {
+		return part, err
+	}
+	var names []object.Ref
+	var silent error
+	completeOwners := 0
+	for _, id := range part.peers {
+		theirs, complete, err := n.fetchNames(ctx, id, p)
+		if names, silent = append(names, theirs...), errors.Join(silent, err); complete && slices.Contains(pl.Owners, id) {
+			completeOwners++
+		}
+	}
+	if silent != nil && completeOwners < readQuorum(pl) {
+		return nil, silent
+	}
+	part.recovery.Unnamed = completeOwners == 0
+	part.unreadable, _, err = n.store.Survey(ctx, p, names)
+	return part, err
+}
+
+// readQuorum is the smallest number of owners that includes one of every majority.
+func readQuorum(pl ring.Placement) int {
+	return max(1, len(pl.Owners)-quorum.Majority(len(pl.Owners))+1)
+}
+
+// fenceOldRequests raises the epoch and exchanges maps with the replicas that a repair needs. It
+// returns those that it reached. They reject all requests that began earlier, so a Paxos round in
+// which this node made a promise that it can no longer read has either reached them or failed.
+func (n *Node) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
+	var peers []ring.NodeID
+	for _, part := range parts {
+		if len(part.unreadable) > 0 || n.store.LostOperations(uint32(part.Partition)) {
+			peers = append(peers, part.peers...)
+		}
+	}
+	slices.SortFunc(peers, ring.NodeID.Compare)
+	if peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !(members{n}).Alive(id) }); len(peers) == 0 {
+		return nil, nil
+	}
+	if err := n.nextEpoch(n.copies.View().Epoch()); err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(peers, func(id ring.NodeID) bool {
+		ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
+		defer cancel()
+		return members{n}.Refresh(ctx, id) != nil
+	}), nil
+}
+
+// fetchCopies gets the unreadable keys and the lost operation records of a partition from its other replicas.
+func (n *Node) fetchCopies(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
+	// askPeers reports whether a read quorum of owners answered without damage. If not, and some
+	// replica did not answer at all, it returns an error, because that replica may have a good copy.
+	failed := make(map[ring.NodeID]error)
+	askPeers := func(ask func(context.Context, ring.NodeID) error) (confirmed bool, silent error) {
+		good := 0
+		for _, id := range part.peers {
+			err := failed[id]
+			if !slices.Contains(reached, id) {
+				err = rpc.ErrUnreachable
+			}
+			if err == nil {
+				ctx, cancel := context.WithTimeout(ctx, salvageTimeout)
+				err = ask(ctx, id)
+				cancel()
+			}
+			if err == nil && slices.Contains(part.Owners, id) {
+				good++
+			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
+				failed[id], silent = err, fmt.Errorf("waiting for %s: %w", n.peerName(id), err)
+			}
+		}
+		if good >= readQuorum(part.Placement) {
+			return true, nil
+		}
+		return false, silent
+	}
+	for _, ref := range part.unreadable {
+		c := store.Copy{Confirmed: true}
+		if !n.copies.Gone(ref.Bucket) {
+			var err error
+			c.Confirmed, err = askPeers(func(ctx context.Context, id ring.NodeID) error {
+				o, err := salvageMethod.Call(ctx, n.transport, id, ref)
+				if err == nil {
+					c.Object = object.Merge(c.Object, o)
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+		}
+		part.recovery.Copies[ref] = c
+	}
+	if !n.store.LostOperations(uint32(part.Partition)) {
+		return nil
+	}
+	_, err := askPeers(func(ctx context.Context, id ring.NodeID) error {
+		ops, err := n.coord.ReadOperations(ctx, id, uint32(part.Partition))
+		part.recovery.Operations = append(part.recovery.Operations, ops...)
+		return err
+	})
+	return err
+}
+
+// fetchNames lists the keys that another replica has in a partition, and reports whether the
+// replica could name them all.
+func (n *Node) fetchNames(ctx context.Context, id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
+	complete = true
+	for after := (object.Ref{Partition: partition}); ; after = names[len(names)-1] {
+		callCtx, cancel := context.WithTimeout(ctx, salvageTimeout)
+		page, err := namesMethod.Call(callCtx, n.transport, id, after)
+		cancel()
+		if err != nil {
+			return nil, false, fmt.Errorf("waiting for %s: %w", n.peerName(id), err)
+		}
+		names, complete = append(names, page.Refs...), complete && page.Complete
+		if !page.More || len(page.Refs) == 0 {
+			return names, complete, nil
+		}
+	}
+}
+
+// namesPage lists keys of a partition in the order of [store.CompareRefs].
+type namesPage struct {
+	Refs []object.Ref
+	// Complete says that no damage hides keys at the replica. More says that another page follows.
+	Complete, More bool
+}
+
+var (
+	// salvageMethod reads a replica's copy of a key, even from a damaged partition.
+	salvageMethod = rpc.NewMethod(80, "salvage", rpc.Bulk, rpc.Message((*rpc.Codec).Ref),
+		rpc.Message(func(c *rpc.Codec, o *object.Object) { c.Object(1, o) }))
+	// namesMethod lists the keys of a partition that follow the given one, which may have no name.
+	namesMethod = rpc.NewMethod(81, "names", rpc.Bulk, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
+	// lostKeysMethod returns the partitions in which a member has lost keys. If the request is true,
+	// the member also accepts the loss.
+	lostKeysMethod = rpc.NewMethod(82, "lost_keys", rpc.Bulk, rpc.Message(func(c *rpc.Codec, accept *bool) { c.Flag(1, accept) }),
+		rpc.Message(func(c *rpc.Codec, partitions *[]uint32) { rpc.Packed(c, 1, partitions, ring.MaxPartitions) }))
+)
+
+func codeNamesPage(c *rpc.Codec, page *namesPage) {
+	rpc.List(c, 1, &page.Refs, namesPerPage, (*rpc.Codec).Ref)
+	c.Flag(2, &page.Complete)
+	c.Flag(3, &page.More)
+}
+
+func (n *Node) healHandlers() []rpc.Handler {
+	return []rpc.Handler{salvageMethod.Handle(n.handleSalvage), namesMethod.Handle(n.handleNames), lostKeysMethod.Handle(n.handleLostKeys)}
+}
+
+// whileKeeping runs read, and fails unless this node keeps the partition throughout.
+func (n *Node) whileKeeping(partition uint32, read func() error) error {
+	return n.copies.Undisturbed(func() error {
+		if pl, ok := n.copies.View().At(partition); !ok || !pl.Keeps(n.id) {
+			return replica.StaleRing(partition)
+		}
+		return read()
+	})
+}
+
+func (n *Node) handleSalvage(_ context.Context, ref object.Ref) (o object.Object, err error) {
+	err = n.whileKeeping(ref.Partition, func() error {
+		o, err = n.store.Salvage(ref)
+		return err
+	})
+	return o, err
+}
+
+func (n *Node) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
+	err = n.whileKeeping(after.Partition, func() error {
+		page.Refs, page.Complete, err = n.store.Names(ctx, after.Partition)
+		return err
+	})
+	first, found := slices.BinarySearchFunc(page.Refs, after, store.CompareRefs)
+	if found {
+		first++
+	}
+	end := min(first+namesPerPage, len(page.Refs))
+	page.Refs, page.More = page.Refs[first:end], end < len(page.Refs)
+	return page, err
+}
+
+func (n *Node) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) {
+	if !accept {
+		return n.lostData().partitions(), nil
+	}
+	n.healer.repairing.Lock()
+	defer n.healer.repairing.Unlock()
+	partitions := n.lostData().partitions()
+	if blocked := n.healer.blocked.Swap(nil); blocked != nil && len(blocked.partitions()) > 0 {
+		n.healer.accepted.Store(new(blocked.partitions()))
+		n.damaged()
+	}
+	return partitions, n.store.AcceptLostKeys()
+}
+
+// lostData returns what this node could not recover, except for the keys of dropped buckets.
+func (n *Node) lostData() (lost lostData) {
+	lost.keys, lost.unnamed = n.store.LostKeys()
+	if blocked := n.healer.blocked.Load(); blocked != nil {
+		lost.keys, lost.unnamed = append(lost.keys, blocked.keys...), append(lost.unnamed, blocked.unnamed...)
+	}
+	lost.keys = slices.DeleteFunc(lost.keys, func(ref object.Ref) bool { return n.copies.Gone(ref.Bucket) })
+	return lost
 }

@@ -1,8 +1,10 @@
 package node
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +14,7 @@ import (
 
 	"starling/antientropy"
 	"starling/store"
+	"starling/store/object"
 )
 
 // damageLargestTable flips some bytes in the middle of a node's largest table.
@@ -61,7 +64,7 @@ func (p *proc) metric(name string) float64 {
 	return sum
 }
 
-// A damaged table is healed once: its partitions are filled again, and nothing reads
+// A damaged table is healed once: its keys are fetched again, and nothing reads
 // it any more.
 func TestDamagedTableHealsOnce(t *testing.T) {
 	t.Parallel()
@@ -114,11 +117,85 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 	}
 }
 
+// All replicas of a partition are damaged at once. Keys 1, 3 and 5 are damaged at one node each,
+// key 7 at two nodes, and key 9 at all three.
+func TestDamageAtEveryReplica(t *testing.T) {
+	for _, mode := range []string{"siblings", "linearizable"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			nodes := form(t, 3, "STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_INTERVAL=1s")
+			nodes[0].mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
+			path := func(k int) string { return fmt.Sprintf("/v1/buckets/b/keys/k%02d", k) }
+			value := func(k int) []byte { // fills a block, and cannot be compressed
+				b := make([]byte, 20_000)
+				_, _ = rand.NewChaCha8([32]byte{byte(k)}).Read(b)
+				return b
+			}
+			const keys, lost = 12, 9
+			for k := range keys {
+				nodes[0].mustPut(path(k), string(value(k)))
+			}
+			eventually(t, "all replicas to be equal", func() bool {
+				first, _ := nodes[0].store.Root(0)
+				return !slices.ContainsFunc(nodes, func(p *proc) bool {
+					root, _ := p.store.Root(0)
+					return root != first
+				})
+			})
+			for _, p := range nodes {
+				p.shut()
+			}
+			for i, damaged := range [][]int{{1, 7, lost}, {3, 7, lost}, {5, lost}} {
+				tables, _ := filepath.Glob(filepath.Join(nodes[i].cfg.DataDir, "*.sst"))
+				for _, table := range tables {
+					b, err := os.ReadFile(table)
+					for _, k := range damaged {
+						if at := bytes.Index(b, value(k)[512:544]); at >= 0 {
+							b[at] ^= 1
+						}
+					}
+					if err := errors.Join(err, os.WriteFile(table, b, 0o600)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				nodes[i] = nodes[i].again(nodes[i].cfg.DataDir)
+			}
+			for _, p := range nodes {
+				eventually(t, "the damage to be repaired", func() bool {
+					var err error
+					for _, err = range p.store.Scan(0, object.Ref{}) {
+					}
+					return err == nil
+				})
+				if named := p.lostData().keys; len(named) != 1 || named[0].Key != "k09" {
+					t.Errorf("%s has lost %v", p.cfg.Name, named)
+				}
+			}
+			n := nodes[0]
+			for k := range keys {
+				if k != lost {
+					n.eventuallyReads(path(k), 200, string(value(k)))
+				}
+			}
+			if code, body := n.request("GET", path(lost), ""); code < 500 {
+				t.Errorf("the lost key reads %d %s", code, body)
+			}
+			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
+			n.eventuallyReads("/v1/health", 200, "b/k09")
+			eventually(t, "the loss to be accepted", func() bool {
+				n.request("POST", "/v1/cluster/accept-loss", "")
+				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.lostData().keys) > 0 })
+			})
+			n.eventuallyReads(path(lost), 404, "")
+		})
+	}
+}
+
 // A store that cannot read which partitions it has names all that there could be.
 func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
 	t.Parallel()
 	n := form(t, 1, "STARLING_PARTITIONS=16")[0]
-	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
+	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}, &lostData{}); !errors.Is(err, store.ErrInvalid) {
 		t.Errorf("got %v, want the store to be asked, and to say that it has no such damage", err)
 	}
 }

@@ -2,12 +2,14 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"starling/cmd/internal/diagnosis"
 	"starling/cmd/internal/observer"
+	"starling/config/certs"
 	"starling/ring"
 )
 
@@ -73,6 +75,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		HintsDelivered: st.HintsDeleted, HintsRefused: st.HintsRefused,
 	}
 
+	n.sampleLostKeys(&s)
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
 	s.Total.Traffic = n.api.Traffic()
@@ -95,4 +98,21 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		s.Repair, s.RepairedKeys = repair.ID, repair.KeysShipped
 	}
 	return s
+}
+
+// sampleLostKeys reports the keys that no replica could restore. Their names are left out if
+// security is on, because a user who may read the health need not be allowed to see keys.
+func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
+	lost := n.lostData()
+	s.LostKeys, s.UnnamedLosses = len(lost.keys), len(lost.unnamed)
+	if n.cfg.Security != certs.Off {
+		return
+	}
+	for _, ref := range lost.keys {
+		name := fmt.Sprintf(" %q", bucketName(ref)+"/"+ref.Key)
+		if len(s.LostKeyNames)+len(name) > diagnosis.MaxLostKeyNamesBytes {
+			break
+		}
+		s.LostKeyNames += name
+	}
 }

@@ -19,7 +19,7 @@ func (n *Node) assembleTransfer() (err error) {
 	}
 	n.bootstrapper, err = antientropy.NewBootstrapper(antientropy.BootstrapperOptions{
 		Replica: n.copies, Peers: n.transport, Membership: members{n}, Pace: n.pace, Pressure: n.pressure,
-		Prepare: n.healAll, HandOver: func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error {
+		HandOver: func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error {
 			return n.reclaimer.HandOver(ctx, c, owners) // which is made later
 		},
 		Learn: n.coord.LearnOperations, GivenUp: func() bool {

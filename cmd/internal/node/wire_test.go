@@ -39,6 +39,7 @@ func TestMethods(t *testing.T) {
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
+		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk}, {Number: 82, Name: "lost_keys", Class: bulk},
 		{Number: 85, Name: "hinted_buckets", Class: bulk},
 		{Number: 90, Name: "time"},
 	}

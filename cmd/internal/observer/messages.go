@@ -125,6 +125,9 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Count(c, 32, &s.BackupAge, anyCount)
 	rpc.Count(c, 33, &s.BackupMaxAge, anyCount)
 	c.Short(34, &s.BackupError)
+	rpc.Count(c, 50, &s.LostKeys, math.MaxInt32)
+	rpc.Count(c, 51, &s.UnnamedLosses, math.MaxInt32)
+	c.Text(52, &s.LostKeyNames, diagnosis.MaxLostKeyNamesBytes)
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {

@@ -174,6 +174,10 @@ func (r *run) interrupt(i int, f scenario.Fault) bool {
 		r.member(i).drive.flipIn.Store(1 + rand.Int64N(4))
 		time.Sleep(min(f.For, time.Second))
 		r.eachBallast(oracle.Get, oracle.One, func() int { return i })
+	case scenario.Rot:
+		r.rot(i)
+	case scenario.LoseLog, scenario.CutLog:
+		r.loseLog(i, f)
 	case scenario.Restore:
 		r.restore(i, f.For)
 	case scenario.Rollback:
@@ -196,7 +200,7 @@ func (r *run) falter(i int, disk *vfs.MemFS) {
 	if seeded && r.s.Count(scenario.Crash) > 0 && rand.N(3) == 0 {
 		opening := &drive{MemFS: disk, machine: &machine{}}
 		go func() {
-			if s, err := store.Open(store.Options{Dir: "/data", FS: opening, CacheBytes: 1 << 20}); err == nil {
+			if s, err := store.Open(store.Options{Dir: dataDir, FS: opening, CacheBytes: 1 << 20}); err == nil {
 				time.Sleep(time.Second)
 				_ = s.Close() // too late for the copy
 			}

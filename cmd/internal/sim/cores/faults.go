@@ -66,7 +66,7 @@ func (n *node) suffer(f scenario.Fault) {
 		raise(w, &n.full, 1, f.For)
 	case scenario.Leave:
 		n.advance(n.id, state.Leaving)
-	case scenario.Flip:
+	case scenario.Flip, scenario.LoseLog, scenario.CutLog:
 		for p := range partitions {
 			if n.owns(p) && w.oneIn(2) {
 				n.unsettle(p)

@@ -97,6 +97,9 @@ func (s *Scenario) drawFault(rng *rand.Rand, kind Kind) Fault {
 	if most > n {
 		n = pick(rng, 1, 1, 2, 1+rng.IntN(len(nodes)))
 	}
+	if kind == Rot {
+		nodes, n = rng.Perm(s.Nodes), s.Nodes
+	}
 	for _, i := range nodes[:min(n, len(nodes))] {
 		f.Nodes = append(f.Nodes, i+1)
 	}

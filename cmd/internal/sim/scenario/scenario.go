@@ -57,6 +57,9 @@ const (
 	SlowDisk Kind = "slowdisk" // their syncs take up to 300 ms
 	Full     Kind = "full"     // its disk is full
 	Flip     Kind = "flip"     // a bit flips in a block of its tables
+	Rot      Kind = "rot"      // they restart, each with a flipped bit in a different key of one partition
+	LoseLog  Kind = "loselog"  // it loses power, and its logs are removed
+	CutLog   Kind = "cutlog"   // it loses power, and its logs are truncated
 	Restore  Kind = "restore"  // it is started again and again on an outdated copy of its disk, then on the right one
 	Rollback Kind = "rollback" // it goes on from a copy that was made while it ran
 	Wipe     Kind = "wipe"     // it comes back with an empty disk, and is later told to take its old place
@@ -71,7 +74,7 @@ var (
 	// harmless faults lose nothing that a node has in its memory.
 	harmless = []Kind{Cut, Deaf, Mute, Split, Lossy, Slow, Restart, Pause, Starve, Ahead, Behind, SlowDisk, Join, Leave, Drop}
 	// losses destroy what was on a disk.
-	losses = []Kind{Flip, Rollback, Wipe, Replace, Remove}
+	losses = []Kind{Flip, Rot, LoseLog, CutLog, Rollback, Wipe, Replace, Remove}
 	kinds  = slices.Concat(harmless, []Kind{Crash, Full, Restore}, losses)
 )
 
@@ -82,7 +85,7 @@ func (k Kind) arity() (least, most int) {
 		return 0, 0
 	case Cut, Mute:
 		return 2, 2
-	case Deaf, Split, Lossy, Slow, Crash, SlowDisk:
+	case Deaf, Split, Lossy, Slow, Crash, SlowDisk, Rot:
 		return 1, MaxNodes
 	default:
 		return 1, 1

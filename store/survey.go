@@ -1,0 +1,313 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"starling/store/object"
+)
+
+// A damaged partition is repaired in place, key by key. The store first surveys it to find the keys
+// that cannot be read. The caller fetches those keys from other replicas, and Repair (heal.go) rewrites
+// the damaged parts of the tables. All other keys can be read and written in the meantime.
+
+// survey is what the store knows about the keys of a damaged partition.
+type survey struct {
+	// keys has every key that may have a row. The value is true if the row cannot be read. Such a
+	// key rejects all reads and writes until the repair, so a copy that was fetched stays current.
+	keys map[object.Ref]bool
+	// listed is true once keys includes the keys in the tables, and complete if none was hidden by damage.
+	listed, complete bool
+}
+
+// surveys holds the surveys of the partitions that wait for a repair.
+type surveys struct {
+	any         atomic.Bool
+	mu          sync.Mutex
+	byPartition map[uint32]*survey
+}
+
+// with calls use with the survey of a partition, under the lock, and reports whether there is one.
+func (v *surveys) with(partition uint32, use func(*survey)) bool {
+	if !v.any.Load() {
+		return false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	one := v.byPartition[partition]
+	if one != nil {
+		use(one)
+	}
+	return one != nil
+}
+
+// set starts the survey of a partition, or ends it if one is nil. The locks of all keys are held.
+func (v *surveys) set(partition uint32, one *survey) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.byPartition == nil {
+		v.byPartition = make(map[uint32]*survey)
+	}
+	if v.byPartition[partition] = one; one == nil {
+		delete(v.byPartition, partition)
+	}
+	v.any.Store(len(v.byPartition) > 0)
+}
+
+// check returns ErrCorrupt for a key that is known to be unreadable. If the caller may write the
+// key, check adds it to the survey of its partition, so that the repair keeps it.
+func (v *surveys) check(ref object.Ref, writes bool) (err error) {
+	v.with(ref.Partition, func(one *survey) {
+		if one.keys[ref] {
+			err = fmt.Errorf("%w: the key is in a damaged block, which has not been repaired yet", ErrCorrupt)
+		} else if writes {
+			one.keys[ref] = false
+		}
+	})
+	return err
+}
+
+// CompareRefs orders the keys of a partition as the store does: by bucket, then by key.
+func CompareRefs(a, b object.Ref) int {
+	return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
+}
+
+// Survey finds the keys of a damaged partition that cannot be read, among those that the store can
+// name and those in others. complete reports whether the store could name all its keys; if not, the
+// caller should call Survey again with the keys that other replicas have. Each key is tried only
+// once, because the engine takes up to a tenth of a second to fail.
+func (s *Store) Survey(ctx context.Context, partition uint32, others []object.Ref) (unreadable []object.Ref, complete bool, err error) {
+	if !s.gate.enter() {
+		return nil, false, ErrClosed
+	}
+	defer s.gate.leave()
+	listed := false
+	if !s.surveys.with(partition, func(one *survey) { listed = one.listed }) {
+		unlock := s.lockAll()
+		s.surveys.set(partition, &survey{keys: make(map[object.Ref]bool)})
+		unlock()
+	}
+	if !listed {
+		var own []object.Ref
+		if own, complete, err = s.Names(ctx, partition); err != nil {
+			return nil, false, err
+		}
+		others = slices.Concat(own, others)
+	}
+	for _, ref := range others {
+		if err := errors.Join(ctx.Err(), s.probe(partition, ref)); err != nil {
+			return nil, false, err
+		}
+	}
+	found := s.surveys.with(partition, func(one *survey) {
+		if !listed {
+			one.listed, one.complete = true, complete
+		}
+		complete = one.complete
+		for ref, bad := range one.keys {
+			if bad {
+				unreadable = append(unreadable, ref)
+			}
+		}
+	})
+	if !found {
+		return nil, false, fmt.Errorf("store: partition %d was dropped during its survey", partition)
+	}
+	slices.SortFunc(unreadable, CompareRefs)
+	return unreadable, complete, nil
+}
+
+// probe adds a key to the survey of its partition, and notes whether it can be read.
+func (s *Store) probe(partition uint32, ref object.Ref) error {
+	hash := nameHash(appendDataKey(nil, ref))
+	if ref.Partition != partition || s.checkRef(ref, hash) != nil {
+		return nil // the store cannot have a row of it
+	}
+	stripe := &s.stripes[hash%stripeCount]
+	stripe.mu.Lock()
+	defer stripe.mu.Unlock()
+	_, err := s.readForRepair(ref)
+	return unlessCorrupt(err)
+}
+
+// readForRepair reads a key of a surveyed partition, and notes the outcome. The key's lock is held.
+func (s *Store) readForRepair(ref object.Ref) (object.Object, error) {
+	if err := s.surveys.check(ref, true); err != nil {
+		return object.Object{}, err
+	}
+	o, err := s.readNewest(ref)
+	if errors.Is(err, ErrCorrupt) {
+		s.surveys.with(ref.Partition, func(one *survey) { one.keys[ref] = true })
+	}
+	return o, err
+}
+
+// readNewest reads an object from the newest level that has its key. Unlike load, it succeeds if
+// only an older version of the key is damaged.
+func (s *Store) readNewest(ref object.Ref) (object.Object, error) {
+	value, closer, err := s.db.Get(appendDataKey(nil, ref))
+	if errors.Is(err, pebble.ErrNotFound) {
+		return object.Object{}, nil
+	}
+	if err != nil {
+		return object.Object{}, wrap("reading an object", err)
+	}
+	value = bytes.Clone(value)
+	if err := closer.Close(); err != nil {
+		return object.Object{}, wrap("reading an object", err)
+	}
+	return decode(value)
+}
+
+// Salvage reads a key for another replica that has lost its copy, and returns once the object is
+// on disk here. It can read more keys of a damaged partition than [Store.Get] can. It returns
+// [ErrCorrupt] for a key that cannot be read or that [Store.IsLost].
+func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
+	if !s.gate.enter() {
+		return object.Object{}, ErrClosed
+	}
+	defer s.gate.leave()
+	hash := nameHash(appendDataKey(nil, ref))
+	if err := errors.Join(s.checkRef(ref, hash), s.surveys.check(ref, false)); err != nil {
+		return object.Object{}, err
+	}
+	stripe := &s.stripes[hash%stripeCount]
+	stripe.mu.Lock()
+	o, err := s.readNewest(ref)
+	wait := s.waitFor(stripe.last)
+	stripe.mu.Unlock()
+	if err != nil {
+		return o, s.lost(ref.Partition, err)
+	}
+	if s.lostKeys.Load().covers(ref, o.Absent()) {
+		return object.Object{}, errLostKey
+	}
+	return o, wait()
+}
+
+// Names lists the keys that the store may hold in a partition, in the order of [CompareRefs]. It
+// works on a damaged partition, and may then include keys that are gone. complete is false if
+// damage hides some keys. The list is built in memory.
+func (s *Store) Names(ctx context.Context, partition uint32) (refs []object.Ref, complete bool, err error) {
+	if err := checkPartitionNumber(partition); err != nil {
+		return nil, false, err
+	}
+	if !s.gate.enter() {
+		return nil, false, ErrClosed
+	}
+	defer s.gate.leave()
+	names := make(map[object.Ref]bool)
+	lost, unnamed := s.LostKeys()
+	for _, ref := range lost {
+		if ref.Partition == partition {
+			names[ref] = true
+		}
+	}
+	add := func(key, _ []byte) error {
+		parse := parseDataKey
+		if key[0] == kindIndex {
+			parse = parseIndexKey
+		}
+		if ref, err := parse(key); err == nil {
+			names[ref] = true
+		}
+		return nil
+	}
+	// Every key has an index row and a data row, so either kind gives a complete list.
+	for _, kind := range []byte{kindIndex, kindData} {
+		start, end := partitionRange(kind, partition)
+		if complete, err = s.visitReadable(ctx, gap{start, end}, add); err != nil {
+			return nil, false, err
+		}
+		if complete {
+			break
+		}
+	}
+	return slices.SortedFunc(maps.Keys(names), CompareRefs), complete && !slices.Contains(unnamed, partition), nil
+}
+
+// visitReadable visits the keys in a range that damage does not hide, and reports whether those are
+// all. If there is damage, it visits keys in no order, more than once, without their values, and
+// includes deleted keys.
+func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
+	if !s.losses.swallowed(g.start, g.end) {
+		if err := s.visitRange(g.start, g.end, visit); !errors.Is(err, ErrCorrupt) {
+			return err == nil, err
+		}
+	}
+	// One damaged table stops an iterator of the engine, so each table is read by itself.
+	if err := s.flushSoon(ctx); err != nil {
+		return false, err
+	}
+	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
+	if err != nil {
+		return false, wrap("listing tables", err)
+	}
+	complete = true
+	for _, t := range slices.Concat(levels...) {
+		start, end := common(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
+		err := s.visitTable(s.tablePath(t), gap{start, end}, visit)
+		if complete = complete && err == nil; unlessCorrupt(err) != nil {
+			return false, err
+		}
+	}
+	return complete, nil
+}
+
+// visitTable visits the keys of a table in a range, from its start up to the first damaged block
+// and from its end back to the last. The error is ErrCorrupt if there is such a block.
+func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) error {
+	r, err := s.openTable(path)
+	if err != nil {
+		return wrap("opening "+path, err)
+	}
+	defer func() { _ = r.Close() }() // nothing was written
+	it, err := r.NewIter(sstable.NoTransforms, g.start, g.end, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return wrap("reading "+path, err)
+	}
+	defer func() { _ = it.Close() }() // its errors are those of the reads
+	for kv := it.SeekGE(g.start, 0); kv != nil; kv = it.Next() {
+		if err := visit(kv.K.UserKey, nil); err != nil {
+			return err
+		}
+	}
+	damage := it.Error()
+	if damage == nil {
+		return nil
+	}
+	for kv := it.SeekLT(g.end, 0); kv != nil; kv = it.Prev() {
+		if err := visit(kv.K.UserKey, nil); err != nil {
+			return err
+		}
+	}
+	return wrap("reading "+path, damage)
+}
+
+// flushSoon writes the memtables out, unless that takes longer than spacePatience.
+func (s *Store) flushSoon(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, spacePatience)
+	defer cancel()
+	return s.flushUntil(ctx)
+}
+
+// LostOperations reports whether damage may hide operation records of a partition.
+func (s *Store) LostOperations(partition uint32) bool {
+	s.losses.mu.Lock()
+	defer s.losses.mu.Unlock()
+	return slices.ContainsFunc(s.losses.list, func(n loss) bool { return n.covers(kindOperation, partition) })
+}
+
+func (n loss) covers(kind byte, partition uint32) bool {
+	return slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kind, partition) })
+}
