@@ -420,13 +420,14 @@ func (s *Server) lookUp(q *keyRequest) (changed bool) {
 }
 
 // moved reports whether a request that failed with err is to be carried out once
-// more, because its bucket was dropped and goes on under another name. What the
-// caller had seen is gone: the context is that of nothing.
+// more, because its bucket was dropped and goes on under another name. The caller's
+// context is opened again: it is empty if it belongs to the dropped incarnation, but it
+// may come from a node that already knew the new one.
 func (s *Server) moved(q *keyRequest, err error) bool {
 	if !errors.Is(err, replica.ErrGone) || !s.lookUp(q) {
 		return false
 	}
-	q.context = nil
+	q.context, _ = q.openToken(q.key, q.token) // without a token, the context is nil
 	return true
 }
 

@@ -31,6 +31,8 @@ type keyRequest struct {
 	// context is what the caller has seen; given tells an empty token from none.
 	context version.Vector
 	given   bool
+	// token is the context as the client sent it.
+	token string
 	// condition is what the request asks of a register.
 	condition register.Condition
 
@@ -186,7 +188,7 @@ func (q *keyRequest) openContext() *problem {
 		return &problem{kind: &kindContext, header: hContext,
 			detail: "X-Starling-Context: " + plainText(err) + "."}
 	}
-	q.context, q.given = c, true
+	q.context, q.token, q.given = c, token, true
 	return nil
 }
 
