@@ -155,6 +155,9 @@
 //  4. compares the roots once more, with all others that are due: only that they
 //     are equal is a proof.
 //
+// A peer that has just returned, or has missed writes without a hint, is served
+// before the others.
+//
 // A partition is exchanged with one owner at a time, on both sides. Else two
 // owners would ship the same objects to a third.
 //

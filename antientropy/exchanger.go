@@ -184,6 +184,23 @@ func (x *Exchanger) Verified(partition uint32) bool {
 	return err == nil && x.ledger.verified(pl)
 }
 
+// HintDropped records that a peer has missed a write to a partition, and that no
+// node keeps a hint for it. That peer is then served before the
+// others. It does nothing unless this node and the peer both own the partition.
+func (x *Exchanger) HintDropped(peer ring.NodeID, partition uint32) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ledger.hintDropped(peer, partition)
+}
+
+// DroppedHints counts the calls of [Exchanger.HintDropped] for partitions that
+// have not been repaired since.
+func (x *Exchanger) DroppedHints() int64 {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.ledger.droppedHints()
+}
+
 // Compared implements [Meter].
 func (x *Exchanger) Compared(peer ring.NodeID, partition uint32, equal bool) {
 	// A peer that came back may ask before the next look: what its return

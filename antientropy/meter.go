@@ -100,7 +100,15 @@ type pair struct {
 	// wanted: a repair is for this pair; missed counts its failures.
 	wanted bool
 	missed int
+	// behind is set if the peer may lack many writes, because it was away or
+	// hints for it were dropped. Such a peer is served before the others.
+	// droppedHints counts those hints.
+	behind       bool
+	droppedHints int64
 }
+
+// caughtUp records that the peer has everything that it was known to lack.
+func (p *pair) caughtUp() { p.behind, p.droppedHints = false, 0 }
 
 // beginsExchange says which of two owners begins: the lower ID where the
 // partition's number is even, else the other.
@@ -210,7 +218,7 @@ func (l *ledger) see(now time.Duration, id ring.NodeID, alive bool, boot uint64)
 	case came:
 		p.failures, p.restUntil = 0, 0
 		for i := range p.pairs {
-			p.pairs[i].due, p.pairs[i].tries = now, 0
+			p.pairs[i].due, p.pairs[i].tries, p.pairs[i].behind = now, 0, true
 		}
 	case !alive:
 		l.giveUp(p)
@@ -234,8 +242,27 @@ func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, e
 	p.holds = equal && peer.alive
 	if equal {
 		p.known, p.proven = true, now
+		p.caughtUp()
 		l.release(now, partition, id)
 	}
+}
+
+// hintDropped records that a peer has missed a write for which there is no hint.
+func (l *ledger) hintDropped(id ring.NodeID, partition uint32) {
+	if p := l.peer(id).find(partition); p != nil {
+		p.holds, p.behind = false, true
+		p.droppedHints++
+	}
+}
+
+// droppedHints counts the dropped hints of all pairs that have not caught up.
+func (l *ledger) droppedHints() (n int64) {
+	for _, peer := range l.peers {
+		for i := range peer.pairs {
+			n += peer.pairs[i].droppedHints
+		}
+	}
+	return n
 }
 
 // verified reports whether a partition was ever proven equal with each other owner. Every vote

@@ -62,7 +62,7 @@ func (l *ledger) isDue(now time.Duration, p *pair) bool {
 }
 
 // begin gives the peers with which a pass begins now, and marks them as busy:
-// those that wait longest, while there is room.
+// first one that is behind, then those that wait longest, while there is room.
 func (l *ledger) begin(now time.Duration) []ring.NodeID {
 	var ready []*peerLedger
 	for _, p := range l.peers {
@@ -71,6 +71,14 @@ func (l *ledger) begin(now time.Duration) []ring.NodeID {
 		}
 	}
 	slices.SortStableFunc(ready, func(a, b *peerLedger) int { return cmp.Compare(a.served, b.served) })
+	// Only one pass at a time has priority, so that a long repair starves no other peer.
+	isBehind := func(p *peerLedger) bool {
+		return p != nil && slices.ContainsFunc(p.pairs, func(pr pair) bool { return pr.behind && l.isDue(now, &pr) })
+	}
+	taken := slices.ContainsFunc(l.busy, func(id ring.NodeID) bool { return isBehind(l.peer(id)) })
+	if i := slices.IndexFunc(ready, isBehind); i > 0 && !taken {
+		ready = slices.Concat(ready[i:i+1], ready[:i], ready[i+1:])
+	}
 	room := MaxPeers - len(l.busy)
 	for _, p := range ready[:min(len(ready), room)] {
 		l.busy = append(l.busy, p.id)
@@ -136,6 +144,9 @@ func (l *ledger) ended(now time.Duration, e ending) {
 	}
 	equal := e.outcome == outcomeEqual
 	again := p.tries == 0 && (e.outcome == outcomeRepaired || e.outcome == outcomeVanished)
+	if equal || e.outcome == outcomeRepaired || e.outcome == outcomeVanished {
+		p.caughtUp()
+	}
 	if p.wanted && !again {
 		l.repaired(peer, p, e.outcome)
 	}

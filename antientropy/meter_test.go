@@ -262,6 +262,35 @@ func TestPeersTakeTurns(t *testing.T) {
 }
 
 // A repair does not wait for pairs that are there no more.
+func TestAPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
+	l, _ := newLedger(t, 5, 64)
+	proveAll(l, 0)
+	// By ID and by the time of the last pass, this peer would come last.
+	peer := l.peers[len(l.peers)-1]
+	peer.served = time.Second
+	var partition uint32
+	for _, p := range peer.pairs {
+		if p.begins {
+			partition = p.partition
+		}
+	}
+	l.hintDropped(peer.id, partition)
+	now := 2 * l.interval
+	if first := l.begin(now); first[0] != peer.id {
+		t.Errorf("passes begin with %v, want %v first", first, peer.id)
+	}
+	_, generation := l.take(now, peer.id, nil)
+	for _, step := range []struct {
+		outcome outcome
+		want    int64
+	}{{outcomeFailed, 1}, {outcomeUnfinished, 1}, {outcomeRepaired, 0}} {
+		l.ended(now, ending{peer: peer.id, partition: partition, generation: generation, outcome: step.outcome})
+		if got := l.droppedHints(); got != step.want {
+			t.Errorf("after an exchange that ended as %s, %d hints count as dropped, want %d", outcomeNames[step.outcome], got, step.want)
+		}
+	}
+}
+
 func TestARepairEndsThoughItsPairsAreGone(t *testing.T) {
 	l, v := newLedger(t, 3, 8)
 	if err := l.startRepair(1, time.Time{}, RepairRequest{Node: nodeID(1)}); err != nil || !l.repair.running() {

@@ -158,7 +158,7 @@ var fields = []field{
 	bind("hints_enabled", "true", boolean(), func(c *Config) *bool { return &c.HintsEnabled },
 		"Whether this node keeps writes for owners that are down, and asks others to. If not, quorums are strict."),
 	bind("hints_max_bytes", "1GiB", size(0, 64*tib), func(c *Config) *int64 { return &c.HintsMaxBytes },
-		"Maximum bytes of hints that this node keeps for others. Beyond it, writes that need another hint are refused with 503."),
+		"Maximum bytes of hints that this node keeps for others. Beyond it, hints are dropped, and only writes that need one for their quorum are refused with 503."),
 	derive(bind("hints_max_target_bytes", "", size(0, 64*tib), func(c *Config) *int64 { return &c.HintsMaxTargetBytes },
 		"Maximum bytes of hints that this node keeps for one other node."), "half of hints_max_bytes"),
 	bind("hints_bytes_per_second", "8MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.HintsBytesPerSecond },

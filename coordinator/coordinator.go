@@ -38,6 +38,9 @@ type Options struct {
 	Membership Membership
 	// Hints: writes for replicas that are down are kept. Else quorums are strict.
 	Hints bool
+	// HintDropped, unless nil, is called when a replica has missed a write to a
+	// partition and no node keeps a hint for it. It must not block.
+	HintDropped func(target ring.NodeID, partition uint32)
 	// Transfer is how many bytes of how many have come to this node of the
 	// partitions that it is being filled with, LeaveWaits what its leaving
 	// waits for, "" if nothing. Both are for those who ask how it is; each may

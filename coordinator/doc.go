@@ -7,8 +7,9 @@
 // # Guarantees
 //
 //   - A put that returns nil is on disk at the node that coordinated it and at
-//     W + extra (pending or outgoing) replicas, or fallbacks, in all, and every
-//     replica that was known to have missed it has a hint on disk; a refused put ([replica.ErrStaleRing],
+//     W + extra (pending or outgoing) replicas, or fallbacks, in all. Every
+//     replica that was known to have missed it has a hint on disk, unless no node took
+//     the hint before the deadline (see [Options.HintDropped]). A refused put ([replica.ErrStaleRing],
 //     [rpc.ErrNotReady], [rpc.ErrUnreachable], a store's refusal before any copy was
 //     made) left nothing behind; everything else says MaybeApplied.
 //   - A get or put of a bucket that this node, or a replica that it heard from

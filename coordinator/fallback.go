@@ -86,6 +86,10 @@ func (p *put) hint(ctx context.Context, i int, o object.Object) {
 	if !p.c.opts.Hints {
 		return
 	}
+	if !p.c.roomForHints(p.replicas[i]) {
+		p.dropHint(i, errNoRoomForHints)
+		return
+	}
 	deadline, _ := ctx.Deadline()
 	if least := time.Now().Add(hintGrace); deadline.Before(least) {
 		deadline = least
@@ -145,7 +149,15 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	case errors.Is(err, store.ErrHintsFull):
 		p.c.hintsFull(p.replicas[i])
 	}
+	p.dropHint(i, err)
+}
+
+// dropHint reports that no node keeps the hint for replica i, for the reason err.
+func (p *put) dropHint(i int, err error) {
 	p.c.metrics.hintsLost.Inc()
+	if p.c.opts.HintDropped != nil {
+		p.c.opts.HintDropped(p.replicas[i], p.ref.Partition)
+	}
 	p.events <- putEvent{replica: i, kind: putHintless, cause: ReplicaError{p.c.self, err}}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -221,39 +222,53 @@ func (c *cluster) bumpEpoch() {
 	}
 }
 
-func TestWithoutRoomForHintsPutsAreRefused(t *testing.T) {
+func TestWithoutRoomForHintsOnlyPutsThatNeedThemFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSloppyCluster(t, 5)
+		var dropped atomic.Int64
+		c := newCluster(t, 5, func(o *Options) { o.HintDropped = func(ring.NodeID, uint32) { dropped.Add(1) } }).withHints()
 		owners := c.owners("k")
-		c.mustPut(owners[0], putReq("k", "old", Consistency{}))
-		synctest.Wait()
 		c.setFault(owners[2], refused)
 		c.untilGivenUp(owners[0], owners[2])
 		for _, h := range c.hints {
 			h.setFull(true)
 		}
-		// W is reached without the third owner, but it would be left behind.
-		_, err := c.put(owners[0], putReq("k", "v", Consistency{}))
-		wantQuorumError(t, err, 2, 2, true)
+		c.mustPut(owners[0], putReq("k", "sloppy", Consistency{}))
+		c.mustPut(owners[0], putReq("k", "strict", Consistency{Strict: true}))
+		if n := dropped.Load(); n != 2 {
+			t.Errorf("%d dropped hints were reported, want 2", n)
+		}
+		// A put that needs the hint's vote is refused before anything is written.
+		_, err := c.put(owners[0], putReq("k", "refused", all))
+		wantQuorumError(t, err, 3, 0, false)
 		if !errors.Is(err, store.ErrHintsFull) {
 			t.Fatalf("%v does not say that hints are full", err)
 		}
-		// From now on such puts are refused before anything is written.
-		_, err = c.put(owners[0], putReq("k", "w", Consistency{}))
-		wantQuorumError(t, err, 2, 0, false)
-		if !errors.Is(err, store.ErrHintsFull) {
-			t.Fatalf("%v does not say that hints are full", err)
-		}
-		c.wantValues(owners[0], GetRequest{Key: "k"}, "old", "v")
-		// One with room is enough, also this node.
+		c.wantValues(owners[0], GetRequest{Key: "k"}, "sloppy", "strict")
+		// Hints are placed again once a node has room.
 		time.Sleep(fullPause)
 		c.hints[owners[0]].setFull(false)
-		c.mustPut(owners[0], putReq("k", "x", Consistency{}))
+		if res := c.mustPut(owners[0], putReq("k", "x", Consistency{})); res.Hinted != 1 {
+			t.Errorf("%s, want one hint", outcomes(res))
+		}
 		// When the owner is back nothing needs a hint.
 		c.hints[owners[0]].setFull(true)
 		c.setFault(owners[2], healthy)
 		c.untilUsable(owners[0])
 		c.mustPut(owners[0], putReq("k", "y", all))
+	})
+}
+
+func TestHungFallbacksDoNotFailAPutThatOwnersHaveStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 6)
+		owners := c.owners("k")
+		c.setFault(owners[2], refused)
+		c.untilGivenUp(owners[0], owners[2])
+		c.credulous.Store(true)
+		for _, id := range c.others("k") {
+			c.setFault(id, hung)
+		}
+		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
 	})
 }
 

@@ -117,7 +117,7 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		hintsPlaced: counter("starling_hints_placed_total",
 			"Writes that a node, possibly this one, keeps for a replica that did not take them."),
 		hintsLost: counter("starling_hints_unplaced_total",
-			"Hints that no node took. A put that is not answered yet then fails; otherwise reads and anti-entropy repair the replica."),
+			"Hints that no node took. The put fails only if it needed the hint for its quorum. Reads and anti-entropy repair the replica."),
 		stoodIn: counter("starling_puts_without_owner_total",
 			"Puts that this node coordinated as a fallback because no owner could be reached."),
 		extended: counter("starling_puts_extended_total",

@@ -16,8 +16,8 @@ import (
 // Pings go to peers that a breaker keeps requests from.
 const (
 	pingTimeout = time.Second
-	// fullPause is how long puts that need a hint are refused outright after
-	// nobody had room for one.
+	// fullPause is how long hints for a member are dropped without an attempt to
+	// place them, after nobody had room for one.
 	fullPause = 500 * time.Millisecond
 )
 

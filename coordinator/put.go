@@ -161,7 +161,7 @@ func (p *put) mint(write func() (object.Written, error)) (object.Written, error)
 
 // refuse answers a put that cannot be done before anything is written: the
 // partition has too few owners, or too few nodes are up, or nobody had room
-// for the hints lately. The replicas that are down have failed from then on, so
+// lately for the hints that it needs. The replicas that are down have failed from then on, so
 // that the put is not done before they have their hints.
 func (p *put) refuse() error {
 	fail := &QuorumError{Op: "put", Required: p.core.Required()}
@@ -215,19 +215,21 @@ func (p *put) enoughUp() bool {
 	return ownersUp >= p.req.Consistency.PW && votes >= p.core.Required()
 }
 
-// refuseHintless refuses a put whose hints nobody would keep.
+// refuseHintless refuses a put that needs the votes of hints for which no node had room lately.
 func (p *put) refuseHintless() error {
-	if !p.c.opts.Hints {
-		return nil
-	}
+	var causes []ReplicaError
 	for i, id := range p.replicas {
 		if !p.up[i] && !p.c.roomForHints(id) {
-			return &QuorumError{Op: "put", Required: p.core.Required(), Causes: []ReplicaError{{Node: id, Err: errDown},
-				{Node: p.c.self, Err: fmt.Errorf("%w at every node that could keep one", store.ErrHintsFull)}}}
+			causes = append(causes, ReplicaError{Node: id, Err: errDown})
 		}
 	}
-	return nil
+	if len(p.replicas)-len(causes) >= p.core.Required() {
+		return nil
+	}
+	return &QuorumError{Op: "put", Required: p.core.Required(), Causes: append(causes, ReplicaError{Node: p.c.self, Err: errNoRoomForHints})}
 }
+
+var errNoRoomForHints = fmt.Errorf("%w at every node that could keep one", store.ErrHintsFull)
 
 // errDown is the failure of a replica that was not asked.
 var errDown = fmt.Errorf("%w: it is down as far as this node knows", rpc.ErrUnreachable)
@@ -340,6 +342,10 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 		case e := <-p.events:
 			report(e)
 		case <-ctx.Done():
+			// A fallback that is slow to take a hint must not fail a put that has its votes.
+			for i := range p.replicas {
+				p.core.NoHint(i)
+			}
 			return true
 		}
 	}

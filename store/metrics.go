@@ -89,8 +89,8 @@ type Stats struct {
 	Corruptions uint64
 	Damaged     int
 	// Hints and HintBytes are those that it keeps now.
-	Hints, HintBytes           int64
-	HintsDeleted, HintsRefused uint64
+	Hints, HintBytes int64
+	HintsDeleted     uint64
 }
 
 // Stats does not ask the engine, so it answers even while the disk hangs.
@@ -101,7 +101,7 @@ func (s *Store) Stats() Stats {
 		UsedBytes: c.usedBytes.Load(), FreeBytes: s.space.avail.Load(), TotalBytes: s.space.total.Load(), Full: s.space.full.Load(),
 		Syncs: c.syncs.Load(), SlowSyncs: c.slowSyncs.Load(), Hangs: c.slowDisk.Load(), Stalled: stalled,
 		Corruptions: c.corruptions.Load(), Damaged: len(slices.Concat(s.Damaged()...)),
-		Hints: hints.hints, HintBytes: hints.bytes, HintsDeleted: c.hintsDeleted.Load(), HintsRefused: c.hintsRefused.Load(),
+		Hints: hints.hints, HintBytes: hints.bytes, HintsDeleted: c.hintsDeleted.Load(),
 	}
 }
 

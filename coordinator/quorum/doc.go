@@ -23,9 +23,9 @@
 //     them are owners of today's ring, and W of tomorrow's (package ring has
 //     the argument). In a sloppy put a hint stands for the replica that it is
 //     meant for; PW is about owners alone.
-//  2. Where hints are kept, a put is not done while a replica that failed has
-//     none, so that what was acknowledged reaches every replica. If nobody
-//     takes the hint, the put fails.
+//  2. Where hints are kept, a put is not done while the hint for a replica that
+//     failed is still being placed. If nobody takes the hint, the put fails only if
+//     it needed the hint's vote. Otherwise anti-entropy repairs the replica.
 //  3. A get is done only when R nodes voted, PR of them owners, and the merge of
 //     their answers satisfies the reader's session context
 //     ([version.Vector.Satisfies]). A fallback votes only with what it holds.

@@ -147,7 +147,8 @@ func (p *Put) Keep(i int) {
 	p.decide()
 }
 
-// NoHint says that nobody keeps a hint for replica i.
+// NoHint says that nobody keeps a hint for replica i. The put can still be done
+// if it has enough votes without that hint.
 func (p *Put) NoHint(i int) {
 	if p.hints[i] == noHint {
 		p.hints[i] = hintless
@@ -161,7 +162,7 @@ func (p *Put) Verdict() Verdict { return p.verdict }
 // Unheard reports whether a replica has not been reported on, or a failed one's
 // hint has not.
 func (p *Put) Unheard() bool {
-	return slices.Contains(p.state, asked) || p.owes(noHint)
+	return slices.Contains(p.state, asked) || p.awaitsHint()
 }
 
 // decide comes to a verdict if there is none yet. Reports that come after it
@@ -169,9 +170,9 @@ func (p *Put) Unheard() bool {
 func (p *Put) decide() {
 	switch {
 	case p.verdict != Waiting:
-	case p.selfFailed(), p.possible() < p.Required(), p.cfg.Owners-p.ownerOut < p.cfg.PW, p.owes(hintless):
+	case p.selfFailed(), p.possible() < p.Required(), p.cfg.Owners-p.ownerOut < p.cfg.PW:
 		p.verdict = Impossible
-	case p.selfDone() && p.Received() >= p.Required() && p.ownerAck >= p.cfg.PW && !p.owes(noHint):
+	case p.selfDone() && p.Received() >= p.Required() && p.ownerAck >= p.cfg.PW && !p.awaitsHint():
 		p.verdict = Done
 	}
 }
@@ -188,13 +189,13 @@ func (p *Put) possible() int {
 	return n
 }
 
-// owes reports whether a failed replica's hint is in the state h.
-func (p *Put) owes(h hintState) bool {
+// awaitsHint reports whether the hint for a failed replica has not been reported on.
+func (p *Put) awaitsHint() bool {
 	if !p.cfg.Hints {
 		return false
 	}
 	for i, s := range p.state {
-		if s == failed && p.hints[i] == h && !p.excused[i] {
+		if s == failed && p.hints[i] == noHint && !p.excused[i] {
 			return true
 		}
 	}

@@ -89,7 +89,7 @@ func dumbVotes(cfg PutConfig, told []dumbReplica) int {
 
 func dumbPut(cfg PutConfig, told []dumbReplica) Verdict {
 	votes, open, ownerAcks, ownerOpen := dumbVotes(cfg, told), 0, 0, 0
-	owed, ungiven := false, false
+	owed := false
 	for i, r := range told {
 		mayBeHinted := cfg.Hints && cfg.Sloppy && r.hint == 0 && !r.excused
 		if hasVote := r.own == 'a' || (cfg.Sloppy && r.hint == 'c'); !hasVote && (r.own == 0 || mayBeHinted) {
@@ -103,7 +103,6 @@ func dumbPut(cfg PutConfig, told []dumbReplica) Verdict {
 		}
 		if cfg.Hints && r.own == 'f' && !r.excused {
 			owed = owed || r.hint == 0
-			ungiven = ungiven || r.hint == 'n'
 		}
 	}
 	self := told[cfg.Self]
@@ -113,7 +112,7 @@ func dumbPut(cfg PutConfig, told []dumbReplica) Verdict {
 	}
 	need := cfg.W + cfg.Extra
 	switch {
-	case selfFailed, votes+open < need, ownerAcks+ownerOpen < cfg.PW, ungiven:
+	case selfFailed, votes+open < need, ownerAcks+ownerOpen < cfg.PW:
 		return Impossible
 	case selfDone && votes >= need && ownerAcks >= cfg.PW && !owed:
 		return Done
@@ -137,14 +136,15 @@ func TestPutIsNotDoneWhileAHintIsOwed(t *testing.T) {
 	}
 }
 
-func TestPutIsRefusedWhereNobodyKeepsTheHint(t *testing.T) {
-	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
-	p.Ack(0)
-	p.Fail(2)
-	p.NoHint(2)
-	wantPut(t, p, Impossible)
-	p.Ack(1)
-	wantPut(t, p, Impossible) // a verdict stays
+func TestPutWithoutAHintFailsOnlyIfItNeedsTheVote(t *testing.T) {
+	for w, want := range map[int]Verdict{2: Done, 3: Impossible} {
+		p := NewPut(PutConfig{Owners: 3, W: w, Hints: true, Sloppy: true})
+		p.Ack(0)
+		p.Fail(2)
+		p.NoHint(2)
+		p.Ack(1)
+		wantPut(t, p, want)
+	}
 }
 
 func TestHintsCountTowardsWOnly(t *testing.T) {

@@ -153,15 +153,6 @@ groups:
         annotations:
           summary: "Full disks leave partitions without a majority that can write"
           runbook_url: docs/runbooks/WritesRefused.md
-      - alert: HintsRefused
-        expr: |-
-          max by (cluster, subject) (starling_finding{finding="HintsRefused",severity!="note"})
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.subject }} has no space left for hints"
-          runbook_url: docs/runbooks/HintsRefused.md
       - alert: RequestErrors
         expr: |-
           max by (cluster, subject) (starling_finding{finding="RequestErrors",severity!="note"})
@@ -333,6 +324,15 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.subject }} is nearly full"
           runbook_url: docs/runbooks/DiskSpaceLow.md
+      - alert: HintsDropped
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="HintsDropped",severity!="note"})
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} dropped hints, and an owner lacks these writes"
+          runbook_url: docs/runbooks/HintsDropped.md
       - alert: HintSpaceLow
         expr: |-
           max by (cluster, subject) (starling_finding{finding="HintSpaceLow",severity!="note"})

@@ -273,37 +273,6 @@ tests:
       - eval_time: 2m
         alertname: WritesRefused
         exp_alerts: []
-  - name: HintsRefused fires
-    interval: 1m
-    input_series:
-      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HintsRefused",subject="n3",severity="critical"}'
-        values: '1x3'
-      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintsRefused",subject="n3",severity="critical"}'
-        values: '1x3'
-    alert_rule_test:
-      - eval_time: 3m
-        alertname: HintsRefused
-        exp_alerts:
-          - exp_labels:
-              severity: critical
-              cluster: c
-              subject: n3
-            exp_annotations:
-              summary: "n3 has no space left for hints"
-              runbook_url: docs/runbooks/HintsRefused.md
-  - name: HintsRefused is silent
-    interval: 1m
-    input_series:
-      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HintsRefused",subject="n3",severity="critical"}'
-        values: '1 stale'
-      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="critical"}'
-        values: '1x3'
-      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintsRefused",severity="note"}'
-        values: '1x3'
-    alert_rule_test:
-      - eval_time: 3m
-        alertname: HintsRefused
-        exp_alerts: []
   - name: RequestErrors fires
     interval: 1m
     input_series:
@@ -892,6 +861,37 @@ tests:
     alert_rule_test:
       - eval_time: 11m
         alertname: DiskSpaceLow
+        exp_alerts: []
+  - name: HintsDropped fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HintsDropped",subject="n3",severity="warning"}'
+        values: '1x3'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintsDropped",subject="n3",severity="warning"}'
+        values: '1x3'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HintsDropped
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 dropped hints, and an owner lacks these writes"
+              runbook_url: docs/runbooks/HintsDropped.md
+  - name: HintsDropped is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="HintsDropped",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x3'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="HintsDropped",severity="note"}'
+        values: '1x3'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HintsDropped
         exp_alerts: []
   - name: HintSpaceLow fires
     interval: 1m

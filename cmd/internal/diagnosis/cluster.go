@@ -144,11 +144,6 @@ const outlasting = window + 10*time.Second
 func (j *judge) requests() {
 	for _, n := range j.reporters {
 		r := n.report
-		if r.Recent.HintsRefused > 0 && !r.DiskFull {
-			j.find(hintsRefused, n.Name, "%s has no space left for hints.", n.Name).
-				means("Writes of keys with an owner down fail once no node has room for their hints.", j.failures()).
-				do("Bring back or replace the nodes that the hints are for, or raise hints_max_bytes and hints_max_target_bytes.", "starling hints ls")
-		}
 		if refused := r.Recent.Traffic[traffic.Refused]; refused > uint64(window/time.Second) {
 			j.find(requestsRefused, n.Name, "%s is overloaded: it refused %d requests in the last %s.", n.Name, refused, words.Duration(r.Span)).
 				means("These are answered 503 and change nothing, so clients can retry them elsewhere.").

@@ -277,7 +277,7 @@ var situations = []struct {
 	{"one hiccup", soon, "", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] = 1000 }},
 	{"siblings", time.Minute, "SiblingsMany", func(_ *world, n *machine) { n.Total.Traffic[traffic.Crowded] += 60 }},
 	{"many hints", soon, "HintSpaceLow n3", func(_ *world, n *machine) { n.HintBytes = 800 << 20 }},
-	{"too many hints", soon, "HintsRefused n3", func(_ *world, n *machine) { n.HintBytes = 1 << 30; n.Total.HintsRefused++ }},
+	{"too many hints", soon, "HintsDropped n3", func(_ *world, n *machine) { n.HintBytes = 1 << 30; n.DroppedHints = 12 }},
 	{"hints stay", 6 * time.Minute, "HintsNotDelivered n3", func(_ *world, n *machine) { n.Hints = 7 }},
 	{"hints go", 6 * time.Minute, "", func(_ *world, n *machine) { n.Hints = 7; n.Total.HintsDelivered++ }},
 	{"maps differ", 2 * time.Minute, "RingDisagreement", func(_ *world, n *machine) { n.Layout = 7 }},

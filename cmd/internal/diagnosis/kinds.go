@@ -29,10 +29,10 @@ func (k *Kind) Runbook() string {
 // Kinds are all kinds. Among findings of one severity this is the order: causes come
 // before their symptoms.
 var Kinds = []*Kind{
-	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRefused, hintsRefused, requestErrors,
+	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRefused, requestErrors,
 	certificateRefused, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
-	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintSpaceLow,
+	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
 	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, certificateUnusable, auditFailing, insecure, accessStale,
@@ -47,7 +47,6 @@ var (
 	keysLost                = &Kind{"KeysLost", client.Critical, "SUBJECT has damaged keys that no replica could restore", 0}
 	keysInDoubt             = &Kind{"KeysInDoubt", client.Critical, "Linearizable keys are unavailable because their owners were lost", time.Minute}
 	writesRefused           = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
-	hintsRefused            = &Kind{"HintsRefused", client.Critical, "SUBJECT has no space left for hints", 2 * time.Minute}
 	requestErrors           = &Kind{"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute}
 	requestsRefused         = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and refuses requests", 5 * time.Minute}
 	requestsSlow            = &Kind{"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute}
@@ -83,6 +82,7 @@ var (
 
 // Work in the background.
 var (
+	hintsDropped      = &Kind{"HintsDropped", client.Warning, "SUBJECT dropped hints, and an owner lacks these writes", 2 * time.Minute}
 	hintSpaceLow      = &Kind{"HintSpaceLow", client.Warning, "More than 70 % of the hint space of SUBJECT is used", 5 * time.Minute}
 	hintsNotDelivered = &Kind{"HintsNotDelivered", client.Warning, "The hints that SUBJECT keeps are not being delivered", 5 * time.Minute}
 	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT waits for partitions and receives nothing", 5 * time.Minute}

@@ -139,9 +139,14 @@ func (j *judge) disk(n *node, r *Report) {
 			means("After that it stores no new values.").
 			do(makeRoom+" Or add a node, which takes over a share.", "")
 	}
-	if r.HintBytes > r.HintLimitBytes/10*7 && !j.has(n, hintsRefused) {
+	if r.DroppedHints > 0 {
+		j.find(hintsDropped, n.Name, "%s dropped %s that no node could keep.", n.Name, words.Count(int(r.DroppedHints), "hint")).
+			means("The owners that missed these writes lack them until anti-entropy has repaired them, and reads with consistency=one may miss them.",
+				"Writes that need a fallback for their quorum may fail.").
+			do("Bring back or replace the nodes that are down, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
+	} else if r.HintBytes > r.HintLimitBytes/10*7 {
 		j.find(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
-			means("When no node has any left, writes of keys with an owner down fail.").
+			means("When no node has any left, further hints are dropped, and writes that need a fallback for their quorum fail.").
 			do("Bring back or replace the nodes that the hints are for:", "starling hints ls")
 	}
 	const waiting = "Writes that it coordinates, or that need its copy, are slow."

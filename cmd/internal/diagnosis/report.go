@@ -37,6 +37,9 @@ type Sample struct {
 	// Hints are the writes that it keeps for others. The sizes are those of the limit that is
 	// nearest: that for all hints, or that for one target.
 	Hints, HintBytes, HintLimitBytes int64
+	// DroppedHints counts the writes that it coordinated, that another owner missed and
+	// that no node keeps as a hint, until anti-entropy has repaired that owner.
+	DroppedHints int64
 	// OldestProof is how long the comparison of one of its copies with another is overdue.
 	OldestProof  time.Duration
 	PurgeBlocked bool
@@ -76,7 +79,7 @@ type Counters struct {
 	Freezes uint64
 	Frozen  time.Duration
 
-	HintsDelivered, HintsRefused uint64
+	HintsDelivered uint64
 	// Transferred changes whenever a transfer to the node makes progress.
 	Transferred uint64
 }
@@ -87,8 +90,8 @@ func (c *Counters) since(o *Counters) Counters {
 		Syncs:   c.Syncs - o.Syncs, SlowSyncs: c.SlowSyncs - o.SlowSyncs, DiskHangs: c.DiskHangs - o.DiskHangs,
 		Stalled: c.Stalled - o.Stalled, Corruptions: c.Corruptions - o.Corruptions,
 		Freezes: c.Freezes - o.Freezes, Frozen: c.Frozen - o.Frozen,
-		HintsDelivered: c.HintsDelivered - o.HintsDelivered, HintsRefused: c.HintsRefused - o.HintsRefused,
-		Transferred: c.Transferred - o.Transferred,
+		HintsDelivered: c.HintsDelivered - o.HintsDelivered,
+		Transferred:    c.Transferred - o.Transferred,
 	}
 }
 

@@ -72,7 +72,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	}
 	s.Total = diagnosis.Counters{
 		Syncs: st.Syncs, SlowSyncs: st.SlowSyncs, DiskHangs: st.Hangs, Stalled: st.Stalled, Corruptions: st.Corruptions,
-		HintsDelivered: st.HintsDeleted, HintsRefused: st.HintsRefused,
+		HintsDelivered: st.HintsDeleted,
 	}
 
 	n.sampleLostKeys(&s)
@@ -93,6 +93,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		oldest, _ := n.exchanger.Oldest()
 		s.OldestProof = max(0, oldest-n.cfg.AntientropyInterval)
 	}
+	s.DroppedHints = n.exchanger.DroppedHints()
 	s.PurgeBlocked = len(n.collector.Blockers()) > 0
 	if repair := n.exchanger.RepairStatus(); !repair.Running {
 		s.Repair, s.RepairedKeys = repair.ID, repair.KeysShipped

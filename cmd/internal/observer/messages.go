@@ -125,6 +125,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Count(c, 32, &s.BackupAge, anyCount)
 	rpc.Count(c, 33, &s.BackupMaxAge, anyCount)
 	c.Short(34, &s.BackupError)
+	rpc.Count(c, 45, &s.DroppedHints, anyCount)
 	rpc.Count(c, 50, &s.LostKeys, math.MaxInt32)
 	rpc.Count(c, 51, &s.UnnamedLosses, math.MaxInt32)
 	c.Text(52, &s.LostKeyNames, diagnosis.MaxLostKeyNamesBytes)
@@ -142,7 +143,6 @@ func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
 	rpc.Number(c, 7, &x.Freezes, anyNumber)
 	rpc.Count(c, 8, &x.Frozen, anyCount)
 	rpc.Number(c, 9, &x.HintsDelivered, anyNumber)
-	rpc.Number(c, 10, &x.HintsRefused, anyNumber)
 	rpc.Number(c, 11, &x.Transferred, anyNumber)
 }
 

@@ -211,7 +211,7 @@ func (c *Cluster) wantSilence(i int, left string) {
 
 // One node that is down can use only a part of the space for hints. The warning comes
 // before that part is full.
-func TestHintSpaceWarnsBeforeWritesFail(t *testing.T) {
+func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
 		defer c.End()
@@ -223,5 +223,33 @@ func TestHintSpaceWarnsBeforeWritesFail(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		c.wantFindings(2, "NodeDown n3", "HintSpaceLow n1")
+	})
+}
+
+// Puts succeed beyond the limit of hints, and health reports the dropped hints until the
+// returning owner has every key.
+func TestPutsSucceedWhileHintsAreDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
+		defer c.End()
+		c.Kill(3)
+		const keys = 40
+		for key := range keys {
+			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.Status != 204 {
+				t.Fatalf("put %d: %d %s", key, a.Status, a.Body)
+			}
+		}
+		time.Sleep(time.Minute) // The finding must outlast the writes.
+		c.wantFindings(2, "NodeDown n3", "HintsDropped n1")
+		c.Start(3)
+		time.Sleep(time.Minute)
+		c.wantFindings(2)
+		c.Kill(1)
+		c.Kill(2)
+		for key := range keys {
+			if a := c.request(3, "GET", fmt.Sprint("/v1/buckets/b/keys/", key, "?consistency=one"), ""); a.Status != 200 {
+				t.Errorf("key %d at the returned owner: %d %s", key, a.Status, a.Body)
+			}
+		}
 	})
 }
