@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -141,7 +142,7 @@ func TestRestoreIntoAnotherShape(t *testing.T) {
 		for _, mode := range []string{"lww", "union", "counter", "redis"} {
 			old.ok(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
 		}
-		old.ok(old.CreateBucket(ctx, "empty", client.BucketProperties{W: 3, Consistency: "three", TTL: time.Hour}))
+		old.ok(old.CreateBucket(ctx, "empty", client.BucketProperties{Sloppy: new(false), W: 3, Consistency: "three", TTL: time.Hour}))
 		old.put("b", "of an earlier incarnation", "x", "")
 		old.ok(old.DropBucket(ctx, "b"))
 		seen := old.put("b", "siblings", "first", "")
@@ -192,7 +193,7 @@ func TestRestoreIntoAnotherShape(t *testing.T) {
 		fresh.wantContents("b", "siblings:left|right \xff described:{}")
 		fresh.ok(fresh.Add(ctx, "counter", "k", 1, nil))
 		fresh.wantContents("counter", "k:22")
-		if b, err := fresh.ShowBucket(ctx, "empty"); err != nil || b.Properties != (client.BucketProperties{Conflicts: "siblings", W: 2, Consistency: "all", TTL: time.Hour}) {
+		if b, err := fresh.ShowBucket(ctx, "empty"); err != nil || !reflect.DeepEqual(b.Properties, client.BucketProperties{Conflicts: "siblings", W: 2, Consistency: "all", Sloppy: new(false), TTL: time.Hour}) {
 			t.Errorf("properties: %+v, %v", b, err)
 		}
 		_, err := fresh.Put(ctx, "b", "siblings", nil, &client.PutOptions{Context: seen})
