@@ -132,11 +132,11 @@ func TestHintHolderKilled(t *testing.T) {
 	})
 }
 
-// Where no more hints may be held writes are refused, reads go on, and nothing
-// that was acknowledged is lost.
+// When no more hints fit, writes that need one for their quorum are refused and reads
+// continue. Every acknowledged write reaches all owners, by a hint or by anti-entropy.
 func TestHintBound(t *testing.T) {
 	const bound, most = 256 << 10, 2000
-	simulate(t, 5, append(slices.Clip(handoffOnly), fmt.Sprintf("STARLING_HINTS_MAX_BYTES=%d", bound)), func(t *testing.T, c *cluster) {
+	simulate(t, 5, []string{"STARLING_READ_REPAIR_ENABLED=false", fmt.Sprintf("STARLING_HINTS_MAX_BYTES=%d", bound)}, func(t *testing.T, c *cluster) {
 		some, owners := c.ownedAlike(3)
 		live := c.others(owners[:2])
 		c.onEach("kill", owners[:2]...)
@@ -186,6 +186,9 @@ func TestHintBound(t *testing.T) {
 			}, func() string { return c.explain("b", some[0]) })
 		}
 		c.awaitNoHints()
+		eventually(t, "the replicas have converged", func() bool {
+			return strings.Contains(string(c.do(200, "GET", 1, "/v1/convergence?pairs=false", "").body), `"converged":true`)
+		})
 		for key := range acked {
 			c.wantAtOwners(key, value(key), c.owners(1, "b", key)...)
 		}

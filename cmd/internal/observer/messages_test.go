@@ -19,7 +19,7 @@ func messages() []rpctest.Message {
 			Boot: 1, Crashed: true, Uptime: 2, Version: "v1", Settings: "durability=sync\n", Layout: 3,
 			DiskUsed: 4, DiskFree: -1, DiskTotal: 5, DiskFloor: 6, DiskFull: true, Damaged: 7,
 			Descriptors: 8, DescriptorLimit: 9, Connections: 10, ConnectionLimit: 11, Hints: 12, HintBytes: 13, HintLimitBytes: 14,
-			DroppedHints: 9, OldestProof: 15, PurgeBlocked: true, Pace: 16, PacedFor: 17, Repair: 18, RepairedKeys: 19, Total: counters,
+			DroppedHints: 9, LostKeys: 2, UnnamedLosses: 3, LostKeyNames: "b/k", OldestProof: 15, PurgeBlocked: true, Pace: 16, PacedFor: 17, Repair: 18, RepairedKeys: 19, Total: counters,
 			CertificateLeft: 30, CertificateLife: 31, CertificateError: "no key", AuditError: "disk full", AccessAge: 32,
 			BackupAge: 33, BackupMaxAge: 34, BackupError: "not shared",
 		},
