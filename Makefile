@@ -142,7 +142,7 @@ redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes a
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
-MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-etcd bench-linearizable bench-faults bench-grow bench-import bench-list bench-converge bench-backup bench-backup-faults soak quiet-day
+MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-etcd bench-linearizable bench-faults bench-grow bench-import bench-list bench-converge bench-backup bench-backup-faults bench-memory soak quiet-day
 .PHONY: $(MEASUREMENTS)
 bench: ## measure against a bare net/http echo server on this machine; CPU time of a request, latency at fixed rates
 bench-versus: ## this tree and another commit in turns: BENCHFLAGS='-with COMMIT' (HEAD)
@@ -153,6 +153,7 @@ bench-tls: ## a cluster with TLS on all paths and a token on each request, and a
 bench-etcd: ## a linearizable bucket, strict quorums and etcd, in turns (needs etcd)
 bench-linearizable: ## 20 histories under faults and changes of the members, checked by porcupine; 100 clients create one name
 bench-faults: ## make each fault of one node of five, at a third of what they can do; print what clients saw
+bench-memory: ## five minutes of overload in control groups of 256 MiB, with a join and a backup; needs root
 soak: ## an hour of mixed load while nodes come and go, then delete everything; print what it took
 quiet-day: ## two hours of ordinary load, restarts, joins and leaves under Prometheus: no alert may fire
 bench-grow: ## join, leave, replace and remove nodes under load; check every read and every acknowledged write

@@ -69,6 +69,11 @@ type Config struct {
 	// MaxValueBytes bounds one value, MaxSiblings the siblings of one key.
 	MaxValueBytes int64
 	MaxSiblings   int
+	// MemoryLimit is the memory that the process must stay within, in bytes; 0 is no limit.
+	MemoryLimit int64
+	// PeerBytes bounds the requests of other nodes that run at once. It is derived from
+	// MemoryLimit, and has no setting of its own.
+	PeerBytes int64
 	// CacheBytes is the store's memory for blocks and memtables.
 	CacheBytes int64
 	// FreeFloorBytes is the free disk space below which writes are refused.
@@ -157,7 +162,7 @@ type Setting struct {
 // STARLING_ variables of environ ("NAME=value", as [os.Environ] gives them)
 // and the file that one of the two names. The error is [Problems].
 func Load(fs *pflag.FlagSet, environ []string) (Config, error) {
-	return load(fs, environ, machine{hostname: os.Hostname, addrs: net.InterfaceAddrs})
+	return load(fs, environ, machine{hostname: os.Hostname, addrs: net.InterfaceAddrs, memoryLimit: cgroupMemoryLimit})
 }
 
 // Settings lists every setting with its value and source, in the order of
@@ -188,12 +193,17 @@ func (c Config) source(name string) string {
 type machine struct {
 	hostname func() (string, error)
 	addrs    func() ([]net.Addr, error)
+	// memoryLimit returns 0 if there is none. It may be nil.
+	memoryLimit func() int64
 }
 
 // derive fills the fields whose default is computed. Those in bad were given
 // with an unusable value, so nothing is derived from them.
 func (c *Config) derive(m machine, bad map[string]bool) Problems {
 	problems := append(c.deriveSecurity(), c.deriveBackup()...)
+	if len(bad) == 0 {
+		problems = append(problems, c.deriveMemory(m)...)
+	}
 	if !c.IsSet("hints_max_target_bytes") {
 		c.HintsMaxTargetBytes = c.HintsMaxBytes / 2
 	}

@@ -65,6 +65,8 @@ const (
 	gib       = mib << 10
 	tib       = gib << 10
 
+	maxMemoryLimit = 64 * tib
+
 	day  = 24 * time.Hour
 	year = 365 * day
 )
@@ -129,10 +131,12 @@ var fields = []field{
 		"Largest value of one key. Larger ones are refused with 413."),
 	bind("max_siblings", "100", number[int](1, 1000), func(c *Config) *int { return &c.MaxSiblings },
 		"Maximum siblings of one key. A put that would exceed it is refused with 409."),
+	derive(bind("memory_limit", "", size(0, maxMemoryLimit), func(c *Config) *int64 { return &c.MemoryLimit },
+		"Memory that the process must stay within; 0 is no limit. It lowers the defaults of cache_bytes, max_inflight, max_inflight_bytes and max_connections until they fit. The node does not start if the values that you set cannot fit."), "the control group's limit"),
 	bind("cache_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.CacheBytes },
 		"Memory for the store's caches and memtables. At least half of it is for the caches."),
 	bind("huge_pages", "true", boolean(), func(c *Config) *bool { return &c.HugePages },
-		"Whether to ask Linux for transparent huge pages, which make requests cheaper. Ignored if GOMEMLIMIT is set."),
+		"Whether to ask Linux for transparent huge pages, which make requests cheaper. Ignored under a memory_limit or GOMEMLIMIT."),
 	bind("free_floor_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.FreeFloorBytes },
 		"Free disk space below which new values are refused with 507. Deletes are accepted down to a quarter of it, or 64MiB if that is less."),
 

@@ -71,6 +71,9 @@ type Options struct {
 	IsLost func(object.Ref) bool
 	// MaxObjectBytes bounds what edits may grow a register to; 0 is no bound.
 	MaxObjectBytes int
+	// LowMemory reports whether the process is short of memory. Reads then discard large replies
+	// and fail with rpc.ErrOverloaded. Default: it never is.
+	LowMemory func() bool
 	// Now returns the time by which values are timestamped and expire; default time.Now.
 	Now func() time.Time
 	// Clock reports whether Now can be trusted. If it is nil, Now is always trusted.
@@ -92,6 +95,9 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.HedgePerMille, 50)
 	setDefault(&o.RepairQueue, 1024)
 	setDefault(&o.RepairWorkers, 2)
+	if o.LowMemory == nil {
+		o.LowMemory = func() bool { return false }
+	}
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -123,6 +129,9 @@ func setDefault[T comparable](v *T, d T) {
 // Coordinator takes puts and gets for any key. Make it with [New], give its
 // replica a view, and keep [Coordinator.Run] running.
 type Coordinator struct {
+	// repairBytes is the size of the objects that wait for read repair.
+	repairBytes atomic.Int64
+
 	opts    Options
 	self    ring.NodeID
 	replica *replica.Replica

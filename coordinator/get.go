@@ -273,6 +273,12 @@ func (g *get) startRead(i int) (span *trace.Span) {
 	return span
 }
 
+// largeReplyBytes is the size above which a reply is discarded while memory is low. A get cannot
+// know the size beforehand, and would hold the reply until the other replicas have responded.
+const largeReplyBytes = 64 << 10
+
+var errLowMemory = fmt.Errorf("%w: the coordinator is short of memory, and discarded the reply", rpc.ErrOverloaded)
+
 // ask sends a request to node i, another one, for which a task was started.
 func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
 	to, local := g.nodes[i], g.local // both may change meanwhile
@@ -281,6 +287,8 @@ func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span)
 		endSpan(span, err)
 		if err == nil && reply.Same {
 			reply.Object = local
+		} else if err == nil && reply.Object.Size() > largeReplyBytes && g.c.opts.LowMemory() {
+			reply, err = ReadReply{}, errLowMemory
 		}
 		g.events <- &getEvent{i, reply.Object, err}
 	}

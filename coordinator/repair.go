@@ -14,6 +14,9 @@ import (
 // repairTimeout bounds one read repair at one owner.
 const repairTimeout = 5 * time.Second
 
+// maxRepairBytes bounds the objects that wait for read repair.
+const maxRepairBytes = 8 << 20
+
 // repair is the final action of a get: the merged object goes to the owners
 // whose copy lacked something.
 type repair struct {
@@ -36,18 +39,31 @@ func (g *get) repairStale() {
 	for _, i := range stale {
 		r.owners = append(r.owners, g.pl.Owners[i])
 	}
-	select {
-	case g.c.repairs <- r:
-	default:
+	if !g.c.queueRepair(r) {
 		g.c.metrics.repairsDropped.Inc()
 		r.span.End("overloaded", true)
 	}
+}
+
+// queueRepair reports false if the queue is full. An empty queue takes an object of any size.
+func (c *Coordinator) queueRepair(r repair) bool {
+	size := int64(r.merged.Size())
+	if queued := c.repairBytes.Add(size); queued == size || queued <= maxRepairBytes {
+		select {
+		case c.repairs <- r:
+			return true
+		default:
+		}
+	}
+	c.repairBytes.Add(-size)
+	return false
 }
 
 func (c *Coordinator) repairLoop(ctx context.Context) {
 	for {
 		select {
 		case r := <-c.repairs:
+			c.repairBytes.Add(-int64(r.merged.Size()))
 			c.repair(ctx, r)
 		case <-ctx.Done():
 			return

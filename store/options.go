@@ -74,8 +74,8 @@ const (
 // every read of a table would read and decompress its index too.
 const memtableShare = 8
 
-// Options configure a store. Without cgo the cache lies in the Go heap: set
-// GOMEMLIMIT well above its size, and leave the rest to the requests.
+// Options configure a store. Without cgo the cache lies in the Go heap, so a limit
+// on that heap must be well above CacheBytes.
 type Options struct {
 	// Dir is the data directory; it is made if it is not there.
 	Dir string
@@ -95,6 +95,11 @@ type Options struct {
 	// are up to four memtables when writes come faster than they are flushed,
 	// and what they take is taken from the blocks.
 	CacheBytes, MemtableBytes int64
+	// LowMemory, unless nil, reports whether the process is short of memory. While it is,
+	// each load of a row waits for up to a second. At most MaxConcurrentLoads rows are
+	// loaded at once, but only if LowMemory is set.
+	LowMemory          func() bool
+	MaxConcurrentLoads int
 	// Limits bound what a put may bring an object to. 0 takes the default,
 	// a negative number is no bound.
 	Limits object.Limits

@@ -55,6 +55,8 @@ func (o *stored) close() error {
 // It is an iterator's work, since the engine's Get does not ask the filters of the
 // last level: a put of a new key would read a block to learn that there is none.
 func (s *Store) load(key []byte) (stored, error) {
+	s.loads.acquire()
+	defer s.loads.release()
 	it, err := s.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, UseL6Filters: true})
 	if err != nil {
 		return stored{}, wrap("reading an object", err)

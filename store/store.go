@@ -32,10 +32,11 @@ const flushDelay = 10 * time.Second
 // Store is one replica's objects on disk. Its methods may be called by many
 // goroutines at once.
 type Store struct {
-	opts Options
-	log  *slog.Logger
-	db   *pebble.DB
-	dir  *pebble.Lock
+	loads loadThrottle
+	opts  Options
+	log   *slog.Logger
+	db    *pebble.DB
+	dir   *pebble.Lock
 	// blocks is the engine's cache.
 	blocks *pebble.Cache
 	// files is the file system as the engine sees it.
@@ -99,6 +100,7 @@ func Open(o Options) (*Store, error) {
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
+	s.loads = newLoadThrottle(o)
 	s.salt, s.pacer = maphash.MakeSeed(), newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.synced)
 	s.unlisted.slots = map[object.Ref]byte{}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"starling/cmd/internal/memory"
 	"starling/cmd/internal/node"
 	"starling/cmd/internal/socket"
 	"starling/config"
@@ -63,7 +64,13 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine node.Machine
 	if len(cfg.Ignored) > 0 {
 		log.Warn("variables that are no settings are ignored", "names", cfg.Ignored)
 	}
-	if cfg.HugePages {
+	if cfg.MemoryLimit > 0 {
+		guard := memory.Limit(cfg.MemoryLimit)
+		machine.LowMemory = guard.Low
+		log.Info("memory budget", "memory_limit_mib", cfg.MemoryLimit>>20, "go_runtime_mib", guard.RuntimeLimit>>20,
+			"cache_mib", cfg.CacheBytes>>20, "client_requests_mib", cfg.MaxInflightBytes>>20, "peer_requests_mib", cfg.PeerBytes>>20,
+			"max_inflight", cfg.MaxInflight, "max_connections", cfg.MaxConnections)
+	} else if cfg.HugePages {
 		// The collector lets the heap grow to twice what is in use.
 		if err := useHugePages(2*cfg.CacheBytes + 128<<20); err != nil {
 			log.Debug("not asking for huge pages", "reason", err)

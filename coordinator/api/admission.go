@@ -34,6 +34,10 @@ func (s *Server) enter(q *keyRequest) *problem {
 	if isOverLimit(q.r) { // it was counted when it came
 		return refusal(&kindOverloaded, q.op, fmt.Sprintf("The limit of %d connections is reached, and none of them is idle.", s.opts.MaxConnections))
 	}
+	if s.opts.LowMemory() {
+		s.metrics.refuse(refusedBytes)
+		return refusal(&kindOverloaded, q.op, "This node is close to its memory limit. Try another node, or this one later.")
+	}
 	if q.admitted = s.admission.enter(); !q.admitted {
 		s.metrics.refuse(refusedRequests)
 		return refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d requests at once is reached.", s.opts.MaxInflight))
@@ -75,9 +79,13 @@ func (a *admission) overdraw(n int64) bool {
 	}
 }
 
-// Enter admits a request of another protocol, unless MaxInflight is reached. If it does,
-// [Server.Leave] must follow.
+// Enter admits a request of another protocol, unless MaxInflight is reached or memory is low.
+// If it does, [Server.Leave] must follow.
 func (s *Server) Enter() bool {
+	if s.opts.LowMemory() {
+		s.metrics.refuse(refusedBytes)
+		return false
+	}
 	ok := s.admission.enter()
 	if !ok {
 		s.metrics.refuse(refusedRequests)

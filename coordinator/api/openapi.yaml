@@ -31,8 +31,7 @@ info:
     repeated or malformed query parameters are refused, never ignored. Two
     answers come from the HTTP layer before any route is looked at and are
     plain text: 400 to what is no HTTP or no URL, such as a malformed
-    percent-escape, and 431 to a header of more than 1 MiB (128 KiB on a node with
-    a certificate). An unknown path is
+    percent-escape, and 431 to a header of more than 128 KiB. An unknown path is
     a 404 problem, a method that a path does not take a 405 problem with
     `Allow`. `OPTIONS` of any path, and of `*`, is answered 204 with `Allow`; that
     of `/` and `*` is a 503 problem while `/readyz` is one, as some load balancers

@@ -192,6 +192,9 @@ type Options struct {
 	// being read or held for a write, and large ones being answered. Default
 	// 256 MiB, or MaxValueBytes where that is more; no less than that.
 	MaxInflightBytes int64
+	// LowMemory reports whether the process is short of memory. While it is, all requests
+	// for keys are rejected. Default: it never is.
+	LowMemory func() bool
 	// MaxConnections bounds the connections that [Server.Serve] keeps open
 	// (default 8192). For one more the longest idle one is closed; where none is
 	// idle, its requests for keys are answered 503.
@@ -242,6 +245,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.Draining == nil {
 		o.Draining = func() bool { return false }
+	}
+	if o.LowMemory == nil {
+		o.LowMemory = func() bool { return false }
 	}
 	if o.Now == nil {
 		o.Now = time.Now

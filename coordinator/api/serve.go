@@ -15,7 +15,7 @@ import (
 	"starling/config/certs"
 )
 
-// Bounds of a connection. A request's header may have 1 MiB; net/http itself
+// Bounds of a connection. A request's header may have 128 KiB; net/http itself
 // answers 431 (text, not a problem document) beyond that, and 400 to what is
 // no HTTP or no URL at all.
 const (
@@ -23,7 +23,8 @@ const (
 	readTimeout       = time.Minute // header and body
 	writeSlack        = time.Minute // to send an answer
 	idleTimeout       = 2 * time.Minute
-	maxHeaderBytes    = http.DefaultMaxHeaderBytes
+	// maxHeaderBytes has room for the largest context, key and metadata together.
+	maxHeaderBytes = 128 << 10
 )
 
 // The times of a stop.
@@ -79,7 +80,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	go func() { stopped <- s.stopAfter(ctx, serving, srv, limited) }()
 	ln = limited
 	if s.opts.Guard.Certs() != nil {
-		srv.MaxHeaderBytes, srv.HTTP2 = maxSecureHeaderBytes, &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10}
+		srv.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10}
 		secure := newTLSListener(limited)
 		var accepting sync.WaitGroup
 		accepting.Go(secure.run)

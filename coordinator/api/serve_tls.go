@@ -180,9 +180,7 @@ func served(conn net.Conn) *servedConn {
 // Bounds on what strangers can make a node hold. With HTTP/2 a few bytes expand to a large
 // header, which stays in memory for as long as the client does not take its answer.
 const (
-	// maxSecureHeaderBytes has room for the largest context, key and metadata together.
-	maxSecureHeaderBytes = 128 << 10
-	maxStreams           = 128
+	maxStreams = 128
 	// maxStrangerBytes is for all their requests together, each counted as its header and streamBytes.
 	maxStrangerBytes = 32 << 20
 	streamBytes      = 32 << 10

@@ -49,7 +49,7 @@ spread:
   zones: preferred
   machines: required
 
-# GOMEMLIMIT is set to the memory request, so keep that a tenth below the limit.
+# A node reads the memory limit of its container, and fits its caches and requests into it.
 resources:
   requests: {cpu: 500m, memory: 900Mi}
   limits: {memory: 1Gi}

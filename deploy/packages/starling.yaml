@@ -37,7 +37,8 @@ drain_delay: 5s
 # that cuts it off fails.
 readiness: rollout
 
-# The node needs twice this much memory, plus 150 MiB and room for bursts.
+# The node needs twice this much memory, plus 150 MiB and room for bursts. Under MemoryMax= or
+# memory_limit, leave it unset: the node then chooses a size that fits.
 #cache_bytes: 256MiB
 
 # A daily backup; see backup.md.

@@ -64,6 +64,7 @@ var rules = map[string]rule{
 
 	"cmd/internal/arrows": {},
 	"cmd/internal/socket": {},
+	"cmd/internal/memory": {},
 	"cmd/internal/e2e":    {},
 	"cmd/internal/load":   {may: []string{"client"}},
 	// They do what users of a cluster do.
@@ -103,17 +104,18 @@ var rules = map[string]rule{
 // owners are the packages that may import a library, the longest matching
 // path deciding.
 var owners = map[string][]string{
-	"github.com/cockroachdb/pebble":        {"store"},
-	"github.com/cockroachdb/pebble/v2/vfs": {"store", "cmd/internal/node", "cmd/internal/sim", "cmd/internal/lab/rig"},
-	"github.com/hashicorp/memberlist":      {"gossip"},
-	"github.com/anishathalye/porcupine":    {"cmd/internal/sim/linear"},
-	"go.etcd.io/bbolt":                     {"cmd/internal/migrate/source"},
-	"github.com/minio/minio-go":            {"coordinator/backup/archive", "cmd/internal/bench"},
-	"github.com/spf13/viper":               {"config"},
-	"github.com/spf13/pflag":               {"config", "cmd/starling", "cmd/internal/sim/search"},
-	"github.com/spf13/cobra":               {"cmd/starling"},
-	"github.com/go-chi/chi":                {"coordinator/api"},
-	"github.com/prometheus/prometheus":     {"cmd/internal/monitoring"}, // and of it only the tests
+	"github.com/cockroachdb/pebble":         {"store"},
+	"github.com/cockroachdb/pebble/v2/vfs":  {"store", "cmd/internal/node", "cmd/internal/sim", "cmd/internal/lab/rig"},
+	"github.com/hashicorp/memberlist":       {"gossip"},
+	"github.com/anishathalye/porcupine":     {"cmd/internal/sim/linear"},
+	"go.etcd.io/bbolt":                      {"cmd/internal/migrate/source"},
+	"github.com/minio/minio-go":             {"coordinator/backup/archive", "cmd/internal/bench"},
+	"github.com/KimMachineGun/automemlimit": {"config"},
+	"github.com/spf13/viper":                {"config"},
+	"github.com/spf13/pflag":                {"config", "cmd/starling", "cmd/internal/sim/search"},
+	"github.com/spf13/cobra":                {"cmd/starling"},
+	"github.com/go-chi/chi":                 {"coordinator/api"},
+	"github.com/prometheus/prometheus":      {"cmd/internal/monitoring"}, // and of it only the tests
 }
 
 // pureLibraries are those of pure functions.

@@ -45,6 +45,7 @@ var scenarios = []scenario{
 	{"list", "pages of keys where most keys were deleted", list},
 	{"backup", "a full and an incremental backup under load, restored into another shape", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
+	{"memory", "overload over HTTP and Redis under a real memory limit, with a join and a backup; needs root", memory},
 	{"soak", "a long mixed load while nodes come and go, and what it takes of the machine", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
 }

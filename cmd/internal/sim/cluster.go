@@ -193,6 +193,7 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	}
 	cfg, err := config.Load(nil, slices.Concat(common, []string{
 		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"), "STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
+		"STARLING_MEMORY_LIMIT=0", // a run must not depend on the machine that it runs on
 		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(others, ","),
 	}, c.o.Settings, settings))
 	if err != nil {

@@ -81,10 +81,6 @@ spec:
             - name: STARLING_CERTS_DIR
               value: /etc/starling/certs
             {{- end }}
-            {{- if ((.Values.resources).requests).memory }}
-            - name: GOMEMLIMIT
-              valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: "1"}}
-            {{- end }}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: http, containerPort: 4700}

@@ -1,0 +1,81 @@
+package memory
+
+import (
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// runtimePercent is the part of the limit that the Go runtime may use. The rest is for the
+	// program's code, socket buffers and dirty pages, which a control group counts too.
+	runtimePercent = 80
+	// lowPercent is the part of the runtime's limit that live objects and stacks may fill before
+	// memory is low. Above it the collector would run almost continuously.
+	lowPercent = 75
+	// sampleEvery is how long a sample of the heap is reused.
+	sampleEvery = time.Millisecond
+	// collectEvery is the time between forced collections while memory is low. A node that rejects
+	// all requests allocates too little to start one, and would never see that memory is free again.
+	collectEvery = 50 * time.Millisecond
+)
+
+// A Guard reports whether the process is short of memory. It is safe for concurrent use.
+type Guard struct {
+	// RuntimeLimit is the soft limit of the Go runtime, in bytes.
+	RuntimeLimit int64
+
+	threshold uint64 // bytes in use above which memory is low
+	started   time.Time
+	sampledAt atomic.Int64 // as a time.Duration since started
+	low       atomic.Bool
+
+	mu          sync.Mutex
+	samples     []metrics.Sample
+	collectedAt time.Time
+	collecting  atomic.Bool
+}
+
+// Limit fits the process into a hard limit of the given number of bytes, which must be positive. It
+// sets the soft limit of the Go runtime, unless GOMEMLIMIT is lower, and disables huge pages.
+func Limit(bytes int64) *Guard {
+	soft := min(bytes/100*runtimePercent, debug.SetMemoryLimit(-1))
+	debug.SetMemoryLimit(soft)
+	disableHugePages()
+	return newGuard(bytes/100*runtimePercent, soft)
+}
+
+func newGuard(budget, soft int64) *Guard {
+	return &Guard{
+		RuntimeLimit: soft, threshold: uint64(budget / 100 * lowPercent), started: time.Now(),
+		samples: []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}},
+	}
+}
+
+// Low reports whether the node should stop taking on work that needs memory. It does not block, and
+// is cheap enough to call for every request.
+func (g *Guard) Low() bool {
+	now := time.Since(g.started)
+	if now-time.Duration(g.sampledAt.Load()) >= sampleEvery && g.mu.TryLock() {
+		defer g.mu.Unlock()
+		g.sampledAt.Store(int64(now))
+		g.sample()
+	}
+	return g.low.Load()
+}
+
+func (g *Guard) sample() {
+	metrics.Read(g.samples)
+	low := g.samples[0].Value.Uint64()+g.samples[1].Value.Uint64() > g.threshold
+	g.low.Store(low)
+	if low && time.Since(g.collectedAt) >= collectEvery && g.collecting.CompareAndSwap(false, true) {
+		g.collectedAt = time.Now()
+		go func() { // ends with the collection, and uses nothing that has to be closed
+			defer g.collecting.Store(false)
+			runtime.GC()
+		}()
+	}
+}
