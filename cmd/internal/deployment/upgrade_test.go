@@ -34,12 +34,9 @@ func address(node, port int) string {
 func name(node int) string { return fmt.Sprint("n", node+1) }
 
 func (f *fleet) serve(program string, i int) []string {
-	argv := []string{program, "serve", "--name", name(i), "--data-dir", filepath.Join(f.dir, name(i)), "--partitions", "64", "--cache-bytes", "16MiB",
-		"--http", address(i, 0), "--rpc", address(i, 1), "--gossip", address(i, 2), "--join", address(0, 1) + "," + address(1, 1), "--drain-delay", "2500ms"}
-	if program == current {
-		argv = append(argv, "--backup-targets", f.backups)
-	}
-	return argv
+	return []string{program, "serve", "--name", name(i), "--data-dir", filepath.Join(f.dir, name(i)), "--partitions", "64", "--cache-bytes", "16MiB",
+		"--http", address(i, 0), "--rpc", address(i, 1), "--gossip", address(i, 2), "--join", address(0, 1) + "," + address(1, 1), "--drain-delay", "2500ms",
+		"--backup-targets", f.backups}
 }
 
 func (f *fleet) start(program string, i int) {
@@ -65,8 +62,8 @@ func cli(args ...string) []string {
 	return append([]string{current, "--endpoint", address(0, 0), "--timeout", "1m"}, args...)
 }
 
-// Since the previous release, members' records and health reports have new fields, there are
-// new requests between nodes, index rows on disk hold a hash, and logs are filled ahead with zeros.
+// The previous release has the same features as this one. When a release adds a feature, this test
+// must expect it to stay off until the last node has been upgraded.
 func TestUpgrade(t *testing.T) {
 	f := &fleet{t: t, dir: t.TempDir(), backups: t.TempDir()}
 	var servers []string
@@ -85,18 +82,12 @@ func TestUpgrade(t *testing.T) {
 
 	t.Log("upgrade")
 	f.roll(current, 0, 1, 2, 3)
-	await(t, `backups +off: waits for n5 `, cli("cluster", "features")...)
-	refused(t, "first upgrade or remove n5", backup...)
-	refused(t, "first upgrade or remove n5", declare...)
-	refused(t, "first upgrade or remove n5", cli("bucket", "create", "locks", "--conflicts", "linearizable")...)
+	await(t, "", backup...) // from nodes of both releases
 	f.roll(current, 4)
 	await(t, `backups +on`, cli("cluster", "features")...)
-	await(t, "", backup...)
 
 	t.Log("downgrade")
-	f.roll(previous, 4)
-	await(t, `backups +off: waits for n5 `, cli("cluster", "features")...)
-	f.roll(previous, 3, 2, 1, 0)
+	f.roll(previous, 4, 3, 2, 1, 0)
 	if testing.Short() {
 		await(t, "may be stopped", cli("safe-to-stop", "n2")...)
 		return
@@ -107,13 +98,9 @@ func TestUpgrade(t *testing.T) {
 	t.Log("rolling restart")
 	f.roll(current, 0, 1, 2, 3, 4)
 
-	t.Log("a permanent feature rules out going back")
-	await(t, "may be stopped", cli("safe-to-stop", "n5")...)
+	t.Log("the previous release reads a cluster map with a permanent feature that it has")
 	run(t, declare...)
-	wantMatch(t, `redis-buckets +on +impossible`, run(t, cli("cluster", "features")...))
-	f.nodes[4].stop(patience)
-	refused(t, "the cluster map in", append([]string{"timeout", "60"}, f.serve(previous, 4)...)...)
-	f.start(current, 4)
+	f.roll(previous, 4)
 	await(t, "", cli("status")...)
 	finish()
 	await(t, "", cli("convergence")...)
