@@ -63,8 +63,12 @@ func TestShrinkKeepsOnlyWhatMatters(t *testing.T) {
 	fails := func(s Scenario) (Scenario, bool) {
 		return s, s.Count(Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Habit == Own })
 	}
-	s := Shrink(Draw(1), fails)
-	if _, ok := fails(s); !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= Draw(1).For {
+	var drawn Scenario
+	for seed, failing := uint64(1), false; !failing; seed++ {
+		drawn, failing = fails(Draw(seed))
+	}
+	s := Shrink(drawn, fails)
+	if _, ok := fails(s); !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= drawn.For {
 		t.Errorf("shrunk to\n%v", s)
 	}
 }
