@@ -108,10 +108,23 @@ func TestLostLog(t *testing.T) {
 	}
 }
 
+// lockedReuseFS keeps ReuseForWrite from running during a crash clone. In Pebble 2.1.7 the two
+// deadlock, because MemFS.ReuseForWrite takes the read side of the clone's lock twice.
+type lockedReuseFS struct {
+	vfs.FS
+	mu *sync.Mutex
+}
+
+func (fs lockedReuseFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.FS.ReuseForWrite(old, name, c)
+}
+
 // atEveryWrite runs use, and returns what a power failure before each of its writes would leave.
 func atEveryWrite(mem *vfs.MemFS, use func(vfs.FS)) (moments []*vfs.MemFS) {
 	var mu sync.Mutex
-	use(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	use(errorfs.Wrap(lockedReuseFS{mem, &mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose {
 			mu.Lock()
 			defer mu.Unlock()

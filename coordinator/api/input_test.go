@@ -143,7 +143,7 @@ func TestRefusedRequests(t *testing.T) {
 		{"w on a read", "GET", key + "?w=1", "", nil, 400, "bad-parameter", []string{`"w"`, "a GET takes"}},
 		{"pw on a read", "HEAD", key + "?pw=1", "", nil, 400, "", nil},
 		{"ttl on a read", "GET", key + "?ttl=1h", "", nil, 400, "bad-parameter", nil},
-		{"r on a put", "PUT", key + "?r=1", "v", nil, 400, "bad-parameter", []string{"a PUT takes consistency, w, pw, sloppy, timeout, ttl, conflicts"}},
+		{"r on a put", "PUT", key + "?r=1", "v", nil, 400, "bad-parameter", []string{"a PUT takes consistency, w, pw, sloppy, timeout, ttl, expires_at, conflicts"}},
 		{"r on a delete with a context", "DELETE", key + "?r=1", "", []string{withContext(good)}, 400, "bad-parameter", []string{"a DELETE takes consistency, w, pw"}},
 		{"ttl on a delete", "DELETE", key + "?ttl=1h", "", nil, 400, "bad-parameter", nil},
 		{"w=9", "PUT", key + "?w=9", "v", nil, 400, "bad-parameter", []string{`w="9"`, "1 to 3"}},
@@ -182,7 +182,7 @@ func TestRefusedRequests(t *testing.T) {
 		{"context forged", "DELETE", key, "", []string{withContext(forged)}, 400, "bad-context", []string{"not issued for this key"}},
 		{"context of another key", "PUT", "/v1/buckets/b/keys/l", "v", []string{withContext(good)}, 400, "bad-context", []string{"not issued for this key"}},
 		{"context of another bucket", "GET", "/v1/buckets/c/keys/k", "", []string{withContext(good)}, 400, "bad-context", nil},
-		{"context of a megabyte", "GET", key, "", []string{withContext(strings.Repeat("A", 1<<20))}, 400, "bad-context", []string{"too long"}},
+		{"context of 120 KiB", "GET", key, "", []string{withContext(strings.Repeat("A", 120<<10))}, 400, "bad-context", []string{"too long"}},
 		{"context twice", "PUT", key, "v", []string{withContext(good), withContext(good)}, 400, "bad-header", []string{"more than once"}},
 
 		{"if-match", "PUT", key, "v", []string{`If-Match: "x"`}, 400, "bad-header", []string{"If-Match", "X-Starling-Context"}},

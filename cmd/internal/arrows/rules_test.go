@@ -33,7 +33,7 @@ var rules = map[string]rule{
 	"antientropy/purge":     {pure: true, may: []string{"ring", "store/object", "store/version"}},
 
 	"store/uring":      {},
-	"store":            {may: []string{"store/merkle", "store/object", "store/uring", "store/version"}},
+	"store":            {may: []string{"store/bucket/resolve", "store/merkle", "store/object", "store/uring", "store/version"}},
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
 	"gossip/clock":     {may: []string{"gossip/rpc", "ring"}},
@@ -73,7 +73,7 @@ var rules = map[string]rule{
 
 	"deploy/local":           {},
 	"cmd/internal/lab/chaos": {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config/words"}},
-	"cmd/internal/lab/demo":  {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "config/nearest", "config/words", "coordinator/api/console"}},
+	"cmd/internal/lab/demo":  {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/rig", "cmd/internal/sim/clients", "config/nearest", "config/words", "coordinator/api/console", "store/object", "store/version"}},
 	"cmd/internal/lab/tour":  {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/demo"}},
 	"cmd/internal/lab/rig":   {may: []string{"gossip"}},
 

@@ -256,8 +256,7 @@ func TestConvergesWithAClockThatIsOff(t *testing.T) {
 	})
 }
 
-// A file that is damaged costs a node its vote in the partitions that lost
-// rows, until the other owners have filled them again.
+// A node recovers the keys of a damaged table from the other owners.
 func TestDamagedFileHeals(t *testing.T) {
 	t.Parallel()
 	c := up(t, 3, exchangeOnly...)
@@ -277,11 +276,11 @@ func TestDamagedFileHeals(t *testing.T) {
 	}
 	damage(t, tables)
 	c.run("start", "2")
-	c.eventually("the damage is found", func() bool {
+	c.eventually("the damage is repaired", func() bool {
 		for _, key := range all[:50] {
 			_, _ = c.try("GET", 2, keys+key+"?consistency=one", "")
 		}
-		return strings.Contains(c.logOf(2), "healing damaged partitions")
+		return strings.Contains(c.logOf(2), "repaired damaged tables")
 	}, func() string { return tailOf(c.logOf(2)) })
 	c.awaitConvergence(1, nil)
 	c.wantEach(all, "?consistency=one", func(key string) string { return strings.Repeat(key, 20) }, 1, 2, 3)

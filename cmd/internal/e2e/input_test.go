@@ -53,7 +53,7 @@ func TestBadInputIsRefusedAndStoresNothing(t *testing.T) {
 		{"forged context", "PUT", keys + "bad", nil, []string{"X-Starling-Context", strings.Repeat("A", 60)}, 400, "context"},
 		{"truncated context", "PUT", keys + "bad", nil, []string{"X-Starling-Context", foreign[:len(foreign)-5]}, 400, "context"},
 		{"context of another key", "PUT", keys + "bad", nil, []string{"X-Starling-Context", foreign}, 400, "context"},
-		{"context of 1 MiB", "PUT", keys + "bad", nil, []string{"X-Starling-Context", mebibyte}, 400, "context"},
+		{"context of 120 KiB", "PUT", keys + "bad", nil, []string{"X-Starling-Context", mebibyte[:120<<10]}, 400, "context"},
 		{"key of 1025 bytes", "PUT", keys + strings.Repeat("k", 1025), nil, nil, 400, "1024"},
 		{"no key", "PUT", keys, nil, nil, 400, "key"},
 		{"bad bucket", "PUT", "/v1/buckets/b%20b/keys/bad", nil, nil, 400, "bucket"},

@@ -30,11 +30,11 @@ func TestNothingComesLateFromAPausedNode(t *testing.T) {
 	// The paused node does not know of this drop when it is asked for the next.
 	const bucket, secret = "/v1/buckets/dropped", "/v1/buckets/dropped/keys/k"
 	c.do(204, "PUT", live[0], secret, "older")
-	c.do(200, "DELETE", live[0], bucket, "")
+	c.do(200, "DELETE", live[0], bucket+"?confirm=dropped", "")
 	c.do(204, "PUT", live[0], secret, "secret")
 	dropped := make(chan answer, 1)
 	go func() {
-		a, _ := c.try("DELETE", paused, bucket, "")
+		a, _ := c.try("DELETE", paused, bucket+"?confirm=dropped", "")
 		dropped <- a
 	}()
 	c.run("resume", fmt.Sprint(paused))
