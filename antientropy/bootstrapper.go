@@ -100,6 +100,12 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	if v == nil {
 		return false, nil
 	}
+	if !isAnnounced(v, f.opts.Replica.Self()) {
+		if err := f.opts.Membership.AnnounceFilling(); err != nil {
+			return false, err
+		}
+		v = f.opts.Replica.View()
+	}
 	if err := f.release(ctx, v); err != nil {
 		return false, err
 	}
@@ -113,6 +119,12 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 		}
 	}
 	return more, nil
+}
+
+// isAnnounced reports whether a node has announced exactly the partitions that it has to fill.
+func isAnnounced(v *ring.View, self ring.NodeID) bool {
+	toFill := v.ToFill(self)
+	return len(toFill) == len(v.PendingFor(self)) && !slices.ContainsFunc(toFill, func(p int) bool { return !v.Filling(self, p) })
 }
 
 // releaseBatch is how many partitions are released at once: not all, since a
@@ -273,6 +285,9 @@ type Membership interface {
 	Alive(id ring.NodeID) bool
 	// Refresh exchanges cluster maps with a member.
 	Refresh(ctx context.Context, id ring.NodeID) error
+	// AnnounceFilling publishes the partitions that this node has to fill under
+	// its view, withdraws all others, and installs the resulting view.
+	AnnounceFilling() error
 	// SetSettled sets or clears this node's settled bits of the claims whose
 	// stamp is in force here all the while, durably, and spreads them. It gives
 	// those claims.
@@ -376,7 +391,7 @@ func emptyPlan() *plan {
 func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
 	p := emptyPlan()
 	for _, part := range v.PendingFor(self) {
-		if !v.Turn(self, part) || v.LogLoss(part) == ring.MajorityLost {
+		if !v.Turn(self, part) || !v.Filling(self, part) || v.LogLoss(part) == ring.MajorityLost {
 			continue
 		}
 		pl := v.Placement(part)

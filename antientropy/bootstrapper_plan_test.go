@@ -21,7 +21,7 @@ func shortView(t *testing.T, members []ring.Member, settled ...ring.NodeID) *rin
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ring.NewView(r, func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
+	return announcedView(r, 0, func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
 }
 
 func threeMembers() []ring.Member {

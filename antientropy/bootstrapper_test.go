@@ -57,6 +57,31 @@ func TestFillGetsWhatAnySingleOwnerHolds(t *testing.T) {
 	})
 }
 
+// The owners must confirm a stamp that includes the announcement. Otherwise a
+// later ring could let them acknowledge writes without the node.
+func TestANodeAnnouncesAPartitionBeforeItSettles(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		w.unannounced = true
+		w.spread()
+		if p := newPlan(w.current(), w.self(), false); len(p.owners) > 0 {
+			t.Fatalf("%d partitions would be filled without an announcement", len(p.owners))
+		}
+		w.onSettle = func(partitions []int) {
+			for _, p := range partitions {
+				for _, owner := range w.current().Placement(p).Owners {
+					if !w.views[w.index(owner)].View().Filling(w.self(), p) {
+						t.Errorf("partition %d settles before %v has received the announcement", p, owner)
+					}
+				}
+			}
+		}
+		w.fill(2)
+		if n := w.pending(); n != 0 {
+			t.Fatalf("%d partitions are still pending", n)
+		}
+	})
+}
+
 func TestADeadOwnerDoesNotHinderAMajority(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.dead[w.ids[0]] = true
@@ -228,7 +253,7 @@ func TestAPlacementThatChangesDuringAPull(t *testing.T) {
 				return
 			}
 			once.Do(func() {
-				w.views[w.index(owner)].set(ring.NewViewIn(w.ringOf(4), 7, func(id ring.NodeID, p int) bool { return id != w.self() || w.settled[p] }))
+				w.views[w.index(owner)].set(announcedView(w.ringOf(4), 7, func(id ring.NodeID, p int) bool { return id != w.self() || w.settled[p] }))
 			})
 		}
 		f := w.bootstrapper()

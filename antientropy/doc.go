@@ -11,8 +11,10 @@
 // A node that the ring makes a target of a partition is pending there: writes
 // go to it, reads do not. It becomes an owner in this order:
 //
-//  1. Every live owner, and at least a majority of the owners, confirms that
-//     it sees the node as pending, by answering with the same placement
+//  1. The node announces in its member record that it is filling the partition,
+//     which keeps it pending even if the ring changes again. Every live owner,
+//     and at least a majority of the owners, confirms that it has received the
+//     announcement, by replying with the same placement
 //     stamp. From then on those owners refuse writes placed by an older ring,
 //     so an acknowledged write has either been applied by a confirmed owner
 //     already or was sent to the pending node too, under W + pending.

@@ -117,7 +117,7 @@ func (s *sim) write(stop <-chan struct{}) {
 // acknowledged: the newcomer has all that was so before it came, and every read
 // quorum of the new owners meets every write.
 func (s *sim) check(p int) {
-	view := ring.NewViewIn(s.w.ringOf(4), 0, func(id ring.NodeID, part int) bool {
+	view := announcedView(s.w.ringOf(4), 0, func(id ring.NodeID, part int) bool {
 		s.w.mu.Lock()
 		defer s.w.mu.Unlock()
 		return id != s.w.self() || part == p || s.w.settled[part]

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/gossip/rpc"
+	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -56,6 +57,8 @@ type world struct {
 	refresh int
 	// unsettled: the other nodes have settled nothing.
 	unsettled bool
+	// unannounced: no node has announced the partitions that it is filling.
+	unannounced bool
 	// broken makes calls to a node fail.
 	broken map[ring.NodeID]error
 	// fail makes single requests fail; may be nil.
@@ -136,12 +139,41 @@ func (w *world) ringOf(n int) *ring.Ring {
 func (w *world) current() *ring.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return ring.NewViewIn(w.ringOf(len(w.ids)), w.epoch, func(id ring.NodeID, p int) bool {
+	makeView := announcedView
+	if w.unannounced {
+		makeView = ring.NewViewIn
+	}
+	return makeView(w.ringOf(len(w.ids)), w.epoch, func(id ring.NodeID, p int) bool {
 		if id == w.self() {
 			return w.settled[p]
 		}
 		return !w.unsettled
 	})
+}
+
+// announcedView is like [ring.NewViewIn], but every target has announced the
+// partitions that it has to fill.
+func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bool) *ring.View {
+	v := ring.NewViewIn(r, epoch, settled)
+	return ring.NextView(v, r, epoch, func(id ring.NodeID) ring.Holdings {
+		var held state.Bits
+		for p := range r.Config().Partitions {
+			if settled(id, p) {
+				held = held.With(p)
+			}
+		}
+		return ring.Holdings{Settled: held, Filling: state.Bits{}.With(v.ToFill(id)...)}
+	})
+}
+
+// AnnounceFilling installs the announcement at the node that is filled. The
+// others learn of it by Refresh.
+func (w *world) AnnounceFilling() error {
+	w.mu.Lock()
+	w.unannounced = false
+	w.mu.Unlock()
+	w.newcomer().view.set(w.current())
+	return nil
 }
 
 func (w *world) spread() {

@@ -10,6 +10,8 @@
 // All nodes build the ring from the same members and configuration; the cluster map sees to that, and the stamp of a
 // [Placement] finds those who have not yet. A node
 //
+//   - announces that it is filling a partition ([Holdings]) before it asks the owners to confirm it, and withdraws the
+//     announcement only together with all confirmations that it has collected;
 //   - sets its settled bit of a partition only when it holds all that the owners hold and a majority of the owners, with
 //     every one that is alive, confirmed before that to see it as pending, by the stamp that is its own still; or, where
 //     there is no owner and an administrator gave up what was lost, when it holds all that the other members have left
@@ -103,9 +105,9 @@
 // # Why reads meet writes
 //
 // Let S be the settled nodes of a partition. The owners O are the first N of S in Order, or all of S where it is
-// smaller, or one fewer where draining nodes are to go (see below); the pending P are targets outside of S; the
-// outgoing D are the rest of S. A write needs W + |P| + |D| acknowledgements of O ∪ P ∪ D; a read needs R answers of
-// O.
+// smaller, or one fewer where draining nodes are to go (see below); the pending P are the nodes outside of S that
+// are targets or have announced that they are filling; the outgoing D are the rest of S. A write needs W + |P| + |D|
+// acknowledgements of O ∪ P ∪ D; a read needs R answers of O.
 //
 // Lemma: among any nodes T ⊆ O ∪ P ∪ D, at least W + |T| - |O| have acknowledged, since all but |O| - W of the
 // writers have. So a read that takes its R answers from such a T meets the write if R + W > |O|, the owners of the
@@ -122,6 +124,12 @@
 // confirmed them as pending. From then on these refuse the writer's older stamp, and no majority is left that does
 // not; and a write before that reached one of that majority, from whom the settling node copied. (For W below a
 // majority this needs N-W+1 confirmations.)
+//
+// The announcement is what keeps a confirmation valid. Suppose that the owners confirm x and then learn of a newer ring
+// in which x is no target, while x settles under the old ring. Without the announcement they would acknowledge writes
+// that bypass x, and the settled bit would then make x an owner that lacks them. The confirmed stamp covers the
+// announcement, so each confirming owner keeps x among its writers under every ring, until x itself has settled or
+// withdrawn. TestOverlappingJoins explores this case.
 //
 // The least case is one pending node x that settles. Where O has N nodes, x displaces one of them, o. A write under
 // the old placement had both O and O ∪ {x} \ {o} among its writers, one under the new placement too, o being

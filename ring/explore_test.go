@@ -2,11 +2,12 @@ package ring
 
 import (
 	"math/bits"
+	"slices"
 	"testing"
 )
 
 // maxNodes bounds the nodes of an explorer.
-const maxNodes = 4
+const maxNodes = 5
 
 // explorer goes through all that can happen to one key while nodes come and go: who hears of which change when, who
 // confirms, copies and settles when, one write of a majority of the owners that its coordinator sees, and one such read
@@ -20,6 +21,8 @@ type explorer struct {
 
 	// What doc.go demands where owners are fewer than N, to be left out.
 	outOfTurn, unheard, keepsToItself bool
+	// settlesUnannounced lets a node settle without having announced that it is filling.
+	settlesUnannounced bool
 }
 
 // fact is a change of one node's record.
@@ -31,16 +34,19 @@ type fact struct {
 type factKind int
 
 const (
-	joins   factKind = iota // said by the node itself, as the next two are
-	settles                 // says that it has joined, too
-	clears                  // says that it had settled, too
-	drains                  // said by anyone
+	// A node publishes the first four kinds itself, and each of them implies the earlier ones.
+	joins     factKind = iota
+	announces          // if a case does not list this fact, the node announces as it joins
+	settles
+	clears
+	drains // said by anyone
 )
 
 // outlook is the placement that a set of facts makes, as sets of nodes.
 type outlook struct {
 	owners, pending, outgoing uint8
 	turn                      uint8 // the pending nodes whose turn it is
+	filling                   uint8 // the pending nodes that have announced it
 	short                     bool
 	stamp                     uint64
 }
@@ -82,13 +88,16 @@ func newExplorer(t *testing.T, replicas int, members []Member, settled uint8, fa
 // outlook is the placement of the members as the set of facts says.
 func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) outlook {
 	var away, draining uint8
+	idle := settled // the nodes that are not filling
 	for i, f := range e.facts {
 		known, node := set>>i&1 != 0, uint8(1)<<f.node
 		switch {
 		case f.kind == joins && !known:
 			away |= node
+		case f.kind == announces && !known:
+			idle |= node
 		case f.kind == settles && known:
-			settled |= node
+			settled, idle = settled|node, idle|node
 		case f.kind == clears && known:
 			settled &^= node
 		case f.kind == drains && known:
@@ -104,9 +113,11 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 			present = append(present, m)
 		}
 	}
-	v := NewView(mustNew(t, Config{1, e.replicas}, present), func(id NodeID, _ int) bool { return settled&node[id] != 0 })
+	v := NextView(nil, mustNew(t, Config{1, e.replicas}, present), 0, func(id NodeID) Holdings {
+		return Holdings{Settled: []byte{min(settled&node[id], 1)}, Filling: []byte{min(node[id]&^idle, 1)}}
+	})
 	pl := v.Placement(0)
-	o := outlook{short: v.Short(0), stamp: pl.Stamp}
+	o := outlook{filling: ^idle, short: v.Short(0), stamp: pl.Stamp}
 	for i, list := range [][]NodeID{pl.Owners, pl.Pending, pl.Outgoing} {
 		for _, id := range list {
 			*[]*uint8{&o.owners, &o.pending, &o.outgoing}[i] |= node[id]
@@ -153,7 +164,7 @@ func (e *explorer) hear(s scene, node int) {
 		spread |= known
 	}
 	for i, f := range e.facts {
-		comesUp := f.kind == drains || f.kind == joins && f.node == node
+		comesUp := f.kind == drains || f.kind <= announces && f.node == node
 		if s.known[node]>>i&1 == 0 && (comesUp || spread>>i&1 != 0) {
 			e.add(e.learn(s, node, i))
 		}
@@ -178,7 +189,7 @@ func (e *explorer) learn(s scene, node, at int) scene {
 func (e *explorer) change(s scene, node int) {
 	o, me := e.of(&s, node), uint8(1)<<node
 	kind := clears
-	if o.pending&me != 0 && (e.outOfTurn || o.turn&me != 0) {
+	if o.pending&me != 0 && (e.outOfTurn || o.turn&me != 0) && (e.settlesUnannounced || o.filling&me != 0) {
 		kind = settles
 	} else if o.outgoing&me == 0 {
 		return
@@ -314,5 +325,24 @@ func TestMajoritiesMeet(t *testing.T) {
 		if !c.misses && len(e.seen) < 1000 {
 			t.Errorf("%s: explored %d scenes only", c.what, len(e.seen))
 		}
+	}
+}
+
+// TestOverlappingJoins explores two joins in which the second node displaces the first from the targets while the first
+// is being filled. The first node still becomes an owner if it settles, so it must receive every write until then.
+func TestOverlappingJoins(t *testing.T) {
+	// In the order of preference, the nodes are: the second to join, two owners, the first to join, the third owner.
+	const second, first, owners = 0, 3, 0b10110
+	members := equals(1, 5)
+	for i, id := range slices.Collect(mustNew(t, Config{1, 3}, equals(1, 5)).Order(0)) {
+		members[i].ID = id
+	}
+	facts := []fact{{joins, first}, {announces, first}, {settles, first}, {joins, second}}
+	if e := newExplorer(t, 3, members, owners, facts...); e.misses() {
+		t.Error("a read misses a write")
+	}
+	e := newExplorer(t, 3, members, owners, facts...)
+	if e.settlesUnannounced = true; !e.misses() {
+		t.Error("no read misses a write although a node may settle without an announcement")
 	}
 }

@@ -190,6 +190,7 @@ func TestStampFrozen(t *testing.T) {
 		fmt.Fprintf(&b, "%d %d %d: %016x\n", len(c.owners), len(c.pending), len(c.outgoing), stamp(0, c.owners, c.pending, c.outgoing))
 	}
 	fmt.Fprintf(&b, "3 0 0, epoch 7: %016x\n", stamp(7, ids[:3], nil, nil))
+	fmt.Fprintf(&b, "3 1 0, announcement 9: %016x\n", stampAnnouncement(stamp(0, ids[:3], ids[3:4], nil), ids[3], 9))
 	golden(t, "stamp.golden", b.String())
 }
 

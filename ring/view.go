@@ -22,13 +22,14 @@ type Placement struct {
 	// if these are fewer. Where the ring has fewer than N targets, they are all settled, and draining nodes are settled
 	// as well, the owners are one fewer, but never fewer than the targets: so the draining nodes go one by one.
 	Owners []NodeID
-	// Pending are the targets that are not settled yet, in Order.
+	// Pending are the nodes that are not settled yet, but are targets or have announced that they are filling the
+	// partition (see [Holdings]), in Order.
 	Pending []NodeID
 	// Outgoing are the settled nodes that are not among Owners, in Order, draining ones included. A node is outgoing until
 	// it clears its settled bit: up to then another ring could make it an owner again.
 	Outgoing []NodeID
-	// Stamp is a hash of the three lists and the view's epoch, never 0. Every replica request carries it, and a replica
-	// whose own differs refuses.
+	// Stamp is a hash of the three lists, the announcements of the pending nodes and the view's epoch. It is never 0.
+	// Every replica request carries it, and a replica rejects a request whose stamp differs from its own.
 	Stamp uint64
 }
 
@@ -40,7 +41,7 @@ func (p Placement) AppendWriters(dst []NodeID) []NodeID {
 	return append(append(append(dst, p.Owners...), p.Pending...), p.Outgoing...)
 }
 
-// Layout is a hash of the three lists alone: unlike Stamp it stays when only the epoch is bumped.
+// Layout is a hash of only the three lists. Unlike Stamp, it does not change with the epoch or with announcements.
 func (p Placement) Layout() uint64 { return stamp(0, p.Owners, p.Pending, p.Outgoing) }
 
 // Keeps says whether writes of the partition go to a node.
@@ -57,12 +58,28 @@ type Claim struct {
 // Claim is the claim of a partition that is placed so.
 func (p Placement) Claim() Claim { return Claim{Partition: uint32(p.Partition), Stamp: p.Stamp} }
 
+// Holdings is what a member publishes about its partitions. Each set has one bit for each partition, starting with the
+// lowest bit of the first byte, and missing bytes count as zero. A [View] keeps the slices, which must not be modified.
+type Holdings struct {
+	// Settled are the partitions that the member holds completely.
+	Settled []byte
+	// Filling are the partitions that the member has announced it may settle. The member stays pending in them under
+	// every ring, until it settles them or withdraws the announcement.
+	Filling []byte
+	// Announcement identifies the change that last added to Filling. A member never uses a value twice, so an
+	// announcement that was withdrawn cannot be mistaken for a later one.
+	Announcement uint64
+}
+
+func (h *Holdings) isSettled(p int) bool { return bitset(h.Settled).get(p) }
+func (h *Holdings) isFilling(p int) bool { return bitset(h.Filling).get(p) && !h.isSettled(p) }
+
 // View is a ring with the settled bits of its members: what a coordinator routes by. It is immutable and safe for
 // concurrent use.
 type View struct {
 	ring       *Ring
 	epoch      uint64
-	settled    []bitset // the partitions of each member
+	holdings   []Holdings // by member
 	placements []Placement
 	doubts     []int
 	logLosses  map[int]LogLoss
@@ -74,26 +91,24 @@ func NewView(r *Ring, settled func(id NodeID, p int) bool) *View { return NewVie
 // NewViewIn asks settled once for every member of r and every partition, and works all placements out. Views with
 // different epochs have different stamps everywhere: bumping the epoch makes replicas refuse what set out before.
 func NewViewIn(r *Ring, epoch uint64, settled func(id NodeID, p int) bool) *View {
-	return NextView(nil, r, epoch, func(id NodeID) []byte {
+	return NextView(nil, r, epoch, func(id NodeID) Holdings {
 		b := make(bitset, (r.cfg.Partitions+7)/8)
 		for p := range r.cfg.Partitions {
 			if settled(id, p) {
 				b.set(p)
 			}
 		}
-		return b
+		return Holdings{Settled: b}
 	})
 }
 
-// NextView is [NewViewIn] at the cost of what has changed since prev, which may be nil. If nothing has, it returns prev.
-//
-// settled returns the partitions of a member, one bit each, starting with the lowest bit of the first byte. Missing
-// bytes count as zero. The view keeps the slice, which must not be modified.
-func NextView(prev *View, r *Ring, epoch uint64, settled func(NodeID) []byte) *View {
+// NextView returns the view of a ring whose members have the given holdings. It only computes the placements that differ
+// from those of prev, which may be nil. If nothing has changed, it returns prev.
+func NextView(prev *View, r *Ring, epoch uint64, holdings func(NodeID) Holdings) *View {
 	q := r.cfg.Partitions
-	v := &View{ring: r, epoch: epoch, settled: make([]bitset, len(r.ids))}
+	v := &View{ring: r, epoch: epoch, holdings: make([]Holdings, len(r.ids))}
 	for i, id := range r.ids {
-		v.settled[i] = settled(id)
+		v.holdings[i] = holdings(id)
 	}
 	var changed []bool // nil: all partitions
 	if prev != nil && prev.ring == r {
@@ -101,53 +116,76 @@ func NextView(prev *View, r *Ring, epoch uint64, settled func(NodeID) []byte) *V
 			return prev
 		}
 	}
-	holders := make([]int, q)
-	for _, b := range v.settled {
-		for p := range b.below(q) {
+	holders, fillers := make([]int, q), make([]int, q)
+	for i := range v.holdings {
+		h := &v.holdings[i]
+		for p := range bitset(h.Settled).below(q) {
 			holders[p]++
+		}
+		for p := range bitset(h.Filling).below(q) {
+			if h.isFilling(p) {
+				fillers[p]++
+			}
 		}
 	}
 	v.placements = make([]Placement, q)
 	for p := range q {
 		pl := &v.placements[p]
 		if changed == nil || changed[p] {
-			*pl = v.place(p, holders[p])
+			*pl = v.place(p, holders[p], fillers[p])
 		} else if *pl = prev.placements[p]; prev.epoch == epoch {
 			continue
 		}
 		pl.Stamp = stamp(epoch, pl.Owners, pl.Pending, pl.Outgoing)
+		for _, id := range pl.Pending {
+			if h := v.holdingsOf(id); h.isFilling(p) {
+				pl.Stamp = stampAnnouncement(pl.Stamp, id, h.Announcement)
+			}
+		}
 	}
 	return v
 }
 
-// changedSince marks the partitions whose bits differ from those of another view of the same ring.
+// changedSince marks the partitions whose holdings differ from those of another view of the same ring.
 func (v *View) changedSince(prev *View) []bool {
 	changed := make([]bool, v.ring.cfg.Partitions)
-	for i, now := range v.settled {
-		if was := prev.settled[i]; !bytes.Equal(now, was) {
-			for p := range changed {
-				changed[p] = changed[p] || now.get(p) != was.get(p)
+	for i := range v.holdings {
+		now, was := &v.holdings[i], &prev.holdings[i]
+		announced := now.Announcement != was.Announcement
+		if !announced && bytes.Equal(now.Settled, was.Settled) && bytes.Equal(now.Filling, was.Filling) {
+			continue
+		}
+		for p := range changed {
+			if now.isSettled(p) != was.isSettled(p) || now.isFilling(p) != was.isFilling(p) || announced && now.isFilling(p) {
+				changed[p] = true
 			}
 		}
 	}
 	return changed
 }
 
-// place works out the lists of a partition in which so many members are settled. They are nearly always among the first
-// of the order, so the size of the cluster does not matter.
-func (v *View) place(p, holders int) Placement {
+// place computes the lists of a partition, given how many members have settled it and how many are filling it. These
+// members are nearly always among the first of the order, so the size of the cluster does not matter.
+func (v *View) place(p, holders, fillers int) Placement {
 	r := v.ring
-	settled, pending := make([]NodeID, 0, holders), []NodeID{}
+	settled, pending, settledTargets := make([]NodeID, 0, holders), []NodeID{}, 0
 	for place, i := range r.row(p) {
-		if v.isSettled(p, int(i)) {
-			settled = append(settled, r.ids[i])
-		} else if place < r.width {
-			pending = append(pending, r.ids[i])
-		} else if len(settled) == holders {
+		target := place < r.width
+		if !target && len(settled) == holders && fillers == 0 {
 			break
 		}
+		switch h := &v.holdings[i]; {
+		case h.isSettled(p):
+			if settled = append(settled, r.ids[i]); target {
+				settledTargets++
+			}
+		case h.isFilling(p):
+			pending, fillers = append(pending, r.ids[i]), fillers-1
+		case target:
+			pending = append(pending, r.ids[i])
+		}
 	}
-	owners := min(holders, r.voters(holders, r.width-len(pending)))
+	owners := min(holders, r.voters(holders, settledTargets))
 	// No list has room to append to.
 	return Placement{Partition: p, Owners: settled[:owners:owners], Pending: slices.Clip(pending), Outgoing: settled[owners:]}
 }
@@ -161,7 +199,13 @@ func (r *Ring) voters(settled, settledTargets int) int {
 	return max(r.width, min(settled, r.cfg.Replicas)-1)
 }
 
-func (v *View) isSettled(p, member int) bool { return v.settled[member].get(p) }
+// holdingsOf returns the holdings of a member, which are empty if the ring does not have it.
+func (v *View) holdingsOf(id NodeID) *Holdings {
+	if i, ok := v.ring.index(id); ok {
+		return &v.holdings[i]
+	}
+	return &Holdings{}
+}
 
 // WithDoubts is the view with these partitions, ascending, in doubt; v itself if they are already.
 func (v *View) WithDoubts(partitions []int) *View {
@@ -235,12 +279,12 @@ func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 	return func(yield func(NodeID) bool) {
 		r, settled, owners := v.ring, 0, len(v.placements[p].Owners)
 		for place, i := range r.row(p) {
-			if v.isSettled(p, int(i)) {
+			if h := &v.holdings[i]; h.isSettled(p) {
 				settled++
 				if settled <= owners {
 					continue // an owner
 				}
-			} else if place < r.width {
+			} else if place < r.width || h.isFilling(p) {
 				continue // pending
 			}
 			if !yield(r.ids[i]) {
@@ -255,11 +299,23 @@ func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 // the package.
 func (v *View) Short(p int) bool { return len(v.placements[p].Owners) < v.ring.cfg.Replicas }
 
-// Turn says whether id, pending for partition p, is the one to settle next: where the partition is [View.Short] that is
-// the first of Pending alone.
+// Turn reports whether id may settle partition p next. It must be a pending target, and if the partition is
+// [View.Short], the first of the pending nodes.
 func (v *View) Turn(id NodeID, p int) bool {
-	pending := v.placements[p].Pending
-	return slices.Contains(pending, id) && (!v.Short(p) || pending[0] == id)
+	pl := &v.placements[p]
+	return v.mustFill(id, pl) && (!v.Short(p) || pl.Pending[0] == id)
+}
+
+// Filling reports whether id has announced that it is filling partition p. It must do so before the owners confirm it.
+func (v *View) Filling(id NodeID, p int) bool { return v.holdingsOf(id).isFilling(p) }
+
+// ToFill lists the partitions, ascending, that id should announce: it is a target of each, and has not settled it.
+func (v *View) ToFill(id NodeID) []int {
+	return v.partitions(func(pl *Placement) bool { return v.mustFill(id, pl) })
+}
+
+func (v *View) mustFill(id NodeID, pl *Placement) bool {
+	return slices.Contains(pl.Pending, id) && slices.Contains(v.ring.Targets(pl.Partition), id)
 }
 
 // Draining says whether id is a draining member. A writer leaves no hint with such a node, which is about to go; a
@@ -322,6 +378,14 @@ func stamp(epoch uint64, lists ...[]NodeID) uint64 {
 		_, _ = d.Write(b[:])
 	}
 	return max(1, d.Sum64())
+}
+
+// stampAnnouncement adds the announcement of a pending node to a stamp. The result is the XXH64 of the stamp, the ID and
+// the announcement, with numbers in eight bytes (big endian); 1 stands for 0. It is a wire format like [stamp].
+func stampAnnouncement(stamp uint64, id NodeID, announcement uint64) uint64 {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, 16+len(id)), stamp)
+	b = binary.BigEndian.AppendUint64(append(b, id[:]...), announcement)
+	return max(1, xxhash.Sum64(b))
 }
 
 // bitset is a set of small integers.

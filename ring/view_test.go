@@ -250,42 +250,80 @@ func BenchmarkPlacement(b *testing.B) {
 	}
 }
 
-// TestNextIsWhatANewViewWouldBe walks through bits that change at random, and
-// holds each view to one that is made from nothing.
+// TestNextIsWhatANewViewWouldBe changes holdings at random, and compares each
+// view with one that is computed without a predecessor.
 func TestNextIsWhatANewViewWouldBe(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	r, other := mustNew(t, Config{64, 3}, equals(1, 6)), mustNew(t, Config{64, 3}, equals(1, 5))
-	bits := map[NodeID]map[int]bool{}
-	for _, id := range r.ids {
-		bits[id] = map[int]bool{}
-	}
-	settled := func(id NodeID, p int) bool { return bits[id][p] }
-	v, epoch := NewView(r, settled), uint64(0)
+	holdings, epoch := map[NodeID]Holdings{}, uint64(0)
 	next := func(prev *View, r *Ring) *View {
-		fresh := NewView(r, settled)
-		return NextView(prev, r, epoch, func(id NodeID) []byte {
-			i, _ := r.index(id)
-			return fresh.settled[i]
-		})
+		return NextView(prev, r, epoch, func(id NodeID) Holdings { return holdings[id] })
 	}
-	for step := range 300 {
+	flip := func(old []byte) []byte {
+		b := make([]byte, 8)
+		copy(b, old)
+		b[rng.IntN(8)] ^= 1 << rng.IntN(8)
+		return b
+	}
+	v := next(nil, r)
+	for step := range 600 {
 		for range rng.IntN(8) {
-			id, p := r.ids[rng.IntN(len(r.ids))], rng.IntN(64)
-			bits[id][p] = !bits[id][p]
+			id := r.ids[rng.IntN(len(r.ids))]
+			h := holdings[id]
+			switch rng.IntN(5) {
+			case 0:
+				h.Announcement++
+			case 1, 2:
+				h.Filling = flip(h.Filling)
+			default:
+				h.Settled = flip(h.Settled)
+			}
+			holdings[id] = h
 		}
 		if step%50 == 49 {
 			epoch++
 		}
-		want, to := NewViewIn(r, epoch, settled), next(v, r)
-		if !reflect.DeepEqual(to, want) {
-			t.Fatalf("step %d: the next view is another one", step)
+		to := next(v, r)
+		if !reflect.DeepEqual(to.placements, next(nil, r).placements) {
+			t.Fatalf("step %d: the placements differ from those of a new view", step)
 		}
 		if next(to, r) != to {
 			t.Fatalf("step %d: nothing changed, the view did", step)
 		}
 		v = to
 	}
-	if to := next(v, other); to.Ring() != other || !reflect.DeepEqual(to, NewViewIn(other, epoch, settled)) {
+	if to := next(v, other); to.Ring() != other || !reflect.DeepEqual(to, next(nil, other)) {
 		t.Error("the view of another ring is not what it would be")
+	}
+}
+
+// TestAFillingNodeStaysPending checks that a node that has announced a partition
+// receives its writes even if it is no target, and that each announcement has its
+// own stamp.
+func TestAFillingNodeStaysPending(t *testing.T) {
+	r := mustNew(t, Config{1, 3}, equals(1, 6))
+	last := slices.Collect(r.Order(0))[5]
+	viewWith := func(h Holdings) *View {
+		return NextView(nil, r, 0, func(id NodeID) Holdings {
+			if id == last {
+				return h
+			} else if slices.Contains(r.Targets(0), id) {
+				return Holdings{Settled: []byte{1}}
+			}
+			return Holdings{}
+		})
+	}
+	v := viewWith(Holdings{Filling: []byte{1}, Announcement: 1})
+	if pl := v.Placement(0); !slices.Equal(pl.Owners, r.Targets(0)) || !slices.Equal(pl.Pending, []NodeID{last}) {
+		t.Errorf("owners %v, pending %v; want the targets, and %v", pl.Owners, pl.Pending, last)
+	}
+	if slices.Contains(slices.Collect(v.Fallbacks(0)), last) {
+		t.Error("a pending node is also a fallback")
+	}
+	if v.Turn(last, 0) || len(v.ToFill(last)) > 0 {
+		t.Error("a node that is no target may settle")
+	}
+	if again := viewWith(Holdings{Filling: []byte{1}, Announcement: 2}); again.Placement(0).Stamp == v.Placement(0).Stamp {
+		t.Error("two announcements have the same stamp")
 	}
 }

@@ -54,6 +54,8 @@ const (
 	memberBehind         = 24 // bytes
 	memberBehindAt       = 25 // varint
 	memberBehindAccepted = 26 // varint
+	memberFilling        = 27 // bytes
+	memberFillingAt      = 28 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -130,6 +132,10 @@ func (r Member) append(dst []byte) []byte {
 	}
 	dst = appendNumber(dst, memberBehindAt, r.Losses.BehindAt)
 	dst = appendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
+	if len(r.Filling) > 0 {
+		dst = appendBytes(dst, memberFilling, r.Filling)
+	}
+	dst = appendNumber(dst, memberFillingAt, r.FillingAt)
 	return append(dst, r.extra...)
 }
 
@@ -315,6 +321,12 @@ func (r *Member) decode(b []byte) error {
 			return f.want(protowire.VarintType)
 		case memberBehindAccepted:
 			r.Losses.BehindAccepted = f.value
+			return f.want(protowire.VarintType)
+		case memberFilling:
+			r.Filling = bytes.Clone(f.bytes)
+			return f.want(protowire.BytesType)
+		case memberFillingAt:
+			r.FillingAt = f.value
 			return f.want(protowire.VarintType)
 		case memberFeatures:
 			r.Features = Features(f.value)

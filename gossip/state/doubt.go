@@ -45,6 +45,7 @@ func (r *Member) LoseCopies() {
 // Settle adds partitions that the member was filled with under a view, in a change to its own record.
 func (r *Member) Settle(v *ring.View, partitions ...int) {
 	r.Settled, r.Losses.Behind = r.Settled.With(partitions...), r.Losses.Behind.Without(partitions...)
+	r.Filling = r.Filling.Without(partitions...)
 	for _, p := range partitions {
 		if _, doubted := slices.BinarySearch(v.Doubts(), p); doubted {
 			r.Losses.Doubted, r.Losses.DoubtedAt = r.Losses.doubted().With(p), r.Version+1

@@ -82,6 +82,10 @@ type Member struct {
 	Version uint64
 	// Settled are the partitions that the member holds completely.
 	Settled Bits
+	// Filling are the partitions that the member has announced it may settle, and FillingAt identifies the
+	// announcement. See [Member.AnnounceFilling].
+	Filling   Bits
+	FillingAt uint64
 	// Epoch is the highest that the member has raised; see [Map.Epoch]. It only grows.
 	Epoch uint64
 	// Successor is the member that was given this one's slot in the ring (see [ring.Member]), zero if there is none. Anyone
@@ -249,9 +253,20 @@ func (m Map) Hash() uint64 {
 func (m Map) LayoutHash() uint64 {
 	layout := Map{Settings: m.Settings, Members: make([]Member, len(m.Members))}
 	for i, r := range m.Members {
-		layout.Members[i] = Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, State: r.State, Settled: r.Settled, Successor: r.Successor}
+		layout.Members[i] = Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, State: r.State, Settled: r.Settled, Filling: r.Filling, Successor: r.Successor}
 	}
 	return layout.Hash()
+}
+
+// AnnounceFilling sets Filling to the partitions that the member has to fill under a view, in a change to its own
+// record. This withdraws the partitions of which it is no longer a target. "Why reads meet writes" in package ring
+// explains why a member must announce a partition before it settles it.
+func (r *Member) AnnounceFilling(v *ring.View) {
+	partitions := v.ToFill(r.ID)
+	if slices.ContainsFunc(partitions, func(p int) bool { return !r.Filling.Get(p) }) {
+		r.FillingAt = r.Version + 1
+	}
+	r.Filling = Bits{}.With(partitions...)
 }
 
 // normal drops what a removed member has no use for.
@@ -439,9 +454,10 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 			return nil, err
 		}
 	}
-	v := ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) []byte {
+	v := ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) ring.Holdings {
 		i, _ := m.index(id)
-		return m.Members[i].Settled
+		member := &m.Members[i]
+		return ring.Holdings{Settled: member.Settled, Filling: member.Filling, Announcement: member.FillingAt}
 	})
 	return v.WithDoubts(m.inDoubt(v)).WithLogLosses(m.logLosses(v)), nil
 }

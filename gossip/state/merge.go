@@ -134,6 +134,8 @@ func compareLabels(a, b Member) int {
 		bytes.Compare(a.Prepared.Append(nil), b.Prepared.Append(nil)),
 		cmp.Compare(a.Losses.BehindAt, b.Losses.BehindAt),
 		bytes.Compare(a.Losses.Behind, b.Losses.Behind),
+		cmp.Compare(a.FillingAt, b.FillingAt),
+		bytes.Compare(a.Filling, b.Filling),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
@@ -211,6 +213,8 @@ func (r Member) check() error {
 		return fmt.Errorf("%d bytes of unknown fields: at most %d", len(r.extra), MaxExtraBytes)
 	case r.Settled.end() > ring.MaxPartitions:
 		return fmt.Errorf("settled partition %d: at most %d partitions", r.Settled.end()-1, ring.MaxPartitions)
+	case len(r.Filling) > ring.MaxPartitions/8:
+		return fmt.Errorf("filling more than %d partitions", ring.MaxPartitions)
 	case max(len(r.Losses.Doubted), len(r.Losses.Behind)) > ring.MaxPartitions/8:
 		return fmt.Errorf("doubts about more than %d partitions", ring.MaxPartitions)
 	case len(r.Settled) != len(r.Settled.trim()):

@@ -41,6 +41,7 @@ func randomMember(r *rand.Rand, n byte) Member {
 		m.Starts = mergeStarts(m.Starts, []Start{start})
 	}
 	m.Saved = uint64(r.IntN(2))
+	m.Filling, m.FillingAt = FullBits(r.IntN(2)), r.Uint64N(2)
 	m.Losses = Losses{Lost: r.Uint64N(2), Accepted: r.Uint64N(2), Doubted: FullBits(r.IntN(2)), DoubtedAt: r.Uint64N(2)}
 	m.Features = Features(r.IntN(2))
 	m.extra = []string{"", "\xf0\x01\x07"}[r.IntN(2)]

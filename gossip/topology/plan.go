@@ -17,7 +17,7 @@ func PlanOf(before, after state.Map, f Facts) (Plan, error) {
 	if before.Settings != after.Settings {
 		return Plan{}, fmt.Errorf("%w: the maps before and after it are of different clusters", ErrChange)
 	}
-	p := planner{facts: f, before: before, after: after, entries: map[ring.NodeID]*entry{}}
+	p := planner{facts: f, before: withoutFilling(before), after: withoutFilling(after), entries: map[ring.NodeID]*entry{}}
 	if err := p.view(); err != nil {
 		return Plan{}, err
 	}
@@ -34,6 +34,16 @@ func PlanOf(before, after state.Map, f Facts) (Plan, error) {
 	p.collect()
 	p.plan.Warnings = p.warnings()
 	return p.plan, nil
+}
+
+// withoutFilling returns the map without announcements, so that only targets are pending. A member that a change
+// displaces withdraws its announcement and makes no copy.
+func withoutFilling(m state.Map) state.Map {
+	m.Members = slices.Clone(m.Members)
+	for i := range m.Members {
+		m.Members[i].Filling = nil
+	}
+	return m
 }
 
 // planner works a plan out.

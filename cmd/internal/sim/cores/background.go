@@ -19,6 +19,7 @@ func (n *node) tick() {
 		members := n.memberIDs()
 		n.gossip(members[n.w.rng.IntN(len(members))], ignore)
 		n.deliverHints()
+		n.announceFilling()
 		for p := range partitions {
 			if !n.moving[p] {
 				n.moving[p] = true
@@ -39,6 +40,12 @@ func (n *node) memberIDs() (ids []ring.NodeID) {
 		}
 	}
 	return ids
+}
+
+func (n *node) announceFilling() {
+	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Filling.List(), n.view.ToFill(n.id)) {
+		n.change(n.id, func(r *state.Member) { r.AnnounceFilling(n.view) })
+	}
 }
 
 func (n *node) deliverHints() {
@@ -65,7 +72,7 @@ func (n *node) tend(pl ring.Placement, done func(bool)) {
 	switch p := pl.Partition; {
 	case n.owns(p) && n.w.oneIn(partitions):
 		n.pull(pl.Owners[n.w.rng.IntN(len(pl.Owners))], pl, done)
-	case slices.Contains(pl.Pending, n.id) && n.view.Turn(n.id, p):
+	case n.view.Turn(n.id, p) && n.view.Filling(n.id, p):
 		n.settle(pl, done)
 	case slices.Contains(pl.Outgoing, n.id):
 		n.release(pl, done)
@@ -111,7 +118,7 @@ func (n *node) settle(pl ring.Placement, done func(bool)) {
 			if ok && pulled >= quorum.Majority(len(pl.Owners)) && n.goesBy(pl) {
 				n.w.Notef("%v settles partition %d", n, pl.Partition)
 				n.w.Count("partitions moved", 1)
-				n.change(n.id, func(r *state.Member) { r.Settled = r.Settled.With(pl.Partition) })
+				n.change(n.id, func(r *state.Member) { r.Settle(n.view, pl.Partition) })
 			}
 			done(ok)
 		})
