@@ -185,6 +185,10 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		}
 		eventually(t, time.Second, "one map", agree(nodes, 3))
 		back := nodes[2]
+		// A joining node would begin an exchange of its own, to be admitted.
+		if err := back.g.Update(func(r *state.Member) { r.State = state.Active }); err != nil {
+			t.Fatal(err)
+		}
 		back.crash()
 		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", bucket.Union)); err != nil {
 			t.Fatal(err)

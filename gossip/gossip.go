@@ -38,6 +38,7 @@ type Gossip struct {
 	vouchMu sync.Mutex
 	elders  map[ring.NodeID]bool // the other members that this node knew when it started, and who of them has vouched
 
+	admitted atomic.Bool // see Admitted
 	quits    atomic.Bool // Quit was called
 	failOnce sync.Once
 	failed   chan struct{} // closed with failure set
@@ -185,6 +186,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 		func(ctx context.Context) { g.rejoin(ctx, ml) },
 		g.exchangeAtRandom,
 		g.keepRenewing,
+		g.seekAdmission,
 	} {
 		wg.Go(func() { loop(loops) })
 	}

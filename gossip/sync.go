@@ -207,6 +207,7 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *flight, awaite
 	hash, after := s.g.current.Load().hashOf(theirs), s.g.MapHash()
 	s.g.table.learned(id, hash)
 	s.g.vouch(id, theirs)
+	s.g.noteAdmission(id, theirs)
 	return hash == after || before != after, nil
 }
 

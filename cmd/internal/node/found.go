@@ -69,7 +69,10 @@ func (m *mistakes) note(one rpc.Mistake) (report bool) {
 
 // apart is why this node serves no cluster; nil where it does.
 func (n *Node) apart() error {
-	if n.gossip.Load() != nil && !n.gaveUp.Load() {
+	if g := n.gossip.Load(); g != nil && !n.gaveUp.Load() {
+		if !g.Admitted() {
+			return errors.New("the node is joining, but has not reached any active member at its RPC address yet")
+		}
 		return nil
 	}
 	if one, ok := n.mistakes.within(n.quietTime); ok || n.gaveUp.Load() {

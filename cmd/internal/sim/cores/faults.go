@@ -23,11 +23,10 @@ func (w *world) strike(f scenario.Fault) {
 		}
 	}
 	if f.Kind == scenario.Join {
-		m := w.reliable().cluster
+		member := w.reliable()
 		w.size++
 		n := w.install(w.size)
-		n.adopt(m.With(n.newRecord()))
-		n.start()
+		member.admit(n, member.cluster.With(n.newRecord()))
 	}
 	for _, number := range f.Nodes {
 		if n := w.nodes[number]; n != nil && n.up {
@@ -79,12 +78,18 @@ func (n *node) suffer(f scenario.Fault) {
 	case scenario.Wipe, scenario.Replace:
 		n.up, n.gone = false, true
 		w.after(f.For, func() {
-			m := w.reliable().cluster
+			member := w.reliable()
 			successor := w.install(n.number)
-			successor.adopt(must(m.With(successor.newRecord()).Replace(n.id, successor.id)))
-			successor.start()
+			member.admit(successor, must(member.cluster.With(successor.newRecord()).Replace(n.id, successor.id)))
 		})
 	}
+}
+
+// admit saves a map that lists a new node, and then starts that node. See [gossip.Gossip.Admitted].
+func (n *node) admit(newcomer *node, m state.Map) {
+	n.adopt(m)
+	newcomer.adopt(m)
+	newcomer.start()
 }
 
 // reliable is a node to tell things to: one of the first, which the scenario lets stay and keep its disk.
