@@ -322,6 +322,25 @@ func TestARequestOverADrop(t *testing.T) {
 	}
 }
 
+// A client can hold a context of a bucket's next incarnation before this node
+// learns of the drop. The write must still replace what the client has seen.
+func TestAContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
+	f, b := serveBuckets(t)
+	seen := version.Vector{}.With(version.Dot{Actor: 7, Seq: version.SeqStep})
+	secret := f.cluster.Map().Settings.Secret
+	f.kv.onPut = func(_ context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+		if req.Bucket == "b" {
+			b.drop("b")
+			return coordinator.PutResult{}, replica.ErrGone
+		}
+		return coordinator.PutResult{Acked: 2, Required: 2}, nil
+	}
+	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(sealToken(secret[:], "b~1", "k", seen))).want(204)
+	if put := f.kv.lastPut(); put.Bucket != "b~1" || !put.Context.Equal(seen) {
+		t.Errorf("the put went to %q with the context %v, want b~1 and %v", put.Bucket, put.Context, seen)
+	}
+}
+
 // A bucket that is dropped in the midst of a batch: what was done before is told
 // as done, with contexts of the bucket that is gone, and the rest is done once
 // more.

@@ -2369,7 +2369,7 @@ components:
         nothing. Without this header a write replaces what is there, seen or not. A
         DELETE with `none` is refused, for it would delete nothing; with an empty
         one it deletes what is there.
-      schema: {type: string, pattern: '^[A-Za-z0-9_-]*$'}
+      schema: {type: string, pattern: '^[A-Za-z0-9_~-]*$'}
     ifNoneMatch:
       name: If-None-Match
       in: header
@@ -4522,7 +4522,7 @@ components:
           additionalProperties: {type: string}
         ttl: {$ref: '#/components/schemas/Duration'}
         delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: What is added to the counter.}
-        context: {type: string, pattern: '^[A-Za-z0-9_-]*$', description: 'As the header: a token, or `none` from a writer who has seen nothing.'}
+        context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'As the header: a token, or `none` from a writer who has seen nothing.'}
         idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: 'As the header. `Idempotency-Age`, in the header of the batch, holds for all of its keys.'}
         replace:
           type: boolean

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // batch sends operations on bucket b to node i and gives the results.
@@ -145,4 +146,29 @@ func TestBatchAndSinglesAgree(t *testing.T) {
 		t.Errorf("in the end: %v", got)
 	}
 	c.doAbout(404, "GET", 5, "a", "", "")
+}
+
+// A delete in a batch writes a tombstone in an lww bucket even if it finds nothing, so it
+// beats an earlier put that only an unreachable owner has. The key shows in no listing.
+func TestABatchDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
+	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.declare("b", `{"conflicts":"lww"}`)
+		c.onEach("kill", 2, 3)
+		c.do(204, "PUT", 1, "/v1/buckets/b/keys/session?consistency=one", "logged in")
+		c.run("kill", "1")
+		time.Sleep(time.Second) // of virtual time, so that the delete has a later timestamp
+		c.onEach("start", 2, 3)
+		results := c.batch(2, "", map[string]any{"op": "delete", "key": "session"}, map[string]any{"op": "delete", "key": "absent"})
+		for _, r := range results {
+			if r["status"] != 204.0 {
+				t.Fatalf("a delete failed: %v", r)
+			}
+		}
+		c.run("start", "1")
+		c.awaitNoHints()
+		c.do(404, "GET", 1, "/v1/buckets/b/keys/session?consistency=all", "")
+		if keys, _ := c.listAll(1, ""); len(keys) > 0 {
+			t.Errorf("the bucket lists %v", keys)
+		}
+	})
 }

@@ -50,6 +50,26 @@ func (c *cluster) redis(i int, args ...string) any {
 	return reply
 }
 
+// A bucket with conflicts=redis uses strict quorums, which one node cannot prevent.
+func TestRedisServesEveryKeyWithOneNodeDown(t *testing.T) {
+	for _, nodes := range []int{3, 5} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			simulate(t, nodes, nil, func(t *testing.T, c *cluster) {
+				c.declareRedis()
+				c.run("kill", fmt.Sprint(nodes))
+				for k := range 60 {
+					key, hash, node := fmt.Sprint("key-", k), fmt.Sprint("hash-", k), 1+k%(nodes-1)
+					c.redis(node, "SET", key, "1")
+					c.redis(node, "HSET", hash, "field", "value")
+					if got := fmt.Sprintf("%v %v %v", c.redis(node, "INCR", key), c.redis(1, "HLEN", hash), c.redis(1, "DEL", key, hash)); got != "2 1 2" {
+						t.Fatalf("INCR, HLEN and DEL of %s and %s returned %s, want 2 1 2", key, hash, got)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestRedis(t *testing.T) {
 	simulate(t, 5, nil, func(t *testing.T, c *cluster) {
 		c.declareRedis()
