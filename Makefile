@@ -142,7 +142,7 @@ redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes a
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
-MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-etcd bench-linearizable bench-faults bench-grow bench-import bench-list bench-converge bench-backup bench-backup-faults bench-memory soak quiet-day
+MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-etcd bench-linearizable bench-faults bench-grow bench-import bench-list bench-converge bench-scrub bench-backup bench-backup-faults bench-memory soak quiet-day
 .PHONY: $(MEASUREMENTS)
 bench: ## measure against a bare net/http echo server on this machine; CPU time of a request, latency at fixed rates
 bench-versus: ## this tree and another commit in turns: BENCHFLAGS='-with COMMIT' (HEAD)
@@ -160,6 +160,7 @@ bench-grow: ## join, leave, replace and remove nodes under load; check every rea
 bench-import: ## import 200,000 lines, and put them one a request, in turns; print the ratio
 bench-list: ## page through 100,000 keys of which nine in ten were deleted; print what a page costs
 bench-converge: ## change keys while one of five nodes is away; print how all become equal, and at what cost
+bench-scrub: ## scrub 1 GB on each of three nodes under full load; print the time and the throughput that clients keep
 bench-backup: ## back a million keys up under load, in full and incrementally; restore into another shape and compare
 bench-backup-faults: ## kill the node that runs a backup, an owner, and the S3 server; flip bits (needs weed of SeaweedFS)
 $(MEASUREMENTS): build

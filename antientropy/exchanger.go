@@ -249,6 +249,9 @@ func (x *Exchanger) HandleReport(context.Context) (Report, error) {
 	if x.opts.Blockers != nil {
 		r.Blockers = x.opts.Blockers()
 	}
+	if x.opts.ScrubAge != nil {
+		r.ScrubAge = x.opts.ScrubAge()
+	}
 	var err error
 	if r.Tombstones, err = x.opts.Replica.Tombstones(); err != nil {
 		return Report{}, fmt.Errorf("antientropy: counting tombstones: %w", err)
@@ -333,6 +336,8 @@ type ExchangerOptions struct {
 	CallTimeout time.Duration
 	// Blockers are those of the [Report]; may be nil.
 	Blockers func() []purge.Blocker
+	// ScrubAge supplies that field of the [Report]. It may be nil.
+	ScrubAge func() time.Duration
 	// PeerName labels a peer in logs; default its ID.
 	PeerName func(ring.NodeID) string
 	// Logger may be nil: nothing is logged.

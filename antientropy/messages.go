@@ -287,6 +287,7 @@ func codeReport(c *rpc.Codec, a *Report) {
 	rpc.Number(c, 3, &a.Hints, math.MaxInt64)
 	codeBlockers(c, 4, &a.Blockers)
 	rpc.Number(c, 5, &a.Filling, ring.MaxPartitions)
+	rpc.Count(c, 6, &a.ScrubAge, math.MaxInt64)
 }
 
 // codePair takes some 30 bytes. It insists on the peer: without one, a few bytes of a

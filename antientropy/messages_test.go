@@ -94,7 +94,7 @@ func fullReport() Report {
 			{Partition: 1023, Peer: nodeA, Proven: true, Age: 9500 * time.Millisecond, Holds: true},
 			{Partition: 1, Peer: nodeB, Proven: true, Age: time.Duration(maxAgeMS) * time.Millisecond, Holds: true},
 		},
-		Tombstones: math.MaxInt64, Hints: 3, Filling: 65536,
+		Tombstones: math.MaxInt64, Hints: 3, Filling: 65536, ScrubAge: time.Hour,
 		Blockers: []purge.Blocker{{Node: nodeB, Reason: "unreachable"}, {Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)}},
 	}
 }

@@ -35,6 +35,8 @@ type Report struct {
 	Blockers []purge.Blocker
 	// Filling counts the partitions that the node is to own and lacks.
 	Filling int
+	// ScrubAge is the time since the node's last complete scrub began, or 0 if there was none.
+	ScrubAge time.Duration
 }
 
 // ledger is what this node knows of the pairs it belongs to: when each was last

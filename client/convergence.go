@@ -35,6 +35,9 @@ type Convergence struct {
 	Tombstones int64 `json:"tombstones"`
 	// PurgeBlockers are what keeps tombstones from being purged.
 	PurgeBlockers []PurgeBlocker `json:"purge_blockers"`
+	// VerifiedSecondsAgo is the age of the oldest last complete scrub among the members that
+	// responded, or nil if one of them has never completed a scrub. Converged does not depend on it.
+	VerifiedSecondsAgo *float64 `json:"verified_seconds_ago"`
 }
 
 // ConvergencePair is what is proven of two owners of a partition.

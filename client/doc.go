@@ -28,7 +28,7 @@
 // # The cluster
 //
 // [Client.Cluster], [Client.Ring], [Client.Where], [Client.Explain],
-// [Client.Convergence], [Client.Repair] and [Client.RepairStatus] are for programs
+// [Client.Convergence], [Client.Repair], [Client.Scrub] and their status methods are for programs
 // that watch over a cluster: any node answers. [Client.Node], [Client.Ready],
 // [Client.Reach], [Client.Hints], [Client.ReplayHints], [Client.Pace] and
 // [Client.SetPace] ask the one that is named, and so does [Client.Fetch], for all

@@ -104,6 +104,8 @@ type Vitals struct {
 	DiskFreeBytes  int64 `json:"disk_free_bytes"`
 	DiskTotalBytes int64 `json:"disk_total_bytes"`
 	DiskFloorBytes int64 `json:"disk_floor_bytes"`
+	// VerifiedSecondsAgo is the time since its last complete scrub began, or nil if there was none.
+	VerifiedSecondsAgo *float64 `json:"verified_seconds_ago,omitempty"`
 }
 
 // History is the client traffic of the last hour, as the nodes keep it in memory.

@@ -107,6 +107,8 @@ type Config struct {
 	AntientropyInterval time.Duration
 	// AntientropyBytesPerSecond is the pace of shipping objects between owners.
 	AntientropyBytesPerSecond int64
+	// ScrubInterval is the time within which every block on disk is verified.
+	ScrubInterval time.Duration
 	// TransferBytesPerSecond is the pace at which this node takes over
 	// partitions, and parts with those that it is to keep no more.
 	TransferBytesPerSecond int64

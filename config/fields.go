@@ -173,6 +173,8 @@ var fields = []field{
 		"Time within which every partition is compared with each of its other owners, and between attempts to purge deleted keys."),
 	bind("antientropy_bytes_per_second", "32MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.AntientropyBytesPerSecond },
 		"Rate at which an otherwise idle node exchanges objects with other owners. Client requests slow it down."),
+	bind("scrub_interval", "168h", duration(10*time.Second, 365*day), func(c *Config) *time.Duration { return &c.ScrubInterval },
+		"Time within which the background scrub verifies every block on this node's disk. The scrub derives its read rate from it."),
 	bind("transfer_bytes_per_second", "64MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.TransferBytesPerSecond },
 		"Rate at which an otherwise idle node copies the partitions that it becomes an owner of. Owners that serve clients send at an eighth of it, or at a tenth when they are very busy."),
 	bind("tombstones_min_age", "1h", duration(0, 10*year), func(c *Config) *time.Duration { return &c.TombstonesMinAge },

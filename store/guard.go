@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -100,6 +101,37 @@ func (g *guardedFS) Remove(name string) error {
 	}
 	g.untrack(name)
 	return g.FS.Remove(name)
+}
+
+// Open implements vfs.FS.
+func (g *guardedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	return openForReading(g.FS, name, opts...)
+}
+
+// openForReading opens a file. If it is a table, its bad sectors count as damage.
+func openForReading(fsys vfs.FS, name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fsys.Open(name, opts...)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return f, err
+	}
+	return readableTable{f}, nil
+}
+
+type readableTable struct{ vfs.File }
+
+// ReadAt implements vfs.File.
+func (f readableTable) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(p, offset)
+	return n, markBadSector(err)
+}
+
+// markBadSector marks an I/O error as corruption, so that it is repaired like a wrong checksum. This
+// is how a disk reports a sector that it cannot read, and how btrfs and ZFS report a wrong checksum.
+func markBadSector(err error) error {
+	if errors.Is(err, syscall.EIO) && !pebble.IsCorruptionError(err) {
+		return fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
+	}
+	return err
 }
 
 // OpenDir implements vfs.FS.

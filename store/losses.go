@@ -242,7 +242,9 @@ func (s *Store) watchLosses(ctx context.Context) {
 		}
 		table, tell := s.losses.next()
 		for ; table != "" && ctx.Err() == nil; table, tell = s.losses.next() {
-			s.lookInto(table)
+			if _, err := s.lookInto(table); err != nil {
+				s.log.Error("looking into a damaged table", "table", table, "error", err)
+			}
 			s.losses.lookedInto()
 		}
 		if tell {
@@ -251,23 +253,21 @@ func (s *Store) watchLosses(ctx context.Context) {
 	}
 }
 
-// lookInto finds out what a damaged table lost.
-func (s *Store) lookInto(table string) {
+// lookInto finds out what a damaged table lost, and reports whether it lost anything.
+func (s *Store) lookInto(table string) (lost bool, err error) {
 	gaps, err := s.gapsOf(table)
 	var partitions []uint32
 	if err == nil && len(gaps) > 0 {
 		partitions, err = s.losersOf(gaps)
 	}
-	if err != nil {
-		s.log.Error("looking into a damaged table", "table", table, "error", err)
-	}
 	if err != nil || len(gaps) == 0 {
 		s.losses.forgive(table, time.Now().Add(lookAgain))
-		return
+		return false, err
 	}
 	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps}
 	s.log.Error("a table is damaged", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
 	s.giveUp(n)
+	return true, nil
 }
 
 // damaged returns a distance n of up to far behind which partitions can be
@@ -462,7 +462,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 
 // openTable opens a table past the engine, which keeps what it read.
 func (s *Store) openTable(path string) (*sstable.Reader, error) {
-	f, err := s.opts.FS.Open(path)
+	f, err := openForReading(s.opts.FS, path)
 	if err != nil {
 		return nil, err
 	}
@@ -500,8 +500,10 @@ func (s *Store) gapsOf(path string) (gaps []gap, err error) {
 
 // tablePath is the path of the file that a table is in, or is a part of.
 func (s *Store) tablePath(t pebble.SSTableInfo) string {
-	return s.opts.FS.PathJoin(s.opts.Dir, fmt.Sprintf("%06d.sst", uint64(t.BackingSSTNum)))
+	return s.tableFilePath(uint64(t.BackingSSTNum))
 }
+
+func (s *Store) tableFilePath(number uint64) string { return s.path(fmt.Sprintf("%06d.sst", number)) }
 
 // gapsWithin gives the gaps of a table's file between two keys, both included.
 func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err error) {
@@ -546,7 +548,7 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 		from = readableBehind(cell, readable)
 		gaps = append(gaps, gap{start, from})
 	}
-	if len(gaps) == 0 && !completes(r, it, first) {
+	if !completes(r, it) {
 		return all, nil
 	}
 	return gaps, nil
@@ -554,7 +556,8 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 
 // completes reports whether what a table has besides its rows can be read: the
 // filter, and deletions of ranges.
-func completes(r *sstable.Reader, it sstable.Iterator, key []byte) bool {
+func completes(r *sstable.Reader, it sstable.Iterator) bool {
+	key := []byte{0xff, 0xff} // sorts after every row, so the seek reads no data block
 	it.SeekPrefixGE(key, key, 0)
 	if it.Error() != nil {
 		return false

@@ -166,7 +166,7 @@ var metricList = []metric{
 	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 { return float64(s.Compact.NumInProgress) }),
 	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 { return load(&s.store.counts.backgroundErrors) }),
 	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 { return load(&s.store.counts.slowDisk) }),
-	counter("corruption_events_total", "Damaged blocks or files that the engine found.", func(s sample) float64 { return load(&s.store.counts.corruptions) }),
+	counter("corruption_events_total", "Damaged blocks or files that a read, a compaction or the scrub found.", func(s sample) float64 { return load(&s.store.counts.corruptions) }),
 	counter("damage_healed_total", "Times that damaged tables were rewritten from their readable rows and from other replicas.", func(s sample) float64 { return load(&s.store.counts.healed) }),
 	counter("actors_minted_total", "New actors: one for the first put of a partition, more after unclean starts and losses, and one for each hint that coordinates puts.", func(s sample) float64 { return load(&s.store.counts.actors) }),
 	counter("retries_answered_total", "Repeated puts that were already stored, here or at another replica, and were answered with the same dot.", func(s sample) float64 { return load(&s.store.counts.retries) }),

@@ -29,6 +29,9 @@ are counted for each two nodes. Deleted keys that are not purged yet are shown w
 what blocks the purge; they do not count against convergence. -o json prints the
 answer of GET /v1/convergence?stale=true, which lists the pairs without a proof.
 
+Proofs compare hashes and do not read the values from disk. The scrub does that
+(see starling scrub), and the output gives the age of the oldest member's last one.
+
 The exit code is 4 if the cluster is not converged.`,
 		Example: `  starling convergence
   starling convergence -o json | jq '{converged, oldest_proof_seconds, hints}'
@@ -75,6 +78,9 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 		if err := a.printTable(t); err != nil {
 			return err
 		}
+	}
+	if err := a.printLine(plain, "%s", verifiedText(doc)); err != nil {
+		return err
 	}
 	if doc.Tombstones > 0 {
 		if err := a.printLine(plain, "%s of deleted keys not purged yet", words.Count(doc.Tombstones, "copy")); err != nil {

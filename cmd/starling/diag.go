@@ -43,6 +43,7 @@ var diagFiles = []diagFile{
 	{"ring.json", "/v1/ring"},
 	{"hints.json", "/v1/hints"},
 	{"repair.json", "/v1/repair"},
+	{"scrub.json", "/v1/scrub"},
 	{"buckets.json", "/v1/buckets"},
 	{"metrics.txt", "/metrics"},
 }
@@ -68,7 +69,7 @@ func newDiagCommand(a *app) *cobra.Command {
 		Short: "Collect what helps to find out what is wrong, from all nodes, in one archive",
 		Long: `Write FILE (starling-diag-TIME.tar.gz by default), a compressed tar archive with
 a folder for each node: its build, settings and clock, how it reaches the others,
-members, ring, hints, repair, buckets' names and properties, and metrics; and
+members, ring, hints, repair, scrub, buckets' names and properties, metrics; and
 beside them convergence, what moves, and the findings of starling doctor. With
 --profiles also memory, goroutines and CPU of every process.
 

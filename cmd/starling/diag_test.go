@@ -50,7 +50,7 @@ func untar(t *testing.T, path string) map[string]string {
 func TestDiag(t *testing.T) {
 	nodes := fakeNodes(t)
 	for _, f := range nodes {
-		f.docs["/v1/hints"], f.docs["/v1/repair"], f.docs["/v1/buckets"] = struct{}{}, struct{}{}, struct{}{}
+		f.docs["/v1/hints"], f.docs["/v1/repair"], f.docs["/v1/scrub"], f.docs["/v1/buckets"] = struct{}{}, struct{}{}, struct{}{}, struct{}{}
 		f.docs["/v1/history"], f.docs["/v1/events"] = struct{}{}, struct{}{}
 		f.docs["/v1/cluster/plan"] = map[string]any{"moves": []any{}}
 		for _, p := range append(diagProfiles, struct{ name, path string }{"", "/debug/pprof/profile"}) {

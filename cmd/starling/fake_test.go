@@ -135,7 +135,8 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func asNode(path string, doc any) any {
 	for prefix, typed := range map[string]any{
 		"/v1/convergence": &client.Convergence{}, "/v1/explain/": &client.Explanation{}, "/v1/repair": &client.RepairStatus{},
-		"/v1/ring": &client.Ring{},
+		"/v1/scrub": &client.ScrubStatus{},
+		"/v1/ring":  &client.Ring{},
 	} {
 		if text, err := json.Marshal(doc); err == nil && (path == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(path, prefix)) && json.Unmarshal(text, typed) == nil {
 			return typed

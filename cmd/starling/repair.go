@@ -126,9 +126,29 @@ const (
 // awaitRepair looks until the repair that began is over, and answers what was
 // seen last.
 func (a *app) awaitRepair(ctx context.Context, begun *client.RepairStatus, pause time.Duration) (*client.RepairStatus, error) {
-	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // who does not answer is asked again anyway
+	w, last := watchRepair(begun), begun
+	progress := func() (string, bool) { return repairLine(w.count()), w.over() }
+	err := a.pollWithBar(ctx, pause, progress, func(ctx context.Context, c *client.Client) {
+		r, err := c.RepairStatus(ctx)
+		if err != nil { // as if no member had answered
+			w.see(&client.RepairStatus{}, message(err))
+			return
+		}
+		last = r
+		w.see(r, "it did not answer")
+	})
 	if err != nil {
-		return begun, err
+		return last, fmt.Errorf("the repair goes on, it was not waited for: %w", err)
+	}
+	return last, w.verdict()
+}
+
+// pollWithBar calls poll after every pause and draws the line that progress returns, until progress
+// reports that the work is over. It returns an error after a signal or --timeout.
+func (a *app) pollWithBar(ctx context.Context, pause time.Duration, progress func() (line string, over bool), poll func(context.Context, *client.Client)) error {
+	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // the next poll is a retry anyway
+	if err != nil {
+		return err
 	}
 	defer c.Close()
 	ctx = endAtSignal(ctx, func() {})
@@ -139,23 +159,17 @@ func (a *app) awaitRepair(ctx context.Context, begun *client.RepairStatus, pause
 	}
 	bar := a.newBar()
 	defer bar.clear()
-	w, last := watchRepair(begun), begun
-	for !w.over() {
-		bar.draw(repairLine(w.count()))
+	for line, over := progress(); !over; line, over = progress() {
+		bar.draw(line)
 		select {
-		case <-ctx.Done(): // no error of the cluster's, whatever the cause is
-			return last, fmt.Errorf("the repair goes on, it was not waited for: %v", context.Cause(ctx))
+		case <-ctx.Done():
+			// The cause is not wrapped, because its exit code would blame the cluster.
+			return errors.New(context.Cause(ctx).Error())
 		case <-time.After(pause):
 		}
-		r, err := c.RepairStatus(ctx)
-		if err != nil { // as if no member had answered
-			w.see(&client.RepairStatus{}, message(err))
-			continue
-		}
-		last = r
-		w.see(r, "it did not answer")
+		poll(ctx, c)
 	}
-	return last, w.verdict()
+	return nil
 }
 
 func repairLine(c client.RepairCount) string {

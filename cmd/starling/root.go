@@ -38,6 +38,7 @@ var commands = []func(*app) *cobra.Command{
 	newHintsCommand,
 	newConvergenceCommand,
 	newRepairCommand,
+	newScrubCommand,
 	newClusterCommand,
 	newCertCommand,
 	newUserCommand,

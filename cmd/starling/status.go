@@ -92,8 +92,9 @@ the hints that it holds for others (? if unknown).
 
 Below are the findings, worst first: what is wrong, since when, what it means for
 clients, and what to do. They are the same as in starling doctor, the console and
-the alerts. The last line says whether the replicas are proven equal; starling
-convergence has the details.
+the alerts. The last lines say when the data on disk was last verified and whether
+the replicas are proven equal; starling scrub status and starling convergence have
+the details.
 
 The exit code is 4 if there is a finding that is not a note: a fault, or a restart,
 join or leave that is not over.
@@ -179,7 +180,7 @@ func (a *app) printLeaving(s *statusDoc) error {
 	return nil
 }
 
-// printConverged is the last line of the table.
+// printConverged prints the last lines: the age of the scrub, and whether the replicas are equal.
 func (a *app) printConverged(doc *client.Convergence, unknown error) error {
 	switch {
 	case a.output == outputJSON:
@@ -188,11 +189,12 @@ func (a *app) printConverged(doc *client.Convergence, unknown error) error {
 		return a.printLine(amber, "convergence not known: %s", message(unknown))
 	case doc == nil:
 		return nil
-	case doc.Converged:
-		return a.printLine(green, "%s", convergenceText(doc))
-	default:
-		return a.printLine(amber, "%s", convergenceText(doc))
 	}
+	line := green
+	if !doc.Converged {
+		line = amber
+	}
+	return errors.Join(a.printLine(plain, "%s", verifiedText(doc)), a.printLine(line, "%s", convergenceText(doc)))
 }
 
 // askStatus asks a node for its judgement and its members.

@@ -71,6 +71,9 @@ func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, liste
 	if doc.Unproven == 0 {
 		doc.OldestProofSeconds = seconds(oldest)
 	}
+	if len(m.answered) > 0 && !m.neverScrubbed {
+		doc.VerifiedSecondsAgo = seconds(m.scrubAge)
+	}
 	doc.Converged = doc.Stale == 0 && len(doc.Unreachable) == 0 && doc.Hints == 0 && doc.Filling == 0
 	for _, b := range m.reasons() {
 		doc.PurgeBlockers = append(doc.PurgeBlockers, client.PurgeBlocker{Node: nodeName(members, b.Node), Reason: named(members, plainText(errors.New(b.Reason)))})
@@ -142,6 +145,9 @@ type meter struct {
 	// tombstones, hints and filling are sums over the members.
 	tombstones, hints int64
 	filling           int
+	// scrubAge is the oldest among the members, and neverScrubbed is true if one of them has none.
+	scrubAge      time.Duration
+	neverScrubbed bool
 }
 
 // meterPair is what is known of two owners of a partition, a before b.
@@ -190,6 +196,7 @@ func (m *meter) add(node ring.NodeID, r *antientropy.Report) {
 	m.tombstones += r.Tombstones
 	m.hints += r.Hints
 	m.filling += r.Filling
+	m.scrubAge, m.neverScrubbed = max(m.scrubAge, r.ScrubAge), m.neverScrubbed || r.ScrubAge == 0
 }
 
 // find answers the pair of node and peer, and which of the two node is; nil

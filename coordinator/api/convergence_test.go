@@ -66,10 +66,10 @@ func TestConvergence(t *testing.T) {
 			`{"partition":0,"a":"n1","b":"n2","proven_seconds_ago":4,"holds":true},` +
 			`{"partition":0,"a":"n1","b":"n3","proven_seconds_ago":8,"holds":true},` +
 			`{"partition":0,"a":"n2","b":"n3","proven_seconds_ago":6,"holds":true}],` +
-			`"unreachable":[],"filling":0,"hints":0,"tombstones":0,"purge_blockers":[]}`)
+			`"unreachable":[],"filling":0,"hints":0,"tombstones":0,"purge_blockers":[],"verified_seconds_ago":null}`)
 	f.do("HEAD", "/v1/convergence", "").want(200)
 	const wellWithout = `{"node":"n1","converged":true,"oldest_proof_seconds":8,"partitions":1,"pairs_total":3,"stale":0,"unproven":0,`
-	const rest = `"unreachable":[],"filling":0,"hints":0,"tombstones":0,"purge_blockers":[]}`
+	const rest = `"unreachable":[],"filling":0,"hints":0,"tombstones":0,"purge_blockers":[],"verified_seconds_ago":null}`
 	f.do("GET", "/v1/convergence?pairs=false", "").want(200).wantBody(wellWithout + rest)
 	f.do("GET", "/v1/convergence?stale=true&pairs=false", "").want(200).wantBody(wellWithout + rest)
 	f.do("GET", "/v1/convergence?stale=true", "").want(200).wantBody(wellWithout + `"pairs":[],` + rest)
@@ -90,7 +90,7 @@ func TestConvergence(t *testing.T) {
 		`{"node":"n1","converged":false,"oldest_proof_seconds":null,"partitions":1,"pairs_total":3,"stale":2,"unproven":2,"pairs":[` +
 			`{"partition":0,"a":"n1","b":"n3","proven_seconds_ago":null,"holds":false},` +
 			`{"partition":0,"a":"n2","b":"n3","proven_seconds_ago":null,"holds":false}],` +
-			`"unreachable":["n3"],"filling":0,"hints":1,"tombstones":7,"purge_blockers":[{"node":"n3","reason":"peer unreachable"}]}`)
+			`"unreachable":["n3"],"filling":0,"hints":1,"tombstones":7,"purge_blockers":[{"node":"n3","reason":"peer unreachable"}],"verified_seconds_ago":null}`)
 }
 
 // TestConvergenceOrder: pairs are sorted by partition and name, whatever the

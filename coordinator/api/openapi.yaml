@@ -1500,6 +1500,53 @@ paths:
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
 
+  /v1/scrub:
+    get:
+      operationId: getScrub
+      tags: [operations]
+      x-access: [operate]
+      summary: The progress or the result of every member's latest scrub.
+      responses:
+        '200': {$ref: '#/components/responses/Scrub'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headScrub
+      tags: [operations]
+      x-access: [operate]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/Scrub'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: startScrub
+      tags: [operations]
+      x-access: [admin]
+      summary: Verify the data on every member's disk now.
+      description: |
+        Every member that responds within two seconds starts to read all its
+        table files and to verify their checksums. It repairs any damage from
+        the other replicas. The new pass replaces a scheduled one, but a member
+        that is still running a requested pass continues with it. The response
+        does not wait for the end.
+      responses:
+        '202': {$ref: '#/components/responses/Scrub'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/session:
     get:
       operationId: getSession
@@ -2929,6 +2976,7 @@ components:
             filling: 0
             hints: 120
             tombstones: 4
+            verified_seconds_ago: 86400.5
             purge_blockers:
               - {node: n4, reason: peer unreachable}
     Repair:
@@ -2958,6 +3006,20 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Repair'}
+    Scrub:
+      description: The latest scrub of every member.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Scrub'}
+          example:
+            node: n1
+            members:
+              - {node: n1, pass: 4, running: true, bytes_done: 268435456, bytes_total: 1073741824, damaged_files: 0, repairing: false, keys_lost: false, verified_seconds_ago: 86400.5}
+              - {node: n2, pass: 1, running: false, bytes_done: 1073741824, bytes_total: 1073741824, damaged_files: 1, repairing: true, keys_lost: false, verified_seconds_ago: 17.25}
+            unreachable: [n3]
     Health:
       description: What is wrong with the cluster, since when, and what to do.
       headers:
@@ -4286,7 +4348,7 @@ components:
         pending: {type: integer, minimum: 0, description: Hints that are to be delivered.}
     Convergence:
       type: object
-      required: [node, converged, oldest_proof_seconds, partitions, pairs_total, stale, unproven, unreachable, filling, hints, tombstones, purge_blockers]
+      required: [node, converged, oldest_proof_seconds, partitions, pairs_total, stale, unproven, unreachable, filling, hints, tombstones, purge_blockers, verified_seconds_ago]
       additionalProperties: false
       properties:
         node: {type: string, description: The node that asked the others.}
@@ -4313,6 +4375,13 @@ components:
             Copies of deleted keys that are not purged: each member counts its
             own, so that a deleted key with three owners is three. 0 when all
             are purged.
+        verified_seconds_ago:
+          type: [number, 'null']
+          minimum: 0
+          description: |
+            When the data on disk was last verified: the age of the oldest last
+            complete scrub among the members that responded. It is null if one of
+            them has never completed a scrub. `converged` does not depend on it.
         purge_blockers:
           type: array
           description: The nodes that keep deleted keys from being purged, each with one reason.
@@ -4371,6 +4440,34 @@ components:
               bytes_shipped: {type: integer, minimum: 0}
               unreachable: {type: array, items: {type: string}, description: Members whose pairs could not be compared.}
         unreachable: {type: array, items: {type: string}, description: Members that did not answer.}
+    Scrub:
+      type: object
+      required: [node, members, unreachable]
+      additionalProperties: false
+      properties:
+        node: {type: string, description: The member that queried the others.}
+        members:
+          type: array
+          description: The members that responded, sorted by name.
+          items:
+            type: object
+            required: [node, pass, running, bytes_done, bytes_total, damaged_files, repairing, keys_lost, verified_seconds_ago]
+            additionalProperties: false
+            properties:
+              node: {type: string}
+              pass: {type: integer, minimum: 0, description: 'Counts the passes of the member, also across restarts. It is 0 before the first.'}
+              running: {type: boolean}
+              bytes_done: {type: integer, minimum: 0, description: 'The part of `bytes_total` that has been verified, or that compactions have rewritten since.'}
+              bytes_total: {type: integer, minimum: 0, description: The size of the table files when the pass began.}
+              damaged_files: {type: integer, minimum: 0, description: Files in which the pass has found damage.}
+              error: {type: string, description: Why a file could not be verified. A pass with an error does not count as complete.}
+              repairing: {type: boolean, description: The member has damage that it has not repaired yet.}
+              keys_lost: {type: boolean, description: The member has damaged keys that no replica could restore.}
+              verified_seconds_ago:
+                type: [number, 'null']
+                minimum: 0
+                description: Time since the last complete pass began; null if there was none.
+        unreachable: {type: array, items: {type: string}, description: Members that did not respond.}
     Health:
       type: object
       required: [node, at, healthy, findings, nodes]
@@ -4407,6 +4504,7 @@ components:
                   disk_free_bytes: {type: integer, minimum: -1, description: Of the file system; -1 if unknown.}
                   disk_total_bytes: {type: integer, minimum: -1, description: Of the file system; -1 if unknown.}
                   disk_floor_bytes: {type: integer, minimum: 0, description: With less free space it refuses new values.}
+                  verified_seconds_ago: {type: number, minimum: 0, description: Time since its last complete scrub began. Missing if there was none.}
     Finding:
       type: object
       description: Name and subject identify a finding while it lasts. Its texts are for people, and not to be parsed.

@@ -140,7 +140,7 @@ func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondi
 type Options struct {
 	KV      KV
 	Cluster Cluster
-	// Batches, Lists, Census, Buckets, Diagnostics, Hints, Convergence, Topology, Host,
+	// Batches, Lists, Census, Buckets, Diagnostics, Hints, Convergence, Scrubs, Topology, Host,
 	// Observer, Pace and Backups may be nil: then what depends on them is answered 503, and /v1/cluster
 	// shows no member's status.
 	Batches     Batches
@@ -150,6 +150,7 @@ type Options struct {
 	Diagnostics Diagnostics
 	Hints       Hints
 	Convergence Convergence
+	Scrubs      Scrubs
 	Topology    Topology
 	Host        Host
 	Observer    Observer

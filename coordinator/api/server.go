@@ -89,6 +89,8 @@ func (s *Server) routes() {
 	s.get("/v1/convergence", s.admin(forOperators, s.getConvergence, "pairs", "stale"))
 	s.get("/v1/repair", s.admin(forOperators, s.getRepair))
 	s.router.Post("/v1/repair", s.admin(forOperators, s.startRepair, "partition", "bucket", "node", "local"))
+	s.get("/v1/scrub", s.admin(forOperators, s.scrub))
+	s.router.Post("/v1/scrub", s.admin(forAdmins, s.scrub))
 	s.get("/v1/health", s.admin(forOperators, s.getHealth))
 	s.get("/v1/history", s.admin(forOperators, remembered(s.opts.Observer, Observer.History)))
 	s.get("/v1/events", s.admin(forOperators, remembered(s.opts.Observer, Observer.Events)))

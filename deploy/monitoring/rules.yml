@@ -414,6 +414,15 @@ groups:
         annotations:
           summary: "Two replicas have not been proven equal for more than an hour"
           runbook_url: docs/runbooks/ConvergenceStale.md
+      - alert: ScrubOverdue
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="ScrubOverdue",severity!="note"})
+        for: 60m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} has not verified the data on its disk in time"
+          runbook_url: docs/runbooks/ScrubOverdue.md
       - alert: PurgeBlocked
         expr: |-
           max by (cluster, subject) (starling_finding{finding="PurgeBlocked",severity!="note"})

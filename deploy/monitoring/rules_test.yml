@@ -1172,6 +1172,37 @@ tests:
       - eval_time: 11m
         alertname: ConvergenceStale
         exp_alerts: []
+  - name: ScrubOverdue fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ScrubOverdue",subject="n3",severity="warning"}'
+        values: '1x61'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ScrubOverdue",subject="n3",severity="warning"}'
+        values: '1x61'
+    alert_rule_test:
+      - eval_time: 61m
+        alertname: ScrubOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 has not verified the data on its disk in time"
+              runbook_url: docs/runbooks/ScrubOverdue.md
+  - name: ScrubOverdue is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ScrubOverdue",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x61'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ScrubOverdue",severity="note"}'
+        values: '1x61'
+    alert_rule_test:
+      - eval_time: 61m
+        alertname: ScrubOverdue
+        exp_alerts: []
   - name: PurgeBlocked fires
     interval: 1m
     input_series:

@@ -41,6 +41,7 @@ var scenarios = []scenario{
 	{"faults", "what clients of the other nodes notice while one node of five fails", faults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "how replicas become equal after a node was away, and at what cost", converge},
+	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
 	{"import", "starling import beside one put a request", importing},
 	{"list", "pages of keys where most keys were deleted", list},
 	{"backup", "a full and an incremental backup under load, restored into another shape", backup},

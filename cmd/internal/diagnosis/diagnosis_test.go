@@ -253,11 +253,14 @@ var situations = []struct {
 		w.edit(3, loseLog)
 		w.edit(4, loseLog)
 	}},
-	{"lost keys", soon, "KeysLost n3", func(_ *world, n *machine) {
+	{"lost keys", soon, "KeysLost n3; CorruptionDetected n3", func(_ *world, n *machine) {
 		n.Total.Corruptions, n.LostKeys, n.UnnamedLosses, n.LostKeyNames = 1, 2, 1, ` "carts/ada" "carts/bob"`
 	}},
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
+	{"scrub overdue", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubAge, n.ScrubOverdue = 9*24*time.Hour, 48*time.Hour }},
+	{"scrub fails", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubOverdue, n.ScrubError = 48*time.Hour, "permission denied" }},
+	{"scrub catches up", 5 * time.Minute, "", func(_ *world, n *machine) { n.ScrubOverdue = 48 * time.Hour }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
 	{"certificate about to expire", soon, "CertificateExpiring n3", func(_ *world, n *machine) {
 		n.CertificateLeft, n.CertificateLife = 20*24*time.Hour, 365*24*time.Hour

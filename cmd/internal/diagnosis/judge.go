@@ -79,6 +79,9 @@ func (n *node) health() client.NodeHealth {
 			Version: r.Version, UptimeSeconds: r.Uptime.Round(time.Second).Seconds(), ClockOffsetSeconds: r.ClockOffset.Round(time.Millisecond).Seconds(),
 			DiskUsedBytes: r.DiskUsed, DiskFreeBytes: r.DiskFree, DiskTotalBytes: r.DiskTotal, DiskFloorBytes: r.DiskFloor,
 		}
+		if r.ScrubAge > 0 {
+			h.Vitals.VerifiedSecondsAgo = new(r.ScrubAge.Round(time.Second).Seconds())
+		}
 	}
 	return h
 }
@@ -158,6 +161,7 @@ func (j *judge) all() {
 	for _, n := range j.reporters {
 		j.disk(n, n.report)
 		j.damage(n, n.report)
+		j.scrub(n, n.report)
 		j.process(n, n.report)
 		j.clock(n, n.report)
 	}

@@ -34,7 +34,7 @@ var Kinds = []*Kind{
 	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
 	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
-	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, purgeBlocked, backupFailing, backupOverdue,
+	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, certificateUnusable, auditFailing, insecure, accessStale,
 	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
 }
@@ -87,6 +87,7 @@ var (
 	hintsNotDelivered = &Kind{"HintsNotDelivered", client.Warning, "The hints that SUBJECT keeps are not being delivered", 5 * time.Minute}
 	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT waits for partitions and receives nothing", 5 * time.Minute}
 	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been proven equal for more than an hour", 10 * time.Minute}
+	scrubOverdue      = &Kind{"ScrubOverdue", client.Warning, "SUBJECT has not verified the data on its disk in time", time.Hour}
 	purgeBlocked      = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
 	backupFailing     = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot keep the schedule of backups", 15 * time.Minute}
 	backupOverdue     = &Kind{"BackupOverdue", client.Warning, "The last complete backup is older than wanted", 5 * time.Minute}

@@ -182,9 +182,12 @@ func (j *judge) damage(n *node, r *Report) {
 	case n.healing():
 		f = j.find(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
 			means(j.reassure("Reads and writes go on."), "Until it is done, it does not count towards read quorums.")
-	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour && !lost:
-		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and has repaired it from the other owners.", n.Name).
-			means("Clients notice nothing now, but a disk that has damaged data once may do so again.")
+	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
+		outcome, impact := "has repaired it from the other owners", "Clients notice nothing now, but a disk that has damaged data once may do so again."
+		if lost {
+			outcome, impact = "could not repair all of it", "A disk that has damaged data once may do so again."
+		}
+		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).means(impact)
 		if r.DamageAge >= lingering {
 			f.Severity = client.Note
 		}
@@ -210,6 +213,25 @@ func (j *judge) lostKeys(n *node, r *Report) {
 	j.find(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(what)).
 		means("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
 		do("Write the keys again, or restore them from a backup. Then, or to do without them:", "starling cluster accept-loss")
+}
+
+// scrub reports a node whose data has gone unverified for too long. A node that was down for days
+// is overdue when it returns, so the finding first gives it some time to catch up.
+func (j *judge) scrub(n *node, r *Report) {
+	if r.ScrubOverdue == 0 {
+		return
+	}
+	last := "It has never completed one."
+	if r.ScrubAge > 0 {
+		last = fmt.Sprintf("The last complete one began %s ago.", words.Duration(r.ScrubAge))
+	}
+	f := j.find(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s", n.Name, words.Duration(r.ScrubOverdue), last).after(10 * time.Minute).
+		means("Clients notice nothing now, but damage to data that nobody reads is not found and repaired.")
+	if r.ScrubError != "" {
+		f.do(fmt.Sprintf("Remove the cause of this error: %s. Then scrub again:", r.ScrubError), "starling scrub --wait")
+		return
+	}
+	f.do("See whether the scrub makes progress. If the disk is too slow for it, raise the setting scrub_interval.", "starling scrub status")
 }
 
 func (j *judge) process(n *node, r *Report) {

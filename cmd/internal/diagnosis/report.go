@@ -29,6 +29,11 @@ type Sample struct {
 	// quoted and after a space, or is empty if they are confidential.
 	LostKeys, UnnamedLosses int
 	LostKeyNames            string
+	// ScrubAge is the time since its last complete scrub began, or 0 if there was none. ScrubOverdue
+	// is how late the next one is, or 0 if that is no reason for an alarm. ScrubError says why the
+	// latest scrub could not verify a file.
+	ScrubAge, ScrubOverdue time.Duration
+	ScrubError             string
 
 	// Descriptors and Connections count its open files, and the client connections among them.
 	Descriptors, DescriptorLimit int

@@ -341,7 +341,8 @@ func codeNamesPage(c *rpc.Codec, page *namesPage) {
 }
 
 func (n *Node) healHandlers() []rpc.Handler {
-	return []rpc.Handler{salvageMethod.Handle(n.handleSalvage), namesMethod.Handle(n.handleNames), lostKeysMethod.Handle(n.handleLostKeys)}
+	return []rpc.Handler{salvageMethod.Handle(n.handleSalvage), namesMethod.Handle(n.handleNames), lostKeysMethod.Handle(n.handleLostKeys),
+		scrubMethod.Handle(n.handleScrub)}
 }
 
 // whileKeeping runs read, and fails unless this node keeps the partition throughout.

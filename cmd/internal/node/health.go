@@ -76,6 +76,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	}
 
 	n.sampleLostKeys(&s)
+	scrub := n.scrubber.status()
+	s.ScrubAge, s.ScrubOverdue, s.ScrubError = scrub.Age, n.scrubber.overdue(), scrub.Error
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
 	s.Total.Traffic = n.api.Traffic()

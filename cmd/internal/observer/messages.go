@@ -129,6 +129,9 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Count(c, 50, &s.LostKeys, math.MaxInt32)
 	rpc.Count(c, 51, &s.UnnamedLosses, math.MaxInt32)
 	c.Text(52, &s.LostKeyNames, diagnosis.MaxLostKeyNamesBytes)
+	rpc.Count(c, 53, &s.ScrubAge, anyCount)
+	rpc.Count(c, 54, &s.ScrubOverdue, anyCount)
+	c.Short(55, &s.ScrubError)
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {

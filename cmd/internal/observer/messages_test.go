@@ -21,7 +21,7 @@ func messages() []rpctest.Message {
 			Descriptors: 8, DescriptorLimit: 9, Connections: 10, ConnectionLimit: 11, Hints: 12, HintBytes: 13, HintLimitBytes: 14,
 			DroppedHints: 9, LostKeys: 2, UnnamedLosses: 3, LostKeyNames: "b/k", OldestProof: 15, PurgeBlocked: true, Pace: 16, PacedFor: 17, Repair: 18, RepairedKeys: 19, Total: counters,
 			CertificateLeft: 30, CertificateLife: 31, CertificateError: "no key", AuditError: "disk full", AccessAge: 32,
-			BackupAge: 33, BackupMaxAge: 34, BackupError: "not shared",
+			BackupAge: 33, BackupMaxAge: 34, BackupError: "not shared", ScrubAge: 35, ScrubOverdue: 36, ScrubError: "no such file",
 		},
 		Recent: counters, Span: 20, DamageAge: 21, PanicAge: 22, LayoutAge: 23, ClockOffset: -24,
 		Links:   []diagnosis.Link{{Peer: ring.NodeID{2}, State: diagnosis.Outdated, Delay: 25, NoGossip: true, Crashes: 3}},

@@ -41,7 +41,7 @@ export function mount(root) {
     const doc = model.convergence;
     if (doc && doc === shownDoc) return; // painting thousands of cells is not cheap
     shownDoc = doc;
-    redraw(summary, [doc ? [doc.converged, doc.stale, doc.unproven, doc.pairs_total, doc.unreachable, doc.filling, doc.hints, doc.oldest_proof_seconds] : poll.error?.message ?? null], () => summaryOf(doc, poll));
+    redraw(summary, [doc ? [doc.converged, doc.stale, doc.unproven, doc.pairs_total, doc.unreachable, doc.filling, doc.hints, doc.oldest_proof_seconds, doc.verified_seconds_ago] : poll.error?.message ?? null], () => summaryOf(doc, poll));
     redraw(deletes, [doc?.tombstones, doc?.purge_blockers], () => deletesOf(doc));
     const groups = doc?.pairs ? pairGroups(doc.pairs) : null;
     // The summary and the map have no height to reserve, so what follows them waits.
@@ -97,6 +97,9 @@ function summaryOf(doc, poll) {
   return [
     h('p', { class: 'lead' }, h('b', null, doc.converged ? 'Yes.' : 'Not all of them, as far as this node knows.'), ` ${facts.join(' ')}`),
     doc.converged || doc.pairs_total === 0 ? null : h('p', { class: 'quiet' }, `${proven} of the pairs are proven. The nodes compare their copies all the time, unaided, and send each other what differs.`),
+    h('p', { class: 'quiet' }, Number.isFinite(doc.verified_seconds_ago)
+      ? `The data on disk was last verified ${duration(doc.verified_seconds_ago)} ago, by the oldest scrub among the members that answered.`
+      : 'At least one member has never verified the data on its disk. starling scrub does that now.'),
   ];
 }
 

@@ -9,6 +9,7 @@ const machines = [
   ['Health', null, (m) => h('span', { class: `tag ${statusOf(m)[1]}` }, statusOf(m)[0])],
   ['Stored', 'num', (m) => bytes(m.vitals?.disk_used_bytes)],
   ['Disk', 'all', (m) => disk(m.vitals)],
+  ['Verified', 'num', (m) => verified(m.vitals)],
   ['Clock', null, (m) => offset(m.vitals?.clock_offset_seconds)],
   ['Uptime', 'num', (m) => duration(m.vitals?.uptime_seconds)],
   ['Version', 'version', (m) => m.vitals?.version ?? '–'],
@@ -64,6 +65,12 @@ function disk(vitals) {
   const { disk_free_bytes: free, disk_total_bytes: total, disk_floor_bytes: floor } = vitals;
   return [`${bytes(free)} of ${bytes(total)} free`, aside(`(floor ${bytes(floor)})`),
     h('span', { class: 'meter disk', 'aria-hidden': 'true', vars: { '--part': String(1 - free / total) } })];
+}
+
+// verified shows when the node's last complete scrub began.
+function verified(vitals) {
+  if (!vitals) return '–';
+  return Number.isFinite(vitals.verified_seconds_ago) ? `${duration(vitals.verified_seconds_ago)} ago` : 'never';
 }
 
 function offset(seconds) {

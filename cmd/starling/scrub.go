@@ -1,0 +1,227 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"starling/client"
+	"starling/config/words"
+)
+
+// maxRepairPolls is how many polls "scrub --wait" waits for a member to repair the damage that its
+// scrub has found. That is five minutes; a repair can be blocked for as long as a replica is down.
+const maxRepairPolls = 600
+
+func newScrubCommand(a *app) *cobra.Command {
+	var wait bool
+	cmd := &cobra.Command{
+		Use:   "scrub",
+		Short: "Verify the data on every member's disk now, and repair damage",
+		Long: `Make every member read all its data from disk and verify the checksums. A member
+repairs any damage that it finds from the other replicas. Members also do this by
+themselves, once in every scrub_interval (7 days by default). A member that is
+still running an earlier "starling scrub" continues with it.
+
+With --wait the command shows a progress bar, and ends when all members have
+finished and repaired what they found, or after --timeout if that is given. The
+scrub continues if the command is interrupted or a member restarts.
+
+The exit code is 1 if a member could not be scrubbed. With --wait it is also 1 if
+damage could not be repaired. Damage that was repaired is shown, but is no error.`,
+		Example: `  starling scrub
+  starling scrub --wait
+  starling scrub --wait --timeout 1h -o json`,
+		Args: exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			doc, err := ask(cmd.Context(), a, (*client.Client).Scrub)
+			if err != nil {
+				return err
+			}
+			w := watchScrub(doc)
+			if wait {
+				err = a.awaitScrub(cmd.Context(), w, repairPoll)
+			}
+			return errors.Join(a.printScrub(&w.ScrubStatus), err, w.result())
+		},
+	}
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until all members have finished")
+	cmd.AddCommand(&cobra.Command{
+		Use:   "status",
+		Short: "Show the progress or the result of every member's latest scrub",
+		Long: `Show one line for each member: the state of its latest scrub, how much of its
+data that scrub has covered, the files in which it found damage, and how long ago
+the last complete scrub began.`,
+		Example: `  starling scrub status
+  starling scrub status -o json | jq '.members[].verified_seconds_ago'`,
+		Args: exactly(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			doc, err := ask(cmd.Context(), a, (*client.Client).ScrubStatus)
+			if err != nil {
+				return err
+			}
+			return a.printScrub(doc)
+		},
+	})
+	return cmd
+}
+
+// awaitScrub polls until no member is left to wait for. It returns an error if it is interrupted.
+func (a *app) awaitScrub(ctx context.Context, w *scrubWatch, pause time.Duration) error {
+	err := a.pollWithBar(ctx, pause, w.progress, func(ctx context.Context, c *client.Client) {
+		doc, err := c.ScrubStatus(ctx)
+		if err != nil {
+			doc = &client.ScrubStatus{}
+		}
+		w.update(doc)
+	})
+	if err != nil {
+		return fmt.Errorf(`stopped waiting, but the scrub continues (see "starling scrub status"): %w`, err)
+	}
+	return nil
+}
+
+// scrubWatch follows the passes that one request started. Its ScrubStatus has their latest state.
+type scrubWatch struct {
+	client.ScrubStatus
+	// silent and repairing count, for each member, the consecutive polls that found it in that state.
+	silent, repairing map[string]int
+	// failures say why a member is no longer followed.
+	failures map[string]string
+}
+
+func watchScrub(begun *client.ScrubStatus) *scrubWatch {
+	return &scrubWatch{ScrubStatus: *begun, silent: map[string]int{}, repairing: map[string]int{}, failures: map[string]string{}}
+}
+
+func (w *scrubWatch) waitsFor(m client.MemberScrub) bool {
+	return w.failures[m.Node] == "" && (m.Running || m.Repairing && !m.KeysLost)
+}
+
+// update applies the result of a poll.
+func (w *scrubWatch) update(doc *client.ScrubStatus) {
+	for i, last := range w.Members {
+		if !w.waitsFor(last) {
+			continue
+		}
+		name := last.Node
+		at := slices.IndexFunc(doc.Members, func(m client.MemberScrub) bool { return m.Node == name })
+		if at < 0 {
+			if w.silent[name]++; w.silent[name] >= maxSilentPolls {
+				w.failures[name] = "stopped responding"
+			}
+			continue
+		}
+		// A higher number is a later pass, which verifies the same data again.
+		now := doc.Members[at]
+		if now.Pass < last.Pass {
+			w.failures[name] = "restarted before it had recorded the request"
+		}
+		if !now.Running && now.Repairing {
+			if w.repairing[name]++; w.repairing[name] >= maxRepairPolls {
+				w.failures[name] = "has not repaired its damage yet"
+			}
+		}
+		w.Members[i], w.silent[name] = now, 0
+	}
+}
+
+// progress returns the line of the progress bar, and whether the wait is over.
+func (w *scrubWatch) progress() (line string, over bool) {
+	var done, total int64
+	damaged, activity := 0, "repairing"
+	for _, m := range w.Members {
+		done, total, damaged = done+m.BytesDone, total+m.BytesTotal, damaged+m.DamagedFiles
+		if m.Running {
+			activity = "scrubbing"
+		}
+	}
+	line = fmt.Sprintf("%s: %s of %s", gauge(activity, float64(done)/float64(max(total, 1))), words.Bytes(done), words.Bytes(total))
+	if damaged > 0 {
+		line += ", " + words.Count(damaged, "damaged file")
+	}
+	return line, !slices.ContainsFunc(w.Members, w.waitsFor)
+}
+
+// result returns an error if a member could not be scrubbed or repaired.
+func (w *scrubWatch) result() error {
+	var failed []string
+	for _, name := range w.Unreachable {
+		failed = append(failed, name+" did not respond")
+	}
+	for _, m := range w.Members {
+		switch {
+		case w.failures[m.Node] != "":
+			failed = append(failed, m.Node+" "+w.failures[m.Node])
+		case m.Error != "":
+			failed = append(failed, m.Node+" could not verify a file: "+m.Error)
+		case m.KeysLost && !m.Running:
+			failed = append(failed, m.Node+" has damaged keys that no replica could restore")
+		}
+	}
+	if failed == nil {
+		return nil
+	}
+	return fmt.Errorf(`scrub failed: %s; "starling doctor" says what to do`, strings.Join(failed, "; "))
+}
+
+func (a *app) printScrub(doc *client.ScrubStatus) error {
+	if a.output == outputJSON {
+		return a.printJSON(doc)
+	}
+	t := newTable("NODE", "STATE", "COVERED", "DAMAGED FILES", "LAST VERIFIED")
+	for _, m := range doc.Members {
+		line, state := amber, ""
+		switch {
+		case m.Running:
+			line, state = plain, "running"
+		case m.KeysLost:
+			line, state = red, "keys lost"
+		case m.Error != "":
+			state = "failed"
+		case m.Repairing:
+			state = "repairing"
+		case m.DamagedFiles > 0:
+			state = "repaired"
+		case m.Pass == 0:
+			line, state = plain, "none"
+		default:
+			line, state = plain, "done"
+		}
+		covered := "-"
+		if m.BytesTotal > 0 {
+			covered = words.Bytes(m.BytesDone) + " of " + words.Bytes(m.BytesTotal)
+		}
+		t.add(line, m.Node, state, covered, strconv.Itoa(m.DamagedFiles), agoText(m.VerifiedSecondsAgo))
+	}
+	for _, name := range doc.Unreachable {
+		t.add(amber, name, "unreachable", "-", "-", "-")
+	}
+	return a.printTable(t)
+}
+
+// agoText formats an age in seconds, which is nil for an event that has not happened.
+func agoText(seconds *float64) string {
+	if seconds == nil {
+		return "never"
+	}
+	return words.Duration(time.Duration(*seconds*float64(time.Second))) + " ago"
+}
+
+// verifiedText says when the data on the members' disks was last verified.
+func verifiedText(doc *client.Convergence) string {
+	text := "data on disk last verified: " + agoText(doc.VerifiedSecondsAgo)
+	if doc.VerifiedSecondsAgo == nil {
+		return text + ` on at least one member ("starling scrub" verifies it now)`
+	}
+	if len(doc.Unreachable) > 0 {
+		text += ", not counting " + strings.Join(doc.Unreachable, ", ")
+	}
+	return text
+}
