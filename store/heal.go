@@ -41,8 +41,9 @@ type Copy struct {
 
 // Repair rewrites the damaged parts of the tables for a group that [Store.Damaged] names, so that no
 // read or compaction meets them again. The store keeps every row that it can read, takes the others
-// from the recoveries, and adds those that may have lost a write to [Store.LostKeys]. Hints that
-// cannot be read are dropped. A partition of the group without a recovery is taken to be empty.
+// from the recoveries, and adds those that may have lost a write to [Store.LostKeys]. If there
+// are such keys, it keeps the old tables until [Store.AcceptLostKeys]. Hints that cannot be read
+// are dropped. A partition of the group without a recovery is taken to be empty.
 //
 // Readers see each key either repaired or damaged, and a crash at any point loses nothing. Writers
 // wait while the partitions are read and the damaged ranges are rewritten.
@@ -82,6 +83,9 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	r := &rebuild{s: s, loss: n, batch: s.db.NewIndexedBatch(), lost: s.lostKeys.Load().clone(), roots: make(map[uint32]merkle.Node)}
 	hints := s.hintsIn(n.gaps)
 	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
+	if err == nil && r.losesKeys {
+		err = s.keepTables(n.gaps)
+	}
 	if err != nil {
 		return errors.Join(err, r.batch.Close())
 	}
@@ -89,6 +93,9 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	// replaces a range by what it logically holds already, so a crash between the steps is harmless.
 	if err := r.commit(); err != nil {
 		return err
+	}
+	for _, ref := range r.overflow {
+		s.log.Error("a key was damaged on disk and is lost; it is logged only once, because the list of lost keys is full", "bucket", ref.Bucket, "key", ref.Key)
 	}
 	if err := s.flushSoon(ctx); err != nil {
 		return err
@@ -120,6 +127,9 @@ type rebuild struct {
 	// keys are the keys that have a data row, in the order of the rows.
 	keys      []object.Ref
 	recovered int
+	// losesKeys is true if the repair adds to the lost keys. overflow are those whose names did not fit.
+	losesKeys bool
+	overflow  []object.Ref
 }
 
 // derivedKinds are the kinds of rows that follow from the data rows of a partition.
@@ -222,19 +232,22 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 	if recovery.Expendable {
 		return nil
 	}
-	for leaf, refs := range suspects {
+	for _, leaf := range slices.Sorted(maps.Keys(suspects)) {
 		// If the leaf has the same sum as before, the copies are exactly what this replica had.
 		if !r.loss.covers(kindLeaf, p) {
 			if old, err := r.s.readLeaf(appendLeafKey(nil, p, leaf)); err == nil && old == leaves[leaf] {
 				continue
 			}
 		}
-		for _, ref := range refs {
-			r.lost.named[ref] = true
+		for _, ref := range suspects[leaf] {
+			r.losesKeys = true
+			if !r.lost.add(ref, recovery.Copies[ref].Object.Absent()) {
+				r.overflow = append(r.overflow, ref)
+			}
 		}
 	}
 	if recovery.Unnamed {
-		r.lost.unnamed[p] = true
+		r.lost.unnamed[p], r.losesKeys = true, true
 	}
 	return nil
 }

@@ -324,3 +324,35 @@ func TestDamagedLeaps(t *testing.T) {
 		}
 	}
 }
+
+// However many keys are lost, a repair completes. It keeps the damaged tables until the loss is accepted.
+func TestMoreLostKeysThanCanBeNamed(t *testing.T) {
+	fs := damagedStore(t, 0.005)
+	s := mustOpen(t, small(fs))
+	full := (*lostKeys)(nil).clone()
+	for i := 0; full.add(testRef(9, strings.Repeat("k", 500)+key(i)), true); i++ {
+		continue
+	}
+	s.lostKeys.Store(full)
+	unreadable := readAll(t, s)[0]
+	healAll(t, s, []uint32{0}, noCopy)
+	mustClose(t, s)
+
+	s = openFor(t, small(fs))
+	if named, unnamed := s.LostKeys(); len(named) != len(full.named) || !slices.Contains(unnamed, 0) {
+		t.Errorf("%d keys and the partitions %v are lost", len(named), unnamed)
+	}
+	if left := len(checkPartition(t, s, 0)); unreadable == 0 || left != lossKeys-unreadable || readAll(t, s)[0] != unreadable {
+		t.Errorf("%d keys were unreadable, and %d are left", unreadable, left)
+	}
+	kept := s.path(numberedName(beforeRepairPrefix, 1))
+	if names, _ := fs.List(kept); !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
+		t.Errorf("%s holds %v", kept, names)
+	}
+	if err := s.AcceptLostKeys(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := fs.Stat(kept); err == nil {
+		t.Errorf("%s is still there", kept)
+	}
+}

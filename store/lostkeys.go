@@ -4,17 +4,28 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
 	"starling/store/object"
 )
 
-// lostKeysRecord is the name under which the lost keys are stored among the records of SaveMeta.
-const lostKeysRecord = "store/lost-keys"
+const (
+	// lostKeysRecord is the name under which the lost keys are stored among the records of SaveMeta.
+	lostKeysRecord = "store/lost-keys"
+	// maxLostKeysBytes bounds that record, which is kept in memory and copied by every SaveMeta. It
+	// holds about 70,000 short names. Further keys are logged, and their partitions count as unnamed.
+	maxLostKeysBytes = 2 << 20
+	// beforeRepairPrefix begins the name of a directory with tables as they were before a repair.
+	beforeRepairPrefix = "before-repair-"
+)
 
 var errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy", ErrCorrupt)
 
@@ -23,6 +34,10 @@ type lostKeys struct {
 	named map[object.Ref]bool
 	// unnamed are the partitions that may have lost keys whose names are unknown.
 	unnamed map[uint32]bool
+	// bytes is about the size of the encoding of named.
+	bytes int
+	// sorted holds the keys of named in order. Health reports read it every second.
+	sorted func() []object.Ref
 }
 
 // covers reports whether a key may have been lost. absent says that the key has no row.
@@ -30,23 +45,42 @@ func (l *lostKeys) covers(ref object.Ref, absent bool) bool {
 	return l != nil && (l.named[ref] || absent && l.unnamed[ref.Partition])
 }
 
-// clone returns a copy that the caller may change.
+// clone returns a copy that the caller may change until it calls list or encode.
 func (l *lostKeys) clone() *lostKeys {
-	c := &lostKeys{make(map[object.Ref]bool), make(map[uint32]bool)}
+	c := &lostKeys{named: make(map[object.Ref]bool), unnamed: make(map[uint32]bool)}
+	c.sorted = sync.OnceValue(func() []object.Ref {
+		return slices.SortedFunc(maps.Keys(c.named), func(a, b object.Ref) int {
+			return cmp.Or(CompareRefs(a, b), cmp.Compare(a.Partition, b.Partition))
+		})
+	})
 	if l != nil {
+		c.bytes = l.bytes
 		maps.Copy(c.named, l.named)
 		maps.Copy(c.unnamed, l.unnamed)
 	}
 	return c
 }
 
+// add records a lost key, and reports whether there was room for its name. Only a key that is
+// absent can do without, because an unnamed partition does not cover keys that have a row.
+func (l *lostKeys) add(ref object.Ref, absent bool) (named bool) {
+	switch {
+	case l.named[ref]:
+	case absent && l.bytes >= maxLostKeysBytes:
+		l.unnamed[ref.Partition] = true
+		return false
+	default:
+		l.named[ref] = true
+		l.bytes += 1 + len(appendDataKey(nil, ref))
+	}
+	return true
+}
+
 func (l *lostKeys) list() (named []object.Ref, unnamed []uint32) {
 	if l == nil {
 		return nil, nil
 	}
-	return slices.SortedFunc(maps.Keys(l.named), func(a, b object.Ref) int {
-		return cmp.Or(CompareRefs(a, b), cmp.Compare(a.Partition, b.Partition))
-	}), slices.Sorted(maps.Keys(l.unnamed))
+	return slices.Clone(l.sorted()), slices.Sorted(maps.Keys(l.unnamed))
 }
 
 // encode returns length-prefixed data keys. A partition with unnamed keys is a data key without a name.
@@ -78,7 +112,7 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list of lost keys: %w", err)
 		}
-		l.named[ref] = true
+		l.add(ref, false)
 	}
 	return l, nil
 }
@@ -100,14 +134,56 @@ func (s *Store) IsLost(ref object.Ref) bool {
 	return err != nil
 }
 
-// AcceptLostKeys durably empties the list of [Store.LostKeys]. It must not run during a [Store.Repair].
+// keepTables saves the tables that overlap the gaps before a repair gives keys up. A single bad
+// block can hide intact rows, in its own table and in the levels below it. The result is a Pebble
+// checkpoint, whose tables are hard links.
+func (s *Store) keepTables(gaps []gap) error {
+	if len(gaps) == 0 {
+		return nil
+	}
+	var spans []pebble.CheckpointSpan
+	for _, g := range gaps {
+		spans = append(spans, pebble.CheckpointSpan{Start: g.start, End: g.end})
+	}
+	dir, err := s.unusedPath(beforeRepairPrefix)
+	if err == nil {
+		err = s.db.Checkpoint(dir, pebble.WithRestrictToSpans(spans))
+	}
+	if err == nil {
+		s.log.Warn("a repair gives keys up; the damaged tables are kept until the loss is accepted", "dir", dir)
+	}
+	return wrap("keeping the damaged tables", err)
+}
+
+// unusedPath returns a path in the store's directory that consists of prefix and a number.
+func (s *Store) unusedPath(prefix string) (string, error) {
+	names, err := s.opts.FS.List(s.opts.Dir)
+	n := 1
+	for slices.Contains(names, numberedName(prefix, n)) {
+		n++
+	}
+	return s.path(numberedName(prefix, n)), err
+}
+
+// AcceptLostKeys durably empties the list of [Store.LostKeys], and deletes the damaged tables that
+// repairs have kept. It must not run during a [Store.Repair].
 func (s *Store) AcceptLostKeys() error {
 	if s.lostKeys.Load() == nil {
 		return nil
 	}
 	err := s.SaveMeta(lostKeysRecord, nil)
-	if err == nil {
-		s.lostKeys.Store(nil)
+	if err != nil {
+		return err
 	}
-	return err
+	s.lostKeys.Store(nil)
+	names, err := s.opts.FS.List(s.opts.Dir)
+	for _, name := range names {
+		if strings.HasPrefix(name, beforeRepairPrefix) {
+			err = errors.Join(err, s.opts.FS.RemoveAll(s.path(name)))
+		}
+	}
+	if err != nil {
+		s.log.Warn("failed to delete the tables that were kept before a repair", "error", err)
+	}
+	return nil
 }

@@ -101,7 +101,7 @@ func watchScrub(begun *client.ScrubStatus) *scrubWatch {
 }
 
 func (w *scrubWatch) waitsFor(m client.MemberScrub) bool {
-	return w.failures[m.Node] == "" && (m.Running || m.Repairing && !m.KeysLost)
+	return w.failures[m.Node] == "" && (m.Running || m.Repairing)
 }
 
 // update applies the result of a poll.

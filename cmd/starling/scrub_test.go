@@ -49,7 +49,7 @@ func TestScrubWatch(t *testing.T) {
 		"repaired":      {client.MemberScrub{Node: "n1", Pass: 2, DamagedFiles: 1}, 1, ""},
 		"forgotten":     {client.MemberScrub{Node: "n1", Pass: 1}, 1, "n1 restarted"},
 		"error":         {client.MemberScrub{Node: "n1", Pass: 2, Error: "permission denied"}, 1, "permission denied"},
-		"lost keys":     {client.MemberScrub{Node: "n1", Pass: 2, Repairing: true, KeysLost: true}, 1, "no replica could restore"},
+		"lost keys":     {client.MemberScrub{Node: "n1", Pass: 2, KeysLost: true}, 1, "no replica could restore"},
 		"repair stalls": {client.MemberScrub{Node: "n1", Pass: 2, Repairing: true}, maxRepairPolls, "has not repaired"},
 		"silent":        {client.MemberScrub{}, maxSilentPolls, "n1 stopped responding"},
 	} {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"starling/coordinator/quorum"
@@ -29,24 +28,15 @@ const (
 	maxHealPause = 30 * time.Second
 	// salvageTimeout bounds one request to another replica, which may have to search damaged tables.
 	salvageTimeout = 30 * time.Second
-	// maxLostKeys is the number of keys without a good copy that a repair gives up without an
-	// operator. With more, a whole table is unreadable, and the file is worth keeping until then.
-	maxLostKeys = 10_000
 	// namesPerPage is the most keys in a namesPage.
 	namesPerPage = 4096
 )
-
-var errNeedsOperator = errors.New(`too much would be lost to repair the damage automatically; "starling cluster accept-loss" gives it up`)
 
 // healer is the state of a node's repairs.
 type healer struct {
 	kick chan struct{}
 	// repairing keeps a repair and the acceptance of lost keys apart.
 	repairing sync.Mutex
-	// blocked is what repairs would give up if an operator allowed it, or nil.
-	blocked atomic.Pointer[lostData]
-	// accepted are the partitions in which an operator has allowed that.
-	accepted atomic.Pointer[[]uint32]
 }
 
 // lostData is what could not be recovered from any replica.
@@ -92,13 +82,10 @@ func (n *Node) runHealer(ctx context.Context) error {
 		case <-retry:
 		}
 		var failure error
-		var blocked lostData
 		for _, group := range n.store.Damaged() {
-			failure = errors.Join(failure, n.heal(ctx, group, &blocked))
+			failure = errors.Join(failure, n.heal(ctx, group))
 		}
-		n.healer.blocked.Store(&blocked)
 		if failure == nil {
-			n.healer.accepted.Store(nil)
 			retry, pause, lastFailure = nil, healPause, ""
 			continue
 		}
@@ -124,9 +111,8 @@ type damagedPartition struct {
 	recovery   store.Recovery
 }
 
-// heal repairs a group of partitions that share damage. If that needs an operator's consent, heal
-// adds what is at stake to blocked.
-func (n *Node) heal(ctx context.Context, group []uint32, blocked *lostData) error {
+// heal repairs a group of partitions that share damage.
+func (n *Node) heal(ctx context.Context, group []uint32) error {
 	v := n.copies.View()
 	if v == nil || !n.takesPart.Load() {
 		return errors.New("the node has not reached its cluster yet")
@@ -148,8 +134,6 @@ func (n *Node) heal(ctx context.Context, group []uint32, blocked *lostData) erro
 		return err
 	}
 	recoveries := make(map[uint32]store.Recovery)
-	var lost lostData
-	alone := false
 	for _, part := range parts {
 		p := uint32(part.Partition)
 		if err := n.fetchCopies(ctx, part, reached); err != nil {
@@ -158,24 +142,7 @@ func (n *Node) heal(ctx context.Context, group []uint32, blocked *lostData) erro
 		if n.copies.View().Placement(part.Partition).Layout() != part.Layout() {
 			return fmt.Errorf("partition %d: its replicas changed during the repair", p)
 		}
-		if accepted := n.healer.accepted.Load(); accepted != nil && slices.Contains(*accepted, p) {
-			part.recovery.Expendable = true
-		}
-		if recoveries[p] = part.recovery; part.recovery.Expendable {
-			continue
-		}
-		for _, ref := range part.unreadable {
-			if c := part.recovery.Copies[ref]; !c.Confirmed && c.Object.Absent() {
-				lost.keys = append(lost.keys, ref)
-			}
-		}
-		if part.recovery.Unnamed {
-			lost.unnamed, alone = append(lost.unnamed, p), alone || len(part.peers) == 0
-		}
-	}
-	if alone || len(lost.keys) > maxLostKeys {
-		blocked.keys, blocked.unnamed = append(blocked.keys, lost.keys...), append(blocked.unnamed, lost.unnamed...)
-		return errNeedsOperator
+		recoveries[p] = part.recovery
 	}
 	n.healer.repairing.Lock()
 	defer n.healer.repairing.Unlock()
@@ -384,19 +351,12 @@ func (n *Node) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) 
 	n.healer.repairing.Lock()
 	defer n.healer.repairing.Unlock()
 	partitions := n.lostData().partitions()
-	if blocked := n.healer.blocked.Swap(nil); blocked != nil && len(blocked.partitions()) > 0 {
-		n.healer.accepted.Store(new(blocked.partitions()))
-		n.damaged()
-	}
 	return partitions, n.store.AcceptLostKeys()
 }
 
 // lostData returns what this node could not recover, except for the keys of dropped buckets.
 func (n *Node) lostData() (lost lostData) {
 	lost.keys, lost.unnamed = n.store.LostKeys()
-	if blocked := n.healer.blocked.Load(); blocked != nil {
-		lost.keys, lost.unnamed = append(lost.keys, blocked.keys...), append(lost.unnamed, blocked.unnamed...)
-	}
 	lost.keys = slices.DeleteFunc(lost.keys, func(ref object.Ref) bool { return n.copies.Gone(ref.Bucket) })
 	return lost
 }

@@ -195,7 +195,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
 	t.Parallel()
 	n := form(t, 1, "STARLING_PARTITIONS=16")[0]
-	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}, &lostData{}); !errors.Is(err, store.ErrInvalid) {
+	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
 		t.Errorf("got %v, want the store to be asked, and to say that it has no such damage", err)
 	}
 }
