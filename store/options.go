@@ -128,6 +128,11 @@ type Options struct {
 	// goroutine of the store that Close waits for, so it must not call Close. May be
 	// nil.
 	OnDamage func()
+	// HasReplicas reports whether other stores hold copies of this store's data, given the records
+	// of [Store.SaveMeta]. Open calls it if the manifest and its mirror are both lost. If it returns
+	// true, Open moves the tables and logs into a subdirectory, starts empty and reports a
+	// [Store.LogLoss]. If it is nil or returns false, Open fails with [ErrCorrupt].
+	HasReplicas func(record func(name string) []byte) bool
 	// OnFatal is called when the log cannot be written: what was told to be
 	// durable might not be, so nothing may go on. It is called with locks
 	// held and must neither return nor unwind its goroutine. nil logs the

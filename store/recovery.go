@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -27,6 +28,10 @@ import (
 //     Merkle leaves and counts that disagree with the rows.
 //  3. It opens the engine on the tables, and restores its own records from their copy.
 //  4. It merges every object that can be read from the renamed logs, and then removes them.
+//
+// If the manifest and its mirror are both bad, nothing says which tables are current, and merging
+// them all would bring deleted keys back. A store that has replicas then moves all the engine's
+// files aside and continues with step 3, as if everything had been in a log that was lost.
 
 const (
 	// lossName is the file that describes a loss which has not been acknowledged.
@@ -35,12 +40,18 @@ const (
 	salvagePrefix = "salvage-"
 	// foreignPrefix begins the name of a log that this store did not write. It is left to the operator.
 	foreignPrefix = "foreign-"
+	// setAsidePrefix begins the name of a directory with the files of a database that lost its
+	// manifest. It is left to the operator.
+	setAsidePrefix = "set-aside-"
 	// logBlockBytes is the size of the blocks of a Pebble log. Reading can resume at any block.
 	logBlockBytes = 32 << 10
 )
 
+var errNoManifest = errors.New("the manifest and its mirror are both missing or damaged")
+
 // LogLoss describes how the write-ahead log was found missing, shortened, replaced or damaged, or
-// returns "" if it was intact. After a loss the store is consistent and has all that could be
+// returns "" if it was intact. A lost manifest counts as the loss of all data; see
+// [Options].HasReplicas. After a loss the store is consistent and has all that could be
 // read, and its identity and the records of [Store.SaveMeta] are current. But it may lack any
 // write that it acknowledged, so the caller must not count it in a quorum before it has caught up
 // with other replicas. The loss is reported by every Open until [Store.AcknowledgeLogLoss].
@@ -99,7 +110,14 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 			"to keep the data of an older release, start that release, export the buckets, and import them here", ErrFormat, dir, positionsName, recordsName)
 	}
 	current, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
-	if c.firstLog, err = s.checkManifest(current, c.recorded); err != nil {
+	c.firstLog, err = s.checkManifest(current, c.recorded)
+	if errors.Is(err, errNoManifest) && s.hasReplicas() {
+		if err := s.setDatabaseAside(file); err != nil {
+			return c, s.explain(err)
+		}
+		return s.checkFiles()
+	}
+	if err != nil {
 		return c, err
 	}
 	loss, err := s.checkLogs(c)
@@ -156,7 +174,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	edits, firstLog := scan(primary)
 	mirrorEdits, mirrorFirstLog := scan(mirror)
 	if edits == 0 && mirrorEdits == 0 {
-		return 0, fmt.Errorf("%w: %s and its mirror are both missing or damaged; no file was deleted", ErrCorrupt, s.path(name))
+		return 0, fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, s.path(name), errNoManifest)
 	}
 	for _, other := range names {
 		if n, ok := numberAfter(other, mirrorPrefix); ok && n > number && marked != number {
@@ -189,6 +207,52 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 		}
 	}
 	return firstLog, nil
+}
+
+// hasReplicas evaluates [Options].HasReplicas on the copy of the records.
+func (s *Store) hasReplicas() bool {
+	return s.savedRecords != nil && s.opts.HasReplicas != nil && s.opts.HasReplicas(func(name string) []byte {
+		for r := batchrepr.Read(s.savedRecords); ; {
+			// The slotFile has verified the checksum.
+			if _, key, value, ok, _ := r.Next(); !ok || bytes.Equal(key, metaKey(scopeUser, name)) {
+				return value
+			}
+		}
+	})
+}
+
+// setDatabaseAside records a loss, and moves the engine's files into a subdirectory. The marker and
+// the positions, which name the bad manifest, change last. So the next Open continues after a crash.
+func (s *Store) setDatabaseAside(positions *slotFile) error {
+	fsys := s.opts.FS
+	dir := s.path(fmt.Sprint(setAsidePrefix, positions.generation))
+	loss := fmt.Sprintf("%v, so the database was moved to %s and the node starts empty", errNoManifest, dir)
+	if err := errors.Join(writeFile(fsys, s.path(lossName), []byte(loss)), makeDir(fsys, dir)); err != nil {
+		return err
+	}
+	names, err := fsys.List(s.opts.Dir)
+	if err != nil {
+		return err
+	}
+	for _, patterns := range [][]string{{"*.sst", "*.log", salvagePrefix + "*", manifestPrefix + "*", mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*"}, {"marker.*"}} {
+		for i, name := range names {
+			if slices.ContainsFunc(patterns, func(pattern string) bool { ok, _ := path.Match(pattern, name); return ok }) {
+				if err := fsys.Rename(s.path(name), fsys.PathJoin(dir, name)); err != nil {
+					return err
+				}
+				names[i] = ""
+			}
+		}
+		if err := errors.Join(syncDir(fsys, dir), syncDir(fsys, s.opts.Dir)); err != nil {
+			return err
+		}
+	}
+	s.counts.corruptions.Add(1)
+	s.log.Error("the manifest and its mirror are both missing or damaged: the database has been moved aside; delete it when this node has caught up", "dir", dir)
+	if err = positions.open(fsys, s.opts.Dir, positionsName); err == nil {
+		err = positions.save(positionSet{}.encode())
+	}
+	return errors.Join(err, positions.close())
 }
 
 // scanManifest counts the intact version edits at the start of a manifest, and returns the lowest

@@ -217,6 +217,62 @@ func TestLostManifest(t *testing.T) {
 	}
 }
 
+// A store with replicas that loses both manifests starts empty with its identity and records, and
+// deletes no table, even if the power fails at any point of that start.
+func TestLostManifestWithReplicas(t *testing.T) {
+	broken := vfs.NewCrashableMem()
+	s := mustOpen(t, small(broken))
+	mustPut(t, s, testRef(1, "k"), nil, "v")
+	if err := s.SaveMeta("map", []byte("peers")); err != nil {
+		t.Fatal(err)
+	}
+	before := s.Identity()
+	mustClose(t, s)
+	removeFiles(t, broken, mirrorPrefix)
+	for _, name := range filesWith(t, broken, "") {
+		if strings.HasPrefix(broken.PathBase(name), manifestPrefix) {
+			damage(t, broken, name, 10)
+		}
+	}
+	tables := filesWith(t, broken, ".sst")
+	options := func(fs vfs.FS) Options {
+		o := small(fs)
+		o.HasReplicas = func(record func(string) []byte) bool {
+			return string(record("map")) == "peers" && record("other") == nil
+		}
+		return o
+	}
+
+	fs := copyFS(broken)
+	var mu sync.Mutex
+	var crashes []*vfs.MemFS
+	s = mustOpen(t, options(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+			mu.Lock()
+			defer mu.Unlock()
+			crashes = append(crashes, crash(fs, 0, 1), copyFS(fs))
+		}
+		return nil
+	}))))
+	mustClose(t, s)
+	for i, fs := range crashes {
+		s := mustOpen(t, options(fs))
+		record, _ := s.LoadMeta("map")
+		if id := s.Identity(); id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" || !strings.Contains(s.LogLoss(), setAsidePrefix) {
+			t.Fatalf("crash %d: identity %+v, record %q, loss %q", i, id, record, s.LogLoss())
+		}
+		wantValues(t, mustGet(t, s, testRef(1, "k")))
+		names, _ := fs.List(s.opts.Dir)
+		aside := names[slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, setAsidePrefix) })]
+		for _, table := range tables {
+			if _, err := fs.Stat(fs.PathJoin(s.path(aside), fs.PathBase(table))); err != nil {
+				t.Fatalf("crash %d: %v", i, err)
+			}
+		}
+		mustClose(t, s)
+	}
+}
+
 // What Persist was called for must survive the loss of the log, or deleted values would return.
 func TestPersist(t *testing.T) {
 	fs := vfs.NewCrashableMem()

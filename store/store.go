@@ -265,7 +265,7 @@ func (s *Store) openEngine() error {
 	if err != nil {
 		return err
 	}
-	if old.Exists && old.FormatMajorVersion < engineFormat {
+	if old.Exists && old.FormatMajorVersion < engineFormat || !old.Exists && s.LogLoss() != "" {
 		return s.reopenEngine()
 	}
 	return nil

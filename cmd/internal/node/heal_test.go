@@ -226,5 +226,5 @@ func TestDamagedRecordsOfTheStoreItself(t *testing.T) {
 	if !errors.Is(err, store.ErrCorrupt) {
 		t.Fatalf("a start with damaged records: %v", err)
 	}
-	wantAll(t, err.Error(), dir, "empty --data-dir", "--replace n1")
+	wantAll(t, err.Error(), dir, "empty --data-dir", "--replace n1", "mv "+dir)
 }

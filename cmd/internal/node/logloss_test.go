@@ -114,3 +114,55 @@ func TestLostLogs(t *testing.T) {
 		})
 	}
 }
+
+// loseManifests stops a node and removes its manifest and the mirror.
+func (p *proc) loseManifests(t *testing.T) {
+	t.Helper()
+	p.shut()
+	for _, pattern := range []string{"MANIFEST-*", "mirror-*"} {
+		names, _ := filepath.Glob(filepath.Join(p.cfg.DataDir, pattern))
+		for _, name := range names {
+			if err := os.Remove(name); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestMemberWithoutManifestsIsFilledAgain(t *testing.T) {
+	t.Parallel()
+	const key, lock = "/v1/buckets/b/keys/k", "/v1/buckets/locks/keys/name"
+	nodes := form(t, 3, "STARLING_PARTITIONS=4")
+	nodes[0].mustPut("/v1/buckets/locks", `{"conflicts":"linearizable"}`)
+	nodes[0].mustPut(key+"?consistency=all", "kept")
+	nodes[0].mustPut(lock, "ada")
+	id := nodes[2].ID()
+	nodes[2].loseManifests(t)
+	n := nodes[2].again(nodes[2].cfg.DataDir)
+	n.eventuallyReads(key, 200, "kept")
+	n.eventuallyReads(lock, 200, "ada")
+	eventually(t, "the node to hold its data and vote again", func() bool {
+		for partition := range uint32(4) {
+			own, _ := n.store.Root(partition)
+			if theirs, _ := nodes[0].store.Root(partition); own != theirs {
+				return false
+			}
+		}
+		return n.ready() && n.Pending() == 0 && n.store.LogLoss() == ""
+	})
+	if tables, _ := filepath.Glob(filepath.Join(n.cfg.DataDir, "set-aside-*", "*.sst")); len(tables) == 0 || n.ID() != id {
+		t.Errorf("the tables %v were kept, and the ID changed from %v to %v", tables, id, n.ID())
+	}
+}
+
+func TestSingleNodeWithoutManifestsDoesNotStart(t *testing.T) {
+	t.Parallel()
+	n := form(t, 1)[0]
+	n.loseManifests(t)
+	dir := n.cfg.DataDir
+	_, err := New(Options{Config: configure(t, dir, "n1")})
+	if tables, _ := filepath.Glob(filepath.Join(dir, "*.sst")); err == nil || len(tables) == 0 {
+		t.Fatalf("got %v, and the tables %v are left", err, tables)
+	}
+	wantAll(t, err.Error(), "its mirror", "mv "+dir)
+}
