@@ -115,6 +115,56 @@ func TestLostLogs(t *testing.T) {
 	}
 }
 
+// Two of five nodes lose their logs at once. They are a majority of the owners of some partitions,
+// where reads have to fail until the loss is accepted. No read may miss a write, before or after.
+func TestTwoOfFiveLoseTheirLogs(t *testing.T) {
+	t.Parallel()
+	const keys = 64
+	path := func(k int) string { return fmt.Sprintf("/v1/buckets/b/keys/k%d?sloppy=false", k) }
+	nodes := form(t, 5, "STARLING_PARTITIONS=16")
+	for k := range keys {
+		nodes[k%5].mustPut(path(k)+"&consistency=all", fmt.Sprint("value ", k))
+	}
+	dirs := []string{nodes[0].loseLog(t), nodes[1].loseLog(t)}
+	for i, dir := range dirs {
+		if nodes[i] = nodes[i].again(dir); nodes[i].metric("starling_store_corruption_events_total") == 0 {
+			t.Fatalf("n%d has not noticed the loss", i+1)
+		}
+	}
+	// readAll fails the test if a read succeeds without the value, and counts the reads that fail.
+	readAll := func() (failed int) {
+		for k := range keys {
+			switch code, body := nodes[k%5].request("GET", path(k), ""); {
+			case code == 0 || code >= 500:
+				failed++
+			case code/100 > 3 || code == 200 && body != fmt.Sprint("value ", k):
+				t.Fatalf("key %d reads %d %s", k, code, body)
+			}
+		}
+		return failed
+	}
+	eventually(t, "health to report the partitions that lost a majority", func() bool {
+		failed := readAll()
+		_, health := nodes[2].request("GET", "/v1/health", "")
+		return strings.Contains(health, "WritesLost") && 0 < failed && failed < keys
+	})
+	eventually(t, "all nodes to vote again, and all keys to be read", func() bool {
+		nodes[2].request("POST", "/v1/cluster/accept-loss", "")
+		return readAll() == 0 && !slices.ContainsFunc(nodes, func(p *proc) bool { return p.Pending() > 0 || !samePlacement(p, nodes[2]) })
+	})
+	copies := 0
+	for _, p := range nodes {
+		for partition := range uint32(16) {
+			for range p.store.Scan(partition, object.Ref{}) {
+				copies++
+			}
+		}
+	}
+	if copies < 3*keys {
+		t.Errorf("the nodes hold %d copies of %d keys", copies, keys)
+	}
+}
+
 // loseManifests stops a node and removes its manifest and the mirror.
 func (p *proc) loseManifests(t *testing.T) {
 	t.Helper()
