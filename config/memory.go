@@ -43,11 +43,13 @@ func (c *Config) consumers() []consumer {
 	return []consumer{
 		// The caches are on the Go heap, where they take a fifth more than their size. Garbage
 		// collection becomes expensive once they fill more than half of the limit.
-		{"cache_bytes", c.CacheBytes, 8 * mib, mib, 2, 50, func(n int64) { c.CacheBytes = n }},
+		{"cache_bytes", c.CacheBytes, 8 * mib, mib, 2, 40, func(n int64) { c.CacheBytes = n }},
 		// A value exists as the request's body, in a storage batch, and in messages to the replicas.
 		// The floor admits a batch request that carries the largest object in base64.
 		{"max_inflight_bytes", c.MaxInflightBytes, 3 * object, mib, 3, 15, func(n int64) { c.MaxInflightBytes = n }},
-		{"", defaultPeerBytes, object, mib, 2, 12, func(n int64) { c.PeerBytes = n }},
+		// Other nodes send the writes that they have admitted. Rejecting one costs more than it saves,
+		// because it comes back as a hint, so there is room for the windows of several nodes.
+		{"", defaultPeerBytes, object, mib, 2, 24, func(n int64) { c.PeerBytes = n }},
 		// A connection has buffers and a goroutine stack.
 		{"max_connections", int64(c.MaxConnections), 64, 1, 48 * kib, 15, func(n int64) { c.MaxConnections = int(n) }},
 		// A request may hold a small value that max_inflight_bytes does not count.

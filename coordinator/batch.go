@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/coordinator/admit"
 	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/store/object"
@@ -60,10 +61,11 @@ const (
 	// maxTogether is how many operations of one batch are under way at once.
 	maxTogether = 256
 	// maxReading is how many gets of one batch are under way at once. Those that
-	// begin after maxReadBytes were read are refused: so one batch holds that
+	// begin after Options.BatchReadBytes were read are refused: so one batch holds that
 	// much, and maxReading objects, at most.
-	maxReading   = 64
-	maxReadBytes = 16 << 20
+	maxReading = 64
+	// MaxBatchReadBytes is the default of Options.BatchReadBytes.
+	MaxBatchReadBytes = 16 << 20
 	// maxReplyBytes bounds the objects in the answer to a read of many keys: it
 	// ends behind the one that reaches it.
 	maxReplyBytes = 1 << 20
@@ -91,7 +93,8 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	ctx = trace.With(ctx, nil) // or a batch would have thousands of spans
 	results := make([]BatchResult, len(ops))
 	c.batches.metrics.operations[batchOwn].Add(float64(len(ops)))
-	reads := &reading{c: c, places: make(chan struct{}, maxReading)}
+	reads := &reading{c: c, places: make(chan struct{}, maxReading), rows: c.opts.Admission.Hold()}
+	defer reads.rows.Release()
 	c.together(ctx, c.batches.own, len(ops), func(ctx context.Context, i int, err error) {
 		r := &results[i]
 		switch op := ops[i]; {
@@ -113,16 +116,18 @@ type reading struct {
 	c      *Coordinator
 	places chan struct{} // an element for each get under way
 	bytes  atomic.Int64  // read so far
+	rows   admit.Hold    // counts the results, which outlive their gets
 }
 
 func (r *reading) get(ctx context.Context, req GetRequest) (GetResult, error) {
 	r.places <- struct{}{} // those before end with ctx
 	defer func() { <-r.places }()
-	if r.bytes.Load() >= maxReadBytes {
+	if r.bytes.Load() >= r.c.opts.BatchReadBytes {
 		return GetResult{}, ErrBatchFull
 	}
 	res, err := r.c.Get(ctx, req)
 	r.bytes.Add(int64(res.Object.Size()))
+	r.rows.Add(res.Object.Size())
 	return res, err
 }
 
@@ -136,7 +141,7 @@ func (c *Coordinator) together(ctx context.Context, places chan struct{}, n int,
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for range min(n, maxTogether) {
+	for range min(n, c.opts.Admission.Parallelism(maxTogether)) {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 				select {

@@ -92,6 +92,9 @@ func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) st
 		if err != nil {
 			return nil, object.Sibling{}, err
 		}
+		if p.Mode == bucket.LWW {
+			seen = c.fitLosers(o, seen, s)
+		}
 		// What a counter remembers has bounds of its own.
 		unchecked := len(s.Value) > len(req.Sibling.Value) || p.Mode == bucket.Redis
 		if most := p.MaxValueBytes; most > 0 && !req.Increment && uint64(len(s.Value)) > most && unchecked {
@@ -107,3 +110,19 @@ func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) st
 		return seen, s, nil
 	}
 }
+
+// fitLosers drops previous values of an lww key, oldest first, until the put of s fits into
+// MaxObjectBytes. Without it, the fourth large put within ten minutes would be rejected.
+func (c *Coordinator) fitLosers(o object.Object, seen version.Vector, s object.Sibling) version.Vector {
+	limit := c.opts.MaxObjectBytes
+	for more := limit > 0 && o.Size()+len(s.Value) > limit/2; more; {
+		if next, err := o.Update(seen, s, object.Limits{}); err != nil || next.Size() <= limit-opSlackBytes {
+			break
+		}
+		seen, more = resolve.DropOldestLoser(o, seen)
+	}
+	return seen
+}
+
+// opSlackBytes leaves room for the operation ID, which the store adds to the sibling.
+const opSlackBytes = 64

@@ -60,6 +60,9 @@ func (p *put) edit(ctx context.Context) (PutResult, error) {
 	if err != nil {
 		return PutResult{}, err
 	}
+	rows := p.c.opts.Admission.Hold()
+	defer rows.Release()
+	rows.Add(read.Object.Size())
 	var edited cell.Result
 	var settled bool // W replicas hold what the result is based on
 	limit := p.c.properties(p.ref.Bucket).MaxValueBytes
@@ -103,6 +106,9 @@ func (p *put) replaceCell(ctx context.Context) (PutResult, error) {
 	if err != nil {
 		return PutResult{}, err
 	}
+	rows := p.c.opts.Admission.Hold()
+	defer rows.Release()
+	rows.Add(read.Object.Size())
 	return p.run(ctx, func() (object.Written, error) {
 		if dot, known := read.Object.Knows(p.req.Sibling.Op); known {
 			// This is a retry. A new timestamp would undo what was written since the first attempt.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/coordinator/admit"
 	"starling/coordinator/quorum"
 	"starling/coordinator/trace"
 	"starling/gossip/rpc"
@@ -69,11 +70,15 @@ type Options struct {
 	// IsLost reports whether this node may have lost its copy of a key to disk damage. The node
 	// does not vote on such a key. IsLost may be nil.
 	IsLost func(object.Ref) bool
-	// MaxObjectBytes bounds what edits may grow a register to; 0 is no bound.
+	// MaxObjectBytes bounds what edits may grow a register to, and the previous values that an lww key
+	// keeps; 0 is no bound.
 	MaxObjectBytes int
-	// LowMemory reports whether the process is short of memory. Reads then discard large replies
-	// and fail with rpc.ErrOverloaded. Default: it never is.
-	LowMemory func() bool
+	// Admission counts the rows that operations hold in memory. An operation that would exceed its
+	// limit fails with rpc.ErrOverloaded before it writes anything. Admission may be nil.
+	Admission *admit.Controller
+	// BatchReadBytes is how much the gets of one batch may read before the rest fail with
+	// ErrBatchFull; default MaxBatchReadBytes.
+	BatchReadBytes int64
 	// Now returns the time by which values are timestamped and expire; default time.Now.
 	Now func() time.Time
 	// Clock reports whether Now can be trusted. If it is nil, Now is always trusted.
@@ -95,9 +100,7 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.HedgePerMille, 50)
 	setDefault(&o.RepairQueue, 1024)
 	setDefault(&o.RepairWorkers, 2)
-	if o.LowMemory == nil {
-		o.LowMemory = func() bool { return false }
-	}
+	setDefault(&o.BatchReadBytes, MaxBatchReadBytes)
 	if o.Now == nil {
 		o.Now = time.Now
 	}

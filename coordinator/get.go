@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/coordinator/admit"
 	"starling/coordinator/health"
 	"starling/coordinator/quorum"
 	"starling/coordinator/trace"
@@ -45,7 +46,9 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 type getEvent struct {
 	node int
 	copy object.Object
-	err  error
+	// shared: copy is this node's own, and takes no further memory.
+	shared bool
+	err    error
 }
 
 // get is one read on its way. Its nodes are the owners and, behind them, the
@@ -65,7 +68,9 @@ type get struct {
 	reads   []rpc.Pending
 	causes  []ReplicaError
 	late    bool  // a node could not answer before the deadline
-	gone    error // a replica knows that the bucket was dropped
+	gone    error // ends the get: a replica knows that the bucket was dropped, or memory is used up
+	rows    admit.Hold
+	needed  int // replicas
 	// hedgeAt is when one of the nodes under way will have taken longer than
 	// it almost always does; zero: there is nobody to hedge for.
 	hedgeAt time.Time
@@ -102,6 +107,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.span.SetInt("r", cfg.R)
 	g.core = quorum.NewGet(cfg)
 	g.events = make(chan *getEvent, len(pl.Owners)+maxFallbacks+1)
+	g.rows, g.needed = c.opts.Admission.Hold(), needed
+	defer g.rows.Release()
 	timeout := g.run(ctx)
 	if g.gone != nil {
 		return GetResult{}, g.gone
@@ -233,7 +240,7 @@ const leastHedge = time.Millisecond
 // read in place: it costs less than handing it to another goroutine, and
 // peers asked after it need not send a copy that is the same.
 func (g *get) askMore(ctx context.Context) {
-	for i, ok := g.core.Ask(); ok; i, ok = g.core.Ask() {
+	for i, ok := g.core.Ask(); ok && g.gone == nil; i, ok = g.core.Ask() {
 		hints := i >= len(g.pl.Owners)
 		span := g.startRead(i)
 		if g.nodes[i] == g.c.self {
@@ -242,7 +249,7 @@ func (g *get) askMore(ctx context.Context) {
 			if err == nil && !o.Absent() {
 				g.local, g.have = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
-			g.report(&getEvent{i, o, err})
+			g.report(&getEvent{node: i, copy: o, err: err})
 			continue
 		}
 		req := ReadRequest{Ref: g.ref, Stamp: g.pl.Stamp, Have: g.have, Hints: hints}
@@ -273,11 +280,14 @@ func (g *get) startRead(i int) (span *trace.Span) {
 	return span
 }
 
-// largeReplyBytes is the size above which a reply is discarded while memory is low. A get cannot
-// know the size beforehand, and would hold the reply until the other replicas have responded.
-const largeReplyBytes = 64 << 10
+var errNoMemory = fmt.Errorf("%w: the rows of other requests have used up the coordinator's memory", rpc.ErrOverloaded)
 
-var errLowMemory = fmt.Errorf("%w: the coordinator is short of memory, and discarded the reply", rpc.ErrOverloaded)
+// outOfMemory is the error of an operation whose row does not fit into memory. It is a QuorumError
+// so that a forwarded put is not tried at the next owner, which would no longer serialize it with
+// the other writes of its key.
+func (c *Coordinator) outOfMemory(op string, required int) error {
+	return &QuorumError{Op: op, Required: required, Causes: []ReplicaError{{Node: c.self, Err: errNoMemory}}}
+}
 
 // ask sends a request to node i, another one, for which a task was started.
 func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
@@ -287,10 +297,8 @@ func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span)
 		endSpan(span, err)
 		if err == nil && reply.Same {
 			reply.Object = local
-		} else if err == nil && reply.Object.Size() > largeReplyBytes && g.c.opts.LowMemory() {
-			reply, err = ReadReply{}, errLowMemory
 		}
-		g.events <- &getEvent{i, reply.Object, err}
+		g.events <- &getEvent{node: i, copy: reply.Object, shared: reply.Same, err: err}
 	}
 	if g.batched {
 		g.c.tasks.spawn(func() { then(g.c.readAt(ctx, to, req)) })
@@ -318,6 +326,10 @@ func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadReques
 }
 
 func (g *get) report(e *getEvent) {
+	if e.err == nil && !e.shared && !g.rows.TryAdd(e.copy.Size()) {
+		g.gone = g.c.outOfMemory("get", g.needed)
+		return
+	}
 	if e.err == nil {
 		g.core.Reply(e.node, e.copy)
 		return

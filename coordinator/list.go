@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,11 +161,18 @@ type ListReader interface {
 	Close() error
 }
 
-// ListerOptions configures a [Lister]. All must be set.
+// ListerOptions configures a [Lister]. Coordinator and Store must be set.
 type ListerOptions struct {
 	Coordinator *Coordinator
 	Store       ListStore
+	// MaxReaders bounds the open readers of Store, each of which keeps a block of every level in
+	// memory. Further scans wait for a reader. 0 is no bound.
+	MaxReaders int
 }
+
+// ScanRows is about how many stored rows the scan for one page has in memory at once, even if the
+// page has no values: a row from each level of the store.
+const ScanRows = 16
 
 // maxScans bounds the scans that a node does at once for all that ask it.
 const maxScans = 64
@@ -173,10 +181,11 @@ const maxScans = 64
 // for other nodes. Make it with [NewLister]. What it starts [Coordinator.Run]
 // waits for.
 type Lister struct {
-	c      *Coordinator
-	opts   ListerOptions
-	scans  chan struct{} // an element for each scan under way
-	bounds listBounds
+	c       *Coordinator
+	opts    ListerOptions
+	scans   chan struct{} // an element for each scan under way
+	readers chan struct{} // an element for each of those that has a reader
+	bounds  listBounds
 }
 
 // listBounds are those of a page: rows of each copy of all partitions in a round,
@@ -188,7 +197,7 @@ func NewLister(o ListerOptions) (*Lister, error) {
 	if o.Coordinator == nil || o.Store == nil {
 		return nil, errors.New("coordinator: Coordinator and Store of a lister must be set")
 	}
-	return &Lister{c: o.Coordinator, opts: o, scans: make(chan struct{}, maxScans),
+	return &Lister{c: o.Coordinator, opts: o, scans: make(chan struct{}, maxScans), readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
 		bounds: listBounds{rows: MaxListRows, bytes: MaxListBytes, rounds: maxListRounds}}, nil
 }
 
@@ -333,6 +342,12 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 		return ScanReply{}, fmt.Errorf("%w: %d listings are being read", rpc.ErrOverloaded, maxScans)
 	}
 	defer func() { <-l.scans }()
+	select {
+	case l.readers <- struct{}{}:
+		defer func() { <-l.readers }()
+	case <-ctx.Done():
+		return ScanReply{}, ctx.Err()
+	}
 	var reply ScanReply
 	err := l.c.replica.Undisturbed(func() error {
 		partitions, refused, err := l.owned(req)

@@ -51,6 +51,13 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	if err := q.castOwn(r.Request); err != nil {
 		return err
 	}
+	rows := p.c.opts.Admission.Hold()
+	defer rows.Release()
+	if size := max(q.reply.Object.Size(), q.merged.Object.Size()); kind == roundAccept {
+		rows.Add(size) // this node has accepted the value, so the round must go on
+	} else if !rows.TryAdd(size) {
+		return errNoMemory
+	}
 	if sent != nil {
 		sent()
 	}

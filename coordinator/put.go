@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
+	"starling/coordinator/admit"
 	"starling/coordinator/quorum"
 	"starling/coordinator/trace"
 	"starling/gossip/rpc"
@@ -57,6 +59,10 @@ type put struct {
 	causes    []ReplicaError
 	gone      error // a replica knows that the bucket was dropped
 	beside    []object.Object
+
+	// rows counts the written object until the last of the running replica tasks has ended.
+	rows    admit.Hold
+	running atomic.Int32
 }
 
 func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, self int, asFallback bool) *put {
@@ -75,6 +81,7 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, 
 		up:       make([]bool, n),
 		holders:  nodes[n : 2*n],
 		events:   make(chan putEvent, 3*n),
+		rows:     c.opts.Admission.Hold(),
 	}
 	p.fallbacks = &fallbackNodes{c: c, pl: pl}
 	return p
@@ -93,11 +100,14 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 		return PutResult{}, rpc.ErrNotReady
 	}
 	written, err := p.mint(write)
+	p.rows.Release() // the old row, if write counted it
 	if err != nil {
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
 	}
 	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
+	p.rows.Add(written.Object.Size())
+	p.running.Store(int32(len(p.replicas)))
 	p.send(ctx, written)
 	timeout := p.collect(ctx)
 	if p.gone != nil {
@@ -134,6 +144,9 @@ func (p *put) send(ctx context.Context, w object.Written) {
 
 // taskDone ends the task for one replica.
 func (p *put) taskDone() {
+	if p.running.Add(-1) == 0 {
+		p.rows.Release()
+	}
 	p.span.Release()
 	p.c.tasks.done(1)
 }

@@ -78,5 +78,5 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 // readWithHints asks one node for what it holds of the key.
 func (g *get) readWithHints(ctx context.Context, node int, id ring.NodeID) getEvent {
 	o, err := g.c.readFrom(ctx, id, g.ref, g.pl)
-	return getEvent{node, o, err}
+	return getEvent{node: node, copy: o, err: err}
 }

@@ -97,7 +97,7 @@ func (s *Store) firstExpired(start []byte, beforeMS int64, most int) (keys [][]b
 	if bytes.Compare(start, end) >= 0 {
 		return nil, nil
 	}
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return nil, wrap("looking for expired values", err)
 	}

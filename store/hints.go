@@ -90,8 +90,7 @@ func (s *Store) HintsIn(partition uint32) (bool, error) {
 	}
 	defer s.gate.leave()
 	for _, target := range s.hints.targets() {
-		it, err := s.db.NewIter(&pebble.IterOptions{
-			LowerBound: appendHintPrefix(nil, target, partition), UpperBound: appendHintPrefix(nil, target, partition+1)})
+		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition), appendHintPrefix(nil, target, partition+1)))
 		if err != nil {
 			return false, wrap("looking for hints", err)
 		}
@@ -235,7 +234,7 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 		return hintPage{end: ErrClosed}
 	}
 	defer s.gate.leave()
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return hintPage{end: wrap("reading hints", err)}
 	}

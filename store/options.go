@@ -95,11 +95,12 @@ type Options struct {
 	// are up to four memtables when writes come faster than they are flushed,
 	// and what they take is taken from the blocks.
 	CacheBytes, MemtableBytes int64
-	// LowMemory, unless nil, reports whether the process is short of memory. While it is,
-	// each load of a row waits for up to a second. At most MaxConcurrentLoads rows are
-	// loaded at once, but only if LowMemory is set.
-	LowMemory          func() bool
+	// MaxConcurrentLoads bounds the rows that are read from the engine at once; 0 is no bound.
 	MaxConcurrentLoads int
+	// MaxSublevels bounds the depth of level 0, because a compaction or a scan keeps one block of
+	// each sublevel in memory, and a block is as large as its largest value. The default and maximum
+	// is 36. With a lower bound, large writes are slowed down gradually before they reach it.
+	MaxSublevels int
 	// Limits bound what a put may bring an object to. 0 takes the default,
 	// a negative number is no bound.
 	Limits object.Limits
@@ -170,6 +171,9 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.SyncEvery, DefaultSyncEvery)
 	setDefault(&o.CacheBytes, DefaultCacheBytes)
 	setDefault(&o.MemtableBytes, min(DefaultMemtableBytes, max(o.CacheBytes/memtableShare, MinMemtableBytes)))
+	if o.MaxSublevels <= 0 || o.MaxSublevels > defaultMaxSublevels {
+		o.MaxSublevels = defaultMaxSublevels
+	}
 	setDefault(&o.FreeFloorBytes, DefaultFreeFloorBytes)
 	setDefault(&o.Limits.Siblings, DefaultMaxSiblings)
 	setDefault(&o.Limits.Bytes, DefaultMaxObjectBytes)

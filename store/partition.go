@@ -227,7 +227,7 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	// the same writes, so the sum over the leaves as they are now stands for
 	// the changes up to here, and those that come later can be added to it.
 	start, end := partitionRange(kindLeaf, partition)
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	it, err := s.db.NewIter(rangeOptions(start, end))
 	exact, changed := p.writing == 0, p.sum
 	p.mu.Unlock()
 	var root merkle.Node
@@ -296,7 +296,8 @@ func (s *Store) Holds(partition uint32) (held bool, err error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
 	}
-	for _, kind := range partitionKinds {
+	// The index comes first because its rows are small, and finding a data row loads its value.
+	for _, kind := range append([]byte{kindIndex}, partitionKinds[:]...) {
 		start, end := partitionRange(kind, partition)
 		s.scan(partition, start, end, func(_, _ []byte) error {
 			held = true

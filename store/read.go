@@ -282,7 +282,7 @@ func (s *Store) scan(partition uint32, start, end []byte, visit func(key, value 
 	if bytes.Compare(start, end) >= 0 {
 		return
 	}
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err == nil {
 		err = visitAll(it, visit)
 	}

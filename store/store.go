@@ -61,6 +61,7 @@ type Store struct {
 	lostKeys atomic.Pointer[lostKeys]
 	unlisted unlisted
 	syncer   *syncer
+	delay    *writeDelay
 	counts   counts
 
 	thenSynced func(func(error)) // syncer.after, made once
@@ -100,7 +101,7 @@ func Open(o Options) (*Store, error) {
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
 		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
-	s.loads = newLoadThrottle(o)
+	s.loads, s.delay = newLoadThrottle(o), s.newWriteDelay()
 	s.salt, s.pacer = maphash.MakeSeed(), newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.synced)
 	s.unlisted.slots = map[object.Ref]byte{}
@@ -468,13 +469,14 @@ func (s *Store) engineOptions() *pebble.Options {
 		Lock:                        s.dir,
 		FormatMajorVersion:          engineFormat,
 		Merger:                      leafMerger,
+		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{newPrefixCollector},
 		Logger:                      engineLogger{s},
 		EventListener:               s.events(compactions),
 		MemTableSize:                uint64(s.opts.MemtableBytes),
 		MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold:       4,
 		L0CompactionFileThreshold:   500,
-		L0StopWritesThreshold:       36,
+		L0StopWritesThreshold:       s.opts.MaxSublevels,
 		LBaseMaxBytes:               64 << 20,
 		MaxManifestFileSize:         64 << 10, // or about twice what describes the tables; by default it grows to 128 MiB
 		MaxOpenFiles:                2048,
@@ -487,6 +489,11 @@ func (s *Store) engineOptions() *pebble.Options {
 	o.TargetFileSizes[0] = 4 << 20 // doubles with every level
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = cmp.Or(s.opts.blockBytes, 16<<10)
+		if s.delay != nil {
+			// Memory is scarce, so a large value starts a block of its own. Otherwise a read
+			// of the small rows before it would load the value too, once for each sublevel.
+			o.Levels[i].BlockSizeThreshold = 1
+		}
 		o.Levels[i].IndexBlockSize = 256 << 10
 		// That of the last level is asked by load alone.
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)

@@ -227,7 +227,7 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.Written, erro
 	if recallable(r.old.Object) && replaceable(r.old.Object, next) {
 		w.Base = r.old.Bare()
 	}
-	return w, nil
+	return s.delay.apply(w), nil
 }
 
 // made is what make makes of a locked row, with its dot. What the writer has seen
@@ -341,7 +341,7 @@ func (s *Store) merge(r *row, obj object.Object) (object.Written, error) {
 		return object.Written{}, err
 	}
 	s.remember(r, obj, next)
-	return object.Written{Object: r.own(next), Changed: true, Wait: wait, Then: s.then(next)}, nil
+	return s.delay.apply(object.Written{Object: r.own(next), Changed: true, Wait: wait, Then: s.then(next)}), nil
 }
 
 // synchronous reports whether a write of the object waits for the disk. A vote must outlast

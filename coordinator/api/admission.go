@@ -45,6 +45,67 @@ func (s *Server) enter(q *keyRequest) *problem {
 	return nil
 }
 
+// awaitTurn queues a request, before its body is read, for the cost that its headers suggest.
+func (s *Server) awaitTurn(q *keyRequest) *problem {
+	if s.opts.Admission == nil || q.op == opList { // a listing queues for each page
+		return nil
+	}
+	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
+	if q.op == opBatch {
+		limit = s.maxBatchBytes()
+	}
+	body := q.r.ContentLength
+	switch {
+	case body > limit: // it is rejected unread
+		body = 0
+	case body < 0:
+		body = limit
+	}
+	if q.op != opBatch {
+		q.ticket.ReadOnly = !q.op.write()
+		return s.queue(q, body+s.opts.Admission.RowBytes(1))
+	}
+	if body <= smallAnswer { // the batch queues once its operations are known
+		return nil
+	}
+	return s.queue(q, batchCopies*body)
+}
+
+// queue waits until n bytes of the admission window are the request's. Meanwhile the request gives
+// up its place in MaxInflight, so that large requests that wait do not shut out small ones.
+func (s *Server) queue(q *keyRequest, n int64) *problem {
+	if s.opts.Admission == nil {
+		return nil
+	}
+	s.admission.requests.Add(-1)
+	defer s.admission.requests.Add(1)
+	if !q.ticket.Wait(q.r.Context(), n, q.params.timeout) {
+		s.metrics.refuse(refusedBytes)
+		return refusal(&kindOverloaded, q.op, "This node has no room for the request within its memory limit. Try another node, or this one later.")
+	}
+	return nil
+}
+
+// receive reads a request's body. If the request is in the way of others, a slow client is cut off.
+func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
+	b.admitted = q.ticket.Bytes() >= int64(b.size)
+	q.ticket.Transfer(func() { body, err = b.read() }, func() {
+		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now()) // it fails if the connection has ended
+	})
+	return body, err
+}
+
+// Write writes to the response. If the request is in the way of others, a slow client is cut off.
+func (q *keyRequest) Write(b []byte) (n int, err error) {
+	if q.ticket.Bytes() == 0 {
+		return q.recorder.Write(b)
+	}
+	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
+		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now()) // as in receive
+	})
+	return n, err
+}
+
 // leave gives back a place and the bytes that were reserved with it.
 func (a *admission) leave(bytes int64) {
 	a.bytes.Add(-bytes)
@@ -112,6 +173,9 @@ func (s *Server) Hold(n int64) bool {
 	}
 	return ok
 }
+
+// CountRejection counts a request of another protocol that found no room in the admission queue.
+func (s *Server) CountRejection() { s.metrics.refuse(refusedBytes) }
 
 // Pressure says how busy the node is with key requests: 0 idle, 1 as busy as
 // it may be. Work in the background gives way by it.

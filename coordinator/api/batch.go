@@ -27,6 +27,9 @@ import (
 // leastBatchBytes is the bound of a batch's body where values are small.
 const leastBatchBytes = 8 << 20
 
+// batchCopies is how often a value of a batch is in memory: as it is, in base64, and in the document.
+const batchCopies = 4
+
 // maxBatchBytes bounds the body of a batch: there is room for the largest object
 // in base64. The body and what is decoded from it are held at once.
 func (s *Server) maxBatchBytes() int64 {
@@ -73,6 +76,10 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 func (s *Server) batch(q *keyRequest) *problem {
 	raws, p := s.readBatch(q)
 	if p != nil {
+		return p
+	}
+	rows := min(s.opts.Admission.RowBytes(len(raws)), s.opts.BatchReadBytes)
+	if p := s.queue(q, batchCopies*rows); p != nil {
 		return p
 	}
 	b := batch{s: s, q: q, ops: make([]batchOp, len(raws))}
@@ -164,7 +171,7 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 		b.from, b.size = http.MaxBytesReader(q.ResponseWriter, q.r.Body, limit), int(limit)
 		b.room = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
-	body, err := b.read()
+	body, err := q.receive(&b)
 	if err == nil && !b.exact && !s.reserve(q, int64(len(body))) {
 		err = errNoRoom
 	}

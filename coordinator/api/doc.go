@@ -17,6 +17,8 @@
 //     for. What is refused for now bears a Retry-After. What still comes of the
 //     body is taken in after the answer, within bounds, so that no reset
 //     destroys it.
+//   - With Options.Admission, a large request first waits for its turn, also before
+//     its body is read. The wait counts towards its timeout.
 //   - Fairness between clients by construction: of each connection one
 //     request at a time is looked at (HTTP/1.1, no pipelining), so that a
 //     client's share is that of its connections. Addresses are not told

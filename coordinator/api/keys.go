@@ -10,6 +10,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator/access"
+	"starling/coordinator/admit"
 	"starling/gossip/rpc/workers"
 	"starling/gossip/state"
 	"starling/store/bucket"
@@ -45,6 +46,7 @@ type keyRequest struct {
 	admitted bool
 	reserved int64
 	bodyRead bool // to its end
+	ticket   admit.Ticket
 }
 
 // keyHandler is the handler of one key.
@@ -54,9 +56,10 @@ func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.
 // all that can be decided before the body is read.
 func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		q := &keyRequest{recorder: recorder{ResponseWriter: w}, r: r, op: o, start: time.Now(), label: labelNone}
+		q := &keyRequest{recorder: recorder{ResponseWriter: w}, r: r, op: o, start: time.Now(), label: labelNone, ticket: s.opts.Admission.Ticket()}
 		defer s.finish(&q.recorder, r)
 		defer func() {
+			q.ticket.Release()
 			if q.admitted {
 				s.admission.leave(q.reserved)
 			}
@@ -76,6 +79,9 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 		}
 		if p == nil {
 			p = admit(q)
+		}
+		if p == nil {
+			p = s.awaitTurn(q)
 		}
 		if p == nil {
 			q.label = q.params.label(q.consistency().Level)
@@ -205,12 +211,12 @@ const overdueGrace = 50 * time.Millisecond
 // in MaxInflight, and its bytes, until that ends.
 func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem) {
 	var none T
-	if q.bodyRead { // which may have been held back until after a revocation
+	if q.bodyRead || q.ticket.Waited > 0 { // which may have been held back until after a revocation
 		if p := s.permit(q, q.op, q.key); p != nil {
 			return none, p
 		}
 	}
-	deadline := time.Now().Add(q.params.timeout)
+	deadline := time.Now().Add(q.params.timeout - q.ticket.Waited)
 	ctx, cancel := context.WithDeadline(q.r.Context(), deadline)
 	done := make(chan worked[T], 1)
 	s.workers.Go(workers.Func(func() {
@@ -240,10 +246,12 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	case <-grace.C:
 	}
 	q.admitted = false
-	go func(reserved int64) {
+	go func(reserved int64, ticket admit.Ticket) {
 		<-done
+		ticket.Release()
 		s.admission.leave(reserved)
-	}(q.reserved)
+	}(q.reserved, q.ticket)
+	q.ticket = admit.Ticket{}
 	s.metrics.overdue.Inc()
 	write := q.op.write()
 	return none, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The deadline passed before this node finished." + outcome(write, write)}

@@ -119,7 +119,14 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 	if err != nil {
 		return coordinator.ListPage{}, nil, refused(err)
 	}
-	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout)
+	held := int64(listBytes)
+	if q.want.values {
+		held = listValueBytes
+	}
+	if p := s.queue(q.keyRequest, held+s.opts.Admission.RowBytes(coordinator.ScanRows)); p != nil {
+		return coordinator.ListPage{}, nil, p
+	}
+	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
 	defer cancel()
 	select {
 	case s.listings <- struct{}{}:
@@ -131,10 +138,6 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 		s.metrics.refuse(refusedRequests)
 		return coordinator.ListPage{}, nil, refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d listings at once is reached.", maxListings))
 	}
-	held := int64(listBytes)
-	if q.want.values {
-		held = listValueBytes
-	}
 	if !s.admission.overdraw(held) {
 		return coordinator.ListPage{}, nil, s.crowded(q.keyRequest)
 	}
@@ -142,6 +145,7 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 	release = func() {
 		s.admission.bytes.Add(-held)
 		q.reserved -= held
+		q.ticket.Release()
 	}
 	list := func() (coordinator.ListPage, error) {
 		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, coordinator.ListRequest{

@@ -12,6 +12,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/coordinator/access"
+	"starling/coordinator/admit"
 	"starling/coordinator/backup"
 	"starling/coordinator/hint"
 	"starling/coordinator/trace"
@@ -193,6 +194,12 @@ type Options struct {
 	// being read or held for a write, and large ones being answered. Default
 	// 256 MiB, or MaxValueBytes where that is more; no less than that.
 	MaxInflightBytes int64
+	// Admission queues large requests before their bodies are read. If it is nil, requests that
+	// exceed MaxInflightBytes are rejected without waiting.
+	Admission *admit.Controller
+	// BatchReadBytes is the coordinator's limit on what the gets of one batch read. It is used to
+	// estimate the cost of a batch.
+	BatchReadBytes int64
 	// LowMemory reports whether the process is short of memory. While it is, all requests
 	// for keys are rejected. Default: it never is.
 	LowMemory func() bool

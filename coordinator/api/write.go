@@ -108,7 +108,7 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 		b.from, b.size = http.MaxBytesReader(q.ResponseWriter, r.Body, int64(limit)), limit
 		b.room = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
-	value, err := b.read()
+	value, err := q.receive(&b)
 	var over *http.MaxBytesError
 	switch {
 	case err == nil:
@@ -144,6 +144,8 @@ type bodyReader struct {
 	// can be; whoever makes the reader sees to that.
 	size  int
 	exact bool
+	// admitted: admission control has counted size bytes, so they can be allocated at once.
+	admitted bool
 	// room, unless nil, is asked for every byte that is set aside.
 	room func(n int) bool
 }
@@ -152,6 +154,8 @@ func (b *bodyReader) read() ([]byte, error) {
 	first := firstReadBytes
 	if !b.exact {
 		first = firstUnknownBytes
+	} else if b.admitted {
+		first = b.size
 	}
 	value, err := b.extend(nil, min(b.size, first))
 	for err == nil {

@@ -37,6 +37,7 @@ type creation struct {
 	registry  bucket.Registry
 	only      []string
 	inventory archive.Inventory
+	filling   chan struct{} // an element for each partition whose objects are being copied
 
 	mu       sync.Mutex // guards what follows
 	manifest archive.Manifest
@@ -61,7 +62,7 @@ func (t totals) count(it archive.Item) {
 
 func (j *job) create(ctx context.Context) (err error) {
 	now := j.opts.Now()
-	c := &creation{cluster: newCluster(j), runID: archive.NewID(now), totals: totals{}, dropped: map[string]bool{}}
+	c := &creation{cluster: newCluster(j), runID: archive.NewID(now), totals: totals{}, dropped: map[string]bool{}, filling: make(chan struct{}, workers)}
 	if c.registry, err = j.changeBuckets(ctx, unchanged); err != nil {
 		return err
 	}
@@ -109,7 +110,7 @@ func (c *creation) run(ctx context.Context) error {
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
-		return c.each(ctx, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) })
+		return c.eachUpTo(ctx, savers, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) })
 	})
 	g.Go(func() error {
 		for {
@@ -185,10 +186,7 @@ func (c *creation) save(ctx context.Context, partition uint32, base []archive.Pa
 		return err
 	}
 	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !c.wanted(ref.Bucket) })
-	if err := d.fill(ctx, keys); err != nil {
-		return err
-	}
-	if err := d.flush(ctx, 1); err != nil {
+	if err := d.copyObjects(ctx, keys); err != nil {
 		return err
 	}
 	parts := append(d.stillNeeded(keys), d.written...)
@@ -272,6 +270,23 @@ func worthKeeping(parts []oldPart) []oldPart {
 	return parts
 }
 
+// copyObjects fills the draft and writes its last part, once it is among the workers that may.
+func (d *draft) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	select {
+	case d.filling <- struct{}{}:
+		defer func() { <-d.filling }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if err := d.fill(ctx, keys); err != nil {
+		return err
+	}
+	return d.flush(ctx, 1)
+}
+
 // fill adds the keys that are not inherited as they are to new parts. It leaves in keys the
 // hash that each has in the backup, 0 if it is gone.
 func (d *draft) fill(ctx context.Context, keys map[object.Ref]uint64) error {
@@ -331,7 +346,7 @@ func (d *draft) fetch(ctx context.Context, refs []object.Ref, from func(*survey,
 			}
 		}
 		d.update(func(s *client.BackupJob) { s.Keys += taken })
-		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.pacer.pay(ctx, r.cost)); err != nil {
+		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.pacer.payBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}
 		refs = refs[len(r.objects):]

@@ -21,6 +21,9 @@ import (
 const (
 	// workers is how many partitions or parts a job works on at a time.
 	workers = 4
+	// savers is how many partitions a backup has in progress. Listing a partition takes several round
+	// trips, which are slow on a busy cluster. Only workers of the partitions hold objects in memory.
+	savers = 3 * workers
 	// patience is how long a step is tried, with pauses that grow from firstPause to lastPause.
 	patience              = 5 * time.Minute
 	firstPause, lastPause = 25 * time.Millisecond, 2 * time.Second
@@ -163,7 +166,12 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 
 // each does n of the job's steps.
 func (j *job) each(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
-	return concurrently(ctx, n, func(ctx context.Context, i int) error {
+	return j.eachUpTo(ctx, workers, n, do)
+}
+
+// eachUpTo is each with limit calls at a time.
+func (j *job) eachUpTo(ctx context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
+	return concurrentlyUpTo(ctx, limit, n, func(ctx context.Context, i int) error {
 		err := do(ctx, i)
 		if err == nil {
 			j.update(func(s *client.BackupJob) { s.Done++ })
@@ -173,9 +181,13 @@ func (j *job) each(ctx context.Context, n int, do func(ctx context.Context, i in
 }
 
 // concurrently calls do for 0 to n-1, until one fails.
-func concurrently(parent context.Context, n int, do func(ctx context.Context, i int) error) error {
+func concurrently(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	return concurrentlyUpTo(ctx, workers, n, do)
+}
+
+func concurrentlyUpTo(parent context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(parent)
-	g.SetLimit(workers)
+	g.SetLimit(limit)
 	for i := 0; i < n && ctx.Err() == nil; i++ {
 		g.Go(func() error { return do(ctx, i) })
 	}

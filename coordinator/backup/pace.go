@@ -17,6 +17,10 @@ const (
 	keyCost = 256
 	// indexCost is what a byte of leaves and index counts for: their rows are small.
 	indexCost = 4
+	// The bytes of an object beyond bulkFrom take far less CPU time than those of small objects, so
+	// only one in bulkDivisor counts while the job gives way to clients. Even then the job stays
+	// below its full rate, because busyShare*bulkDivisor is below 1.
+	bulkFrom, bulkDivisor = 64 << 10, 4
 )
 
 // pacer limits the bytes per second of all jobs of a node.
@@ -44,8 +48,11 @@ func (p *pacer) heard(pressure float64) {
 }
 
 // pay waits until the rate allows so many more bytes.
-func (p *pacer) pay(ctx context.Context, bytes int) error {
-	for wait := p.take(bytes); wait > 0; wait = p.take(bytes) {
+func (p *pacer) pay(ctx context.Context, bytes int) error { return p.payBulk(ctx, bytes, 0) }
+
+// payBulk is pay for bytes of which bulk lie beyond bulkFrom in their objects.
+func (p *pacer) payBulk(ctx context.Context, bytes, bulk int) error {
+	for wait := p.take(bytes, bulk); wait > 0; wait = p.take(bytes, bulk) {
 		if err := sleep(ctx, min(wait, pace.MaxRest)); err != nil {
 			return err
 		}
@@ -53,7 +60,7 @@ func (p *pacer) pay(ctx context.Context, bytes int) error {
 	return context.Cause(ctx)
 }
 
-func (p *pacer) take(bytes int) time.Duration {
+func (p *pacer) take(bytes, bulk int) time.Duration {
 	pressure, rate := p.pressure(), float64(p.most)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -63,6 +70,7 @@ func (p *pacer) take(bytes int) time.Duration {
 	if f := pace.Yielding(pressure); pressure > 0 {
 		share := min(sharePerCore*float64(p.cores), busyShare)
 		rate *= max(share*f*f, leastShare)
+		bytes -= bulk - bulk/bulkDivisor
 	}
 	return p.bucket.Take(time.Now(), int64(bytes), rate)
 }

@@ -139,7 +139,8 @@ type reading struct {
 	// uneven marks those of which the replicas hold different objects.
 	uneven []bool
 	// cost is for the pacer, and is to be paid outside the step, or the stamp would grow old.
-	cost int
+	// bulk is the part of cost that lies beyond bulkFrom in its objects.
+	cost, bulk int
 }
 
 // read merges what the places of some keys hold of them. The keys may be of any partitions.
@@ -179,6 +180,7 @@ func (c *cluster) read(ctx context.Context, v *survey, refs []object.Ref, places
 			}
 			for k, o := range page.Objects {
 				i := positions[k]
+				r.bulk += max(o.Size()-bulkFrom, 0)
 				if place == keepersRows {
 					r.uneven[i], seen[i] = r.uneven[i] || seen[i] && !o.Equal(r.objects[i]), true
 				}

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"starling/coordinator/admit"
 	"starling/coordinator/traffic"
 	"starling/store/bucket/cell"
 )
@@ -58,6 +59,7 @@ type conn struct {
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 	c := &conn{Server: s, ctx: ctx, id: s.lastID.Add(1), socket: &socket{Conn: nc}}
 	c.hangUp = func() { _ = nc.Close() }
+	c.socket.abort = c.hangUp
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
 	c.out = writer{Writer: bufio.NewWriterSize(c.socket, bufferBytes)}
 	c.socket.flush = c.out.Flush
@@ -113,6 +115,7 @@ func (c *conn) await() bool {
 
 // answer reads one command and replies to it.
 func (c *conn) answer(room [][]byte) {
+	c.socket.ticket = c.opts.Queue.Ticket()
 	defer c.release()
 	c.db = database{} // only an authorized command gets one
 	args, err := c.in.command(room)
@@ -164,6 +167,9 @@ func (c *conn) dispatch(args [][]byte) error {
 	if err := c.check(args); err != nil {
 		return err
 	}
+	if err := c.awaitTurn(args); err != nil { // first, because waiting would outdate the next two checks
+		return err
+	}
 	if c.cmd.writes() && c.abandoned() {
 		return io.EOF
 	}
@@ -171,6 +177,34 @@ func (c *conn) dispatch(args [][]byte) error {
 		return err
 	}
 	return c.runAdmitted(args)
+}
+
+// awaitTurn queues a command for the stored rows that it will load.
+func (c *conn) awaitTurn(args [][]byte) error {
+	if c.opts.Queue == nil {
+		return nil
+	}
+	rows := 0
+	for range c.cmd.keys(args) {
+		rows++
+	}
+	if c.cmd.name != "mget" { // the other commands do not keep the rows that they are done with
+		rows = min(rows, c.opts.Queue.Parallelism(fanOut))
+	}
+	if c.socket.ticket.Bytes() > 0 { // reserve has counted one row
+		rows--
+	}
+	c.socket.ticket.ReadOnly = rows == 1 && !c.cmd.writes()
+	return c.queue(c.opts.Queue.RowBytes(rows))
+}
+
+// queue waits until n more bytes of the admission window are the current command's.
+func (c *conn) queue(n int64) error {
+	if !c.socket.ticket.Wait(c.ctx, n, c.opts.Timeout) {
+		c.opts.Admission.CountRejection()
+		return errNoMemory
+	}
+	return nil
 }
 
 // runAdmitted runs a command on keys within the node's limit of requests.
@@ -213,13 +247,18 @@ func (c *conn) abandoned() bool {
 }
 
 // reserve makes room for an argument.
-func (c *conn) reserve(i, n int) error {
+func (c *conn) reserve(i, count, n int) error {
 	if c.stranger() && c.used.Load()+int64(n) > strangerBytes {
 		c.closing = true
 		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", strangerBytes)
 	}
 	if used := c.used.Load(); used <= freeBytes && used+int64(n) > freeBytes { // the budget is for those who have business here
 		if err := c.requireAny(c.layouts[max(c.selected, 0)].buckets); err != nil {
+			return err
+		}
+		// Assume that the remaining arguments are pairs of a name and a value like this one.
+		values := min(used+int64(n)*int64((count-i+1)/2), maxCommandBytes)
+		if err := c.queue(values + c.opts.Queue.RowBytes(1)); err != nil {
 			return err
 		}
 	}
@@ -229,7 +268,10 @@ func (c *conn) reserve(i, n int) error {
 	return c.hold(n)
 }
 
-var errNoBytes = tryAgain("this node has reached its limit of bytes for requests in progress")
+var (
+	errNoBytes  = tryAgain("this node has reached its limit of bytes for requests in progress")
+	errNoMemory = tryAgain("this node has no room for the command within its memory limit")
+)
 
 // hold accounts for n bytes until the current command is answered.
 func (c *conn) hold(n int) error {
@@ -244,6 +286,7 @@ func (c *conn) hold(n int) error {
 }
 
 func (c *conn) release() {
+	c.socket.ticket.Release()
 	c.used.Store(0)
 	if n := c.held.Swap(0); n > 0 {
 		c.opts.Admission.Hold(-n)
@@ -257,24 +300,29 @@ type socket struct {
 	flush         func() error
 	readBy, wrote time.Time
 	idle, stopped atomic.Bool // idle: between two commands
+	// ticket is the current command's. It calls abort if a slow client is in the way of others.
+	ticket admit.Ticket
+	abort  func()
 }
 
-func (s *socket) Read(b []byte) (int, error) {
+func (s *socket) Read(b []byte) (n int, err error) {
 	if err := errors.Join(s.flush(), s.SetReadDeadline(s.readBy)); err != nil {
 		return 0, err
 	}
 	if s.stopped.Load() && s.idle.Load() { // checked last, since we may have undone stop's deadline
 		return 0, io.EOF
 	}
-	return s.Conn.Read(b)
+	s.ticket.Transfer(func() { n, err = s.Conn.Read(b) }, s.abort)
+	return n, err
 }
 
-func (s *socket) Write(b []byte) (int, error) {
+func (s *socket) Write(b []byte) (n int, err error) {
 	s.wrote = time.Now()
 	if err := s.SetWriteDeadline(s.wrote.Add(transferTimeout)); err != nil {
 		return 0, err
 	}
-	return s.Conn.Write(b)
+	s.ticket.Transfer(func() { n, err = s.Conn.Write(b) }, s.abort)
+	return n, err
 }
 
 // stop ends the input before the next command.

@@ -32,7 +32,7 @@ func (c *conn) database(number int) (database, error) {
 	}
 	return database{
 		layout: c.layouts[number], c: c, registry: c.opts.Cluster.Map().Buckets,
-		partitions: view.Ring().Config().Partitions, deadline: time.Now().Add(c.opts.Timeout),
+		partitions: view.Ring().Config().Partitions, deadline: time.Now().Add(c.opts.Timeout - c.socket.ticket.Waited),
 	}, nil
 }
 
@@ -168,7 +168,7 @@ func (c *conn) each(n int, do func(i int) error) error {
 	var next atomic.Int64
 	var wrote atomic.Bool
 	var workers errgroup.Group
-	for range min(n, fanOut) {
+	for range min(n, c.opts.Queue.Parallelism(fanOut)) {
 		workers.Go(func() (err error) {
 			defer func() {
 				if v := recover(); v != nil {

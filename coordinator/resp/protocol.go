@@ -29,8 +29,8 @@ func (e protocolError) Error() string { return "ERR Protocol error: " + string(e
 // reader reads commands.
 type reader struct {
 	*bufio.Reader
-	// reserve is asked before n bytes are allocated for a command's i-th argument.
-	reserve func(i, n int) error
+	// reserve is asked before n bytes are allocated for a command's i-th argument of count.
+	reserve func(i, count, n int) error
 }
 
 // command appends the next command's name and arguments to args; an empty command has none.
@@ -55,7 +55,7 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 			return nil, err
 		}
 		if refused == nil {
-			refused = r.reserve(i, n+argBytes)
+			refused = r.reserve(i, int(count), n+argBytes)
 		}
 		if refused == nil {
 			args = append(args, make([]byte, n))

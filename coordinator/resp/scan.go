@@ -213,11 +213,15 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 		return page, err
 	}
 	opts := &db.c.opts
+	db.c.socket.ticket.Release() // of the previous page
+	if err := db.c.queue(pageBytes + opts.Queue.RowBytes(coordinator.ScanRows)); err != nil {
+		return page, err
+	}
 	if !opts.Admission.Hold(pageBytes) {
 		return page, errNoBytes
 	}
 	defer opts.Admission.Hold(-pageBytes)
-	db.deadline = time.Now().Add(opts.Timeout)
+	db.deadline = time.Now().Add(opts.Timeout - db.c.socket.ticket.Waited)
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
 	req.Bucket, req.Consistency = db.address(bucket)

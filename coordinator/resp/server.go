@@ -17,6 +17,7 @@ import (
 
 	"starling/coordinator"
 	"starling/coordinator/access"
+	"starling/coordinator/admit"
 	"starling/coordinator/traffic"
 	"starling/gossip/state"
 	"starling/ring"
@@ -47,6 +48,8 @@ type Admission interface {
 	Leave(traffic.Request)
 	// Hold takes n bytes, unless none are free. A negative n gives them back.
 	Hold(n int64) bool
+	// CountRejection counts a command that Options.Queue has rejected.
+	CountRejection()
 }
 
 // Options configures a [Server]. The interfaces, Guard and Databases must be set.
@@ -56,6 +59,8 @@ type Options struct {
 	Cluster   Cluster
 	Admission Admission
 	Guard     *access.Guard
+	// Queue makes large commands wait for their turn before their values are read. It may be nil.
+	Queue *admit.Controller
 	// Databases names the bucket of each database, from 0 on. Routes are the exceptions; no
 	// two of one database may have the same prefix.
 	Databases []string

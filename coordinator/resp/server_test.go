@@ -184,7 +184,7 @@ func FuzzReader(f *testing.F) {
 	f.Add(encode("SET", "k", "a\r\nb"))
 	f.Add("SET 'k' \"\\x00\"\n")
 	read := func(raw string) ([][]byte, error) {
-		return reader{bufio.NewReader(strings.NewReader(raw)), func(_, n int) error {
+		return reader{bufio.NewReader(strings.NewReader(raw)), func(_, _, n int) error {
 			if n > 1<<16 {
 				return errNoBytes
 			}

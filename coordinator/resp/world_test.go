@@ -91,6 +91,7 @@ func (w *world) View() *ring.View      { return w.view }
 func (w *world) Enter() bool           { return !w.full.Load() && w.requests.Add(1) > 0 }
 func (w *world) Leave(traffic.Request) { w.requests.Add(-1) }
 func (w *world) Hold(n int64) bool     { return (n < 0 || !w.full.Load()) && w.bytes.Add(n) >= 0 }
+func (w *world) CountRejection()       {}
 func (w *world) Addr() net.Addr        { return nil }
 func (w *world) Close() error          { close(w.dialled); return nil }
 

@@ -32,19 +32,21 @@ var rules = map[string]rule{
 	"store/merkle":          {pure: true},
 	"antientropy/purge":     {pure: true, may: []string{"ring", "store/object", "store/version"}},
 
+	"coordinator/admit": {},
+
 	"store/uring":      {},
 	"store":            {may: []string{"store/bucket/resolve", "store/merkle", "store/object", "store/uring", "store/version"}},
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
 	"gossip/clock":     {may: []string{"gossip/rpc", "ring"}},
 	"gossip":           {may: []string{"config/certs", "ring", "gossip/rpc", "gossip/state", "store/bucket"}},
-	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
+	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version", "coordinator/admit", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/backup/*", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "coordinator/admit", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/backup/*", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version"}},
 
-	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
+	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/admit", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
 
 	"coordinator/backup":         {may: []string{"client", "config/words", "coordinator/backup/archive", "coordinator/pace", "coordinator/quorum", "gossip/rpc", "ring", "store/*"}},
 	"coordinator/backup/archive": {may: []string{"client", "store/bucket", "store/object", "store/version"}},

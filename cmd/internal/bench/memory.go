@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -54,7 +55,7 @@ type memoryRun struct {
 	limitMiB, valueMiB int
 	groups             []controlGroup
 	http               *http.Client
-	noise              string // incompressible bytes that values are cut from
+	noise              []byte // incompressible bytes that values are cut from
 	keys               []ledgerKey
 }
 
@@ -73,7 +74,7 @@ func outcomeText(err error) string {
 // A controlGroup is a directory of the memory controller, version 1 or 2.
 type controlGroup struct{ dir, limitFile, eventsFile string }
 
-func newControlGroup(name string, bytes int) (controlGroup, error) {
+func newControlGroup(name string, limit int) (controlGroup, error) {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return controlGroup{}, err
@@ -90,7 +91,7 @@ func newControlGroup(name string, bytes int) (controlGroup, error) {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return g, fmt.Errorf("create a control group, which needs root: %w", err)
 	}
-	return g, os.WriteFile(filepath.Join(g.dir, g.limitFile), fmt.Append(nil, bytes), 0)
+	return g, os.WriteFile(filepath.Join(g.dir, g.limitFile), fmt.Append(nil, limit), 0)
 }
 
 // startNode runs a verb of the cluster script inside a new control group, which the node inherits.
@@ -111,8 +112,11 @@ func (r *memoryRun) startNode(ctx context.Context, verb string) error {
 
 func (r *memoryRun) removeGroups(ctx context.Context) error {
 	_, err := r.Call(ctx, nil, "down")
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 	for _, g := range r.groups {
-		err = errors.Join(err, os.Remove(g.dir))
+		// A group is busy until the kernel has finished with the last thread of its processes.
+		err = errors.Join(err, lab.Until(ctx, 100*time.Millisecond, func(context.Context) error { return os.Remove(g.dir) }))
 	}
 	return err
 }
@@ -129,20 +133,19 @@ func (r *memoryRun) start(ctx context.Context) error {
 			return err
 		}
 	}
-	noise := make([]byte, r.valueMiB<<20)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // it never fails
-	r.noise = string(noise)
+	r.noise = make([]byte, r.valueMiB<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(r.noise) // it never fails
 	r.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: len(r.keys)}}
 	return errors.Join(lab.Declare(ctx, r.endpoint(1), "redis", "redis"), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
 }
 
 // value returns the value with a sequence number. Half of all values have the largest size.
-func (r *memoryRun) value(seq uint64) (header, rest string) {
+func (r *memoryRun) value(seq uint64) (header, rest []byte) {
 	size := len(r.noise)
 	if rand.N(2) == 0 {
 		size >>= rand.N(12)
 	}
-	return string(binary.BigEndian.AppendUint64(nil, seq)), r.noise[8:size]
+	return binary.BigEndian.AppendUint64(nil, seq), r.noise[8:size]
 }
 
 // Even keys are written over HTTP and odd keys over Redis.
@@ -275,7 +278,7 @@ func (c *memoryClient) request(ctx context.Context, key int) error {
 		send = c.sendRedis
 	}
 	if rand.N(2) == 0 {
-		return send(ctx, rand.N(len(c.run.keys)/2)*2+key%2, "", "")
+		return send(ctx, rand.N(len(c.run.keys)/2)*2+key%2, nil, nil)
 	}
 	k := &c.run.keys[key]
 	k.sent++
@@ -288,10 +291,10 @@ func (c *memoryClient) request(ctx context.Context, key int) error {
 }
 
 // sendHTTP writes a key, or reads it if header is empty. So does sendRedis.
-func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest string) error {
+func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byte) error {
 	method, body := http.MethodGet, io.Reader(nil)
-	if header != "" {
-		method, body = http.MethodPut, io.MultiReader(strings.NewReader(header), strings.NewReader(rest))
+	if header != nil {
+		method, body = http.MethodPut, io.MultiReader(bytes.NewReader(header), bytes.NewReader(rest))
 	}
 	req, err := http.NewRequestWithContext(ctx, method, c.run.url(c.node, key), body)
 	if err != nil {
@@ -309,7 +312,7 @@ func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest strin
 	return errors.New(resp.Status)
 }
 
-func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest string) error {
+func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []byte) error {
 	if c.redis == nil {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", c.run.base+10*c.node+3))
 		if err != nil {
@@ -317,12 +320,13 @@ func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest stri
 		}
 		c.redis = load.NewRedisConn(conn)
 	}
-	args := []string{"GET", strconv.Itoa(key)}
-	if header != "" {
-		args = []string{"SET", strconv.Itoa(key), header + rest}
+	_ = c.redis.SetDeadline(time.Now().Add(time.Minute)) // the command fails if the connection is closed
+	var err error
+	if header == nil {
+		_, err = c.redis.Do("GET", strconv.Itoa(key))
+	} else {
+		err = c.redis.Set(strconv.Itoa(key), header, rest)
 	}
-	_ = c.redis.SetDeadline(time.Now().Add(time.Minute)) // Do fails if the connection is closed
-	_, err := c.redis.Do(args...)
 	if _, replied := errors.AsType[load.RedisError](err); err != nil && !replied {
 		c.hangUp()
 	}

@@ -49,6 +49,22 @@ func (c *RedisConn) Do(args ...string) (any, error) {
 	return c.reply()
 }
 
+// Set sends a SET whose value is the concatenation of parts. Unlike Do it does not copy the value,
+// which would cost a generator of large values more CPU time than the server spends on it.
+func (c *RedisConn) Set(key string, parts ...[]byte) error {
+	size := 0
+	for _, p := range parts {
+		size += len(p)
+	}
+	command := net.Buffers{fmt.Appendf(nil, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n", len(key), key, size)}
+	command = append(append(command, parts...), []byte("\r\n"))
+	if _, err := command.WriteTo(c.Conn); err != nil {
+		return err
+	}
+	_, err := c.reply()
+	return err
+}
+
 func (c *RedisConn) reply() (any, error) {
 	line, err := c.in.ReadSlice('\n')
 	if err != nil {

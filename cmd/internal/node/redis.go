@@ -4,18 +4,19 @@ import (
 	"context"
 	"sync"
 
+	"starling/coordinator/admit"
 	"starling/coordinator/resp"
 )
 
 // assembleRedis makes the server of the Redis protocol. It is made even if it does not
 // listen, so that all nodes expose the same metrics.
-func (n *Node) assembleRedis(connections int) (err error) {
+func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err error) {
 	var routes []resp.Route
 	for _, p := range n.cfg.RedisPrefixes {
 		routes = append(routes, resp.Route(p))
 	}
 	n.redis, err = resp.New(resp.Options{
-		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Guard: n.guard,
+		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Queue: queue, Guard: n.guard,
 		Databases: n.cfg.RedisDatabases, Routes: routes, Version: n.version,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
 		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,

@@ -299,6 +299,20 @@ func putNewest(o object.Object, c version.Vector, s object.Sibling, nowMS int64)
 	return superseding(o, c, kept), s, nil
 }
 
+// DropOldestLoser extends seen, which [Put] returned for o in mode lww, so that the put also
+// supersedes the oldest of the values that it would keep. It reports false if there is none.
+func DropOldestLoser(o object.Object, seen version.Vector) (version.Vector, bool) {
+	losers := slices.DeleteFunc(slices.Clone(o.Siblings), func(s object.Sibling) bool { return seen.Covers(s.Dot) })
+	if len(losers) == 0 {
+		return seen, false
+	}
+	var kept []version.Dot
+	for _, s := range newestFirst(losers)[:len(losers)-1] {
+		kept = append(kept, s.Dot)
+	}
+	return superseding(o, seen, kept), true
+}
+
 // nextStamp is the stamp of a put: later than every stamp in o. Where that would
 // be too far ahead, stamps that the writer has seen do not count, for what bears
 // them is superseded whatever its stamp: so a key can be freed from a stamp of a

@@ -141,7 +141,8 @@ func (r *frameReader) next() (header, []byte, error) {
 }
 
 // payload reads n bytes. The buffer of a large frame grows as its bytes
-// arrive: at most as much again as what has come.
+// arrive: at most to eight times what has come. Smaller steps would allocate and
+// copy a large value several times over.
 func (r *frameReader) payload(n int) ([]byte, error) {
 	if n == 0 {
 		return nil, nil
@@ -160,7 +161,7 @@ func (r *frameReader) payload(n int) ([]byte, error) {
 		if have == n {
 			return p, nil
 		}
-		grown := make([]byte, min(n, 2*have))
+		grown := make([]byte, min(n, 8*have))
 		copy(grown, p)
 		p = grown
 	}

@@ -1,0 +1,93 @@
+package coordinator
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/coordinator/admit"
+	"starling/gossip/rpc"
+	"starling/store/bucket"
+)
+
+const testRowBytes = 100 << 10
+
+// limitedCluster has three nodes that each may hold ten rows of testRowBytes.
+func limitedCluster(t *testing.T, mode bucket.Mode) *cluster {
+	return newCluster(t, 3, func(o *Options) {
+		o.MaxObjectBytes = 4 * testRowBytes
+		o.Admission = admit.New(admit.Options{Bytes: 10 * testRowBytes, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Second, TargetLatency: time.Second})
+	}).inMode(bucket.Properties{Mode: mode})
+}
+
+func TestLargeRowsAreRejectedWhileMemoryIsUsedUp(t *testing.T) {
+	for _, mode := range []bucket.Mode{bucket.Siblings, bucket.LWW, bucket.Redis} {
+		synctest.Test(t, func(t *testing.T) {
+			c := limitedCluster(t, mode)
+			first, second := c.owners("k")[0], c.owners("k")[1]
+			large := strings.Repeat("x", testRowBytes)
+			c.mustPut(first, putReq("k", large, atAll))
+			c.mustPut(first, putReq("small", "v", atAll))
+			others := c.nodes[first].opts.Admission.Hold()
+			others.Add(10 * testRowBytes)
+
+			if _, err := c.get(first, GetRequest{Bucket: "b", Key: "k"}); !errors.Is(err, rpc.ErrOverloaded) {
+				t.Errorf("%s: a get of a large row returned %v", mode, err)
+			}
+			at := first
+			if mode == bucket.Redis {
+				at = second // it forwards to the first owner, and must not take that owner's place
+			}
+			_, err := c.put(at, putReq("k", "new", Consistency{}))
+			if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(err, rpc.ErrOverloaded) {
+				t.Errorf("%s: a put on a large row returned %v", mode, err)
+			}
+			c.mustPut(first, putReq("small", "w", atAll))
+
+			others.Release()
+			if got, _ := c.show(first, mode, GetRequest{Bucket: "b", Key: "k"}); got != large {
+				t.Errorf("%s: the key holds %.20q", mode, got)
+			}
+			synctest.Wait()
+			for _, node := range c.nodes {
+				if used := node.opts.Admission.Stats().UsedBytes; used != 0 {
+					t.Errorf("%s: %d bytes are still counted", mode, used)
+				}
+			}
+		})
+	}
+}
+
+func TestAPutCountsUntilItsSlowestReplicaResponds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := limitedCluster(t, bucket.Siblings)
+		owners := c.owners("k")
+		admission := c.nodes[owners[0]].opts.Admission
+		c.setFault(owners[2], hung)
+		c.mustPut(owners[0], putReq("k", strings.Repeat("x", testRowBytes), Consistency{}))
+		synctest.Wait()
+		if used := admission.Stats().UsedBytes; used < testRowBytes {
+			t.Errorf("%d bytes are counted while a replica has not responded", used)
+		}
+		time.Sleep(time.Minute)
+		if used := admission.Stats().UsedBytes; used != 0 {
+			t.Errorf("%d bytes are counted after the deadline", used)
+		}
+	})
+}
+
+func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := limitedCluster(t, bucket.LWW)
+		at := c.owners("k")[0]
+		for _, value := range []string{"a", "b", "c", "d"} {
+			c.mustPut(at, putReq("k", value+strings.Repeat(".", testRowBytes), atAll))
+		}
+		got, _ := c.show(at, bucket.LWW, GetRequest{Bucket: "b", Key: "k"})
+		if got = strings.ReplaceAll(got, ".", ""); got != "d after c | b" {
+			t.Errorf("the key holds %q, want the oldest value dropped", got)
+		}
+	})
+}

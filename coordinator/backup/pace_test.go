@@ -1,0 +1,24 @@
+package backup
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLargeValuesAreDiscountedOnlyUnderPressure(t *testing.T) {
+	for pressure, want := range map[float64]time.Duration{0: 10 * time.Second, 0.1: 12500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &pacer{most: 1 << 20, cores: 64, pressure: func() float64 { return pressure }}
+			began := time.Now()
+			for range 11 {
+				if err := p.payBulk(t.Context(), 1<<20, 1<<20); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if took := time.Since(began); took > want || took < want-time.Second {
+				t.Errorf("at a pressure of %v, 10 MiB took %v, want %v", pressure, took, want)
+			}
+		})
+	}
+}

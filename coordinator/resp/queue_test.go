@@ -1,0 +1,34 @@
+package resp
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"starling/coordinator/admit"
+)
+
+func TestLargeCommandsQueueAndSlowClientsAreCutOff(t *testing.T) {
+	var queue *admit.Controller
+	inWorld(t, func(o *Options) {
+		queue = admit.New(admit.Options{Bytes: 100_000, MinWindowBytes: 1, MaxWaiters: 8, MaxWait: time.Second, TargetLatency: time.Second})
+		o.Queue = queue
+	}, func(w *world) {
+		set := encode("SET", "k", strings.Repeat("x", 60_000))
+		slow, u := w.dial(), w.dial()
+		slow.send(set[:1000])
+		u.talk("SET small v => +OK")
+		u.send(set)
+		if w.bytes.Load() > 61_000 {
+			t.Errorf("%d bytes are held, want only those of the slow client", w.bytes.Load())
+		}
+		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has no room…")
+		time.Sleep(time.Second / 2)
+		u.send(set)
+		u.expect("the slow client's time is up", "+OK")
+		slow.expect("its time is up", "closed")
+		if used := queue.Stats().UsedBytes; used != 0 {
+			t.Errorf("%d bytes are still counted", used)
+		}
+	})
+}

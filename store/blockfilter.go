@@ -1,0 +1,76 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+)
+
+// A table's index tells where each block ends, but not where it begins. So an iterator reads one
+// block from every level and sublevel, even if that block lies wholly beyond the iterator's bounds.
+// A block is as large as its largest value: with values of 1 MiB and 30 sublevels, a scan of an
+// empty partition would read 30 MiB and keep them in memory. The block property below records the
+// range of kinds and partitions in each block, so that a scan skips the blocks that it does not need.
+const prefixProperty = "starling.prefix"
+
+// prefixNumber returns the first partitionBytes of a key, padded with zeros, as a number. For a
+// hint it leaves out the target. It preserves the order of keys, except between hints for
+// different targets.
+func prefixNumber(key []byte) uint64 {
+	var b [8]byte
+	prefix := b[len(b)-partitionBytes:]
+	if copy(prefix, key); prefix[0] == kindHint {
+		clear(prefix[1:])
+		copy(prefix[1:], key[min(len(key), 1+targetBytes):])
+	}
+	return binary.BigEndian.Uint64(b[:])
+}
+
+type prefixMapper struct{}
+
+// MapPointKey implements [sstable.IntervalMapper].
+func (prefixMapper) MapPointKey(key sstable.InternalKey, _ []byte) (sstable.BlockInterval, error) {
+	n := prefixNumber(key.UserKey)
+	return sstable.BlockInterval{Lower: n, Upper: n + 1}, nil
+}
+
+// MapRangeKeys implements [sstable.IntervalMapper]. The store writes no range keys.
+func (prefixMapper) MapRangeKeys(sstable.Span) (sstable.BlockInterval, error) {
+	return sstable.BlockInterval{}, nil
+}
+
+func newPrefixCollector() pebble.BlockPropertyCollector {
+	return sstable.NewBlockIntervalCollector(prefixProperty, prefixMapper{}, nil)
+}
+
+// rangeOptions returns the options of an iterator over the keys from start up to, but not
+// including, end. The iterator's bounds must not be widened afterwards.
+func rangeOptions(start, end []byte) *pebble.IterOptions {
+	wanted := prefixInterval(start, end)
+	filters := make([]pebble.BlockPropertyFilter, 1, 2) // Pebble appends a filter of its own
+	filters[0] = sstable.NewBlockIntervalFilter(prefixProperty, wanted.Lower, wanted.Upper, nil)
+	return &pebble.IterOptions{LowerBound: start, UpperBound: end, PointKeyFilters: filters}
+}
+
+// prefixInterval returns an interval that contains the prefixNumber of every key in [start, end).
+func prefixInterval(start, end []byte) sstable.BlockInterval {
+	const target = 1 + targetBytes
+	i := sstable.BlockInterval{Lower: prefixNumber(start), Upper: prefixNumber(end)}
+	oneTarget := len(start) >= target && bytes.HasPrefix(end, start[:target])
+	if !oneTarget && bytes.HasPrefix(start, []byte{kindHint}) {
+		i.Lower = prefixNumber([]byte{kindHint})
+	}
+	endPrefix := partitionBytes
+	if bytes.HasPrefix(end, []byte{kindHint}) {
+		if endPrefix += targetBytes; !oneTarget {
+			i.Upper = prefixNumber([]byte{kindHint + 1})
+		}
+	}
+	// Keys with the number of end can precede it, if end is longer or they are padded.
+	if len(end) != endPrefix || end[len(end)-1] == 0 {
+		i.Upper++
+	}
+	return i
+}

@@ -1,0 +1,98 @@
+package store
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"starling/store/object"
+)
+
+const (
+	// defaultMaxSublevels is the depth of level 0 at which the engine stops all writes.
+	defaultMaxSublevels = 36
+	// Large writes are limited to delayedRate once level 0 has a third of its greatest depth. The
+	// rate halves delayHalvings times on the way to that depth.
+	delayedRate   = 64 << 20 // bytes per second
+	delayHalvings = 6
+	// undelayedBytes is the size up to which a write is never delayed.
+	undelayedBytes = 16 << 10
+	// maxWriteDelay keeps a delayed write well within the timeout of its request.
+	maxWriteDelay = 1500 * time.Millisecond
+	// sampleSublevelsEvery is how long a reading of the depth is reused.
+	sampleSublevelsEvery = 100 * time.Millisecond
+)
+
+// A writeDelay slows writers down gradually as compactions fall behind, like the delayed write rate
+// of RocksDB. Pebble alone accepts writes at full speed and then stops them for the length of a
+// compaction, during which requests time out and their values pile up in memory.
+//
+// It delays the acknowledgement of a write rather than the write, so no lock is held meanwhile.
+// That is enough, because coordinators admit new writes only as earlier ones are acknowledged.
+// A nil *writeDelay delays nothing.
+type writeDelay struct {
+	maxSublevels int
+	sublevels    func() int
+
+	mu        sync.Mutex
+	rate      float64 // bytes per second; 0 is no limit
+	sampledAt time.Time
+	paidUntil time.Time // when the rate will have allowed all writes so far
+}
+
+func (s *Store) newWriteDelay() *writeDelay {
+	if s.opts.MaxSublevels >= defaultMaxSublevels {
+		return nil
+	}
+	return &writeDelay{maxSublevels: s.opts.MaxSublevels, sublevels: func() int { return int(s.db.Metrics().Levels[0].Sublevels) }}
+}
+
+// rateAt returns the write rate in bytes per second at a depth of level 0, or 0 for no limit.
+func (d *writeDelay) rateAt(sublevels int) float64 {
+	from := d.maxSublevels / 3
+	if sublevels < from {
+		return 0
+	}
+	return delayedRate / math.Exp2(delayHalvings*float64(min(sublevels, d.maxSublevels)-from)/float64(d.maxSublevels-from))
+}
+
+// reserve returns the time before which a write of size bytes must not be acknowledged, which is
+// zero if it need not wait.
+func (d *writeDelay) reserve(size int) time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	if now.Sub(d.sampledAt) >= sampleSublevelsEvery {
+		d.rate, d.sampledAt = d.rateAt(d.sublevels()), now
+	}
+	if d.rate == 0 {
+		return time.Time{}
+	}
+	debt := max(d.paidUntil.Sub(now), 0) + time.Duration(float64(size)/d.rate*float64(time.Second))
+	d.paidUntil = now.Add(min(debt, maxWriteDelay))
+	return d.paidUntil
+}
+
+// apply returns w with its acknowledgement delayed as the engine's backlog requires.
+func (d *writeDelay) apply(w object.Written) object.Written {
+	if d == nil {
+		return w
+	}
+	size := w.Object.Size()
+	if size <= undelayedBytes {
+		return w
+	}
+	until := d.reserve(size)
+	if until.IsZero() {
+		return w
+	}
+	wait, then := w.Wait, w.Then
+	w.Wait = func() error {
+		time.Sleep(time.Until(until))
+		return wait()
+	}
+	w.Then = func(done func(error)) {
+		then(func(err error) { time.AfterFunc(time.Until(until), func() { done(err) }) })
+	}
+	return w
+}
