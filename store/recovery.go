@@ -154,15 +154,23 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, err error) {
 	fsys := s.opts.FS
 	number := max(marked, recorded.manifest)
-	if number == 0 {
-		return 0, nil
-	}
 	name := numberedName(manifestPrefix, number)
 	primary, err1 := readFile(fsys, s.path(name))
 	mirror, err2 := readFile(fsys, s.path(numberedName(mirrorPrefix, number)))
 	names, err3 := fsys.List(s.opts.Dir)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, wrap("reading the manifest", err)
+	}
+	if number == 0 {
+		// The engine would create an empty database, and then delete the tables as obsolete.
+		if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
+			return 0, fmt.Errorf("%w: %s has tables, but the marker.manifest file and the files %s-* are missing; no file was deleted", ErrCorrupt, s.opts.Dir, positionsName)
+		}
+		return 0, nil
+	}
+	// A manifest that is newer than the record has no position, so only its mirror shows that this store wrote it.
+	if recorded.manifest != 0 && number > recorded.manifest && mirror == nil {
+		return 0, fmt.Errorf("%w: the marker.manifest file in %s names %s, which this store is not known to have written; no file was deleted", ErrCorrupt, s.opts.Dir, name)
 	}
 	// scan returns no edits for a copy that contradicts the recorded position.
 	scan := func(b []byte) (edits, firstLog int) {

@@ -306,3 +306,46 @@ func TestPersist(t *testing.T) {
 		t.Error("Persist flushed although the key was in a table already")
 	}
 }
+
+// The engine deletes every table that its manifest does not list, so it must not be opened without a
+// manifest, or with the manifest of another store.
+func TestTablesOutliveAnUnknownManifest(t *testing.T) {
+	intact, _, _ := crashedStore(t, "v")
+	other := vfs.NewMem()
+	for range 12 { // every start begins a manifest with a higher number
+		mustClose(t, mustOpen(t, small(other)))
+	}
+	for name, harm := range map[string]func(fs vfs.FS){
+		"no marker and no positions": func(fs vfs.FS) {
+			removeFiles(t, fs, "marker.manifest")
+			removeFiles(t, fs, positionsName)
+		},
+		"only tables": func(fs vfs.FS) {
+			for _, part := range []string{"marker.", manifestPrefix, mirrorPrefix, positionsName, recordsName, ".log", "OPTIONS"} {
+				removeFiles(t, fs, part)
+			}
+		},
+		"another manifest with its marker": func(fs vfs.FS) {
+			removeFiles(t, fs, manifestPrefix)
+			for _, path := range filesWith(t, other, "") {
+				if strings.Contains(path, manifestPrefix) {
+					replaceFile(t, fs, path, content(t, other, path))
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := copyFS(intact)
+			harm(fs)
+			before := filesWith(t, fs, "")
+			s, err := Open(small(fs))
+			if err == nil {
+				mustClose(t, s)
+			}
+			if after := filesWith(t, fs, ""); !slices.Equal(before, after) {
+				t.Errorf("the start changed the files %v to %v", before, after)
+			}
+			wantError(t, err, ErrCorrupt)
+		})
+	}
+}
