@@ -244,6 +244,9 @@ func (l *Lister) untilPlaced(ctx context.Context, p *pageOf) error {
 
 // isVisible reports whether a reader of the key sees a value in e, a merged row of page p.
 func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool, error) {
+	if err := l.c.awaitTimeIf(ctx, hasExpiry(e.Object)); err != nil {
+		return false, err
+	}
 	o, nowMS := e.Object, l.c.nowMS()
 	if alive := live(p.mode, o, nowMS); !alive || p.mode != bucket.Redis || len(o.Siblings) == 1 {
 		return alive, nil

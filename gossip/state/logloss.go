@@ -28,8 +28,15 @@ func (m Map) LoseLog(id ring.NodeID) Map {
 // It returns nil if none is affected beyond what a quorum tolerates.
 func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 	var behind []Bits
+	members, lostDisk := 0, false
 	for i := range m.Members {
-		if r := &m.Members[i]; r.State != Removed && len(r.Losses.Behind) > 0 && r.Losses.BehindAt > r.Losses.BehindAccepted {
+		r := &m.Members[i]
+		lostDisk = lostDisk || r.Losses.Lost > r.Losses.Accepted
+		if r.State == Removed {
+			continue
+		}
+		members++
+		if len(r.Losses.Behind) > 0 && r.Losses.BehindAt > r.Losses.BehindAccepted {
 			behind = append(behind, r.Losses.Behind)
 		}
 	}
@@ -39,6 +46,10 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 			if b.Get(p) {
 				affected++
 			}
+		}
+		if affected > 0 && lostDisk {
+			// An owner that was removed, and whose successor is not filled yet, has lost its writes too.
+			affected = max(affected, min(members, int(m.Settings.Replicas))-owners)
 		}
 		// A member whose place another has taken since no longer counts.
 		affected = min(affected, int(m.Settings.Replicas)-owners)

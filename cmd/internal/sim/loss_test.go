@@ -1,0 +1,66 @@
+package sim
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Two owners have a write. One of them loses its log, and the other its whole disk.
+func TestALostLogAndALostDiskAreReported(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		c.Kill(3)
+		c.awaitStatus(204, 1, "PUT", storyPath+strict, "v")
+		c.Kill(1)
+		c.Kill(2)
+		c.Wipe(1)
+		disk := c.members[2].disk
+		names, _ := disk.List(dataDir)
+		for _, name := range names {
+			if strings.HasSuffix(name, ".log") {
+				_ = disk.Remove(disk.PathJoin(dataDir, name))
+			}
+		}
+		c.start(3, c.members[3].disk)
+		c.start(2, disk)
+		c.start(1, c.members[1].disk, "STARLING_REPLACE=n1")
+		c.await("health reports the loss", func() error {
+			if a := c.request(3, "GET", storyPath+strict, ""); a.Status == http.StatusNotFound {
+				t.Fatal("an acknowledged key is not found, and nobody has accepted its loss")
+			}
+			if a := c.request(3, "GET", "/v1/health", ""); !strings.Contains(string(a.Body), "WritesLost") {
+				return fmt.Errorf("%s", a.Body)
+			}
+			return nil
+		})
+		if a := c.request(3, "POST", "/v1/cluster/accept-loss", ""); a.Status != http.StatusOK {
+			t.Fatalf("%d %s", a.Status, a.Body)
+		}
+		c.await("no partition moves", c.still)
+		c.awaitStatus(404, 3, "GET", storyPath+strict, "")
+	})
+}
+
+// While no majority of the clocks agrees, a listing must not omit keys as expired. An export would lack
+// them, and a bucket that seems empty can become linearizable, which discards its keys.
+func TestAListingNeedsTheTimeToOmitAKey(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		c.awaitStatus(204, 1, "PUT", storyPath+"?ttl=720h&consistency=all", "v")
+		for i := 1; i <= 3; i++ {
+			c.Stop(i)
+			c.SetClock(i, time.Duration(i)*40*24*time.Hour)
+		}
+		for i := 1; i <= 3; i++ {
+			c.start(i, c.members[i].disk)
+		}
+		c.rejoin()
+		c.wantRefusal(c.request(1, "GET", "/v1/buckets/b/keys", ""))
+		c.wantRefusal(c.request(1, "PUT", "/v1/buckets/b", declareLinearizable))
+		for i := 1; i <= 3; i++ {
+			c.SetClock(i, 0)
+		}
+		c.awaitStatus(200, 1, "GET", storyPath+strict, "")
+	})
+}
