@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -267,6 +268,7 @@ func (l *queue[Q, A]) cut() []*entry[Q, A] {
 func (l *queue[Q, A]) again(left []*entry[Q, A]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	left = slices.DeleteFunc(left, func(e *entry[Q, A]) bool { return e.ctx.Err() != nil }) // their callers have returned
 	for _, e := range left {
 		l.bytes += e.bytes
 	}
@@ -305,7 +307,7 @@ func (l *queue[Q, A]) carry(m []*entry[Q, A]) (answers []Answer[A], err error) {
 		})
 		return []Answer[A]{{a, err}}, nil
 	}
-	ctx, cancel := messageContext(m)
+	ctx, cancel := messageContext(m, k.op == opForward)
 	defer cancel()
 	reqs := make([]Q, len(m))
 	for i, e := range m {
@@ -318,18 +320,19 @@ func (l *queue[Q, A]) carry(m []*entry[Q, A]) (answers []Answer[A], err error) {
 	return answers, err
 }
 
-// messageContext ends when the last of the entries' deadlines passes: nobody
-// waits for the message any more.
-func messageContext[Q, A any](m []*entry[Q, A]) (context.Context, context.CancelFunc) {
-	var latest time.Time
+// messageContext ends with the last of the entries' deadlines, when nobody waits for the message
+// any more. A forwarded put must not be applied after its own deadline (see [forwardWindow]), so
+// useFirst selects the first deadline instead.
+func messageContext[Q, A any](m []*entry[Q, A], useFirst bool) (context.Context, context.CancelFunc) {
+	var end time.Time
 	for _, e := range m {
 		deadline, ok := e.ctx.Deadline()
 		if !ok {
 			return context.WithCancel(context.WithoutCancel(e.ctx))
 		}
-		if deadline.After(latest) {
-			latest = deadline
+		if end.IsZero() || deadline.Before(end) == useFirst {
+			end = deadline
 		}
 	}
-	return context.WithDeadline(context.WithoutCancel(m[0].ctx), latest)
+	return context.WithDeadline(context.WithoutCancel(m[0].ctx), end)
 }

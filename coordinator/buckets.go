@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,7 +72,7 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) store.Maker {
 	p, nowMS := c.properties(ref.Bucket), c.nowMS()
 	return func(o object.Object, dot version.Dot) (seen version.Vector, s object.Sibling, err error) {
-		if err := c.checkTimeToUpdate(o); err != nil {
+		if err := cmp.Or(req.checkFresh(), c.checkTimeToUpdate(o)); err != nil {
 			return nil, object.Sibling{}, err
 		}
 		if req.Increment {

@@ -69,11 +69,15 @@ func (p *put) edit(ctx context.Context) (PutResult, error) {
 	apply := func(o object.Object, dot version.Dot) (_ version.Vector, s object.Sibling, err error) {
 		o = object.Merge(o, read.Object)
 		settled = o.Absent() || read.held && o.Equal(read.Object)
-		s, edited, err = p.req.Edit.Apply(o, dot, p.c.nowMS())
+		nowMS := p.c.nowMS()
+		if err := p.req.checkFresh(); err != nil {
+			return nil, s, err
+		}
+		s, edited, err = p.req.Edit.Apply(o, dot, nowMS)
 		if errors.Is(err, cell.ErrUnchanged) && p.req.Edit.AlwaysDeletes() {
 			// An earlier write may be waiting in a hint or at an owner that was not read.
 			// Only a tombstone with a later timestamp keeps it from appearing afterwards.
-			s, err = cell.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, p.c.nowMS()), nil
+			s, err = cell.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, nowMS), nil
 		}
 		if limit > 0 && uint64(len(s.Value)) > limit && p.req.Edit.Grows() {
 			err = fmt.Errorf("%w: %d bytes with the fields that are there, at most %d", object.ErrTooLarge, len(s.Value), limit)

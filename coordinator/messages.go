@@ -147,6 +147,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 		c.Close(in)
 	}
 	rpc.Pointer(c, 22, &p.Edit, codeEdit)
+	c.Flag(23, &q.MayBeRetried)
 }
 
 // codeSibling takes the fields 8 to 15 of a message.

@@ -76,6 +76,7 @@ func editForward() ForwardRequest {
 		Verb: cell.Remove, Kind: cell.Hash, If: cell.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
 		Value: []byte("v"), Name: "n", Delta: -1, Fields: []cell.Field{{Name: "f", Value: []byte("w")}},
 	}
+	q.MayBeRetried = true
 	return q
 }
 

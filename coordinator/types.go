@@ -151,6 +151,9 @@ type PutRequest struct {
 	// If is the condition of a write to a linearizable bucket, where Context, ReadFirst and Plain
 	// do not count. If it does not hold, the error is a [*ConditionError].
 	If register.Condition `rpc:"-"`
+
+	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see [forwardWindow].
+	staleAt time.Time
 }
 
 // PutResult says what became of a write that was done.
@@ -254,6 +257,9 @@ type ReplicateReply struct {
 type ForwardRequest struct {
 	Put   PutRequest
 	Stamp uint64
+	// MayBeRetried says that the sender tries elsewhere if it gets no response. The
+	// owner must then assign the put its version within [forwardWindow], or reject it.
+	MayBeRetried bool
 	// Trace is zero unless the put is traced.
 	Trace trace.Parent
 }

@@ -63,6 +63,10 @@ func Until(parent context.Context, deadline time.Time) (context.Context, context
 	return context.WithDeadline(context.WithoutCancel(parent), deadline)
 }
 
+// SentAt returns, for the context of a handler, the earliest time at which its request can have been
+// sent. The result is on this node's monotonic clock, and does not depend on any wall clock.
+func SentAt(ctx context.Context) time.Time { return wire.SentAt(ctx) }
+
 // open is the connection for a request to a member, or nil if that cannot be sent at once.
 func (t *Transport) open(node ring.NodeID, e *Endpoint) (*wire.Conn, target) {
 	to, err := t.locate(target{node: node}, e)

@@ -53,7 +53,7 @@ func (b *Buffer) reset() {
 func (b *Buffer) payloadBytes() int { return len(b.B) - HeaderBytes }
 
 // seal completes the frame as of now.
-func (b *Buffer) seal(now time.Time) {
-	b.h.budget = budget(b.deadline, now)
+func (b *Buffer) seal(now time.Time, clock uint64) {
+	b.h.budget, b.h.clock = budget(b.deadline, now), clock
 	b.h.seal(b.B)
 }

@@ -368,3 +368,23 @@ func TestDuplicateRequestIDEndsConnection(t *testing.T) {
 		}
 	})
 }
+
+// The caller's clock is a lower bound of the server's, whatever the delays and within the allowed drift.
+func TestARequestIsNeverTakenToBeYounger(t *testing.T) {
+	at := func(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * time.Millisecond) }
+	server, caller := &clock{origin: at(0)}, &clock{origin: at(300), isCaller: true} // the preface took 300 ms
+	age := func(sent, arrived int) time.Duration {
+		return at(arrived).Sub(server.sentAt(caller.read(at(sent)), at(arrived)))
+	}
+	check := func(what string, got time.Duration, wantMS int) {
+		t.Helper()
+		if want := time.Duration(wantMS) * time.Millisecond; got < want || got > want+2*time.Millisecond {
+			t.Errorf("%s: the request is %v old, want %v", what, got, want)
+		}
+	}
+	check("before any response", age(400, 450), 350)
+	caller.observe(server.read(at(460)), at(461))
+	check("after a quick response", age(500, 2500), 2001)
+	caller.observe(server.read(at(600)), at(1200))
+	check("after a slow response", age(1300, 1310), 11)
+}

@@ -273,6 +273,7 @@ func (c *Conn) read() error {
 			return err
 		}
 		c.opts.Metrics.framesIn.Inc()
+		c.out.clock.observe(h.clock, time.Now())
 		switch h.kind {
 		case kindResponse:
 			c.deliver(h.id, payload, nil)

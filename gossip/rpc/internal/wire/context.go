@@ -11,6 +11,7 @@ import (
 // first asks for Done (or derives a context, which asks).
 type requestContext struct {
 	deadline time.Time // zero: none
+	sentAt   time.Time
 
 	mu       sync.Mutex
 	real     context.Context // nil until somebody waits
@@ -26,7 +27,23 @@ func (c *requestContext) Done() <-chan struct{} { return c.materialize().Done() 
 
 // Value implements context.Context. A context derived from this one finds the
 // real one through it, and hangs itself there.
-func (c *requestContext) Value(key any) any { return c.materialize().Value(key) }
+func (c *requestContext) Value(key any) any {
+	if key == (sentAtKey{}) {
+		return &c.sentAt
+	}
+	return c.materialize().Value(key)
+}
+
+type sentAtKey struct{}
+
+// SentAt returns the earliest time at which the request that ctx belongs to can have been sent. For
+// any other context it returns the current time.
+func SentAt(ctx context.Context) time.Time {
+	if at, ok := ctx.Value(sentAtKey{}).(*time.Time); ok {
+		return *at
+	}
+	return time.Now()
+}
 
 // Err implements context.Context.
 func (c *requestContext) Err() error {

@@ -17,7 +17,8 @@
 //	       17  method    uint8   of a request
 //	       18  flags     uint16  none yet: sent as 0, not looked at
 //	       20  budget    uint32  of a request: microseconds left; 0 = no deadline
-//	       24  payload
+//	       24  clock     uint64  microseconds on the connection's clock (see clock.go)
+//	       32  payload
 //
 // All integers are little-endian. A frame of an unknown kind is skipped.
 //
@@ -34,9 +35,9 @@
 //     that holds are bounded, and beyond the bound a request is refused. No
 //     connection can take what another one is sure of (see load).
 //  4. A frame's declared length alone allocates at most firstChunkBytes.
-//  5. A request whose deadline has passed does not begin to run. Time that a
-//     request waits in the sender's queue is taken off its budget; time on the
-//     network is not, since the two clocks are not compared.
+//  5. A request whose deadline has passed does not begin to run. The time that a
+//     request spends in the sender's queue, on the network and in the server's
+//     socket counts, so a handler's deadline is never later than its caller's.
 //  6. A payload handed to a handler or caller is its own: it is never reused.
 //  7. A caller never waits longer than its context or deadline, whatever the socket does.
 //  8. Every goroutine is awaited: [Server.Serve] and [Pool.Close] return when

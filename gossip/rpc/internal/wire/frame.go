@@ -13,7 +13,7 @@ import (
 
 const (
 	// HeaderBytes is the size of a frame's header.
-	HeaderBytes = 24
+	HeaderBytes = 32
 	// MaxPayload is the largest payload of a frame, in bytes.
 	MaxPayload = 64<<20 - HeaderBytes
 
@@ -43,6 +43,7 @@ type header struct {
 	method uint8
 	flags  uint16
 	budget uint32 // microseconds; 0 = no deadline
+	clock  uint64 // microseconds on the connection's clock; see [clock]
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -57,6 +58,7 @@ func (h header) seal(frame []byte) {
 	frame[17] = h.method
 	le.PutUint16(frame[18:], h.flags)
 	le.PutUint32(frame[20:], h.budget)
+	le.PutUint64(frame[24:], h.clock)
 	le.PutUint32(frame, crc32.Checksum(frame[4:], castagnoli))
 }
 
@@ -69,6 +71,7 @@ func parseHeader(b []byte) header {
 		method: b[17],
 		flags:  le.Uint16(b[18:]),
 		budget: le.Uint32(b[20:]),
+		clock:  le.Uint64(b[24:]),
 	}
 }
 

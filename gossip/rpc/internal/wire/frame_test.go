@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write the golden files")
 func TestFrameRoundTrip(t *testing.T) {
 	for _, size := range []int{0, 1, 1 << 10, readBufferBytes + 1, firstChunkBytes, firstChunkBytes + 1, 5*firstChunkBytes + 3} {
 		body := strings.Repeat("x", size)
-		want := header{length: uint32(size), id: 1<<40 | 7, kind: kindRequest, method: 3, flags: 1, budget: 12}
+		want := header{length: uint32(size), id: 1<<40 | 7, kind: kindRequest, method: 3, flags: 1, budget: 12, clock: 1 << 50}
 		in := newFrameReader(bytes.NewReader(append(frame(want, body), frame(header{kind: kindPing}, "")...)), MaxPayload)
 		h, payload, err := in.next()
 		if err != nil || h != want || string(payload) != body {
@@ -119,7 +119,7 @@ func golden(t *testing.T, name string, got []byte) {
 }
 
 func TestGolden(t *testing.T) {
-	golden(t, "request", frame(header{id: 0x0102030405060708, kind: kindRequest, method: 3, budget: 1_500_000}, "hello"))
+	golden(t, "request", frame(header{id: 0x0102030405060708, kind: kindRequest, method: 3, budget: 1_500_000, clock: 7}, "hello"))
 	golden(t, "response", frame(header{id: 0x0102030405060708, kind: kindResponse}, "hello"))
 	golden(t, "error", frame(header{id: 9, kind: kindError}, "oh"))
 	golden(t, "cancel", frame(header{id: 9, kind: kindCancel}, ""))

@@ -166,6 +166,8 @@ func (l *link) prefaces(dialled bool, secure func() error) error {
 		}
 		return err
 	}
+	// The server starts its clock before it sends its preface, and the caller after it has received it.
+	l.out.clock.origin, l.out.clock.isCaller = time.Now(), dialled
 	if !dialled {
 		// A peer that we refuse is told who we are all the same: it names
 		// the mismatch to its own operator.

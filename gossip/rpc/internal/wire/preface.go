@@ -10,8 +10,8 @@ import (
 
 // The protocol versions that this build speaks.
 const (
-	MinVersion = 1
-	MaxVersion = 1
+	MinVersion = 2
+	MaxVersion = 2
 )
 
 // magic opens every preface. Its line end makes an HTTP server that was

@@ -88,8 +88,9 @@ func (c *serverConn) request(h header, payload []byte) error {
 		return err
 	}
 	t := &task{conn: c, id: h.id, method: h.method, payload: payload}
+	t.ctx.sentAt = c.out.clock.sentAt(h.clock, time.Now())
 	if h.budget > 0 {
-		t.ctx.deadline = time.Now().Add(time.Duration(h.budget) * time.Microsecond)
+		t.ctx.deadline = t.ctx.sentAt.Add(time.Duration(h.budget) * time.Microsecond)
 	}
 	err := c.srv.admit(c.peer.Cluster, h.method)
 	if err == nil {

@@ -37,6 +37,7 @@ type writer struct {
 	metrics *Metrics
 	wg      *sync.WaitGroup // of the connection: holds the flusher
 	workers workers.Pool    // a new goroutine would have to grow its stack on the way through TLS
+	clock   clock
 
 	writes atomic.Uint64 // write calls that returned
 
@@ -206,11 +207,12 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 		}
 	}
 	now := time.Now()
+	clock := w.clock.read(now)
 	for _, b := range batch {
 		if b == nil {
 			continue
 		}
-		b.seal(now)
+		b.seal(now, clock)
 		frames++
 		n += len(b.B)
 		if len(pending)+len(b.B) > scratchBytes || len(b.B) > gatheredBytes {
