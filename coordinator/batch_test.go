@@ -384,7 +384,7 @@ func TestABatchReadsSoMuch(t *testing.T) {
 				t.Fatalf("get %d: %v", i, r.Err)
 			}
 		}
-		if read < MaxBatchReadBytes>>20 || read > maxReadBytes>>20+maxReading {
+		if read < MaxBatchReadBytes>>20 || read > MaxBatchReadBytes>>20+maxReading {
 			t.Errorf("%d gets of 1 MiB were done", read)
 		}
 	})
