@@ -25,7 +25,7 @@ build: ## bin/starling, one static binary
 
 # These start no goroutine, so the race detector would only slow their tests down. It still
 # watches their code in the tests of the packages that use them.
-SEQUENTIAL := ring store/version store/object store/bucket store/bucket/cell store/bucket/register store/bucket/resolve store/merkle \
+SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt store/datatype/register store/datatype store/merkle \
 	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace coordinator/traffic \
 	antientropy/purge coordinator/access/registry config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows \
 	cmd/internal/sim/oracle

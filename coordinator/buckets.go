@@ -11,7 +11,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -69,7 +69,7 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 // the mode makes of all of them.
 //
 // run is how an increment is counted.
-func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) store.Maker {
+func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *datatype.Run) store.Maker {
 	p, nowMS := c.properties(ref.Bucket), c.nowMS()
 	return func(o object.Object, dot version.Dot) (seen version.Vector, s object.Sibling, err error) {
 		if err := cmp.Or(req.checkFresh(), c.checkTimeToUpdate(o)); err != nil {
@@ -88,7 +88,7 @@ func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *resolve.Run) st
 			if req.Plain {
 				seen = o.Vector
 			}
-			seen, s, err = resolve.Put(p.Mode, o, seen, s, nowMS)
+			seen, s, err = datatype.Put(p.Mode, o, seen, s, nowMS)
 		}
 		if err != nil {
 			return nil, object.Sibling{}, err
@@ -120,7 +120,7 @@ func (c *Coordinator) fitLosers(o object.Object, seen version.Vector, s object.S
 		if next, err := o.Update(seen, s, object.Limits{}); err != nil || next.Size() <= limit-opSlackBytes {
 			break
 		}
-		seen, more = resolve.DropOldestLoser(o, seen)
+		seen, more = datatype.DropOldestLoser(o, seen)
 	}
 	return seen
 }

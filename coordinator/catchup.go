@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 )
 
 // A read at an owner that has missed writes loses its confirm round. The replies to that round

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"starling/ring"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 )
 
 func (c *cluster) wantRounds(want float64, do func()) {

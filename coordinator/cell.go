@@ -7,7 +7,7 @@ import (
 
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -63,7 +63,7 @@ func (p *put) edit(ctx context.Context) (PutResult, error) {
 	rows := p.c.opts.Admission.Hold()
 	defer rows.Release()
 	rows.Add(read.Object.Size())
-	var edited cell.Result
+	var edited crdt.Result
 	var settled bool // W replicas hold what the result is based on
 	limit := p.c.properties(p.ref.Bucket).MaxValueBytes
 	apply := func(o object.Object, dot version.Dot) (_ version.Vector, s object.Sibling, err error) {
@@ -74,10 +74,10 @@ func (p *put) edit(ctx context.Context) (PutResult, error) {
 			return nil, s, err
 		}
 		s, edited, err = p.req.Edit.Apply(o, dot, nowMS)
-		if errors.Is(err, cell.ErrUnchanged) && p.req.Edit.AlwaysDeletes() {
+		if errors.Is(err, crdt.ErrUnchanged) && p.req.Edit.AlwaysDeletes() {
 			// An earlier write may be waiting in a hint or at an owner that was not read.
 			// Only a tombstone with a later timestamp keeps it from appearing afterwards.
-			s, err = cell.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, nowMS), nil
+			s, err = crdt.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, nowMS), nil
 		}
 		if limit > 0 && uint64(len(s.Value)) > limit && p.req.Edit.Grows() {
 			err = fmt.Errorf("%w: %d bytes with the fields that are there, at most %d", object.ErrTooLarge, len(s.Value), limit)
@@ -86,14 +86,14 @@ func (p *put) edit(ctx context.Context) (PutResult, error) {
 	}
 	res, err := p.run(ctx, func() (object.Written, error) {
 		w, err := p.c.replica.Update(p.ref, p.pl.Stamp, object.OpID{}, apply)
-		if errors.Is(err, cell.ErrUnchanged) && !settled {
+		if errors.Is(err, crdt.ErrUnchanged) && !settled {
 			// There may be nothing to remove only because a failed removal reached one
 			// replica. Once this one is acknowledged, the field must not be read again.
 			return p.c.replica.Merge(p.ref, p.pl.Stamp, read.Object)
 		}
 		return w, err
 	})
-	if err != nil && !errors.Is(err, cell.ErrUnchanged) {
+	if err != nil && !errors.Is(err, crdt.ErrUnchanged) {
 		return PutResult{}, err
 	}
 	res.Edited = edited

@@ -11,18 +11,18 @@ import (
 
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
 
-var incrementCell = cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: 1}
+var incrementCell = crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}
 
 func cellCluster(t *testing.T, set func(*Options)) *cluster {
 	return newCluster(t, 5, set).inMode(bucket.Properties{Mode: bucket.Redis})
 }
 
-func editReq(e cell.Edit) PutRequest { return PutRequest{Bucket: "b", Key: "k", Edit: &e} }
+func editReq(e crdt.Edit) PutRequest { return PutRequest{Bucket: "b", Key: "k", Edit: &e} }
 
 // putWithout writes while copies do not reach some nodes.
 func (c *cluster) putWithout(at ring.NodeID, req PutRequest, deaf ...ring.NodeID) {
@@ -67,7 +67,7 @@ func TestARepeatedPutOfACellUndoesNothing(t *testing.T) {
 		c := cellCluster(t, nil)
 		owners, old := c.owners("k"), putReq("k", "old", Consistency{})
 		c.putWithout(owners[2], old)
-		c.putWithout(owners[0], editReq(cell.Edit{Verb: cell.Delete}), owners[2])
+		c.putWithout(owners[0], editReq(crdt.Edit{Verb: crdt.Delete}), owners[2])
 		c.putWithout(owners[0], editReq(incrementCell), owners[2])
 		c.mustPut(owners[2], old)
 		c.wantCell(owners[0], "1")
@@ -125,7 +125,7 @@ func TestOnlyRepeatableEditsGoToASecondOwner(t *testing.T) {
 		_, err := c.put(others[0], editReq(incrementCell))
 		wantQuorumError(t, err, 2, 0, true)
 		c.wantCell(others[0], "1")
-		c.mustPut(others[1], editReq(cell.Edit{Verb: cell.Delete}))
+		c.mustPut(others[1], editReq(crdt.Edit{Verb: crdt.Delete}))
 		c.wantCell(others[0], "")
 	})
 }
@@ -135,10 +135,10 @@ func TestADeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 		c := cellCluster(t, nil)
 		owners := c.owners("k")
 		c.mustPut(owners[0], putReq("k", "v", Consistency{Level: LevelAll}))
-		partial := editReq(cell.Edit{Verb: cell.Delete})
+		partial := editReq(crdt.Edit{Verb: crdt.Delete})
 		partial.Consistency.Level = LevelOne
 		c.putWithout(owners[0], partial, owners[1:]...)
-		c.mustPut(owners[0], editReq(cell.Edit{Verb: cell.Delete}))
+		c.mustPut(owners[0], editReq(crdt.Edit{Verb: crdt.Delete}))
 		c.setFault(owners[0], refused)
 		c.wantCell(owners[1], "")
 	})
@@ -147,12 +147,12 @@ func TestADeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 func TestABucketsLimitStopsACellFromGrowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: bucket.Redis, MaxValueBytes: 10})
-		_, err := c.put(c.ids[0], editReq(cell.Edit{Verb: cell.Add, Kind: cell.Set, Fields: []cell.Field{{Name: "a long member"}}}))
+		_, err := c.put(c.ids[0], editReq(crdt.Edit{Verb: crdt.Add, Kind: crdt.Set, Fields: []crdt.Field{{Name: "a long member"}}}))
 		if !errors.Is(err, object.ErrTooLarge) {
 			t.Errorf("error %v, want ErrTooLarge", err)
 		}
 		c.mustPut(c.ids[0], putReq("k", "0123456789", Consistency{}))
-		c.mustPut(c.ids[0], editReq(cell.Edit{Verb: cell.Expire}))
+		c.mustPut(c.ids[0], editReq(crdt.Edit{Verb: crdt.Expire}))
 	})
 }
 
@@ -196,7 +196,7 @@ func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 	}{
 		{"lww", bucket.LWW, sloppyDelete},
 		{"redis over HTTP", bucket.Redis, sloppyDelete},
-		{"DEL", bucket.Redis, func() PutRequest { return editReq(cell.Edit{Verb: cell.Delete}) }},
+		{"DEL", bucket.Redis, func() PutRequest { return editReq(crdt.Edit{Verb: crdt.Delete}) }},
 	} {
 		for _, deleteAtMinority := range []bool{false, true} {
 			for _, deletedBefore := range []bool{false, true} {
@@ -225,7 +225,7 @@ func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 						c.deliverAll()
 						for _, id := range c.owners("k") {
 							_, res := c.show(id, test.mode, GetRequest{Key: "k", Consistency: Consistency{Level: LevelOne}})
-							if live := resolve.Read(test.mode, res.Object, time.Now().UnixMilli()).Live; len(live) > 0 {
+							if live := datatype.Read(test.mode, res.Object, time.Now().UnixMilli()).Live; len(live) > 0 {
 								t.Errorf("%s holds %q after the delete", id, live[0].Value)
 							}
 						}
@@ -263,18 +263,18 @@ func TestAFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 func TestARemovedFieldDoesNotReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil).withHints()
-		field := func(verb cell.Verb, value string) PutRequest {
-			return editReq(cell.Edit{Verb: verb, Kind: cell.Hash, Fields: []cell.Field{{Name: "f", Value: []byte(value)}}})
+		field := func(verb crdt.Verb, value string) PutRequest {
+			return editReq(crdt.Edit{Verb: verb, Kind: crdt.Hash, Fields: []crdt.Field{{Name: "f", Value: []byte(value)}}})
 		}
 		minority, majority := c.sides()
 		// A hint on the minority's side lets its fallback vote in sloppy reads.
 		heal := c.isolate(minority...)
 		c.mustPut(minority[0], sloppyDelete())
-		_, _ = c.put(minority[0], field(cell.Add, "a"))
+		_, _ = c.put(minority[0], field(crdt.Add, "a"))
 		heal()
 		heal = c.isolate(majority...)
-		c.mustPut(majority[0], field(cell.Add, "b"))
-		c.mustPut(majority[0], field(cell.Remove, ""))
+		c.mustPut(majority[0], field(crdt.Add, "b"))
+		c.mustPut(majority[0], field(crdt.Remove, ""))
 		heal()
 		c.deliverAll()
 		c.wantCell(minority[0], "")
@@ -294,7 +294,7 @@ func TestGetDelReturnsEachValueOnce(t *testing.T) {
 						t.Errorf("SET was coordinated by %s, want the first owner: %v", res.Coordinator, err)
 						return
 					}
-					res, err = c.put(c.ids[i%5], editReq(cell.Edit{Verb: cell.Delete, Kind: cell.String, Fetch: true}))
+					res, err = c.put(c.ids[i%5], editReq(crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true}))
 					if _, twice := taken.LoadOrStore(string(res.Edited.Old), true); err != nil || twice && res.Edited.Existed {
 						t.Errorf("GETDEL returned %q again: %v", res.Edited.Old, err)
 					}

@@ -14,7 +14,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -280,7 +280,7 @@ func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
 		}
 		b.rows++
 		b.rowBytes += rowBytes(e)
-		for i, value := range resolve.Read(mode, e.Object, nowMS).Live {
+		for i, value := range datatype.Read(mode, e.Object, nowMS).Live {
 			if i == 0 {
 				b.Keys++
 				b.Bytes += int64(len(e.Ref.Key))

@@ -12,7 +12,7 @@ import (
 	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -20,7 +20,7 @@ import (
 // An increment with an operation ID is counted by whoever claims it first: the
 // node that is to count it asks the owners, a quorum of which must say that nobody
 // else has it, and each of which remembers whom it said so to. So every later try,
-// at whichever node, hears of the first one. See package resolve for why that is
+// at whichever node, hears of the first one. See package datatype for why that is
 // enough, and what becomes of a node that goes away in between.
 
 // MaxClosing bounds the operations that a [ClaimRequest] is to close.
@@ -30,11 +30,11 @@ const MaxClosing = 256
 type ClaimRequest struct {
 	Ref   object.Ref
 	Stamp uint64
-	Op    resolve.Tag
-	Claim resolve.Claim
+	Op    datatype.Tag
+	Claim datatype.Claim
 	// Close are earlier operations, MaxClosing at most, that nobody else may count
 	// from now on.
-	Close []resolve.Tag
+	Close []datatype.Tag
 }
 
 // ClaimReply answers a [ClaimRequest].
@@ -42,11 +42,11 @@ type ClaimReply struct {
 	// Counted: the operation is counted already, in Copy, which is the owner's.
 	Counted bool
 	Copy    object.Object
-	// Others and Idle are as in [resolve.Answer].
-	Others []resolve.Runner
-	Idle   resolve.Runner
+	// Others and Idle are as in [datatype.Answer].
+	Others []datatype.Runner
+	Idle   datatype.Runner
 	// Sole and Quiet are those of the earlier operations of which that is so.
-	Sole, Quiet []resolve.Tag
+	Sole, Quiet []datatype.Tag
 }
 
 const (
@@ -89,7 +89,7 @@ func (c *Coordinator) record(req ClaimRequest, reply *ClaimReply) (wait func() e
 		return nil, err
 	}
 	nowMS := c.nowMS()
-	ops, remembers := []uint64{uint64(req.Op)}, resolve.Remembers(o, nowMS)
+	ops, remembers := []uint64{uint64(req.Op)}, datatype.Remembers(o, nowMS)
 	for _, op := range req.Close {
 		if op != req.Op && remembers(op) {
 			ops = append(ops, uint64(op))
@@ -98,19 +98,19 @@ func (c *Coordinator) record(req ClaimRequest, reply *ClaimReply) (wait func() e
 	var failed error
 	closed := false
 	wait, err = c.replica.UpdateOperations(req.Ref, ops, func(i int, record []byte) []byte {
-		r, err := resolve.DecodeRecord(record)
+		r, err := datatype.DecodeRecord(record)
 		if err != nil {
 			failed = err
 			return nil
 		}
 		next := r
-		op := resolve.Tag(ops[i])
+		op := datatype.Tag(ops[i])
 		if i > 0 {
-			var closing resolve.Closing
+			var closing datatype.Closing
 			switch next, closing = r.Close(nowMS); closing {
-			case resolve.Sole:
+			case datatype.Sole:
 				reply.Sole = append(reply.Sole, op)
-			case resolve.Quiet:
+			case datatype.Quiet:
 				reply.Quiet = append(reply.Quiet, op)
 			}
 		} else if closed = r.ClosedMS != 0; closed || remembers(op) {
@@ -141,7 +141,7 @@ type tries struct {
 
 type tryID struct {
 	ref object.Ref
-	op  resolve.Tag
+	op  datatype.Tag
 }
 
 // try is one that is under way, one at a time for each operation.
@@ -186,10 +186,10 @@ func (t *tries) end(y *try) {
 }
 
 // runner is what a try is known by.
-func (t *tries) runner(y *try) resolve.Runner {
+func (t *tries) runner(y *try) datatype.Runner {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return resolve.Runner{Node: t.self, Life: t.life, Try: y.number}
+	return datatype.Runner{Node: t.self, Life: t.life, Try: y.number}
 }
 
 // count has a try count its operation; if it has yielded in between it is another
@@ -208,10 +208,10 @@ func (t *tries) count(y *try) bool {
 
 // idle is the latest try that counts nothing and will not: no Node if one may. One
 // that has only begun yields to a claimant that goes before it.
-func (t *tries) idle(id tryID, by resolve.Runner) resolve.Runner {
+func (t *tries) idle(id tryID, by datatype.Runner) datatype.Runner {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	idle := resolve.Runner{Node: t.self, Life: t.life, Try: t.last}
+	idle := datatype.Runner{Node: t.self, Life: t.life, Try: t.last}
 	switch y := t.under[id]; {
 	case y == nil:
 	case !y.counting && by.Before(idle):
@@ -224,16 +224,16 @@ func (t *tries) idle(id tryID, by resolve.Runner) resolve.Runner {
 
 // round is what the owners answered to one claim.
 type round struct {
-	answers []resolve.Answer
+	answers []datatype.Answer
 	granted int // of the answers
 	counted *object.Object
-	closed  map[resolve.Tag]*[2]int // by how many: sole, quiet
+	closed  map[datatype.Tag]*[2]int // by how many: sole, quiet
 	causes  []ReplicaError
 }
 
 // claimOperation returns once this node may count an operation, and says how.
-func (c *Coordinator) claimOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run resolve.Run, end func(), err error) {
-	y, err := c.tries.begin(ctx, tryID{ref, resolve.TagOf(op)})
+func (c *Coordinator) claimOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run datatype.Run, end func(), err error) {
+	y, err := c.tries.begin(ctx, tryID{ref, datatype.TagOf(op)})
 	if err != nil {
 		return run, nil, err
 	}
@@ -246,12 +246,12 @@ func (c *Coordinator) claimOperation(ctx context.Context, ref object.Ref, pl rin
 }
 
 // claimUntil claims an operation until it is this node's, or counted.
-func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Placement, y *try) (run resolve.Run, err error) {
+func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Placement, y *try) (run datatype.Run, err error) {
 	o, err := c.replica.Get(ref)
 	if err != nil {
 		return run, err
 	}
-	req := ClaimRequest{Ref: ref, Stamp: pl.Stamp, Op: y.id.op, Close: resolve.Remembered(o, closedAtOnce, c.nowMS())}
+	req := ClaimRequest{Ref: ref, Stamp: pl.Stamp, Op: y.id.op, Close: datatype.Remembered(o, closedAtOnce, c.nowMS())}
 	need := quorum.Majority(len(pl.Owners)) + pl.Extra()
 	away := func(id [16]byte) bool { return !pl.Keeps(id) || !c.usable(id) }
 	for pause := claimPause; ; {
@@ -261,10 +261,10 @@ func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Pl
 			return run, err
 		}
 		if r.counted != nil {
-			return resolve.Run{Counted: r.counted}, nil
+			return datatype.Run{Counted: r.counted}, nil
 		}
 		next, step := req.Claim.Next(r.answers, need, away)
-		if step == resolve.Go && c.tries.count(y) {
+		if step == datatype.Go && c.tries.count(y) {
 			run.Doubtful = len(next.Doubtful) > 0
 			c.forgettable(ctx, ref, pl, &run, r.closed, need)
 			return run, ctx.Err()
@@ -273,7 +273,7 @@ func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Pl
 		if len(r.answers) < need || ctx.Err() != nil {
 			return run, &QuorumError{Op: "put", Required: need, Received: r.granted, Timeout: ctx.Err() != nil, Causes: r.causes}
 		}
-		if step != resolve.Wait {
+		if step != datatype.Wait {
 			continue
 		}
 		select {
@@ -294,7 +294,7 @@ func (c *Coordinator) askOwners(ctx context.Context, pl ring.Placement, req Clai
 		reply ClaimReply
 		err   error
 	}
-	r := round{closed: map[resolve.Tag]*[2]int{}}
+	r := round{closed: map[datatype.Tag]*[2]int{}}
 	own, _, err := c.claimed(req)
 	if err != nil {
 		return r, err
@@ -342,14 +342,14 @@ func (c *Coordinator) askOwners(ctx context.Context, pl ring.Placement, req Clai
 }
 
 func (r *round) add(from ring.NodeID, reply ClaimReply) {
-	r.answers = append(r.answers, resolve.Answer{From: from, Others: reply.Others, Idle: reply.Idle})
+	r.answers = append(r.answers, datatype.Answer{From: from, Others: reply.Others, Idle: reply.Idle})
 	if len(reply.Others) == 0 {
 		r.granted++
 	}
 	if reply.Counted {
 		r.counted = &reply.Copy
 	}
-	for i, ops := range [...][]resolve.Tag{reply.Sole, reply.Quiet} {
+	for i, ops := range [...][]datatype.Tag{reply.Sole, reply.Quiet} {
 		for _, op := range ops {
 			if r.closed[op] == nil {
 				r.closed[op] = new([2]int)

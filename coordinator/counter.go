@@ -11,16 +11,16 @@ import (
 
 	"starling/coordinator/trace"
 	"starling/ring"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
 // A counter remembers operations by their IDs until it is known who may have counted
 // them: for almost all that is one node alone, and the next increment forgets them.
 // Where it may have been several, because one went away in the middle, every member
-// has to be asked for what it holds: see package resolve. While one does not answer
-// such operations stay. Increments with an ID are refused, with [resolve.ErrBusy], when
-// there are resolve.MaxRecent of them at one key.
+// has to be asked for what it holds: see package datatype. While one does not answer
+// such operations stay. Increments with an ID are refused, with [datatype.ErrBusy], when
+// there are datatype.MaxRecent of them at one key.
 
 const (
 	// compactTime is the longest that an increment waits for the copies of its
@@ -62,7 +62,7 @@ func (c *compactions) end(ref object.Ref, now time.Time) {
 
 // forgettable adds to a run what the counter may forget along with it, by what a
 // quorum of the owners said.
-func (c *Coordinator) forgettable(ctx context.Context, ref object.Ref, pl ring.Placement, run *resolve.Run, closed map[resolve.Tag]*[2]int, need int) {
+func (c *Coordinator) forgettable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.Run, closed map[datatype.Tag]*[2]int, need int) {
 	for op, n := range closed {
 		switch {
 		case n[0] >= need:
@@ -72,7 +72,7 @@ func (c *Coordinator) forgettable(ctx context.Context, ref object.Ref, pl ring.P
 		}
 	}
 	// One quiet operation keeps all that stand behind it, however many these are.
-	if len(run.Quiet) == 0 || len(run.Quiet)+len(run.Sole) < resolve.CompactAt || !c.compactions.begin(ref, time.Now()) {
+	if len(run.Quiet) == 0 || len(run.Quiet)+len(run.Sole) < datatype.CompactAt || !c.compactions.begin(ref, time.Now()) {
 		return
 	}
 	defer func() { c.compactions.end(ref, time.Now()) }()

@@ -14,7 +14,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -31,7 +31,7 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 	t.Helper()
 	from := o.Vector.Max(actor)
 	for i, delta := range deltas {
-		seen, s, err := resolve.Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
+		seen, s, err := datatype.Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func (c *cluster) count(at ring.NodeID, key string, cons Consistency) int64 {
 	if err != nil {
 		c.t.Fatalf("the counter %q at %s: %v", key, at, err)
 	}
-	n, ok := resolve.Count(res.Object, time.Now().UnixMilli())
+	n, ok := datatype.Count(res.Object, time.Now().UnixMilli())
 	if !ok && !res.Object.Absent() {
 		c.t.Fatalf("%q is no counter", key)
 	}
@@ -392,7 +392,7 @@ func comeBackWith(t *testing.T, lost int) {
 		c.untilUsable(owners[0])
 	}
 	for i, want := range []int{lost, 0, 0} {
-		if o, _ := c.stores[owners[i]].Get(refOf("k")); len(resolve.Remembered(o, resolve.MaxRecent, 0)) != want {
+		if o, _ := c.stores[owners[i]].Get(refOf("k")); len(datatype.Remembered(o, datatype.MaxRecent, 0)) != want {
 			t.Fatalf("owner %d has not counted %d alone", i, want)
 		}
 	}
@@ -451,8 +451,8 @@ func comeBackWith(t *testing.T, lost int) {
 // contest has some owners of a counter know that two nodes may have counted each of
 // the operations that it remembers, and nobody else may since closedMS.
 func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []ring.NodeID) {
-	record := resolve.Record{Runners: []resolve.Runner{{Node: [16]byte{1}, Life: 1, Try: 1}, {Node: [16]byte{2}, Life: 1, Try: 1}}, ChangedMS: 1, ClosedMS: closedMS}
-	for _, op := range resolve.Remembered(o, resolve.MaxRecent, 0) {
+	record := datatype.Record{Runners: []datatype.Runner{{Node: [16]byte{1}, Life: 1, Try: 1}, {Node: [16]byte{2}, Life: 1, Try: 1}}, ChangedMS: 1, ClosedMS: closedMS}
+	for _, op := range datatype.Remembered(o, datatype.MaxRecent, 0) {
 		for _, id := range owners {
 			if _, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte { return record.Append(nil) }); err != nil {
 				c.t.Fatal(err)
@@ -467,7 +467,7 @@ func TestOneOwnerClosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
-		const n = 2 * resolve.CompactAt
+		const n = 2 * datatype.CompactAt
 		ops, deltas := make([]object.OpID, n), make([]int64, n)
 		for i := range n {
 			ops[i], deltas[i] = newOp(), 1
@@ -477,11 +477,11 @@ func TestOneOwnerClosesNothing(t *testing.T) {
 		c.contest("k", twice, time.Now().UnixMilli(), owners[:1])
 		c.contest("k", twice, 0, owners[1:])
 		for _, want := range []int{n, 0} {
-			time.Sleep(resolve.RunForMS * time.Millisecond)
+			time.Sleep(datatype.RunForMS * time.Millisecond)
 			c.mustPut(owners[0], addReq("k", 1))
 			synctest.Wait()
 			o, _ := c.stores[owners[0]].Get(refOf("k"))
-			if got := len(resolve.Remembered(o, resolve.MaxRecent, 0)); got < want || got > want+2 {
+			if got := len(datatype.Remembered(o, datatype.MaxRecent, 0)); got < want || got > want+2 {
 				t.Fatalf("%d are remembered, want %d and the latest", got, want)
 			}
 		}
@@ -512,7 +512,7 @@ func TestAHintThatMovesWhileCopiesAreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners, holder := c.owners("k"), c.others("k")[0]
-		const n = resolve.CompactAt + 10
+		const n = datatype.CompactAt + 10
 		ops, deltas := make([]object.OpID, n), make([]int64, n)
 		for i := range n {
 			ops[i], deltas[i] = newOp(), 1
@@ -526,7 +526,7 @@ func TestAHintThatMovesWhileCopiesAreRead(t *testing.T) {
 		if _, err := c.hints[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(resolve.RunForMS * time.Millisecond)
+		time.Sleep(datatype.RunForMS * time.Millisecond)
 		at := c.nodes[owners[0]]
 		at.opts.Peers = handing{at.opts.Peers, c, holder}
 		c.mustPut(owners[0], addReq("k", 1))
@@ -614,9 +614,9 @@ func TestAClaimDecodesItsCounterOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		allocations := func(closings int) float64 {
-			req := ClaimRequest{Ref: ref, Stamp: owner.replica.Stamp(ref.Partition), Op: resolve.TagOf(newOp())}
+			req := ClaimRequest{Ref: ref, Stamp: owner.replica.Stamp(ref.Partition), Op: datatype.TagOf(newOp())}
 			for range closings {
-				req.Close = append(req.Close, resolve.TagOf(newOp()))
+				req.Close = append(req.Close, datatype.TagOf(newOp()))
 			}
 			return testing.AllocsPerRun(10, func() {
 				if _, err := owner.HandleClaim(t.Context(), req); err != nil {

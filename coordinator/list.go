@@ -11,7 +11,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -261,7 +261,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool
 		}
 		o = res.Object
 	}
-	return len(resolve.Read(p.mode, o, nowMS).Live) > 0, nil
+	return len(datatype.Read(p.mode, o, nowMS).Live) > 0, nil
 }
 
 // pageOf is a page on its way.
@@ -324,7 +324,7 @@ func (p *pageOf) page() ListPage {
 // values of its siblings.
 func live(m bucket.Mode, o object.Object, nowMS int64) bool {
 	if m == bucket.LWW {
-		return len(resolve.Read(m, o, nowMS).Live) > 0
+		return len(datatype.Read(m, o, nowMS).Live) > 0
 	}
 	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone && !s.Expired(nowMS) })
 }

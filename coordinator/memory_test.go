@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"starling/store"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
@@ -106,7 +106,7 @@ func (s *memStore) UpdateOperations(ref object.Ref, ops []uint64, change func(i 
 	defer s.mu.Unlock()
 	changed := map[tryID][]byte{}
 	for i, op := range ops {
-		id := tryID{ref, resolve.Tag(op)}
+		id := tryID{ref, datatype.Tag(op)}
 		if record := change(i, s.records[id]); record != nil {
 			changed[id] = record
 		}

@@ -10,9 +10,9 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/register"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -67,11 +67,11 @@ func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Han
 func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
-		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: resolve.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
+		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
 	})
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
-		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: resolve.ErrUnfit, 24: resolve.ErrFuture, 25: resolve.ErrRange,
-		36: cell.ErrWrongKind, 37: cell.ErrNotInteger, 38: cell.ErrOverflow, 51: register.ErrForgotten,
+		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: datatype.ErrUnfit, 24: datatype.ErrFuture, 25: datatype.ErrRange,
+		36: crdt.ErrWrongKind, 37: crdt.ErrNotInteger, 38: crdt.ErrOverflow, 51: register.ErrForgotten,
 	})
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
 	rpc.SendAs(rpc.ErrInvalid, store.ErrInvalid)
@@ -81,7 +81,7 @@ func init() {
 // Bounds of messages, wider than what a node lets in.
 const (
 	maxTextBytes = 64 << 10
-	maxRunners   = resolve.MaxRunners * rpc.MaxReplicas
+	maxRunners   = datatype.MaxRunners * rpc.MaxReplicas
 	// maxRecordBytes bounds the record of an operation.
 	maxRecordBytes = 4 << 10
 	// maxBatch bounds the entries of a message, several times what a node sends.
@@ -211,9 +211,9 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	c.Flag(5, &a.Provisional)
 }
 
-func codeEdit(c *rpc.Codec, e *cell.Edit) {
-	rpc.Number(c, 1, &e.Verb, uint64(cell.Remove))
-	rpc.Number(c, 2, &e.Kind, uint64(cell.Hash))
+func codeEdit(c *rpc.Codec, e *crdt.Edit) {
+	rpc.Number(c, 1, &e.Verb, uint64(crdt.Remove))
+	rpc.Number(c, 2, &e.Kind, uint64(crdt.Hash))
 	rpc.Number(c, 3, &e.If, math.MaxUint8)
 	c.Signed(4, &e.ExpiresMS)
 	c.Flag(5, &e.KeepExpiry)
@@ -221,7 +221,7 @@ func codeEdit(c *rpc.Codec, e *cell.Edit) {
 	c.Bytes(7, &e.Value, math.MaxInt)
 	c.Text(8, &e.Name, math.MaxInt)
 	c.Signed(9, &e.Delta)
-	rpc.List(c, 10, &e.Fields, cell.MaxFields, func(c *rpc.Codec, f *cell.Field) {
+	rpc.List(c, 10, &e.Fields, crdt.MaxFields, func(c *rpc.Codec, f *crdt.Field) {
 		c.Text(1, &f.Name, math.MaxInt)
 		c.Bytes(2, &f.Value, math.MaxInt)
 	})
@@ -320,7 +320,7 @@ func codeClaimRequest(c *rpc.Codec, q *ClaimRequest) {
 	rpc.Packed(c, 9, &q.Close, MaxClosing)
 }
 
-func codeRunner(c *rpc.Codec, x *resolve.Runner) {
+func codeRunner(c *rpc.Codec, x *datatype.Runner) {
 	c.ID(1, (*ring.NodeID)(&x.Node))
 	c.Fixed(2, &x.Life)
 	rpc.Number(c, 3, &x.Try, math.MaxUint64)

@@ -17,9 +17,9 @@ import (
 	"starling/gossip/rpc"
 	"starling/gossip/rpc/rpctest"
 	"starling/ring"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/register"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -41,7 +41,7 @@ var (
 
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 
-	testRunner    = resolve.Runner{Node: nodeA, Life: 1 << 63, Try: 300}
+	testRunner    = datatype.Runner{Node: nodeA, Life: 1 << 63, Try: 300}
 	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
 )
 
@@ -72,9 +72,9 @@ func tracedForward() ForwardRequest {
 
 func editForward() ForwardRequest {
 	q := tracedForward()
-	q.Put.Edit = &cell.Edit{
-		Verb: cell.Remove, Kind: cell.Hash, If: cell.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
-		Value: []byte("v"), Name: "n", Delta: -1, Fields: []cell.Field{{Name: "f", Value: []byte("w")}},
+	q.Put.Edit = &crdt.Edit{
+		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
+		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
 	q.MayBeRetried = true
 	return q
@@ -82,7 +82,7 @@ func editForward() ForwardRequest {
 
 func editResult() PutResult {
 	a := testResult(nodeB, nodeA)
-	a.Edited = cell.Result{N: -2, Existed: true, Old: []byte("old")}
+	a.Edited = crdt.Result{N: -2, Existed: true, Old: []byte("old")}
 	return a
 }
 
@@ -130,17 +130,17 @@ func testInspectReply() InspectReply {
 }
 
 func testOperationClaim() ClaimRequest {
-	other := resolve.Runner{Node: nodeB, Life: 2, Try: math.MaxUint64}
+	other := datatype.Runner{Node: nodeB, Life: 2, Try: math.MaxUint64}
 	return ClaimRequest{
-		Ref: testRef, Stamp: 1, Op: 7, Close: []resolve.Tag{8, math.MaxUint64},
-		Claim: resolve.Claim{By: testRunner, Idle: []resolve.Runner{other, testRunner}, Doubtful: []resolve.Runner{other}},
+		Ref: testRef, Stamp: 1, Op: 7, Close: []datatype.Tag{8, math.MaxUint64},
+		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Runner{other, testRunner}, Doubtful: []datatype.Runner{other}},
 	}
 }
 
 func testOperationClaimed() ClaimReply {
 	return ClaimReply{
-		Counted: true, Copy: testObject, Others: []resolve.Runner{testRunner, testRunner}, Idle: testRunner,
-		Sole: []resolve.Tag{1}, Quiet: []resolve.Tag{2, 3},
+		Counted: true, Copy: testObject, Others: []datatype.Runner{testRunner, testRunner}, Idle: testRunner,
+		Sole: []datatype.Tag{1}, Quiet: []datatype.Tag{2, 3},
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -29,7 +29,7 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 
 // shown are the values of what a reader sees, and those that lost.
 func shown(m bucket.Mode, o object.Object) string {
-	v := resolve.Read(m, o, time.Now().UnixMilli())
+	v := datatype.Read(m, o, time.Now().UnixMilli())
 	var live, lost []string
 	for _, s := range v.Live {
 		live = append(live, string(s.Value))
@@ -162,11 +162,11 @@ func TestWhatAModeRefuses(t *testing.T) {
 		req     PutRequest
 		refused error
 	}{
-		{"unfit", bucket.Max, nil, putReq("k", "many", atAll), resolve.ErrUnfit},
-		{"a put to a counter", bucket.Counter, nil, putReq("k", "1", atAll), resolve.ErrUnfit},
-		{"far ahead", bucket.LWW, func() object.Object { return stamped(resolve.MaxAheadMS + 1000) }, putReq("k", "v", atAll), resolve.ErrFuture},
-		{"out of range", bucket.Counter, func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) }, addReq("k", 1), resolve.ErrRange},
-		{"busy", bucket.Counter, func() object.Object { return remembering(t, resolve.MaxRecent) }, addReq("k", 1), resolve.ErrBusy},
+		{"unfit", bucket.Max, nil, putReq("k", "many", atAll), datatype.ErrUnfit},
+		{"a put to a counter", bucket.Counter, nil, putReq("k", "1", atAll), datatype.ErrUnfit},
+		{"far ahead", bucket.LWW, func() object.Object { return stamped(datatype.MaxAheadMS + 1000) }, putReq("k", "v", atAll), datatype.ErrFuture},
+		{"out of range", bucket.Counter, func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) }, addReq("k", 1), datatype.ErrRange},
+		{"busy", bucket.Counter, func() object.Object { return remembering(t, datatype.MaxRecent) }, addReq("k", 1), datatype.ErrBusy},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -324,7 +324,7 @@ func has(puts []modePut, n int) bool {
 
 // checkSome wants what is shown to come of puts that were tried.
 func (s *modeSearch) checkSome(o object.Object) {
-	live := resolve.Read(s.mode, o, time.Now().UnixMilli()).Live
+	live := datatype.Read(s.mode, o, time.Now().UnixMilli()).Live
 	ns := s.numbers(live)
 	if len(live) > 0 && len(ns) == 0 {
 		s.t.Fatalf("%s comes of no put", live[0].Value)
@@ -338,7 +338,7 @@ func (s *modeSearch) checkSome(o object.Object) {
 
 // checkAcked wants each acknowledged put to have counted.
 func (s *modeSearch) checkAcked(o object.Object) {
-	view := resolve.Read(s.mode, o, time.Now().UnixMilli())
+	view := datatype.Read(s.mode, o, time.Now().UnixMilli())
 	ns := s.numbers(view.Live)
 	for _, put := range s.acked {
 		switch {
@@ -358,7 +358,7 @@ func (s *modeSearch) checkAcked(o object.Object) {
 }
 
 // checkLost wants every sibling that lost to be found, newest first.
-func (s *modeSearch) checkLost(o object.Object, view resolve.View) {
+func (s *modeSearch) checkLost(o object.Object, view datatype.View) {
 	stamps := []int64{view.Live[0].ModifiedMS}
 	for _, lost := range view.Previous {
 		stamps = append(stamps, lost.ModifiedMS)
@@ -366,9 +366,9 @@ func (s *modeSearch) checkLost(o object.Object, view resolve.View) {
 	if !slices.IsSortedFunc(stamps, func(a, b int64) int { return int(b - a) }) {
 		s.t.Fatalf("not the newest first: %v", stamps)
 	}
-	if want := min(len(o.Live(0))-1, resolve.MaxPrevious); len(view.Previous) < want {
+	if want := min(len(o.Live(0))-1, datatype.MaxPrevious); len(view.Previous) < want {
 		s.t.Fatalf("%d values that lost, want %d", len(view.Previous), want)
 	}
 }
 
-func (s *modeSearch) number(v resolve.View) int { return atoi(s.t, string(v.Live[0].Value)) }
+func (s *modeSearch) number(v datatype.View) int { return atoi(s.t, string(v.Live[0].Value)) }

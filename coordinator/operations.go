@@ -8,7 +8,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -114,7 +114,7 @@ func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error 
 		for len(partitions) > 0 && partitions[0].Partition != op.Ref.Partition { // both are in the same order
 			partitions = partitions[1:]
 		}
-		theirs, err := resolve.DecodeRecord(op.Record)
+		theirs, err := datatype.DecodeRecord(op.Record)
 		if len(partitions) == 0 {
 			err = fmt.Errorf("partition %d was not asked for", op.Ref.Partition)
 		}
@@ -123,7 +123,7 @@ func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error 
 		}
 		err = c.replica.Under(op.Ref, partitions[0].Stamp, func() (err error) {
 			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
-				ours, err := resolve.DecodeRecord(record)
+				ours, err := datatype.DecodeRecord(record)
 				if err != nil {
 					return nil
 				}
@@ -139,7 +139,7 @@ func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error 
 }
 
 // pruneEvery is the time between two looks for records that may go.
-const pruneEvery = resolve.KnownForMS / 6 * time.Millisecond
+const pruneEvery = datatype.KnownForMS / 6 * time.Millisecond
 
 // pruneLoop deletes what is not worth knowing any more until ctx ends.
 func (c *Coordinator) pruneLoop(ctx context.Context) {
@@ -172,7 +172,7 @@ func (c *Coordinator) prune(ctx context.Context) error {
 
 // stale says whether the record of an operation may go.
 func (c *Coordinator) stale(ref object.Ref, op uint64, record []byte) bool {
-	r, err := resolve.DecodeRecord(record)
+	r, err := datatype.DecodeRecord(record)
 	if err == nil && c.opts.Clock != nil {
 		err = c.opts.Clock.Check()
 	}
@@ -181,5 +181,5 @@ func (c *Coordinator) stale(ref object.Ref, op uint64, record []byte) bool {
 		return c.replica.Gone(ref.Bucket)
 	}
 	o, err := c.replica.Get(ref)
-	return err == nil && r.Stale(nowMS, resolve.Remembers(o, nowMS)(resolve.Tag(op)))
+	return err == nil && r.Stale(nowMS, datatype.Remembers(o, nowMS)(datatype.Tag(op)))
 }

@@ -8,7 +8,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -66,7 +66,7 @@ func TestPagesOfOperations(t *testing.T) {
 	c := newCluster(t, 3, nil).inMode(counting)
 	node, from := c.nodes[c.ids[0]], c.ids[1]
 	for i := range MaxOperations + 10 {
-		c.stores[from].records[tryID{refOf("k"), resolve.Tag(i + 1)}] = []byte{2, 0, 0}
+		c.stores[from].records[tryID{refOf("k"), datatype.Tag(i + 1)}] = []byte{2, 0, 0}
 	}
 	pl := c.placement("k")
 	learned, err := node.LearnOperations(t.Context(), from, []ring.Claim{pl.Claim()})

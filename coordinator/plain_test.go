@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"starling/ring"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -86,7 +86,7 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		res, err := p.run(ctx, func() (object.Written, error) {
-			return c.stores[c.ids[0]].Update(ref, p.req.Sibling.Op, c.nodes[c.ids[0]].makes(ref, p.req, new(resolve.Run)))
+			return c.stores[c.ids[0]].Update(ref, p.req.Sibling.Op, c.nodes[c.ids[0]].makes(ref, p.req, new(datatype.Run)))
 		})
 		if err != nil || len(p.beside) == 0 {
 			t.Fatalf("found %d, error %v", len(p.beside), err)
@@ -262,7 +262,7 @@ func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
 				o, _ := c.stores[c.ids[0]].Get(ref)
 				first := write
 				first.Sibling.Run, first.Context, first.Plain = object.RunFirst, o.Vector, false
-				if _, err := c.stores[c.ids[0]].Update(ref, first.Sibling.Op, c.nodes[c.ids[0]].makes(ref, first, new(resolve.Run))); err != nil {
+				if _, err := c.stores[c.ids[0]].Update(ref, first.Sibling.Op, c.nodes[c.ids[0]].makes(ref, first, new(datatype.Run))); err != nil {
 					t.Fatal(err)
 				}
 				again := write

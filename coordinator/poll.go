@@ -13,7 +13,7 @@ import (
 	"starling/coordinator/trace"
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 )

@@ -13,7 +13,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -414,7 +414,7 @@ func drain[E any](ctx context.Context, events <-chan E, more func() bool, report
 
 func (p *put) result(w object.Written) PutResult {
 	res := PutResult{
-		Context: resolve.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling.Value), Dot: w.Dot, ModifiedMS: p.req.Sibling.ModifiedMS,
+		Context: datatype.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling.Value), Dot: w.Dot, ModifiedMS: p.req.Sibling.ModifiedMS,
 		Required: p.core.Required(), Coordinator: p.c.self, Replicas: make([]Receipt, len(p.replicas)),
 	}
 	for i, id := range p.replicas {
@@ -432,7 +432,7 @@ func (p *put) result(w object.Written) PutResult {
 		res.Replicas[i] = r
 	}
 	if p.req.Increment {
-		res.Count, _ = resolve.Count(w.Object, p.c.nowMS()) // it was in range when it was written
+		res.Count, _ = datatype.Count(w.Object, p.c.nowMS()) // it was in range when it was written
 	}
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // a repeated put was stamped by its first try

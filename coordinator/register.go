@@ -12,7 +12,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"

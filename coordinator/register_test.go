@@ -15,8 +15,8 @@ import (
 	"starling/coordinator/health"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/register"
+	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -187,7 +187,7 @@ func TestContentionEnds(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range register.Remembered {
 			all.Go(func() {
-				req := PutRequest{Bucket: "b", Key: "k", Consistency: agreed, Edit: &cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: 1}}
+				req := PutRequest{Bucket: "b", Key: "k", Consistency: agreed, Edit: &crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}
 				if _, err := c.put(c.ids[i%len(c.ids)], req); err != nil {
 					t.Error(err)
 				}

@@ -11,7 +11,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 

@@ -10,8 +10,8 @@ import (
 	"starling/coordinator/trace"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/register"
+	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -140,14 +140,14 @@ type PutRequest struct {
 	Sibling object.Sibling
 	// Increment adds Delta to a counter; of Sibling Op and ExpiresMS are used
 	// alone. Nobody stands in for an owner. It counts once if no try with the same
-	// Op ends, at any owner, more than resolve.KnownForMS after the first began, and a
+	// Op ends, at any owner, more than datatype.KnownForMS after the first began, and a
 	// majority of the owners must answer. Without an Op it is tried once: where
 	// that may have been applied, the error says so, and nobody tries again.
 	Increment bool
 	Delta     int64
 	// Edit, unless nil, changes a key of a bucket with conflicts=redis; only Bucket, Key
 	// and Consistency count beside it. An owner must be up. See cell.go.
-	Edit *cell.Edit
+	Edit *crdt.Edit
 	// If is the condition of a write to a linearizable bucket, where Context, ReadFirst and Plain
 	// do not count. If it does not hold, the error is a [*ConditionError].
 	If register.Condition `rpc:"-"`
@@ -174,7 +174,7 @@ type PutResult struct {
 	// replica.
 	Count int64
 	// Edited is the answer to an edit. If that had nothing to do, all else may be zero.
-	Edited cell.Result
+	Edited crdt.Result
 	// Fence is that of a value in a linearizable bucket; see [register.Outcome].
 	Fence register.Ballot `rpc:"-"`
 }

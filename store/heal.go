@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/merkle"
 	"starling/store/object"
 )
@@ -267,9 +267,9 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.O
 	if !r.loss.covers(kindOperation, p) {
 		return nil
 	}
-	records := make(map[string]resolve.Record)
+	records := make(map[string]datatype.Record)
 	add := func(key, encoded []byte) {
-		record, err := resolve.DecodeRecord(encoded)
+		record, err := datatype.DecodeRecord(encoded)
 		if len(encoded) == 0 || err != nil {
 			return
 		}

@@ -20,8 +20,8 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -433,7 +433,7 @@ func (s *Server) moved(q *keyRequest, err error) bool {
 
 // view is what a reader of a key sees.
 type view struct {
-	resolve.View
+	datatype.View
 	// made are the versions of Live: that of a merged value stands for all its parts.
 	made []version.Dot
 }
@@ -441,10 +441,10 @@ type view struct {
 // view is that of a key in the bucket, now.
 func (s *Server) view(b *inBucket, o object.Object) view {
 	if b.linearizable() { // its owners have decided whether it has expired
-		return view{resolve.View{Live: o.Siblings}, dotsOf(o.Siblings)}
+		return view{datatype.View{Live: o.Siblings}, dotsOf(o.Siblings)}
 	}
 	m, nowMS := b.record.Properties.Mode, s.opts.Now().UnixMilli()
-	v := view{View: resolve.Read(m, o, nowMS)}
+	v := view{View: datatype.Read(m, o, nowMS)}
 	v.made = dotsOf(v.Live)
 	return v
 }
@@ -461,8 +461,8 @@ func (b *inBucket) keeps() bool { return !merges(b.record.Properties.Mode) }
 // unfit refuses a value that does not fit the bucket's mode.
 func (b *inBucket) unfit(value []byte) *problem {
 	m := b.record.Properties.Mode
-	if err := resolve.Check(m, value); err != nil {
-		why := strings.TrimPrefix(plainText(err), plainText(resolve.ErrUnfit)+": ") // which is the title
+	if err := datatype.Check(m, value); err != nil {
+		why := strings.TrimPrefix(plainText(err), plainText(datatype.ErrUnfit)+": ") // which is the title
 		return &problem{kind: &kindUnfit, detail: fmt.Sprintf("The bucket has conflicts=%s: %s. Nothing was written.", m, why)}
 	}
 	return nil
@@ -501,7 +501,7 @@ func (s *Server) valueLimit(q *keyRequest) int {
 // redis: Redis clients can grow that to the size of an object, and its export must fit back in.
 // Here it has room for base64; the owner holds what is stored to the exact bound.
 func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
-	if q.record.Properties.Mode != bucket.Redis || !cell.IsDocument(contentType) {
+	if q.record.Properties.Mode != bucket.Redis || !crdt.IsDocument(contentType) {
 		return s.valueLimit(q)
 	}
 	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))
@@ -516,7 +516,7 @@ func (s *Server) oversized(q *keyRequest, sib *object.Sibling) *problem {
 	if most := s.bodyLimit(q, sib.ContentType); len(sib.Value) > most {
 		return tooLarge(most)
 	}
-	if cell.Longest(sib.ContentType, sib.Value) > limit {
+	if crdt.Longest(sib.ContentType, sib.Value) > limit {
 		return tooLarge(limit)
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"starling/config/words"
 	"starling/coordinator"
 	"starling/store/bucket"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )

@@ -18,8 +18,8 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/bucket/register"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -80,10 +80,10 @@ var errorTable = []errorRow{
 		"The key has reached its limit of concurrent values, so nothing was written. Read it, and write one value with the context of that answer: that replaces them all.", false, false},
 	{object.ErrTooLarge, &kindObjectSize,
 		"This value and the key's other concurrent values together exceed the size limit of a key, so nothing was written. Read the key, and write one value with the context of that answer.", false, false},
-	{resolve.ErrUnfit, &kindUnfit, "The value cannot be merged with others in this bucket, so nothing was written.", true, false},
-	{resolve.ErrRange, &kindCount, "A counter holds 64-bit integers. Nothing was added.", true, false},
-	{resolve.ErrFuture, &kindFuture, "A value of this key was written by a clock far ahead, so nothing was written. Read the key, write with the context of that answer, and check the clocks of the nodes.", true, false},
-	{resolve.ErrBusy, &kindCounterBusy, "The counter has reached its limit of increments that a node which is gone may have counted. It forgets them once all nodes are up or removed: try again then.", false, false},
+	{datatype.ErrUnfit, &kindUnfit, "The value cannot be merged with others in this bucket, so nothing was written.", true, false},
+	{datatype.ErrRange, &kindCount, "A counter holds 64-bit integers. Nothing was added.", true, false},
+	{datatype.ErrFuture, &kindFuture, "A value of this key was written by a clock far ahead, so nothing was written. Read the key, write with the context of that answer, and check the clocks of the nodes.", true, false},
+	{datatype.ErrBusy, &kindCounterBusy, "The counter has reached its limit of increments that a node which is gone may have counted. It forgets them once all nodes are up or removed: try again then.", false, false},
 	{register.ErrForgotten, &kindForgotten, "An earlier try of this write may have been applied, but the key has been written too often since to tell. This try changed nothing.", false, true},
 	{coordinator.ErrInDoubt, &kindInDoubt, `Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can restore it, such keys are unavailable until an administrator runs "starling cluster accept-loss".`, false, false},
 	{coordinator.ErrContended, &kindContended, "Other requests for the key came first until the deadline. Try again.", false, false},

@@ -14,7 +14,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -66,10 +66,10 @@ func TestErrors(t *testing.T) {
 		{"invalid at a store", fmt.Errorf("%w: key too long", store.ErrInvalid), 400, 400, "invalid-request", none, none, false, []string{"key too long"}},
 		{"too many siblings", object.ErrTooManySiblings, 0, 409, "too-many-siblings", none, none, false, []string{"nothing was written"}},
 		{"too large", fmt.Errorf("%w: 9 bytes", object.ErrTooLarge), 0, 409, "siblings-too-large", none, none, false, nil},
-		{"a stamp in the future", fmt.Errorf("%w: the newest value is stamped 48h0m0s ahead", resolve.ErrFuture), 0, 409, "stamp-in-future", none, none, false, []string{"nothing was written", "48h0m0s ahead", "clocks"}},
-		{"a value that does not fit", fmt.Errorf("%w: not JSON", resolve.ErrUnfit), 0, 422, "value-does-not-fit", none, none, false, []string{"nothing was written", "not JSON"}},
-		{"out of range", fmt.Errorf("%w: it would be 9223372036854775808", resolve.ErrRange), 0, 422, "counter-out-of-range", none, none, false, []string{"9223372036854775808", "Nothing was added"}},
-		{"a busy counter", fmt.Errorf("%w: 8192, at most 8192", resolve.ErrBusy), 0, 503, "counter-busy", none, false, true, []string{"all nodes are up", "Nothing was written"}},
+		{"a stamp in the future", fmt.Errorf("%w: the newest value is stamped 48h0m0s ahead", datatype.ErrFuture), 0, 409, "stamp-in-future", none, none, false, []string{"nothing was written", "48h0m0s ahead", "clocks"}},
+		{"a value that does not fit", fmt.Errorf("%w: not JSON", datatype.ErrUnfit), 0, 422, "value-does-not-fit", none, none, false, []string{"nothing was written", "not JSON"}},
+		{"out of range", fmt.Errorf("%w: it would be 9223372036854775808", datatype.ErrRange), 0, 422, "counter-out-of-range", none, none, false, []string{"9223372036854775808", "Nothing was added"}},
+		{"a busy counter", fmt.Errorf("%w: 8192, at most 8192", datatype.ErrBusy), 0, 503, "counter-busy", none, false, true, []string{"all nodes are up", "Nothing was written"}},
 		{"not visible", fmt.Errorf("%w: 3 owners", coordinator.ErrNotVisible), 412, 0, "context-not-visible", none, none, true, nil},
 		{"disk full", fmt.Errorf("coordinator: %w", store.ErrDiskFull), 0, 507, "disk-full", none, false, true, []string{"Nothing was written"}},
 		{"disk full, perhaps after the write", fmt.Errorf("%w: %w", rpc.ErrUnknown, store.ErrDiskFull), 0, 507, "disk-full", none, true, true, []string{"may have been applied"}},

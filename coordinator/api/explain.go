@@ -17,7 +17,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"starling/gossip/rpc/workers"
 	"starling/gossip/state"
 	"starling/store/bucket"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/version"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"starling/coordinator"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -72,7 +72,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordi
 	for _, s := range o.Siblings {
 		if s.Op == req.Sibling.Op && !s.Op.IsZero() {
 			res.Dot, res.ModifiedMS, res.Context = s.Dot, s.ModifiedMS, o.Reply(req.Context, s.Dot)
-			res.Count, _ = resolve.Count(o, kv.now().UnixMilli())
+			res.Count, _ = datatype.Count(o, kv.now().UnixMilli())
 			return res, nil
 		}
 	}
@@ -84,14 +84,14 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordi
 		seen = o.Vector
 	}
 	if req.Increment {
-		seen, made, err = resolve.Add(o, dot, req.Sibling.Op, req.Delta, nowMS)
+		seen, made, err = datatype.Add(o, dot, req.Sibling.Op, req.Delta, nowMS)
 		made.ExpiresMS = req.Sibling.ExpiresMS
 	} else {
 		mode := bucket.Siblings
 		if kv.modeOf != nil {
 			mode = kv.modeOf(req.Bucket)
 		}
-		seen, made, err = resolve.Put(mode, o, seen, made, nowMS)
+		seen, made, err = datatype.Put(mode, o, seen, made, nowMS)
 	}
 	if err != nil {
 		return coordinator.PutResult{}, err
@@ -100,8 +100,8 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordi
 		return coordinator.PutResult{}, err
 	}
 	kv.objects[ref] = o
-	res.Dot, res.ModifiedMS, res.Context = dot, made.ModifiedMS, resolve.Reply(o, req.Context, dot, req.Sibling.Value)
-	res.Count, _ = resolve.Count(o, nowMS)
+	res.Dot, res.ModifiedMS, res.Context = dot, made.ModifiedMS, datatype.Reply(o, req.Context, dot, req.Sibling.Value)
+	res.Count, _ = datatype.Count(o, nowMS)
 	return res, nil
 }
 

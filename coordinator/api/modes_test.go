@@ -13,7 +13,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/store/bucket"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -132,7 +132,7 @@ func TestRefusedAdds(t *testing.T) {
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
 	f.do("POST", addPath, delta(1)).wantProblem(422, "counter-out-of-range", "9223372036854775807 and 1 more", "Nothing was added")
 	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
-		return coordinator.PutResult{}, resolve.ErrBusy
+		return coordinator.PutResult{}, datatype.ErrBusy
 	}
 	f.do("POST", addPath, delta(1)).wantHeader("Retry-After", "1").wantProblem(503, "counter-busy", "all nodes are up")
 }
@@ -345,7 +345,7 @@ func TestBatchOfCounters(t *testing.T) {
 		t.Errorf("%v", long)
 	}
 	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
-		return coordinator.PutResult{}, resolve.ErrRange
+		return coordinator.PutResult{}, datatype.ErrRange
 	}
 	wantStatuses(t, f.batch("", add), 422)
 }

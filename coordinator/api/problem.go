@@ -7,7 +7,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator/access"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 )
 
 // kind is one sort of problem. Its slug and status are part of the API; the

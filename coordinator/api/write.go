@@ -251,7 +251,7 @@ const (
 	// maxAddBytes bounds the body of an increment.
 	maxAddBytes = 1 << 10
 	// maxAddTimeout bounds how long an increment may be on its way: a node that may
-	// count it has resolve.RunForMS to do so.
+	// count it has datatype.RunForMS to do so.
 	maxAddTimeout = 10 * time.Second
 )
 

@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"starling/store/bucket"
-	"starling/store/bucket/register"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -53,8 +53,8 @@ func (r *restoration) restoreRegister(ctx context.Context, ref object.Ref, k sav
 	if err != nil {
 		return ignored, fmt.Errorf("%w: %w", errUndecided, err)
 	}
-	want := resolve.Read(bucket.Linearizable, k.object, r.restorer.NowMS)
-	result := r.decide(want, resolve.View{Live: present.Value.Siblings}, known || present.Version != 0)
+	want := datatype.Read(bucket.Linearizable, k.object, r.restorer.NowMS)
+	result := r.decide(want, datatype.View{Live: present.Value.Siblings}, known || present.Version != 0)
 	if result < restored {
 		return result, nil
 	}

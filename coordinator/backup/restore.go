@@ -15,8 +15,8 @@ import (
 	"starling/coordinator/quorum"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/register"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -24,7 +24,7 @@ import (
 type restoration struct {
 	*cluster
 	manifest *archive.Manifest
-	restorer resolve.Restorer
+	restorer datatype.Restorer
 	// into has the buckets that are written to, by the stored names in the backup.
 	into map[string]*bucket.Record
 	// used has the buckets that are not declared but hold keys, and so count as declared.
@@ -36,7 +36,7 @@ func (j *job) restore(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	r := &restoration{cluster: newCluster(j), manifest: m, restorer: resolve.Restorer{NowMS: j.opts.Now().UnixMilli()}}
+	r := &restoration{cluster: newCluster(j), manifest: m, restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()}}
 	_, _ = rand.Read(r.restorer.Salt[:]) // it never fails
 	if m.Cluster == j.opts.Cluster() {
 		r.restorer.EarliestMS = r.restorer.NowMS
@@ -212,7 +212,7 @@ const (
 )
 
 // decide is the table in docs/backup.md. known says whether the cluster has anything of the key.
-func (r *restoration) decide(want, have resolve.View, known bool) outcome {
+func (r *restoration) decide(want, have datatype.View, known bool) outcome {
 	switch {
 	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind:
 		return deleted
@@ -275,7 +275,7 @@ func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedK
 			registers = append(registers, i)
 			continue
 		}
-		outcome := r.decide(resolve.Read(mode, keys[i].object, nowMS), resolve.Read(mode, o, nowMS), !o.Absent())
+		outcome := r.decide(datatype.Read(mode, keys[i].object, nowMS), datatype.Read(mode, o, nowMS), !o.Absent())
 		if outcomes[i] = max(outcomes[i], outcome); outcome >= restored {
 			if o, err = r.restorer.Restore(mode, o, keys[i].object); err != nil {
 				return 0, 0, err

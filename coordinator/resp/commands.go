@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"starling/client"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 // handler runs a command, given its arguments without the name. It either writes one reply or
@@ -57,8 +57,8 @@ const (
 )
 
 var table = []command{
-	{name: "get", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.String, get)},
-	{name: "strlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.String, strlen)},
+	{name: "get", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.String, get)},
+	{name: "strlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.String, strlen)},
 	{name: "mget", least: 1, most: many, does: reads, on: everyKey, run: mget},
 	{name: "set", least: 2, most: many, does: writes, on: firstKey, run: set}, // see rightsFor
 	{name: "setnx", least: 2, most: 2, does: writes, on: firstKey, run: setnx},
@@ -88,27 +88,27 @@ var table = []command{
 	{name: "expiretime", least: 1, most: 1, does: reads, on: firstKey, run: ttl(atSeconds)},
 	{name: "pexpiretime", least: 1, most: 1, does: reads, on: firstKey, run: ttl(atMillis)},
 
-	{name: "sadd", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(cell.Add, cell.Set)},
-	{name: "srem", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(cell.Remove, cell.Set)},
-	{name: "smembers", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.Set, smembers)},
-	{name: "sismember", least: 2, most: 2, does: reads, on: firstKey, run: reading(cell.Set, hasField)},
-	{name: "smismember", least: 2, most: many, does: reads, on: firstKey, run: reading(cell.Set, forEach(hasField))},
-	{name: "scard", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.Set, countFields)},
-	{name: "sscan", least: 2, most: many, does: reads, on: firstKey, run: scanFields(cell.Set)},
+	{name: "sadd", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(crdt.Add, crdt.Set)},
+	{name: "srem", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(crdt.Remove, crdt.Set)},
+	{name: "smembers", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Set, smembers)},
+	{name: "sismember", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Set, hasField)},
+	{name: "smismember", least: 2, most: many, does: reads, on: firstKey, run: reading(crdt.Set, forEach(hasField))},
+	{name: "scard", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Set, countFields)},
+	{name: "sscan", least: 2, most: many, does: reads, on: firstKey, run: scanFields(crdt.Set)},
 
 	{name: "hset", least: 3, most: many, does: reads | writes, on: firstKey, run: hset},
 	{name: "hmset", least: 3, most: many, does: writes, on: firstKey, run: hset},
-	{name: "hdel", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(cell.Remove, cell.Hash)},
+	{name: "hdel", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(crdt.Remove, crdt.Hash)},
 	{name: "hincrby", least: 3, most: 3, does: reads | writes, on: firstKey, run: hincrby},
-	{name: "hget", least: 2, most: 2, does: reads, on: firstKey, run: reading(cell.Hash, hget)},
-	{name: "hmget", least: 2, most: many, does: reads, on: firstKey, run: reading(cell.Hash, forEach(hget))},
-	{name: "hgetall", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.Hash, hgetall)},
-	{name: "hkeys", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.Hash, hkeys)},
-	{name: "hvals", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.Hash, hvals)},
-	{name: "hexists", least: 2, most: 2, does: reads, on: firstKey, run: reading(cell.Hash, hasField)},
-	{name: "hlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(cell.Hash, countFields)},
-	{name: "hstrlen", least: 2, most: 2, does: reads, on: firstKey, run: reading(cell.Hash, hstrlen)},
-	{name: "hscan", least: 2, most: many, does: reads, on: firstKey, run: scanFields(cell.Hash)},
+	{name: "hget", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Hash, hget)},
+	{name: "hmget", least: 2, most: many, does: reads, on: firstKey, run: reading(crdt.Hash, forEach(hget))},
+	{name: "hgetall", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, hgetall)},
+	{name: "hkeys", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, hkeys)},
+	{name: "hvals", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, hvals)},
+	{name: "hexists", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Hash, hasField)},
+	{name: "hlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, countFields)},
+	{name: "hstrlen", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Hash, hstrlen)},
+	{name: "hscan", least: 2, most: many, does: reads, on: firstKey, run: scanFields(crdt.Hash)},
 
 	{name: "scan", least: 1, most: many, does: lists, on: listedKeys, run: scan},
 	{name: "keys", least: 1, most: 1, does: lists, on: listedKeys, run: keys},
@@ -242,10 +242,10 @@ func (c *conn) check(args [][]byte) error {
 }
 
 // view replies with some part of a value, given the arguments that follow the key.
-type view func(out writer, v cell.Value, args [][]byte)
+type view func(out writer, v crdt.Value, args [][]byte)
 
 // reading is the handler of a command that shows a key of one kind.
-func reading(kind cell.Kind, show view) handler {
+func reading(kind crdt.Kind, show view) handler {
 	return func(c *conn, args [][]byte) error {
 		v, err := c.db.get(args[0], kind)
 		if err == nil {
@@ -256,7 +256,7 @@ func reading(kind cell.Kind, show view) handler {
 }
 
 // edit carries out an edit, and replies with what it fetched or else with its number.
-func (c *conn) edit(key []byte, e cell.Edit) error {
+func (c *conn) edit(key []byte, e crdt.Edit) error {
 	switch res, err := c.db.edit(key, e); {
 	case err != nil:
 		return err

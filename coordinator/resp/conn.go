@@ -14,13 +14,13 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/coordinator/traffic"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 const (
 	// maxCommandBytes and maxArgs bound a command.
 	maxCommandBytes = 8 << 20
-	maxArgs         = cell.MaxFields
+	maxArgs         = crdt.MaxFields
 	// freeBytes is how much a command may hold without asking the node's budget.
 	freeBytes = 16 << 10
 	// transferTimeout is how long a client may take to send a command or read a reply.

@@ -11,8 +11,8 @@ import (
 	"starling/coordinator"
 	"starling/gossip/rpc"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
-	"starling/store/bucket/register"
+	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 )
 
@@ -88,29 +88,29 @@ func (db *database) fits(key, value []byte) error {
 }
 
 // peek reads a key whose content the command does not keep.
-func (db *database) peek(key []byte) (cell.Value, error) {
+func (db *database) peek(key []byte) (crdt.Value, error) {
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
 	req := coordinator.GetRequest{Key: string(key)}
 	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Get(ctx, req)
 	if err != nil {
-		return cell.Value{}, db.c.failed(err, false)
+		return crdt.Value{}, db.c.failed(err, false)
 	}
 	if res.Fence != 0 { // a register, whose owners have decided that it has not expired
-		return cell.Read(register.Cell(res.Object), 0), nil
+		return crdt.Read(register.Cell(res.Object), 0), nil
 	}
-	return cell.Read(res.Object, db.c.nowMS()), nil
+	return crdt.Read(res.Object, db.c.nowMS()), nil
 }
 
 // get reads a key that must be absent or of the given kind.
-func (db *database) get(key []byte, kind cell.Kind) (cell.Value, error) {
+func (db *database) get(key []byte, kind crdt.Kind) (crdt.Value, error) {
 	v, err := db.peek(key)
-	if err != nil || v.Kind == cell.None {
+	if err != nil || v.Kind == crdt.None {
 		return v, err
 	}
 	if v.Kind != kind {
-		return cell.Value{}, errWrongType
+		return crdt.Value{}, errWrongType
 	}
 	size := len(v.Bytes)
 	for _, f := range v.Fields {
@@ -126,7 +126,7 @@ func (db *database) replace(key []byte, s object.Sibling) error {
 	return err
 }
 
-func (db *database) edit(key []byte, e cell.Edit) (cell.Result, error) {
+func (db *database) edit(key []byte, e crdt.Edit) (crdt.Result, error) {
 	return db.put(key, coordinator.PutRequest{Edit: &e})
 }
 
@@ -139,14 +139,14 @@ var impatient = func() context.Context {
 	return ctx
 }()
 
-func (db *database) put(key []byte, req coordinator.PutRequest) (cell.Result, error) {
+func (db *database) put(key []byte, req coordinator.PutRequest) (crdt.Result, error) {
 	ctx, cancel := context.WithDeadline(impatient, db.deadline)
 	defer cancel()
 	req.Key = string(key)
 	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Put(ctx, req)
 	if err != nil {
-		return cell.Result{}, db.c.failed(err, true)
+		return crdt.Result{}, db.c.failed(err, true)
 	}
 	return res.Edited, nil
 }

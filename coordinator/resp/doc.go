@@ -1,6 +1,6 @@
 // Package resp serves the Redis protocol, RESP2 and RESP3. Like package api it is an adapter
 // over the coordinator, and shares that package's limits. Each database is a bucket with
-// conflicts=redis, or several that share its keys by prefix. Package cell defines what the
+// conflicts=redis, or several that share its keys by prefix. Package crdt defines what the
 // commands do to a key, and docs/redis.md describes the whole for users.
 //
 // # Invariants

@@ -8,7 +8,7 @@ import (
 	"starling/coordinator"
 	"starling/gossip/rpc"
 	"starling/store"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -71,11 +71,11 @@ func failureOf(err error, write bool) *failure {
 	switch q, isQuorum := errors.AsType[*coordinator.QuorumError](err); {
 	case isQuorum:
 		why, open = fmt.Sprintf("%d of %d required replicas answered (%s)", q.Received, q.Required, why), q.MaybeApplied
-	case errors.Is(err, cell.ErrWrongKind):
+	case errors.Is(err, crdt.ErrWrongKind):
 		return errWrongType
-	case errors.Is(err, cell.ErrNotInteger):
+	case errors.Is(err, crdt.ErrNotInteger):
 		return errNotInteger
-	case errors.Is(err, cell.ErrOverflow):
+	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
 	case errors.Is(err, object.ErrTooLarge):
 		return reject("ERR the key would exceed its size limit: spread the fields over several keys")

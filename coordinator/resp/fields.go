@@ -3,15 +3,15 @@ package resp
 import (
 	"slices"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 // byName is SADD, SREM and HDEL, whose arguments are names of fields.
-func byName(verb cell.Verb, kind cell.Kind) handler {
+func byName(verb crdt.Verb, kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
-		e := cell.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry(args[0])}
+		e := crdt.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry(args[0])}
 		for _, name := range args[1:] {
-			e.Fields = append(e.Fields, cell.Field{Name: string(name)})
+			e.Fields = append(e.Fields, crdt.Field{Name: string(name)})
 		}
 		return c.edit(args[0], e)
 	}
@@ -22,12 +22,12 @@ func hset(c *conn, args [][]byte) error {
 	if len(args)%2 == 0 {
 		return wrongArity(c.cmd.name)
 	}
-	e := cell.Edit{Verb: cell.Add, Kind: cell.Hash, ExpiresMS: c.db.defaultExpiry(args[0])}
+	e := crdt.Edit{Verb: crdt.Add, Kind: crdt.Hash, ExpiresMS: c.db.defaultExpiry(args[0])}
 	for pair := range slices.Chunk(args[1:], 2) {
 		if err := c.db.fits(args[0], pair[1]); err != nil {
 			return err
 		}
-		e.Fields = append(e.Fields, cell.Field{Name: string(pair[0]), Value: pair[1]})
+		e.Fields = append(e.Fields, crdt.Field{Name: string(pair[0]), Value: pair[1]})
 	}
 	if c.cmd.name == "hset" {
 		return c.edit(args[0], e)
@@ -37,16 +37,16 @@ func hset(c *conn, args [][]byte) error {
 }
 
 func hincrby(c *conn, args [][]byte) error {
-	by, ok := cell.ParseInt(args[2])
+	by, ok := crdt.ParseInt(args[2])
 	if !ok {
 		return errNotInteger
 	}
-	return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry(args[0])})
+	return c.edit(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry(args[0])})
 }
 
 // forEach turns the view of one field into that of a list of them.
 func forEach(show view) view {
-	return func(out writer, v cell.Value, names [][]byte) {
+	return func(out writer, v crdt.Value, names [][]byte) {
 		out.array(len(names))
 		for name := range slices.Chunk(names, 1) {
 			show(out, v, name)
@@ -54,42 +54,42 @@ func forEach(show view) view {
 	}
 }
 
-func countFields(out writer, v cell.Value, _ [][]byte) { out.int(int64(len(v.Fields))) }
+func countFields(out writer, v crdt.Value, _ [][]byte) { out.int(int64(len(v.Fields))) }
 
-func hget(out writer, v cell.Value, args [][]byte) { out.bulkOrNull(v.Field(string(args[0]))) }
+func hget(out writer, v crdt.Value, args [][]byte) { out.bulkOrNull(v.Field(string(args[0]))) }
 
-func hasField(out writer, v cell.Value, args [][]byte) {
+func hasField(out writer, v crdt.Value, args [][]byte) {
 	_, ok := v.Field(string(args[0]))
 	out.bool(ok)
 }
 
-func hstrlen(out writer, v cell.Value, args [][]byte) {
+func hstrlen(out writer, v crdt.Value, args [][]byte) {
 	value, _ := v.Field(string(args[0]))
 	out.int(int64(len(value)))
 }
 
-func smembers(out writer, v cell.Value, _ [][]byte) {
+func smembers(out writer, v crdt.Value, _ [][]byte) {
 	out.set(len(v.Fields))
 	for _, f := range v.Fields {
 		out.text(f.Name)
 	}
 }
 
-func hkeys(out writer, v cell.Value, _ [][]byte) {
+func hkeys(out writer, v crdt.Value, _ [][]byte) {
 	out.array(len(v.Fields))
 	for _, f := range v.Fields {
 		out.text(f.Name)
 	}
 }
 
-func hvals(out writer, v cell.Value, _ [][]byte) {
+func hvals(out writer, v crdt.Value, _ [][]byte) {
 	out.array(len(v.Fields))
 	for _, f := range v.Fields {
 		out.bulk(f.Value)
 	}
 }
 
-func hgetall(out writer, v cell.Value, _ [][]byte) {
+func hgetall(out writer, v crdt.Value, _ [][]byte) {
 	out.pairs(len(v.Fields))
 	for _, f := range v.Fields {
 		out.text(f.Name)
@@ -101,7 +101,7 @@ func hgetall(out writer, v cell.Value, _ [][]byte) {
 const maxMatchSteps = 64 << 20
 
 // scanFields is SSCAN and HSCAN. A key is read whole, so the first page is the last.
-func scanFields(kind cell.Kind) handler {
+func scanFields(kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
 		_, f, err := parseScan(args[1:])
 		if err != nil {
@@ -121,7 +121,7 @@ func scanFields(kind cell.Kind) handler {
 			case steps > maxMatchSteps:
 				return reject("ERR the pattern is too long for so large a key: use a shorter one")
 			case !f.pattern.matches(field.Name):
-			case kind == cell.Hash:
+			case kind == crdt.Hash:
 				found = append(found, field.Name, string(field.Value))
 			default:
 				found = append(found, field.Name)

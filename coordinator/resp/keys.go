@@ -4,12 +4,12 @@ import (
 	"math"
 	"sync/atomic"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 func del(c *conn, keys [][]byte) error {
 	return c.count(keys, func(key []byte) (bool, error) {
-		res, err := c.db.edit(key, cell.Edit{Verb: cell.Delete})
+		res, err := c.db.edit(key, crdt.Edit{Verb: crdt.Delete})
 		return res.Existed, err
 	})
 }
@@ -17,7 +17,7 @@ func del(c *conn, keys [][]byte) error {
 func exists(c *conn, keys [][]byte) error {
 	return c.count(keys, func(key []byte) (bool, error) {
 		v, err := c.db.peek(key)
-		return v.Kind != cell.None, err
+		return v.Kind != crdt.None, err
 	})
 }
 
@@ -70,7 +70,7 @@ const longAgoMS = 1
 
 // expiry converts an argument, which must not be below least, to Unix milliseconds.
 func (c *conn) expiry(f timeForm, arg []byte, least int64) (int64, error) {
-	n, ok := cell.ParseInt(arg)
+	n, ok := crdt.ParseInt(arg)
 	if !ok {
 		return 0, errNotInteger
 	}
@@ -86,12 +86,12 @@ func (c *conn) expiry(f timeForm, arg []byte, least int64) (int64, error) {
 
 func (c *conn) positiveExpiry(f timeForm, arg []byte) (int64, error) { return c.expiry(f, arg, 1) }
 
-var expireOptions = map[string]cell.Condition{"NX": cell.IfPersistent, "XX": cell.IfExpiring, "GT": cell.IfLater, "LT": cell.IfEarlier}
+var expireOptions = map[string]crdt.Condition{"NX": crdt.IfPersistent, "XX": crdt.IfExpiring, "GT": crdt.IfLater, "LT": crdt.IfEarlier}
 
 // expire is EXPIRE key n [NX | XX | GT | LT] and its relatives.
 func expire(f timeForm) handler {
 	return func(c *conn, args [][]byte) (err error) {
-		e := cell.Edit{Verb: cell.Expire}
+		e := crdt.Edit{Verb: crdt.Expire}
 		for _, arg := range args[2:] {
 			condition, ok := expireOptions[keyword(arg)]
 			if !ok {
@@ -100,9 +100,9 @@ func expire(f timeForm) handler {
 			e.If |= condition
 		}
 		switch {
-		case e.If&cell.IfPersistent != 0 && e.If != cell.IfPersistent:
+		case e.If&crdt.IfPersistent != 0 && e.If != crdt.IfPersistent:
 			return reject("ERR NX and XX, GT or LT options at the same time are not compatible")
-		case e.If&cell.IfLater != 0 && e.If&cell.IfEarlier != 0:
+		case e.If&crdt.IfLater != 0 && e.If&crdt.IfEarlier != 0:
 			return reject("ERR GT and LT options at the same time are not compatible")
 		}
 		if e.ExpiresMS, err = c.expiry(f, args[1], math.MinInt64/f.unitMS); err != nil {
@@ -115,15 +115,15 @@ func expire(f timeForm) handler {
 // setExpiry applies e, an edit with the verb Expire. An expiry in the past deletes the key,
 // as it does in Redis. It must write a tombstone, because an expiry applies only to the value
 // that it finds, and would let an earlier SET that has not arrived yet survive.
-func (c *conn) setExpiry(key []byte, e cell.Edit) error {
+func (c *conn) setExpiry(key []byte, e crdt.Edit) error {
 	if e.ExpiresMS == longAgoMS {
-		e.Verb = cell.Delete
+		e.Verb = crdt.Delete
 	}
 	return c.edit(key, e)
 }
 
 func persist(c *conn, args [][]byte) error {
-	return c.edit(args[0], cell.Edit{Verb: cell.Expire, If: cell.IfExpiring})
+	return c.edit(args[0], crdt.Edit{Verb: crdt.Expire, If: crdt.IfExpiring})
 }
 
 // ttl is TTL and its relatives.
@@ -132,7 +132,7 @@ func ttl(f timeForm) handler {
 		switch v, err := c.db.peek(args[0]); {
 		case err != nil:
 			return err
-		case v.Kind == cell.None:
+		case v.Kind == crdt.None:
 			c.out.int(-2)
 		case v.ExpiresMS == 0:
 			c.out.int(-1)

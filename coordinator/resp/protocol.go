@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 const (
@@ -44,7 +44,7 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 	if len(line) == 0 || line[0] != '*' {
 		return splitInline(args, string(line))
 	}
-	count, ok := cell.ParseInt(line[1:])
+	count, ok := crdt.ParseInt(line[1:])
 	if !ok || count > maxLength {
 		return nil, protocolError("invalid multibulk length")
 	}
@@ -84,7 +84,7 @@ func (r reader) bulkLength() (int, error) {
 	if len(line) == 0 || line[0] != '$' {
 		return 0, protocolError(fmt.Sprintf("expected '$', got '%.1s'", line))
 	}
-	n, ok := cell.ParseInt(line[1:])
+	n, ok := crdt.ParseInt(line[1:])
 	if !ok || n < 0 || n > maxLength {
 		return 0, protocolError("invalid bulk length")
 	}

@@ -11,7 +11,7 @@ import (
 
 	"starling/coordinator"
 	"starling/ring"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
 
@@ -37,7 +37,7 @@ func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 		case "TYPE":
 			f.kind = strings.ToLower(keyword(pair[1]))
 		case "COUNT":
-			if n, ok := cell.ParseInt(pair[1]); !ok || n < 1 {
+			if n, ok := crdt.ParseInt(pair[1]); !ok || n < 1 {
 				err = errNotInteger
 			}
 		default:
@@ -286,7 +286,7 @@ func (db *database) pick(found []string, entries []object.Entry, f filter) ([]st
 		// Listings come without values, which alone tell the kind.
 		if f.kind != "" {
 			v, err := db.peek([]byte(e.Ref.Key))
-			if err != nil || v.Kind == cell.None || f.kind != v.Kind.String() {
+			if err != nil || v.Kind == crdt.None || f.kind != v.Kind.String() {
 				return err
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 // redisVersion is the release whose commands we follow. Libraries choose commands by it.
@@ -20,7 +20,7 @@ func hello(c *conn, args [][]byte) (err error) {
 		protocol = 3
 	}
 	if len(args) > 0 {
-		if protocol, _ = cell.ParseInt(args[0]); protocol != 2 && protocol != 3 {
+		if protocol, _ = crdt.ParseInt(args[0]); protocol != 2 && protocol != 3 {
 			return reject("NOPROTO unsupported protocol version: 2 and 3 are spoken here")
 		}
 		args = args[1:]
@@ -57,7 +57,7 @@ func hello(c *conn, args [][]byte) (err error) {
 }
 
 func selectDatabase(c *conn, args [][]byte) error {
-	n, ok := cell.ParseInt(args[0])
+	n, ok := crdt.ParseInt(args[0])
 	if count := len(c.opts.Databases); !ok || n < 0 || n >= int64(count) {
 		return reject("ERR DB index is out of range: the setting redis_databases names buckets for 0 to %d", count-1)
 	}

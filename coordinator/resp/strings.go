@@ -7,17 +7,17 @@ import (
 	"math"
 	"slices"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
 
-func get(out writer, v cell.Value, _ [][]byte)    { out.bulkOrNull(v.Bytes, v.Kind == cell.String) }
-func strlen(out writer, v cell.Value, _ [][]byte) { out.int(int64(len(v.Bytes))) }
+func get(out writer, v crdt.Value, _ [][]byte)    { out.bulkOrNull(v.Bytes, v.Kind == crdt.String) }
+func strlen(out writer, v crdt.Value, _ [][]byte) { out.int(int64(len(v.Bytes))) }
 
 func mget(c *conn, keys [][]byte) error {
-	values := make([]cell.Value, len(keys))
+	values := make([]crdt.Value, len(keys))
 	err := c.each(len(keys), func(i int) (err error) {
-		if values[i], err = c.db.get(keys[i], cell.String); errors.Is(err, errWrongType) {
+		if values[i], err = c.db.get(keys[i], crdt.String); errors.Is(err, errWrongType) {
 			return nil // MGET shows it as absent
 		}
 		return err
@@ -34,19 +34,19 @@ func mget(c *conn, keys [][]byte) error {
 
 // set is SET key value [NX | XX] [GET] [KEEPTTL | EX n | PX n | EXAT n | PXAT n].
 func set(c *conn, args [][]byte) (err error) {
-	e := cell.Edit{Verb: cell.Assign, Value: args[1]}
+	e := crdt.Edit{Verb: crdt.Assign, Value: args[1]}
 	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
 		option, timed := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
 		switch form, isTime := timeOptions[option]; {
-		case option == "NX" && e.If != cell.IfExists:
+		case option == "NX" && e.If != crdt.IfExists:
 			if err := c.db.decides("SET NX", args[0]); err != nil {
 				return err
 			}
-			e.If = cell.IfAbsent
-		case option == "XX" && e.If != cell.IfAbsent:
-			e.If = cell.IfExists
+			e.If = crdt.IfAbsent
+		case option == "XX" && e.If != crdt.IfAbsent:
+			e.If = crdt.IfExists
 		case option == "GET":
-			e.Fetch, e.Kind = true, cell.String
+			e.Fetch, e.Kind = true, crdt.String
 		case option == "KEEPTTL" && !timed:
 			e.KeepExpiry = true
 		case isTime && !timed && len(rest) > 1:
@@ -65,7 +65,7 @@ func setnx(c *conn, args [][]byte) error {
 	if err := cmp.Or(c.db.decides("SETNX", args[0]), c.db.fits(args[0], args[1])); err != nil {
 		return err
 	}
-	return c.edit(args[0], cell.Edit{Verb: cell.Assign, If: cell.IfAbsent, Value: args[1], ExpiresMS: c.db.defaultExpiry(args[0])})
+	return c.edit(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1], ExpiresMS: c.db.defaultExpiry(args[0])})
 }
 
 func setex(form timeForm) handler {
@@ -74,17 +74,17 @@ func setex(form timeForm) handler {
 		if err != nil {
 			return err
 		}
-		return c.assign(args[0], cell.Edit{Verb: cell.Assign, Value: args[2], ExpiresMS: ms})
+		return c.assign(args[0], crdt.Edit{Verb: crdt.Assign, Value: args[2], ExpiresMS: ms})
 	}
 }
 
 func getset(c *conn, args [][]byte) error {
-	return c.assign(args[0], cell.Edit{Verb: cell.Assign, Kind: cell.String, Value: args[1], Fetch: true})
+	return c.assign(args[0], crdt.Edit{Verb: crdt.Assign, Kind: crdt.String, Value: args[1], Fetch: true})
 }
 
 // assign carries out any form of SET: as a put, which is cheaper, unless it depends on what
 // the key holds.
-func (c *conn) assign(key []byte, e cell.Edit) error {
+func (c *conn) assign(key []byte, e crdt.Edit) error {
 	if err := c.db.fits(key, e.Value); err != nil {
 		return err
 	}
@@ -118,19 +118,19 @@ func mset(c *conn, args [][]byte) error {
 }
 
 func getdel(c *conn, args [][]byte) error {
-	return c.edit(args[0], cell.Edit{Verb: cell.Delete, Kind: cell.String, Fetch: true})
+	return c.edit(args[0], crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true})
 }
 
 // getex is GETEX key [PERSIST | EX n | PX n | EXAT n | PXAT n].
 func getex(c *conn, args [][]byte) (err error) {
 	if len(args) == 1 {
-		return reading(cell.String, get)(c, args)
+		return reading(crdt.String, get)(c, args)
 	}
-	e := cell.Edit{Verb: cell.Expire, Kind: cell.String, Fetch: true}
+	e := crdt.Edit{Verb: crdt.Expire, Kind: crdt.String, Fetch: true}
 	option := keyword(args[1])
 	switch form, isTime := timeOptions[option]; {
 	case option == "PERSIST" && len(args) == 2:
-		e.If = cell.IfExpiring
+		e.If = crdt.IfExpiring
 	case isTime && len(args) == 3:
 		if e.ExpiresMS, err = c.positiveExpiry(form, args[2]); err != nil {
 			return err
@@ -146,7 +146,7 @@ func incr(sign int64) handler {
 	return func(c *conn, args [][]byte) error {
 		by, ok := int64(1), true
 		if len(args) > 1 {
-			by, ok = cell.ParseInt(args[1])
+			by, ok = crdt.ParseInt(args[1])
 		}
 		switch {
 		case !ok:
@@ -154,6 +154,6 @@ func incr(sign int64) handler {
 		case sign < 0 && by == math.MinInt64:
 			return errOverflow
 		}
-		return c.edit(args[0], cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: sign * by, ExpiresMS: c.db.defaultExpiry(args[0])})
+		return c.edit(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: sign * by, ExpiresMS: c.db.defaultExpiry(args[0])})
 	}
 }

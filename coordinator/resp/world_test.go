@@ -22,7 +22,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -139,14 +139,14 @@ func (w *world) Put(_ context.Context, req coordinator.PutRequest) (res coordina
 	ref, nowMS := object.Ref{Bucket: req.Bucket, Key: req.Key}, time.Now().UnixMilli()
 	req.Sibling.Dot = version.Dot{Actor: 1, Seq: w.seq}
 	o := w.objects[ref]
-	s := cell.Replace(o, req.Sibling, nowMS)
+	s := crdt.Replace(o, req.Sibling, nowMS)
 	if req.Edit != nil {
 		s, res.Edited, err = req.Edit.Apply(o, s.Dot, nowMS)
 	}
 	switch err {
 	case nil:
 		w.objects[ref], err = o.Update(o.Vector, s, object.Limits{})
-	case cell.ErrUnchanged:
+	case crdt.ErrUnchanged:
 		err = nil
 	}
 	return res, err

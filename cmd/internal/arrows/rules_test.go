@@ -16,35 +16,35 @@ type rule struct {
 // rules has one line for every package. A package under P/internal/ follows
 // the line of P, and so does P/Ptest, which helps the tests of all that may import P.
 var rules = map[string]rule{
-	"ring":                  {pure: true},
-	"store/version":         {pure: true},
-	"store/object":          {pure: true, may: []string{"store/version"}},
-	"store/bucket":          {pure: true},
-	"store/bucket/cell":     {pure: true, may: []string{"store/object", "store/version"}},
-	"store/bucket/register": {pure: true, may: []string{"store/bucket/cell", "store/object", "store/version"}},
-	"store/bucket/resolve":  {pure: true, may: []string{"store/bucket", "store/bucket/cell", "store/bucket/register", "store/object", "store/version"}},
-	"gossip/state":          {pure: true, may: []string{"ring", "store/bucket"}},
-	"gossip/topology":       {pure: true, may: []string{"config/words", "ring", "gossip/state", "store/bucket"}},
-	"coordinator/quorum":    {pure: true, may: []string{"store/object", "store/version"}},
-	"coordinator/health":    {pure: true},
-	"coordinator/pace":      {pure: true},
-	"coordinator/traffic":   {pure: true},
-	"store/merkle":          {pure: true},
-	"antientropy/purge":     {pure: true, may: []string{"ring", "store/object", "store/version"}},
+	"ring":                    {pure: true},
+	"store/version":           {pure: true},
+	"store/object":            {pure: true, may: []string{"store/version"}},
+	"store/bucket":            {pure: true},
+	"store/datatype/crdt":     {pure: true, may: []string{"store/object", "store/version"}},
+	"store/datatype/register": {pure: true, may: []string{"store/datatype/crdt", "store/object", "store/version"}},
+	"store/datatype":          {pure: true, may: []string{"store/bucket", "store/datatype/crdt", "store/datatype/register", "store/object", "store/version"}},
+	"gossip/state":            {pure: true, may: []string{"ring", "store/bucket"}},
+	"gossip/topology":         {pure: true, may: []string{"config/words", "ring", "gossip/state", "store/bucket"}},
+	"coordinator/quorum":      {pure: true, may: []string{"store/object", "store/version"}},
+	"coordinator/health":      {pure: true},
+	"coordinator/pace":        {pure: true},
+	"coordinator/traffic":     {pure: true},
+	"store/merkle":            {pure: true},
+	"antientropy/purge":       {pure: true, may: []string{"ring", "store/object", "store/version"}},
 
 	"coordinator/admit": {},
 
 	"store/uring":      {},
-	"store":            {may: []string{"store/bucket/resolve", "store/merkle", "store/object", "store/uring", "store/version"}},
+	"store":            {may: []string{"store/datatype", "store/merkle", "store/object", "store/uring", "store/version"}},
 	"store/replica":    {may: []string{"ring", "store", "store/bucket", "store/merkle", "store/object", "store/version"}},
 	"gossip/rpc":       {may: []string{"config/certs", "gossip/rpc/workers", "ring", "store/object", "store/version"}},
 	"gossip/clock":     {may: []string{"gossip/rpc", "ring"}},
 	"gossip":           {may: []string{"config/certs", "ring", "gossip/rpc", "gossip/state", "store/bucket"}},
-	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version", "coordinator/admit", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
+	"coordinator":      {may: []string{"ring", "gossip/rpc", "gossip/rpc/workers", "store", "store/replica", "store/merkle", "store/bucket", "store/datatype/crdt", "store/datatype/register", "store/datatype", "store/object", "store/version", "coordinator/admit", "coordinator/quorum", "coordinator/health", "coordinator/trace"}},
 	"coordinator/hint": {may: []string{"gossip/rpc", "ring", "coordinator/pace", "store/object", "store/version"}},
 	"antientropy":      {may: []string{"config/words", "ring", "gossip/rpc", "store", "store/replica", "store/bucket", "store/object", "store/version", "coordinator/quorum", "coordinator/pace", "store/merkle", "antientropy/purge"}},
 
-	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "coordinator/admit", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/backup/*", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/bucket/cell", "store/bucket/register", "store/bucket/resolve", "store/object", "store/version"}},
+	"coordinator/api": {may: []string{"client", "config/certs", "coordinator/access/*", "coordinator/admit", "config/nearest", "config/words", "coordinator", "coordinator/api/console", "coordinator/backup/*", "coordinator/health", "coordinator/hint", "coordinator/trace", "coordinator/traffic", "antientropy", "antientropy/purge", "store", "store/replica", "gossip/rpc", "gossip/rpc/workers", "gossip/state", "gossip/topology", "ring", "store/bucket", "store/datatype/crdt", "store/datatype/register", "store/datatype", "store/object", "store/version"}},
 
 	"coordinator/resp": {may: []string{"client", "config/certs", "coordinator", "coordinator/access/*", "coordinator/admit", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring", "store", "store/bucket/*", "store/object", "store/replica", "store/version"}},
 
@@ -79,8 +79,8 @@ var rules = map[string]rule{
 	"cmd/internal/lab/tour":  {may: []string{"client", "cmd/internal/lab", "cmd/internal/lab/demo"}},
 	"cmd/internal/lab/rig":   {may: []string{"gossip"}},
 
-	"cmd/internal/migrate":        {may: []string{"client", "cmd/internal/migrate/source", "store/bucket/cell"}},
-	"cmd/internal/migrate/source": {may: []string{"client", "store/bucket/cell"}},
+	"cmd/internal/migrate":        {may: []string{"client", "cmd/internal/migrate/source", "store/datatype/crdt"}},
+	"cmd/internal/migrate/source": {may: []string{"client", "store/datatype/crdt"}},
 
 	"cmd/internal/node": {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "client", "config", "config/certs", "config/words", "cmd/internal/diagnosis", "cmd/internal/observer"}},
 	"cmd/internal/sim":  {may: []string{"ring", "gossip/*", "store/*", "coordinator/*", "antientropy/*", "config", "client", "cmd/internal/*"}},
@@ -95,7 +95,7 @@ var rules = map[string]rule{
 	"cmd/internal/sim/scenario": {may: []string{"cmd/internal/sim/oracle"}},
 	"cmd/internal/sim/search":   {may: []string{"cmd/internal/sim/linear", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "config"}},
 	"cmd/internal/sim/clients":  {may: []string{"client", "cmd/internal/sim/oracle", "cmd/internal/sim/scenario"}},
-	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/bucket/resolve", "store/object", "store/version"}},
+	"cmd/internal/sim/cores":    {may: []string{"cmd/internal/sim/oracle", "cmd/internal/sim/scenario", "antientropy/purge", "coordinator/quorum", "gossip/state", "ring", "store/datatype", "store/object", "store/version"}},
 
 	"cmd/internal/diagnosis":              {pure: true, may: []string{"client", "config/words", "coordinator/traffic", "gossip/state", "ring"}},
 	"cmd/internal/observer":               {may: []string{"client", "cmd/internal/diagnosis", "coordinator/traffic", "gossip/rpc", "gossip/state", "ring"}},

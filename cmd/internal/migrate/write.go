@@ -15,7 +15,7 @@ import (
 
 	"starling/client"
 	"starling/cmd/internal/migrate/source"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 const (
@@ -235,8 +235,8 @@ func refusal(op client.Op, err error) source.Note {
 func (c *copier) foresee(t *target, op client.Op) source.Note {
 	own := cmp.Or(int(t.properties.MaxValueBytes), c.MaxObjectBytes)
 	longest := len(op.Data)
-	if t.Mode == "redis" && cell.IsDocument(op.ContentType) && longest > c.MaxValueBytes {
-		longest = cell.Longest(op.ContentType, op.Data)
+	if t.Mode == "redis" && crdt.IsDocument(op.ContentType) && longest > c.MaxValueBytes {
+		longest = crdt.Longest(op.ContentType, op.Data)
 	}
 	if longest > c.MaxValueBytes || len(op.Data) > min(own, c.MaxObjectBytes) {
 		return tooLarge(op)

@@ -9,7 +9,7 @@ import (
 	"starling/coordinator/backup"
 	"starling/coordinator/backup/archive"
 	"starling/gossip/state"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 )
 
 func (n *Node) newBackups() *backup.Service {

@@ -13,8 +13,8 @@ import (
 	"starling/gossip/rpc/rpctest"
 	"starling/gossip/state"
 	"starling/store"
-	"starling/store/bucket/register"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -101,13 +101,13 @@ func TestErrorsTravel(t *testing.T) {
 		"hints full":        {store.ErrHintsFull, 20, true, false},
 		"too few owners":    {coordinator.ErrTooFewOwners, 21, true, false},
 		"gone":              {replica.ErrGone, 22, false, false},
-		"unfit":             {resolve.ErrUnfit, 23, false, false},
+		"unfit":             {datatype.ErrUnfit, 23, false, false},
 		"contended":         {coordinator.ErrContended, 50, true, false},
 		"forgotten":         {register.ErrForgotten, 51, false, false},
 		"in doubt":          {coordinator.ErrInDoubt, 52, true, false},
-		"future":            {resolve.ErrFuture, 24, false, false},
-		"range":             {resolve.ErrRange, 25, false, false},
-		"busy":              {resolve.ErrBusy, 26, true, false},
+		"future":            {datatype.ErrFuture, 24, false, false},
+		"range":             {datatype.ErrRange, 25, false, false},
+		"busy":              {datatype.ErrBusy, 26, true, false},
 	}
 	for name, c := range all {
 		near := fmt.Errorf("partition 7: %w", c.err)

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 func TestRedis(t *testing.T) {
@@ -34,15 +34,15 @@ func matchesRedis(want expectation, r Record) bool {
 	case want.Type == "string":
 		return holds(r, want.value()) && r.Notes == nil
 	case want.Type == "set" || want.Type == "hash":
-		v := cell.Value{Kind: cell.Set}
+		v := crdt.Value{Kind: crdt.Set}
 		for _, f := range want.Value.([]any) {
 			switch f := f.(type) {
 			case string:
-				v.Fields = append(v.Fields, cell.Field{Name: f})
+				v.Fields = append(v.Fields, crdt.Field{Name: f})
 			case map[string]any:
-				v.Fields = append(v.Fields, cell.Field{Name: string(must(base64.StdEncoding.DecodeString(f["base64"].(string))))})
+				v.Fields = append(v.Fields, crdt.Field{Name: string(must(base64.StdEncoding.DecodeString(f["base64"].(string))))})
 			case []any:
-				v.Kind, v.Fields = cell.Hash, append(v.Fields, cell.Field{Name: f[0].(string), Value: []byte(f[1].(string))})
+				v.Kind, v.Fields = crdt.Hash, append(v.Fields, crdt.Field{Name: f[0].(string), Value: []byte(f[1].(string))})
 			}
 		}
 		contentType, body := v.Document()
@@ -125,7 +125,7 @@ func FuzzRDB(f *testing.F) {
 		}
 		_ = d.records("b", func(r Record) error {
 			for _, v := range r.Values {
-				if err := cell.Check(v.ContentType, v.Data); err != nil {
+				if err := crdt.Check(v.ContentType, v.Data); err != nil {
 					t.Errorf("%q: %v", v.Data, err)
 				}
 			}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 )
 
 // The types of values in an RDB file. Most of Redis's types have several encodings.
@@ -57,11 +57,11 @@ func (d *rdbFile) value(typ byte, r *Record) {
 	case rdbString:
 		r.Values = []Value{{Data: d.string()}}
 	case rdbSet, rdbSetInts, rdbSetListpack:
-		d.fields(r, cell.Set, d.strings(typ))
+		d.fields(r, crdt.Set, d.strings(typ))
 	case rdbHash, rdbHashZiplist, rdbHashListpack:
-		d.fields(r, cell.Hash, d.strings(typ))
+		d.fields(r, crdt.Hash, d.strings(typ))
 	case rdbHashExpiring, rdbHashListpackExpiry, valkeyHashExpiring:
-		d.fields(r, cell.Hash, d.unexpired(r, d.strings(typ)))
+		d.fields(r, crdt.Hash, d.unexpired(r, d.strings(typ)))
 	case rdbList, rdbListZiplist, rdbListZiplists, rdbListListpacks:
 		document("a list", jsonTexts(d.strings(typ)))
 	case rdbZSetText, rdbZSet, rdbZSetZiplist, rdbZSetListpack:
@@ -152,24 +152,24 @@ func (d *rdbFile) number(b []byte) int64 {
 }
 
 // fields makes r a set or a hash.
-func (d *rdbFile) fields(r *Record, kind cell.Kind, list [][]byte) {
-	v := cell.Value{Kind: kind}
-	if kind == cell.Set {
+func (d *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
+	v := crdt.Value{Kind: kind}
+	if kind == crdt.Set {
 		for _, member := range list {
-			v.Fields = append(v.Fields, cell.Field{Name: string(member)})
+			v.Fields = append(v.Fields, crdt.Field{Name: string(member)})
 		}
 	} else {
 		for f := range d.groups(list, 2) {
-			v.Fields = append(v.Fields, cell.Field{Name: string(f[0]), Value: f[1]})
+			v.Fields = append(v.Fields, crdt.Field{Name: string(f[0]), Value: f[1]})
 		}
 	}
 	switch n := len(v.Fields); {
 	case n == 0:
 		r.Drop(Skipped, "all its fields have expired", "")
-	case n > cell.MaxFields:
-		r.Drop(LeftOut, fmt.Sprintf("a set or hash has more than %d fields", cell.MaxFields), strconv.Itoa(n))
+	case n > crdt.MaxFields:
+		r.Drop(LeftOut, fmt.Sprintf("a set or hash has more than %d fields", crdt.MaxFields), strconv.Itoa(n))
 	default:
-		slices.SortFunc(v.Fields, func(a, b cell.Field) int { return strings.Compare(a.Name, b.Name) })
+		slices.SortFunc(v.Fields, func(a, b crdt.Field) int { return strings.Compare(a.Name, b.Name) })
 		contentType, body := v.Document()
 		r.Values = []Value{{Data: body, ContentType: contentType}}
 	}

@@ -11,7 +11,7 @@ import (
 	"starling/cmd/internal/sim/scenario"
 	"starling/coordinator/quorum"
 	"starling/ring"
-	"starling/store/bucket/resolve"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -144,7 +144,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 		switch event(replica); {
 		case core.Verdict() == before:
 		case core.Verdict() == quorum.Done:
-			seen := resolve.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
+			seen := datatype.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
 			reply(answer{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
 		default:
 			reply(answer{text: fmt.Sprint("no quorum for dot ", dot)})

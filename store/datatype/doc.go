@@ -1,4 +1,4 @@
-// Package resolve is what the modes of buckets do: what a put becomes at the
+// Package datatype is what the modes of buckets do: what a put becomes at the
 // replica that takes it, and what a reader sees. It is pure: no goroutine, clock,
 // randomness or I/O.
 //
@@ -21,7 +21,7 @@
 //     them; those that it covers it replaces, so a value can be corrected. What is
 //     folded lives as long as the longest-lived part of it.
 //   - counter: the sum of increments, below. A delete resets it.
-//   - redis: see package cell, which has rules of its own. A put is a SET.
+//   - redis: see package crdt, which has rules of its own. A put is a SET.
 //
 // What is merged expires as a whole. A part that has expired is read on while another
 // lives that was there with it, or was there with a third that was (partsOf). So while
@@ -175,4 +175,4 @@
 // member, or another in its absence, was about to count when it went, and that came again.
 // Beyond that it refuses operations with [ErrBusy], before anything is stored, until the member
 // is back or removed. Increments without an ID go on.
-package resolve
+package datatype

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
 
@@ -58,7 +58,7 @@ type Change struct {
 	Age   time.Duration
 	If    Condition
 	// Edit, unless nil, makes the new value from the old. It must not be tried twice.
-	Edit *cell.Edit
+	Edit *crdt.Edit
 }
 
 // Reads reports whether c is a read.
@@ -75,7 +75,7 @@ type Outcome struct {
 	ModifiedMS     int64
 	// Value is what a read found: one sibling, whose dot is the version, or nothing.
 	Value  object.Object
-	Edited cell.Result
+	Edited crdt.Result
 }
 
 func (w write) outcome() Outcome {
@@ -191,7 +191,7 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	}
 	value, edited, err := p.newValue(s.shown(), next.Ballot, nowMS)
 	switch next.Outcome.Edited = edited; {
-	case errors.Is(err, cell.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !again:
+	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !again:
 		return
 	case err != nil:
 		next.Err = err
@@ -212,19 +212,19 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 
 // newValue is what the change puts in the place of a value. Sets and hashes are kept as their
 // documents, since nothing is ever merged with them.
-func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Sibling, cell.Result, error) {
+func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Sibling, crdt.Result, error) {
 	if p.Edit == nil {
-		return p.Value, cell.Result{}, nil
+		return p.Value, crdt.Result{}, nil
 	}
 	s, result, err := p.Edit.Apply(Cell(old), b.Dot(), nowMS)
 	if err != nil {
 		return s, result, err
 	}
-	v := cell.Read(object.Object{Siblings: []object.Sibling{s}}, nowMS)
+	v := crdt.Read(object.Object{Siblings: []object.Sibling{s}}, nowMS)
 	switch {
-	case v.Kind == cell.None:
+	case v.Kind == crdt.None:
 		return object.Sibling{Tombstone: true}, result, nil
-	case p.Edit.Verb == cell.Expire:
+	case p.Edit.Verb == crdt.Expire:
 		s = old.Siblings[0]
 	default:
 		s = object.Sibling{}
@@ -236,11 +236,11 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 	return s, result, err
 }
 
-// Cell turns an [Outcome.Value] into what package cell reads and edits.
+// Cell turns an [Outcome.Value] into what package crdt reads and edits.
 func Cell(value object.Object) object.Object {
 	if !value.Absent() {
 		s := value.Siblings[0]
-		value.Siblings = []object.Sibling{cell.Replace(object.Object{}, s, s.ModifiedMS)}
+		value.Siblings = []object.Sibling{crdt.Replace(object.Object{}, s, s.ModifiedMS)}
 	}
 	return value
 }

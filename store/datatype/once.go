@@ -1,4 +1,4 @@
-package resolve
+package datatype
 
 import (
 	"cmp"
@@ -146,7 +146,7 @@ func (r Record) Append(dst []byte) []byte {
 	return dst
 }
 
-var errRecord = errors.New("resolve: malformed record of an operation")
+var errRecord = errors.New("datatype: malformed record of an operation")
 
 // DecodeRecord is the inverse of [Record.Append]; no bytes are the zero Record.
 func DecodeRecord(b []byte) (r Record, err error) {

@@ -1,4 +1,4 @@
-package resolve
+package datatype
 
 import (
 	"encoding/binary"
@@ -18,7 +18,7 @@ const (
 	minIncrementBytes = 8 + 2
 )
 
-var errTally = errors.New("resolve: malformed counter")
+var errTally = errors.New("datatype: malformed counter")
 
 // append appends the encoding: tallyFormat, the number of shares, then each with
 // its actor in 8 bytes, big end first, its lane, since, seq - since, direct, folded, first,

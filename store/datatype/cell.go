@@ -1,17 +1,17 @@
-package resolve
+package datatype
 
 import (
 	"fmt"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
 
 // readCell is [Read] in mode redis.
 func readCell(o object.Object, nowMS int64) View {
-	v := cell.Read(o, nowMS)
-	if v.Kind == cell.None {
+	v := crdt.Read(o, nowMS)
+	if v.Kind == crdt.None {
 		return View{}
 	}
 	// Redis clients may set any expiry. HTTP shows one that an import can set again.
@@ -23,8 +23,8 @@ func readCell(o object.Object, nowMS int64) View {
 
 // putCell is [Put] in mode redis.
 func putCell(o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
-	if err := cell.Check(s.ContentType, s.Value); err != nil {
+	if err := crdt.Check(s.ContentType, s.Value); err != nil {
 		return nil, object.Sibling{}, fmt.Errorf("%w: %w", ErrUnfit, err)
 	}
-	return superseding(o, c, nil), cell.Replace(o, s, nowMS), nil
+	return superseding(o, c, nil), crdt.Replace(o, s, nowMS), nil
 }

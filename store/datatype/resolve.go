@@ -1,4 +1,4 @@
-package resolve
+package datatype
 
 import (
 	"bytes"
@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"starling/store/bucket"
-	"starling/store/bucket/register"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -18,16 +18,16 @@ import (
 // nothing is to be stored.
 var (
 	// ErrUnfit: the value is not of the kind that the bucket's mode merges.
-	ErrUnfit = errors.New("resolve: value does not fit the bucket's mode")
+	ErrUnfit = errors.New("datatype: value does not fit the bucket's mode")
 	// ErrFuture: the key holds a value stamped more than [MaxAheadMS] ahead of
 	// the clock. A put whose context covers that value goes through.
-	ErrFuture = errors.New("resolve: stamp too far in the future")
+	ErrFuture = errors.New("datatype: stamp too far in the future")
 	// ErrRange: the count, or the part of it that this actor keeps, would leave
 	// the 64-bit integers.
-	ErrRange = errors.New("resolve: counter out of range")
+	ErrRange = errors.New("datatype: counter out of range")
 	// ErrBusy: the counter remembers [MaxRecent] operations, none of which may be
 	// forgotten yet. Try again later.
-	ErrBusy = errors.New("resolve: counter remembers too many operations")
+	ErrBusy = errors.New("datatype: counter remembers too many operations")
 )
 
 // View is what a reader of a key sees.

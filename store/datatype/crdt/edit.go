@@ -1,4 +1,4 @@
-package cell
+package crdt
 
 import (
 	"bytes"
@@ -14,11 +14,11 @@ import (
 
 // Errors of [Edit.Apply]. After one, nothing is to be stored.
 var (
-	ErrWrongKind  = errors.New("cell: the key holds another kind of value")
-	ErrNotInteger = errors.New("cell: the value is not a 64-bit integer")
-	ErrOverflow   = errors.New("cell: the count would overflow")
+	ErrWrongKind  = errors.New("crdt: the key holds another kind of value")
+	ErrNotInteger = errors.New("crdt: the value is not a 64-bit integer")
+	ErrOverflow   = errors.New("crdt: the count would overflow")
 	// ErrUnchanged comes with a valid result: the edit has nothing to do.
-	ErrUnchanged = errors.New("cell: nothing to change")
+	ErrUnchanged = errors.New("crdt: nothing to change")
 )
 
 // Verb is what an [Edit] does.

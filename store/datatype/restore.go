@@ -1,4 +1,4 @@
-package resolve
+package datatype
 
 import (
 	"bytes"
@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"starling/store/bucket"
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -50,11 +50,11 @@ func (r Restorer) Restore(m bucket.Mode, o, saved object.Object) (next object.Ob
 	var siblings []object.Sibling
 	switch live := Read(m, saved, r.NowMS).Live; {
 	case len(live) == 0 && m == bucket.Redis:
-		siblings = append(siblings, cell.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, r.NowMS))
+		siblings = append(siblings, crdt.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, r.NowMS))
 	case len(live) == 0:
 		siblings = append(siblings, object.Sibling{Tombstone: true, ModifiedMS: r.NowMS})
 	case m == bucket.Redis:
-		v := cell.Read(saved, r.NowMS)
+		v := crdt.Read(saved, r.NowMS)
 		siblings = append(siblings, v.Replace(o, dot, max(v.ModifiedMS, r.EarliestMS)))
 	case m == bucket.Counter:
 		siblings = r.recount(o, saved, actorOf(subject))

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/store/bucket/cell"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
 
@@ -151,7 +151,7 @@ func TestAnEditThatIsProposedAgainCountsOnce(t *testing.T) {
 	k := key{t: t}
 	increment := func(op int) *Proposer {
 		c := put(op, "", always)
-		c.Edit = &cell.Edit{Verb: cell.Increment, Kind: cell.String, Delta: 5}
+		c.Edit = &crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 5}
 		return &Proposer{Change: c}
 	}
 	first := increment(1)

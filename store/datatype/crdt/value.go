@@ -1,4 +1,4 @@
-package cell
+package crdt
 
 import (
 	"cmp"

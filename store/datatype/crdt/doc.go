@@ -1,4 +1,4 @@
-// Package cell is the data type of buckets with conflicts=redis: a string, counter, set
+// Package crdt is the data type of buckets with conflicts=redis: a string, counter, set
 // or hash with an expiry, whose concurrent changes merge. It is pure: no goroutine,
 // clock, randomness or I/O.
 //
@@ -46,4 +46,4 @@
 // A SET is stored as an ordinary sibling and a DEL as a tombstone, so neither they nor a GET
 // encode or copy anything. Other edits store the encoding of codec.go. A whole set or hash
 // that is put over HTTP stays as it came (document.go) until it is edited.
-package cell
+package crdt
