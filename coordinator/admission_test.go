@@ -10,12 +10,13 @@ import (
 	"starling/coordinator/admit"
 	"starling/gossip/rpc"
 	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 const testRowBytes = 100 << 10
 
 // limitedCluster has three nodes that each may hold ten rows of testRowBytes.
-func limitedCluster(t *testing.T, mode bucket.Mode) *cluster {
+func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 	return newCluster(t, 3, func(o *Options) {
 		o.MaxObjectBytes = 4 * testRowBytes
 		o.Admission = admit.New(admit.Options{Bytes: 10 * testRowBytes, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Second, TargetLatency: time.Second})
@@ -23,7 +24,7 @@ func limitedCluster(t *testing.T, mode bucket.Mode) *cluster {
 }
 
 func TestLargeRowsAreRejectedWhileMemoryIsUsedUp(t *testing.T) {
-	for _, mode := range []bucket.Mode{bucket.Siblings, bucket.LWW, bucket.Redis} {
+	for _, mode := range []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Redis} {
 		synctest.Test(t, func(t *testing.T) {
 			c := limitedCluster(t, mode)
 			first, second := c.owners("k")[0], c.owners("k")[1]
@@ -37,7 +38,7 @@ func TestLargeRowsAreRejectedWhileMemoryIsUsedUp(t *testing.T) {
 				t.Errorf("%s: a get of a large row returned %v", mode, err)
 			}
 			at := first
-			if mode == bucket.Redis {
+			if mode == datatype.Redis {
 				at = second // it forwards to the first owner, and must not take that owner's place
 			}
 			_, err := c.put(at, putReq("k", "new", Consistency{}))
@@ -62,7 +63,7 @@ func TestLargeRowsAreRejectedWhileMemoryIsUsedUp(t *testing.T) {
 
 func TestAPutCountsUntilItsSlowestReplicaResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := limitedCluster(t, bucket.Siblings)
+		c := limitedCluster(t, datatype.Siblings)
 		owners := c.owners("k")
 		admission := c.nodes[owners[0]].opts.Admission
 		c.setFault(owners[2], hung)
@@ -80,12 +81,12 @@ func TestAPutCountsUntilItsSlowestReplicaResponds(t *testing.T) {
 
 func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := limitedCluster(t, bucket.LWW)
+		c := limitedCluster(t, datatype.LWW)
 		at := c.owners("k")[0]
 		for _, value := range []string{"a", "b", "c", "d"} {
 			c.mustPut(at, putReq("k", value+strings.Repeat(".", testRowBytes), atAll))
 		}
-		got, _ := c.show(at, bucket.LWW, GetRequest{Bucket: "b", Key: "k"})
+		got, _ := c.show(at, datatype.LWW, GetRequest{Bucket: "b", Key: "k"})
 		if got = strings.ReplaceAll(got, ".", ""); got != "d after c | b" {
 			t.Errorf("the key holds %q, want the oldest value dropped", got)
 		}

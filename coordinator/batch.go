@@ -34,7 +34,7 @@ var ErrBatchFull = errors.New("coordinator: the batch exceeded its read limit")
 // BatchOp is one operation of a batch: exactly one of the two is set.
 type BatchOp struct {
 	Get *GetRequest
-	Put *PutRequest
+	Put *Write
 }
 
 // BatchResult is what became of one operation. Where Err is nil, Get or Put has

@@ -14,6 +14,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/version"
 )
 
@@ -198,9 +199,9 @@ func drawOp(rng *rand.Rand, key string) func(seen map[string]version.Vector) Bat
 		case 0, 1:
 			return getOp(key, cons)
 		case 2:
-			put.Sibling.Tombstone, put.Sibling.Value, put.ReadFirst = true, nil, true
+			put.Op, put.Scope = &datatype.Delete{}, datatype.SupersedeRead
 		case 3:
-			put.ReadFirst = true
+			put.Scope = datatype.SupersedeRead
 		case 4:
 			put.Context = seen[key]
 		}
@@ -222,7 +223,7 @@ func nameOfOp(op BatchOp) string {
 	if op.Get != nil {
 		return fmt.Sprintf("get %s %+v", op.Get.Key, op.Get.Consistency)
 	}
-	return fmt.Sprintf("put %s %+v, read first %v, context %v", op.Put.Key, op.Put.Consistency, op.Put.ReadFirst, op.Put.Context)
+	return fmt.Sprintf("put %s %+v, scope %v, context %v", op.Put.Key, op.Put.Consistency, op.Put.Scope, op.Put.Context)
 }
 
 // outcomeOfOp is what a client is told, but for the versions.
@@ -264,7 +265,7 @@ func TestABatchWithAReplicaDownLeavesHints(t *testing.T) {
 			c.setFault(down, healthy)
 			c.untilUsable(c.ids[0])
 			for _, op := range ops {
-				c.wantValues(c.ids[0], GetRequest{Key: op.Put.Key}, string(op.Put.Sibling.Value))
+				c.wantValues(c.ids[0], GetRequest{Key: op.Put.Key}, string(op.Put.Sibling().Value))
 			}
 		}
 	})
@@ -274,7 +275,7 @@ func TestABadOperationIsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 5)
 		ops := puts("k", 20, Consistency{})
-		ops[3].Put.Sibling.Op = [16]byte{}
+		ops[3].Put.ID = [16]byte{}
 		ops[5] = BatchOp{}
 		ops[7] = getOp("k7", Consistency{Level: LevelQuorum})
 		full := ops[9].Put

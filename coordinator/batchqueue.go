@@ -84,9 +84,8 @@ func (c *Coordinator) sendForward(ctx context.Context, to ring.NodeID, req Forwa
 		return forwardMethod.Call(ctx, c.opts.Peers, to, req)
 	}
 	l := queueOf(b, b.forwards, to, carrier[ForwardRequest, PutResult]{opForward, opForwardBatch, forwardMethod, forwardBatchMethod})
-	p := &req.Put
-	bytes := refBytes(object.Ref{Bucket: p.Bucket, Key: p.Key}) + version.SizeVector(p.Context) + len(p.Sibling.Value)
-	for _, f := range p.Sibling.Meta {
+	bytes := refBytes(object.Ref{Bucket: req.Bucket, Key: req.Key}) + version.SizeVector(req.Context) + len(req.Sibling.Value)
+	for _, f := range req.Sibling.Meta {
 		bytes += len(f.Name) + len(f.Value)
 	}
 	return l.call(ctx, req, bytes)

@@ -1,19 +1,13 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store"
 	"starling/store/bucket"
-	"starling/store/datatype"
-	"starling/store/object"
-	"starling/store/version"
 )
 
 // openPause is between two looks whether a bucket is open again.
@@ -62,68 +56,3 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 	}
 	return bucket.Properties{}
 }
-
-// makes is what a put becomes at this node, an owner of the key: what the caller
-// gave, by the mode of the bucket, within its bounds. A node that does not know
-// the mode yet stores what was given, as a sibling: whoever reads it sees what
-// the mode makes of all of them.
-//
-// run is how an increment is counted.
-func (c *Coordinator) makes(ref object.Ref, req PutRequest, run *datatype.Run) store.Maker {
-	p, nowMS := c.properties(ref.Bucket), c.nowMS()
-	return func(o object.Object, dot version.Dot) (seen version.Vector, s object.Sibling, err error) {
-		if err := cmp.Or(req.checkFresh(), c.checkTimeToUpdate(o)); err != nil {
-			return nil, object.Sibling{}, err
-		}
-		if req.Increment {
-			seen, s, err = run.Add(o, dot, req.Sibling.Op, req.Delta, nowMS)
-			s.ExpiresMS = req.Sibling.ExpiresMS
-		} else {
-			s = req.Sibling
-			s.Dot = dot
-			if p.Mode != bucket.Siblings && p.Mode != bucket.Redis {
-				s.Run = object.RunOnly // other values may have been folded into this one
-			}
-			seen = req.Context
-			if req.Plain {
-				seen = o.Vector
-			}
-			seen, s, err = datatype.Put(p.Mode, o, seen, s, nowMS)
-		}
-		if err != nil {
-			return nil, object.Sibling{}, err
-		}
-		if p.Mode == bucket.LWW {
-			seen = c.fitLosers(o, seen, s)
-		}
-		// What a counter remembers has bounds of its own.
-		unchecked := len(s.Value) > len(req.Sibling.Value) || p.Mode == bucket.Redis
-		if most := p.MaxValueBytes; most > 0 && !req.Increment && uint64(len(s.Value)) > most && unchecked {
-			return nil, object.Sibling{}, fmt.Errorf("%w: %d bytes with the values that are there, at most %d", object.ErrTooLarge, len(s.Value), most)
-		}
-		// What another mode keeps beside a value is not for its reader to resolve.
-		if p.MaxSiblings > 0 && p.Mode == bucket.Siblings {
-			_, err := o.Update(seen, s, object.Limits{Siblings: int(p.MaxSiblings)})
-			if errors.Is(err, object.ErrTooManySiblings) {
-				return nil, object.Sibling{}, err
-			}
-		}
-		return seen, s, nil
-	}
-}
-
-// fitLosers drops previous values of an lww key, oldest first, until the put of s fits into
-// MaxObjectBytes. Without it, the fourth large put within ten minutes would be rejected.
-func (c *Coordinator) fitLosers(o object.Object, seen version.Vector, s object.Sibling) version.Vector {
-	limit := c.opts.MaxObjectBytes
-	for more := limit > 0 && o.Size()+len(s.Value) > limit/2; more; {
-		if next, err := o.Update(seen, s, object.Limits{}); err != nil || next.Size() <= limit-opSlackBytes {
-			break
-		}
-		seen, more = datatype.DropOldestLoser(o, seen)
-	}
-	return seen
-}
-
-// opSlackBytes leaves room for the operation ID, which the store adds to the sibling.
-const opSlackBytes = 64

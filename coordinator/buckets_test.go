@@ -10,6 +10,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -119,7 +120,7 @@ func TestWhoHasNotHeardOfADropLearnsOfIt(t *testing.T) {
 		},
 		"delete": func(c *cluster, at ring.NodeID) error {
 			req := putReq("k", "", Consistency{W: 2, R: 2})
-			req.Sibling.Tombstone, req.ReadFirst = true, true
+			req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
 			_, err := c.put(at, req)
 			return err
 		},

@@ -19,13 +19,15 @@ import (
 var incrementCell = crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}
 
 func cellCluster(t *testing.T, set func(*Options)) *cluster {
-	return newCluster(t, 5, set).inMode(bucket.Properties{Mode: bucket.Redis})
+	return newCluster(t, 5, set).inMode(bucket.Properties{Mode: datatype.Redis})
 }
 
-func editReq(e crdt.Edit) PutRequest { return PutRequest{Bucket: "b", Key: "k", Edit: &e} }
+func editReq(e crdt.Edit) Write {
+	return Write{Bucket: "b", Key: "k", Mutation: datatype.Mutation{Op: (*datatype.Edit)(&e)}}
+}
 
 // putWithout writes while copies do not reach some nodes.
-func (c *cluster) putWithout(at ring.NodeID, req PutRequest, deaf ...ring.NodeID) {
+func (c *cluster) putWithout(at ring.NodeID, req Write, deaf ...ring.NodeID) {
 	c.t.Helper()
 	for _, id := range deaf {
 		c.setFault(id, lostCopies)
@@ -43,13 +45,13 @@ func (c *cluster) putWithout(at ring.NodeID, req PutRequest, deaf ...ring.NodeID
 func (c *cluster) wantCell(at ring.NodeID, want string) {
 	c.t.Helper()
 	synctest.Wait()
-	if got, _ := c.show(at, bucket.Redis, GetRequest{Key: "k"}); got != want {
+	if got, _ := c.show(at, datatype.Redis, GetRequest{Key: "k"}); got != want {
 		c.t.Errorf("the key holds %q, want %q", got, want)
 	}
 }
 
 func TestAPutOfACellWinsDespiteASlowClock(t *testing.T) {
-	for _, first := range []PutRequest{putReq("k", "old", Consistency{}), editReq(incrementCell)} {
+	for _, first := range []Write{putReq("k", "old", Consistency{}), editReq(incrementCell)} {
 		synctest.Test(t, func(t *testing.T) {
 			var behind time.Duration
 			c := cellCluster(t, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(-behind) } })
@@ -146,7 +148,7 @@ func TestADeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 
 func TestABucketsLimitStopsACellFromGrowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: bucket.Redis, MaxValueBytes: 10})
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Redis, MaxValueBytes: 10})
 		_, err := c.put(c.ids[0], editReq(crdt.Edit{Verb: crdt.Add, Kind: crdt.Set, Fields: []crdt.Field{{Name: "a long member"}}}))
 		if !errors.Is(err, object.ErrTooLarge) {
 			t.Errorf("error %v, want ErrTooLarge", err)
@@ -182,7 +184,7 @@ func (c *cluster) sides() (minority, majority []ring.NodeID) {
 	return []ring.NodeID{owners[0], others[0]}, []ring.NodeID{owners[1], owners[2], others[1]}
 }
 
-func sloppyDelete() PutRequest {
+func sloppyDelete() Write {
 	req := deleteReq("k")
 	req.Consistency = Consistency{}
 	return req
@@ -191,12 +193,12 @@ func sloppyDelete() PutRequest {
 func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		mode bucket.Mode
-		del  func() PutRequest
+		mode datatype.Mode
+		del  func() Write
 	}{
-		{"lww", bucket.LWW, sloppyDelete},
-		{"redis over HTTP", bucket.Redis, sloppyDelete},
-		{"DEL", bucket.Redis, func() PutRequest { return editReq(crdt.Edit{Verb: crdt.Delete}) }},
+		{"lww", datatype.LWW, sloppyDelete},
+		{"redis over HTTP", datatype.Redis, sloppyDelete},
+		{"DEL", datatype.Redis, func() Write { return editReq(crdt.Edit{Verb: crdt.Delete}) }},
 	} {
 		for _, deleteAtMinority := range []bool{false, true} {
 			for _, deletedBefore := range []bool{false, true} {
@@ -263,7 +265,7 @@ func TestAFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 func TestARemovedFieldDoesNotReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil).withHints()
-		field := func(verb crdt.Verb, value string) PutRequest {
+		field := func(verb crdt.Verb, value string) Write {
 			return editReq(crdt.Edit{Verb: verb, Kind: crdt.Hash, Fields: []crdt.Field{{Name: "f", Value: []byte(value)}}})
 		}
 		minority, majority := c.sides()

@@ -15,6 +15,7 @@ import (
 
 	"starling/gossip/rpc"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -274,11 +275,16 @@ func newOp() object.OpID {
 	return object.OpID{0: 1, 8: byte(opCounter.n >> 16), 9: byte(opCounter.n >> 8), 10: byte(opCounter.n)}
 }
 
-func putReq(key, value string, cons Consistency) PutRequest {
-	return PutRequest{Bucket: "b", Key: key, Consistency: cons, Sibling: object.Sibling{Value: []byte(value), Op: newOp()}}
+func putReq(key, value string, cons Consistency) Write {
+	return Write{Bucket: "b", Key: key, Consistency: cons, Mutation: mutation(&datatype.Put{Value: []byte(value)})}
 }
 
-func (c *cluster) put(at ring.NodeID, req PutRequest) (PutResult, error) {
+// mutation returns op with a new ID.
+func mutation(op datatype.Op) datatype.Mutation {
+	return datatype.Mutation{Op: op, Attempt: datatype.Attempt{ID: newOp()}}
+}
+
+func (c *cluster) put(at ring.NodeID, req Write) (PutResult, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	return c.nodes[at].Put(ctx, req)
@@ -291,7 +297,7 @@ func (c *cluster) get(at ring.NodeID, req GetRequest) (GetResult, error) {
 	return c.nodes[at].Get(ctx, req)
 }
 
-func (c *cluster) mustPut(at ring.NodeID, req PutRequest) PutResult {
+func (c *cluster) mustPut(at ring.NodeID, req Write) PutResult {
 	c.t.Helper()
 	res, err := c.put(at, req)
 	if err != nil {

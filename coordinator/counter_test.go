@@ -19,11 +19,11 @@ import (
 	"starling/store/version"
 )
 
-var counting = bucket.Properties{Mode: bucket.Counter}
+var counting = bucket.Properties{Mode: datatype.Counter}
 
 // addReq is an increment with an operation ID.
-func addReq(key string, delta int64) PutRequest {
-	return PutRequest{Bucket: "b", Key: key, Increment: true, Delta: delta, Sibling: object.Sibling{Op: newOp()}}
+func addReq(key string, delta int64) Write {
+	return Write{Bucket: "b", Key: key, Mutation: mutation(&datatype.Add{Delta: delta})}
 }
 
 // addTo adds increments by an actor that no node has.
@@ -31,7 +31,7 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 	t.Helper()
 	from := o.Vector.Max(actor)
 	for i, delta := range deltas {
-		seen, s, err := datatype.Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
+		seen, s, err := new(datatype.Run).Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +105,7 @@ func TestIncrementsByAnyNode(t *testing.T) {
 			}
 		}
 		del := putReq("k", "", atAll)
-		del.Sibling.Tombstone, del.ReadFirst = true, true
+		del.Op, del.Scope = &datatype.Delete{}, datatype.SupersedeRead
 		c.mustPut(c.ids[3], del)
 		if res := c.mustPut(c.ids[4], addReq("k", 5)); res.Count != 5 {
 			t.Errorf("%d after a delete and 5", res.Count)
@@ -196,7 +196,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 					req := addReq("k", 1)
 					switch before {
 					case "claimed":
-						_, end, err := c.nodes[full].claimOperation(t.Context(), refOf("k"), c.placement("k"), req.Sibling.Op)
+						_, end, err := c.nodes[full].claimOperation(t.Context(), refOf("k"), c.placement("k"), req.ID)
 						if err != nil {
 							t.Fatal(err)
 						}
@@ -263,7 +263,7 @@ func TestAnIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 				c.setFault(id, f)
 			}
 			req := addReq("k", 1)
-			req.Sibling.Op = object.OpID{}
+			req.ID = object.OpID{}
 			_, err := c.put(at, req)
 			wantQuorumError(t, err, 2, 0, f != refused)
 			for _, id := range c.owners("k") {
@@ -280,7 +280,7 @@ func TestAnIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 			}
 		}
 		req := addReq("k", 1)
-		req.Sibling.Op, req.Consistency = object.OpID{}, atAll
+		req.ID, req.Consistency = object.OpID{}, atAll
 		for range 10 {
 			want++
 			if res := c.mustPut(at, req); res.Count != want {
@@ -328,7 +328,7 @@ func TestACounterForgets(t *testing.T) {
 					c.mustPut(owners[0], addReq("k", 1))
 				}
 				c.setFault(gone, hung)
-				var reqs []PutRequest
+				var reqs []Write
 				const n = 3000
 				for i := range n {
 					reqs = append(reqs, addReq("k", 1))
@@ -383,7 +383,7 @@ func comeBackWith(t *testing.T, lost int) {
 	for _, id := range c.ids {
 		c.setFault(id, lostCopies)
 	}
-	var reqs []PutRequest
+	var reqs []Write
 	for i := range lost {
 		reqs = append(reqs, addReq("k", 1))
 		if _, err := c.put(owners[0], reqs[i]); err == nil {

@@ -57,10 +57,10 @@
 //     unless its client still waits: it may have been done elsewhere since; see pulse.go.
 //  9. A node that leaves keeps no new hint of a partition that it does not keep
 //     itself. Other nodes' coordinators pass it over, and it refuses.
-//  10. What a put becomes by the mode of its bucket is made in the step that reads
-//     and writes the copy of the replica that mints its dot; everybody else merges
-//     whole objects. See buckets.go. No increment is minted by a fallback, and a
-//     counter forgets one only with the copies of all members. See counter.go.
+//  10. The coordinator does not know which type a bucket has. The type plans a write, and
+//     computes its update under the key's lock at the replica that assigns the dot. All
+//     other replicas merge whole objects. See apply.go. A fallback never applies an
+//     increment, and a counter forgets one only with the copies of all members. See counter.go.
 //  11. A key of a linearizable bucket is read and written only by rounds among its replicas,
 //     each under one stamp: there are no fallbacks, hints or read repairs. See register.go.
 //

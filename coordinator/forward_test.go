@@ -57,7 +57,7 @@ func TestAForwardIsNotForwarded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.nodes[c.others("k")[0]].HandleForward(ctx,
-			ForwardRequest{Put: putReq("k", "v", Consistency{}), Stamp: c.placement("k").Stamp})
+			newForwardRequest(putReq("k", "v", Consistency{}), c.placement("k").Stamp))
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("error %v, want replica.ErrStaleRing", err)
 		}

@@ -30,8 +30,8 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 		before := c.replica.Changes()
 		res, err := c.getOnce(ctx, req)
 		if err == nil {
-			// The caller will hide what has expired. A Redis value keeps expiry times inside its bytes.
-			err = c.awaitTimeIf(ctx, hasExpiry(res.Object) || c.holdsCells(req.Bucket))
+			// The caller will hide what has expired.
+			err = c.awaitTimeIf(ctx, c.properties(req.Bucket).Mode.Type().MayExpire(res.Object))
 		}
 		if err == nil {
 			return res, nil

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"starling/gossip/rpc"
 	"starling/ring"
-	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -244,14 +242,13 @@ func (l *Lister) untilPlaced(ctx context.Context, p *pageOf) error {
 
 // isVisible reports whether a reader of the key sees a value in e, a merged row of page p.
 func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool, error) {
-	if err := l.c.awaitTimeIf(ctx, hasExpiry(e.Object)); err != nil {
+	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err
 	}
 	o, nowMS := e.Object, l.c.nowMS()
-	if alive := live(p.mode, o, nowMS); !alive || p.mode != bucket.Redis || len(o.Siblings) == 1 {
-		return alive, nil
+	if visible, certain := p.mode.Type().Visible(o, nowMS); certain {
+		return visible, nil
 	}
-	// A cell may have lost to a concurrent delete. Only its value tells.
 	if !p.req.Values {
 		cons := p.req.Consistency
 		cons.Strict = true
@@ -267,7 +264,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool
 // pageOf is a page on its way.
 type pageOf struct {
 	req     ListRequest
-	mode    bucket.Mode
+	mode    datatype.Mode
 	bounds  listBounds
 	entries []object.Entry
 	bytes   int
@@ -318,15 +315,6 @@ func (p *pageOf) page() ListPage {
 		return ListPage{Entries: p.entries}
 	}
 	return ListPage{Entries: p.entries, More: true, Next: p.after}
-}
-
-// live says whether a reader sees anything of an object, with or without the
-// values of its siblings.
-func live(m bucket.Mode, o object.Object, nowMS int64) bool {
-	if m == bucket.LWW {
-		return len(datatype.Read(m, o, nowMS).Live) > 0
-	}
-	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone && !s.Expired(nowMS) })
 }
 
 // rowBytes is what a row counts for in the bounds of bytes.

@@ -16,6 +16,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -487,7 +488,7 @@ func TestAnswersThatLeadAstray(t *testing.T) {
 func TestListOmitsACellThatLostToADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3, nil)
-		c.inMode(bucket.Properties{Mode: bucket.Redis})
+		c.inMode(bucket.Properties{Mode: datatype.Redis})
 		dot := version.Dot{Actor: 8, Seq: 2}
 		tombstone := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Tombstone: true, ModifiedMS: 5}}}
 		for key, writtenMS := range map[string]uint64{"before": 4, "after": 6} {

@@ -5,7 +5,7 @@ import (
 	"container/heap"
 	"context"
 
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -28,7 +28,7 @@ type scan struct {
 	// fetch gives the whole object of a row; nil: the rows are enough.
 	fetch func(object.Ref) (object.Object, error)
 	nowMS int64
-	mode  bucket.Mode
+	mode  datatype.Mode
 
 	heads  heads
 	budget int // rows that may still be read
@@ -144,7 +144,7 @@ func (s *scan) refill(ctx context.Context, h *head, after string, most int) erro
 // take adds a row to the answer. A row whose object has been purged since it was
 // read is none any more.
 func (s *scan) take(row object.Entry) error {
-	alive := live(s.mode, row.Object, s.nowMS)
+	alive, _ := s.mode.Type().Visible(row.Object, s.nowMS)
 	if s.fetch != nil && !dead(row.Object) {
 		o, err := s.fetch(row.Ref)
 		if err != nil {

@@ -124,30 +124,65 @@ func codeReplicateReply(c *rpc.Codec, a *ReplicateReply) { c.Object(1, &a.Beside
 // codeForwardRequest is a put request with its sibling spread out. Like codePutResult
 // it does without List and Optional, for which a put would allocate.
 func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
-	p, s := &q.Put, &q.Put.Sibling
-	c.Text(2, &p.Bucket, rpc.MaxName)
-	c.Text(3, &p.Key, rpc.MaxName)
+	s := &q.Sibling
+	c.Text(2, &q.Bucket, rpc.MaxName)
+	c.Text(3, &q.Key, rpc.MaxName)
 	c.Fixed(4, &q.Stamp)
-	if c.Filled(5, p.Consistency != (Consistency{})) {
+	if c.Filled(5, q.Consistency != (Consistency{})) {
 		in := c.Open(5)
-		codeConsistency(c, &p.Consistency)
+		codeConsistency(c, &q.Consistency)
 		c.Close(in)
 	}
-	c.Vector(6, &p.Context)
-	c.Flag(7, &p.ReadFirst)
+	c.Vector(6, &q.Context)
+	c.Flag(7, &q.SupersedeRead)
 	codeSibling(c, s)
-	c.Flag(16, &p.Increment)
-	c.Signed(17, &p.Delta)
-	c.Flag(18, &p.Plain)
+	c.Flag(16, &q.Add)
+	c.Signed(17, &q.Delta)
+	c.Flag(18, &q.SupersedeStored)
 	rpc.Number(c, 19, &s.Run, uint64(object.RunAgain))
-	rpc.Number(c, 20, &p.Age, math.MaxInt64) // nanoseconds
+	rpc.Number(c, 20, &q.Age, math.MaxInt64) // nanoseconds
 	if c.Filled(21, q.Trace != (trace.Parent{})) {
 		in := c.Open(21)
 		trace.CodeParent(c, &q.Trace)
 		c.Close(in)
 	}
-	rpc.Pointer(c, 22, &p.Edit, codeEdit)
+	rpc.Pointer(c, 22, &q.Edit, codeEdit)
 	c.Flag(23, &q.MayBeRetried)
+}
+
+func newForwardRequest(w Write, stamp uint64) ForwardRequest {
+	q := ForwardRequest{
+		Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, Context: w.Context, Age: w.Age, Sibling: w.Sibling(), Stamp: stamp,
+		SupersedeRead: w.Scope == datatype.SupersedeRead, SupersedeStored: w.Scope == datatype.SupersedeStored,
+	}
+	switch op := w.Op.(type) {
+	case *datatype.Add:
+		q.Add, q.Delta = true, op.Delta
+	case *datatype.Edit:
+		q.Edit = (*crdt.Edit)(op)
+	}
+	return q
+}
+
+// write is the inverse of [newForwardRequest].
+func (q *ForwardRequest) write() Write {
+	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency}
+	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Run: q.Sibling.Run, Age: q.Age}, q.Context
+	switch {
+	case q.SupersedeStored:
+		w.Scope = datatype.SupersedeStored
+	case q.SupersedeRead:
+		w.Scope = datatype.SupersedeRead
+	}
+	switch {
+	case q.Edit != nil:
+		w.Op = (*datatype.Edit)(q.Edit)
+	case q.Add:
+		w.Op = &datatype.Add{Delta: q.Delta, ExpiresMS: q.Sibling.ExpiresMS}
+	default:
+		w.Op = datatype.Store(q.Sibling)
+	}
+	return w
 }
 
 // codeSibling takes the fields 8 to 15 of a message.
@@ -281,7 +316,7 @@ func codeReplicateBatch(c *rpc.Codec, reqs *[]ReplicateRequest) {
 func codeForwardBatch(c *rpc.Codec, reqs *[]ForwardRequest) {
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ForwardRequest) {
 		codeForwardRequest(c, q)
-		keyed(c, q.Put.Key)
+		keyed(c, q.Key)
 	})
 }
 

@@ -51,15 +51,13 @@ func testContext() version.Vector {
 
 func testForward() ForwardRequest {
 	return ForwardRequest{
-		Stamp: 99,
-		Put: PutRequest{
-			Bucket: testRef.Bucket, Key: testRef.Key, Context: testContext(), ReadFirst: true, Plain: true, Age: 7, Increment: true, Delta: math.MinInt64,
-			Consistency: Consistency{Level: LevelAny, R: 1, W: 2, PR: 3, PW: 4, Strict: true},
-			Sibling: object.Sibling{
-				Dot: version.Dot{Actor: 3, Seq: 4}, Op: object.OpID{9}, Run: object.RunAgain, Tombstone: true, ContentType: "image/png",
-				Meta: []object.Field{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}}, Value: []byte{0, 1, 2},
-				ModifiedMS: 1_700_000_000_000, ExpiresMS: math.MaxInt64,
-			},
+		Stamp:  99,
+		Bucket: testRef.Bucket, Key: testRef.Key, Context: testContext(), SupersedeRead: true, SupersedeStored: true, Age: 7, Add: true, Delta: math.MinInt64,
+		Consistency: Consistency{Level: LevelAny, R: 1, W: 2, PR: 3, PW: 4, Strict: true},
+		Sibling: object.Sibling{
+			Dot: version.Dot{Actor: 3, Seq: 4}, Op: object.OpID{9}, Run: object.RunAgain, Tombstone: true, ContentType: "image/png",
+			Meta: []object.Field{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}}, Value: []byte{0, 1, 2},
+			ModifiedMS: 1_700_000_000_000, ExpiresMS: math.MaxInt64,
 		},
 	}
 }
@@ -72,7 +70,7 @@ func tracedForward() ForwardRequest {
 
 func editForward() ForwardRequest {
 	q := tracedForward()
-	q.Put.Edit = &crdt.Edit{
+	q.Edit = &crdt.Edit{
 		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
 		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
@@ -99,7 +97,7 @@ func testResult(holders ...ring.NodeID) PutResult {
 
 // putOf is a forward of the time when there were no increments.
 func putOf(q ForwardRequest) ForwardRequest {
-	q.Put.Increment, q.Put.Delta = false, 0
+	q.Add, q.Delta = false, 0
 	return q
 }
 
@@ -184,7 +182,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
 		rpctest.Of("propose-request", proposeRequest{Ref: testRef, Stamp: 1, Trace: tracedForward().Trace, Change: register.Change{
-			Value: testForward().Put.Sibling, Age: 7, Edit: editForward().Put.Edit, If: register.Condition{Match: match, NoneMatch: match},
+			Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match},
 		}}, proposeMethod.Request),
 		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
 			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
@@ -269,7 +267,7 @@ func BenchmarkCalls(b *testing.B) {
 	put := ReplicateRequest{Ref: testRef, Stamp: 1, Object: o}
 	batch := slices.Repeat([]ReplicateRequest{put}, 64)
 	forward := testForward()
-	forward.Put.Sibling.Value = o.Siblings[0].Value
+	forward.Sibling.Value = o.Siblings[0].Value
 	caller, to, _ := rpctest.Pair(b,
 		readMethod.Handle(func(context.Context, ReadRequest) (ReadReply, error) { return ReadReply{Object: o}, nil }),
 		replicateMethod.Handle(func(context.Context, ReplicateRequest) (ReplicateReply, error) { return ReplicateReply{}, nil }),

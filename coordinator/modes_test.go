@@ -28,7 +28,7 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 }
 
 // shown are the values of what a reader sees, and those that lost.
-func shown(m bucket.Mode, o object.Object) string {
+func shown(m datatype.Mode, o object.Object) string {
 	v := datatype.Read(m, o, time.Now().UnixMilli())
 	var live, lost []string
 	for _, s := range v.Live {
@@ -44,7 +44,7 @@ func shown(m bucket.Mode, o object.Object) string {
 }
 
 // show reads a key in a mode.
-func (c *cluster) show(at ring.NodeID, m bucket.Mode, req GetRequest) (string, GetResult) {
+func (c *cluster) show(at ring.NodeID, m datatype.Mode, req GetRequest) (string, GetResult) {
 	c.t.Helper()
 	res, err := c.get(at, req)
 	if err != nil {
@@ -56,16 +56,16 @@ func (c *cluster) show(at ring.NodeID, m bucket.Mode, req GetRequest) (string, G
 // Two writers who know nothing of each other, then one who has read.
 func TestAPutByTheModeOfItsBucket(t *testing.T) {
 	for _, test := range []struct {
-		mode                         bucket.Mode
+		mode                         datatype.Mode
 		first, second, third         string
 		together, corrected, another string
 	}{
-		{bucket.Siblings, "a", "b", "c", "a | b", "c", "c | a"},
-		{bucket.LWW, "a", "b", "c", "b after a", "c", "a after c"},
-		{bucket.Max, "7", "3.0", "5", "7", "5", "7"},
-		{bucket.Min, "7", "3", "5", "3", "5", "5"},
-		{bucket.Union, `["a","b"]`, `["b","c"]`, `["c"]`, `["a","b","c"]`, `["c"]`, `["a","b","c"]`},
-		{bucket.JSONMerge, `{"x":1,"y":{"z":2}}`, `{"x":4,"y":{"w":3}}`, `{}`, `{"x":4,"y":{"w":3,"z":2}}`, `{}`, `{"x":1,"y":{"z":2}}`},
+		{datatype.Siblings, "a", "b", "c", "a | b", "c", "c | a"},
+		{datatype.LWW, "a", "b", "c", "b after a", "c", "a after c"},
+		{datatype.Max, "7", "3.0", "5", "7", "5", "7"},
+		{datatype.Min, "7", "3", "5", "3", "5", "5"},
+		{datatype.Union, `["a","b"]`, `["b","c"]`, `["c"]`, `["a","b","c"]`, `["c"]`, `["a","b","c"]`},
+		{datatype.JSONMerge, `{"x":1,"y":{"z":2}}`, `{"x":4,"y":{"w":3}}`, `{}`, `{"x":4,"y":{"w":3,"z":2}}`, `{}`, `{"x":1,"y":{"z":2}}`},
 	} {
 		t.Run(test.mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -99,25 +99,31 @@ func TestAPutByTheModeOfItsBucket(t *testing.T) {
 // cannot talk, are one value until the later one expires.
 func TestConcurrentWritesExpireTogether(t *testing.T) {
 	for _, test := range []struct {
-		mode          bucket.Mode
-		first, second PutRequest
+		mode          datatype.Mode
+		first, second Write
 		want          string
 	}{
-		{bucket.Counter, PutRequest{Bucket: "b", Key: "k", Increment: true, Delta: 5}, PutRequest{Bucket: "b", Key: "k", Increment: true, Delta: 3}, "8"},
-		{bucket.Union, putReq("k", `["a"]`, one), putReq("k", `["b"]`, one), `["a","b"]`},
-		{bucket.Max, putReq("k", "7", one), putReq("k", "3", one), "7"},
+		{datatype.Counter, addReq("k", 5), addReq("k", 3), "8"},
+		{datatype.Union, putReq("k", `["a"]`, one), putReq("k", `["b"]`, one), `["a","b"]`},
+		{datatype.Max, putReq("k", "7", one), putReq("k", "3", one), "7"},
 	} {
 		t.Run(test.mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: test.mode})
 				begun := time.Now()
-				put := func(at ring.NodeID, req PutRequest, ttl time.Duration) {
+				put := func(at ring.NodeID, req Write, ttl time.Duration) {
 					for _, id := range c.ids {
 						if id != at {
 							c.setFault(id, refused)
 						}
 					}
-					req.Consistency, req.Sibling.ExpiresMS = one, begun.Add(ttl).UnixMilli()
+					req.Consistency = one
+					switch expiresMS := begun.Add(ttl).UnixMilli(); op := req.Op.(type) {
+					case *datatype.Put:
+						req.Op = &datatype.Put{Value: op.Value, ExpiresMS: expiresMS}
+					case *datatype.Add: // without an ID, which would need a majority
+						req.Mutation = datatype.Mutation{Op: &datatype.Add{Delta: op.Delta, ExpiresMS: expiresMS}}
+					}
 					c.mustPut(at, req)
 					synctest.Wait()
 					for _, id := range c.ids {
@@ -157,16 +163,16 @@ func TestWhatAModeRefuses(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name    string
-		mode    bucket.Mode
+		mode    datatype.Mode
 		there   func() object.Object
-		req     PutRequest
+		req     Write
 		refused error
 	}{
-		{"unfit", bucket.Max, nil, putReq("k", "many", atAll), datatype.ErrUnfit},
-		{"a put to a counter", bucket.Counter, nil, putReq("k", "1", atAll), datatype.ErrUnfit},
-		{"far ahead", bucket.LWW, func() object.Object { return stamped(datatype.MaxAheadMS + 1000) }, putReq("k", "v", atAll), datatype.ErrFuture},
-		{"out of range", bucket.Counter, func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) }, addReq("k", 1), datatype.ErrRange},
-		{"busy", bucket.Counter, func() object.Object { return remembering(t, datatype.MaxRecent) }, addReq("k", 1), datatype.ErrBusy},
+		{"unfit", datatype.Max, nil, putReq("k", "many", atAll), datatype.ErrUnfit},
+		{"a put to a counter", datatype.Counter, nil, putReq("k", "1", atAll), datatype.ErrUnfit},
+		{"far ahead", datatype.LWW, func() object.Object { return stamped(datatype.MaxAheadMS + 1000) }, putReq("k", "v", atAll), datatype.ErrFuture},
+		{"out of range", datatype.Counter, func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) }, addReq("k", 1), datatype.ErrRange},
+		{"busy", datatype.Counter, func() object.Object { return remembering(t, datatype.MaxRecent) }, addReq("k", 1), datatype.ErrBusy},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -219,16 +225,16 @@ func (c *cluster) everywhere(key string, o object.Object) {
 func TestANodeThatDoesNotKnowTheMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.inMode(bucket.Properties{Mode: bucket.Max}, c.ids[0])
+		c.inMode(bucket.Properties{Mode: datatype.Max}, c.ids[0])
 		for i, value := range []string{"3", "9", "5"} {
 			c.mustPut(c.ids[i], putReq("k", value, atAll))
 		}
-		got, seen := c.show(c.ids[1], bucket.Max, GetRequest{Key: "k"})
+		got, seen := c.show(c.ids[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 3 {
 			t.Fatalf("%s of %d siblings, want 9 of 3", got, len(seen.Object.Siblings))
 		}
 		c.mustPut(c.ids[0], putReq("k", "1", atAll)) // which does, and folds them
-		got, seen = c.show(c.ids[1], bucket.Max, GetRequest{Key: "k"})
+		got, seen = c.show(c.ids[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 1 {
 			t.Fatalf("%s of %d siblings, want 9 of one", got, len(seen.Object.Siblings))
 		}
@@ -239,19 +245,19 @@ func TestANodeThatDoesNotKnowTheMode(t *testing.T) {
 // remembers is not.
 func TestABucketBoundsWhatAModeMakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: bucket.Union, MaxValueBytes: 12})
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Union, MaxValueBytes: 12})
 		c.mustPut(c.ids[0], putReq("k", `["a","b"]`, atAll))
 		if _, err := c.put(c.ids[1], putReq("k", `["c","d"]`, atAll)); !errors.Is(err, object.ErrTooLarge) {
 			t.Errorf("a set that would be too large: %v", err)
 		}
-		if got, _ := c.show(c.ids[2], bucket.Union, GetRequest{Key: "k"}); got != `["a","b"]` {
+		if got, _ := c.show(c.ids[2], datatype.Union, GetRequest{Key: "k"}); got != `["a","b"]` {
 			t.Errorf("the set is %s", got)
 		}
-		c.inMode(bucket.Properties{Mode: bucket.Counter, MaxValueBytes: 12})
+		c.inMode(bucket.Properties{Mode: datatype.Counter, MaxValueBytes: 12})
 		for range 20 {
 			c.mustPut(c.ids[0], addReq("n", 1))
 		}
-		if got, _ := c.show(c.ids[2], bucket.Counter, GetRequest{Key: "n"}); got != "20" {
+		if got, _ := c.show(c.ids[2], datatype.Counter, GetRequest{Key: "n"}); got != "20" {
 			t.Errorf("the counter is %s", got)
 		}
 	})
@@ -260,11 +266,11 @@ func TestABucketBoundsWhatAModeMakes(t *testing.T) {
 // The values that lost are none of the siblings that a bucket bounds.
 func TestWhatLostIsNoSibling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: bucket.LWW, MaxSiblings: 1})
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW, MaxSiblings: 1})
 		for i := range 6 {
 			c.mustPut(c.ids[i%3], putReq("k", fmt.Sprint(i), atAll))
 		}
-		if got, _ := c.show(c.ids[0], bucket.LWW, GetRequest{Key: "k"}); got != "5 after 4 | 3 | 2" {
+		if got, _ := c.show(c.ids[0], datatype.LWW, GetRequest{Key: "k"}); got != "5 after 4 | 3 | 2" {
 			t.Errorf("%s", got)
 		}
 	})
@@ -278,7 +284,7 @@ func TestWhoReadsThenWritesWins(t *testing.T) {
 			if o.Replica.Self() == behind {
 				o.Now = func() time.Time { return time.Now().Add(-time.Hour) }
 			}
-		}).withHints().inMode(bucket.Properties{Mode: bucket.LWW})
+		}).withHints().inMode(bucket.Properties{Mode: datatype.LWW})
 		for k := range 12 {
 			key := fmt.Sprint("k", k)
 			for i := range 10 {
@@ -291,7 +297,7 @@ func TestWhoReadsThenWritesWins(t *testing.T) {
 				if at == away || reader == away {
 					at, reader = c.ids[(k+i+1)%5], c.ids[(k+i+1)%5]
 				}
-				_, seen := c.show(reader, bucket.LWW, GetRequest{Key: key})
+				_, seen := c.show(reader, datatype.LWW, GetRequest{Key: key})
 				req := putReq(key, fmt.Sprint(i), Consistency{})
 				req.Context = seen.Object.Vector
 				c.mustPut(at, req)
@@ -299,8 +305,8 @@ func TestWhoReadsThenWritesWins(t *testing.T) {
 					if id == away {
 						continue
 					}
-					if got, _ := c.show(id, bucket.LWW, GetRequest{Key: key}); got != fmt.Sprint(i) {
-						t.Fatalf("%s, written at %s, is %s at %s", req.Sibling.Value, at, got, id)
+					if got, _ := c.show(id, datatype.LWW, GetRequest{Key: key}); got != fmt.Sprint(i) {
+						t.Fatalf("%s, written at %s, is %s at %s", req.Sibling().Value, at, got, id)
 					}
 				}
 				c.setFault(away, healthy)

@@ -31,7 +31,7 @@ var (
 // what a dumb twin of its mode makes of the puts that were acknowledged, and of
 // some of those that may have been applied.
 func TestModesUnderFaults(t *testing.T) {
-	for _, m := range []bucket.Mode{bucket.LWW, bucket.Max, bucket.Min, bucket.Union, bucket.JSONMerge, bucket.Counter} {
+	for _, m := range []datatype.Mode{datatype.LWW, datatype.Max, datatype.Min, datatype.Union, datatype.JSONMerge, datatype.Counter} {
 		t.Run(m.String(), func(t *testing.T) {
 			for seed := *modeSeed; seed < *modeSeed+*modeRuns; seed++ {
 				synctest.Test(t, func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestModesUnderFaults(t *testing.T) {
 type modeSearch struct {
 	*cluster
 	rng   *rand.Rand
-	mode  bucket.Mode
+	mode  datatype.Mode
 	puts  int
 	acked []modePut
 	maybe []modePut    // not acknowledged
@@ -68,7 +68,7 @@ type modePut struct {
 
 const modeKey = "k"
 
-func newModeSearch(t *testing.T, m bucket.Mode, seed uint64) *modeSearch {
+func newModeSearch(t *testing.T, m datatype.Mode, seed uint64) *modeSearch {
 	s := &modeSearch{rng: rand.New(rand.NewPCG(seed, uint64(m))), mode: m}
 	s.cluster = newCluster(t, 5, func(o *Options) {
 		o.ReadRepair = s.rng.IntN(2) == 0
@@ -139,12 +139,12 @@ func (s *modeSearch) write() {
 	s.puts++
 	put := modePut{n: s.puts - 1}
 	req := putReq(modeKey, s.value(put.n), Consistency{Level: []Level{LevelOne, LevelQuorum, LevelAll}[s.rng.IntN(3)]})
-	if s.mode == bucket.Counter {
-		req.Increment, req.Delta, req.Sibling.Value = true, 1<<put.n, nil
+	if s.mode == datatype.Counter {
+		req.Op = &datatype.Add{Delta: 1 << put.n}
 	}
 	var other sync.WaitGroup
 	defer other.Wait()
-	if at := s.node(); s.mode == bucket.Counter && s.rng.IntN(4) == 0 { // its client is in a hurry
+	if at := s.node(); s.mode == datatype.Counter && s.rng.IntN(4) == 0 { // its client is in a hurry
 		other.Go(func() { _, _ = s.put(at, req) })
 	}
 	for range 1 + s.rng.IntN(3) {
@@ -163,9 +163,9 @@ func (s *modeSearch) write() {
 // value is that of a put by its number.
 func (s *modeSearch) value(n int) string {
 	switch s.mode {
-	case bucket.Union:
+	case datatype.Union:
 		return fmt.Sprintf(`["%02d"]`, n)
-	case bucket.JSONMerge:
+	case datatype.JSONMerge:
 		return fmt.Sprintf(`{"k":{"%02d":1},"m":%d}`, n, n)
 	default:
 		return fmt.Sprint((n*37)%101 - 50)
@@ -265,13 +265,13 @@ func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 	}
 	value := live[0].Value
 	switch s.mode {
-	case bucket.Union:
+	case datatype.Union:
 		var items []string
 		s.parse(value, &items)
 		for _, item := range items {
 			ns = append(ns, atoi(s.t, item))
 		}
-	case bucket.JSONMerge:
+	case datatype.JSONMerge:
 		var doc struct {
 			K map[string]int
 			M int
@@ -283,7 +283,7 @@ func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 		if doc.M != slices.Max(ns) {
 			s.t.Fatalf("the greatest is %d in %s", doc.M, value)
 		}
-	case bucket.Counter:
+	case datatype.Counter:
 		sum, ok := new(big.Int).SetString(string(value), 10)
 		if !ok {
 			s.t.Fatalf("a count of %s", value)
@@ -342,17 +342,17 @@ func (s *modeSearch) checkAcked(o object.Object) {
 	ns := s.numbers(view.Live)
 	for _, put := range s.acked {
 		switch {
-		case s.mode == bucket.Union || s.mode == bucket.JSONMerge || s.mode == bucket.Counter:
+		case s.mode == datatype.Union || s.mode == datatype.JSONMerge || s.mode == datatype.Counter:
 			if !slices.Contains(ns, put.n) {
 				s.t.Fatalf("%s lacks put %d", view.Live[0].Value, put.n)
 			}
-		case s.mode == bucket.Max && s.number(view) < atoi(s.t, s.value(put.n)), s.mode == bucket.Min && s.number(view) > atoi(s.t, s.value(put.n)):
+		case s.mode == datatype.Max && s.number(view) < atoi(s.t, s.value(put.n)), s.mode == datatype.Min && s.number(view) > atoi(s.t, s.value(put.n)):
 			s.t.Fatalf("%s, after %s was put", view.Live[0].Value, s.value(put.n))
-		case s.mode == bucket.LWW && view.Live[0].ModifiedMS < put.modifiedMS:
+		case s.mode == datatype.LWW && view.Live[0].ModifiedMS < put.modifiedMS:
 			s.t.Fatalf("%s of %d wins over %s of %d", view.Live[0].Value, view.Live[0].ModifiedMS, s.value(put.n), put.modifiedMS)
 		}
 	}
-	if s.mode == bucket.LWW {
+	if s.mode == datatype.LWW {
 		s.checkLost(o, view)
 	}
 }

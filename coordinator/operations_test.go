@@ -18,7 +18,7 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
-		reqs := make([]PutRequest, 20)
+		reqs := make([]Write, 20)
 		for i := range reqs {
 			reqs[i] = addReq("k", 1)
 			c.mustPut(owners[0], reqs[i])

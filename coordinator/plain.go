@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"starling/gossip/rpc"
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -54,17 +54,6 @@ const (
 	ownersWait = time.Second
 )
 
-// keepsSiblings says whether concurrent values of a bucket stay side by side.
-func (c *Coordinator) keepsSiblings(stored string) bool {
-	return c.properties(stored).Mode == bucket.Siblings
-}
-
-// newestWins reports whether a bucket has conflicts=lww. A delete there writes its tombstone
-// even if it finds nothing, because it must beat an earlier put that has not arrived yet.
-func (c *Coordinator) newestWins(stored string) bool {
-	return c.properties(stored).Mode == bucket.LWW
-}
-
 // besides says whether others' values stand beside those of a copy, now that it
 // is merged. It is false where a value of the copy is gone: then others have seen it.
 func besides(sent, merged object.Object, nowMS int64) bool {
@@ -80,7 +69,7 @@ func besides(sent, merged object.Object, nowMS int64) bool {
 // replaceOthers extends a plain put that is done to the values that were found
 // beside it.
 func (p *put) replaceOthers(ctx context.Context, done PutResult) (PutResult, error) {
-	mine := object.Sibling{Dot: done.Dot, Op: p.req.Sibling.Op, ModifiedMS: done.ModifiedMS}
+	mine := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
 	var older version.Vector
 	all, newer := done.Context, false
 	for _, o := range p.beside {
@@ -106,9 +95,7 @@ func (p *put) replaceOthers(ctx context.Context, done PutResult) (PutResult, err
 		all = version.Merge(all, o.Vector)
 	}
 	p.c.metrics.extended.Inc()
-	req := p.req
-	req.Plain = false
-	second := p.c.newPut(p.ref, p.pl, req, p.self, false)
+	second := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
 	res, err := second.run(ctx, func() (object.Written, error) {
 		if newer {
 			return second.rewrite(done.Dot, all)
@@ -129,14 +116,19 @@ var errReplaced = errors.New("coordinator: the put was replaced")
 // rewrite is one more write of what a put has written under its first dot, by one
 // who has seen so much, unless that was replaced.
 func (p *put) rewrite(first version.Dot, seen version.Vector) (object.Written, error) {
-	_, _ = rand.Read(p.req.Sibling.Op[:]) // it never fails
+	p.req.ID = newOperationID()
 	p.req.Context = seen
-	return p.c.replica.Update(p.ref, p.pl.Stamp, p.req.Sibling.Op, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+	return p.c.replica.Update(p.ref, p.pl.Stamp, p.req.ID, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {
 			return nil, object.Sibling{}, errReplaced
 		}
-		return seen, p.req.Sibling, nil
+		return seen, p.sibling(), nil
 	})
+}
+
+func newOperationID() (id object.OpID) {
+	_, _ = rand.Read(id[:]) // It never fails.
+	return id
 }
 
 // before orders values by time, and those of one time by their dots.
@@ -147,15 +139,15 @@ func before(s, t *object.Sibling) bool {
 // readFirst finds out what a write without a context is to replace. found is
 // false if there is nothing that can be read, here or elsewhere: a delete that failed
 // may have reached one owner alone.
-func (c *Coordinator) readFirst(ctx context.Context, req *PutRequest) (seen GetResult, found bool, err error) {
+func (c *Coordinator) readFirst(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
 	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, held: true}
 	all, now := false, c.nowMS()
-	if req.Sibling.Run == object.RunAgain {
+	if req.Run == object.RunAgain {
 		seen, all = c.readOwners(ctx, get)
 	}
 	if !all {
 		read := c.Get
-		if req.Sibling.Tombstone && c.newestWins(req.Bucket) {
+		if kind != datatype.ReadQuorum {
 			read = c.readToOverwrite
 		}
 		if seen, err = read(ctx, get); err != nil {
@@ -163,13 +155,13 @@ func (c *Coordinator) readFirst(ctx context.Context, req *PutRequest) (seen GetR
 		}
 	}
 	o := seen.Object
-	if _, known := o.Knows(req.Sibling.Op); known {
+	if _, known := o.Knows(req.ID); known {
 		// Its first run has replaced what it was to replace, maybe at one owner alone.
 		req.Context = o.Reply(nil, version.Dot{})
 		return seen, true, nil
 	}
 	req.Context = o.Vector
-	if req.Sibling.Run == object.RunAgain {
+	if req.Run == object.RunAgain {
 		req.Context = o.Vector.Without(since(o, req, all, now)...)
 	}
 	return seen, len(o.Live(c.nowMS())) > 0 || !o.Absent() && !seen.held, nil
@@ -178,12 +170,12 @@ func (c *Coordinator) readFirst(ctx context.Context, req *PutRequest) (seen GetR
 // since lists the values of o that a repeated write must leave alone: those that may
 // have come after its first run, which began req.Age before nowMS. all tells whether
 // every owner was heard, and none knows of that run.
-func since(o object.Object, req *PutRequest, all bool, nowMS int64) (newer []version.Dot) {
+func since(o object.Object, req *Write, all bool, nowMS int64) (newer []version.Dot) {
 	age := req.Age
 	switch {
-	case age == 0 && (all || req.Sibling.Tombstone):
+	case age == 0 && (all || req.Deletes()):
 		return nil
-	case req.Sibling.Tombstone:
+	case req.Deletes():
 		age -= clockMargin
 	case !all:
 		age = cmp.Or(age, usualAge) + clockMargin
@@ -192,7 +184,7 @@ func since(o object.Object, req *PutRequest, all bool, nowMS int64) (newer []ver
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
 		ahead := s.ModifiedMS > nowMS // a clock that is wrong tells nothing
-		if s.ModifiedMS >= began && !(ahead && req.Sibling.Tombstone) {
+		if s.ModifiedMS >= began && !(ahead && req.Deletes()) {
 			newer = append(newer, s.Dot)
 		}
 	}
@@ -211,20 +203,20 @@ func (c *Coordinator) readOwners(ctx context.Context, req GetRequest) (GetResult
 
 // repeat makes req one that may have been carried out already, by a run that
 // began at that time.
-func (c *Coordinator) repeat(ctx context.Context, req PutRequest, began time.Time) PutRequest {
-	if !req.repeatable() || req.Sibling.Run == object.RunAgain {
+func (c *Coordinator) repeat(ctx context.Context, req Write, began time.Time) Write {
+	if req.Run == object.RunAgain {
 		return req
 	}
-	req.Sibling.Run, req.Age = object.RunAgain, time.Since(began)
+	req.Run, req.Age = object.RunAgain, time.Since(began)
 	return c.settled(ctx, req)
 }
 
 // settled is req with the context of what it is to replace, if it is a plain
 // put that may be a repetition. Where nothing can be read it replaces nothing.
-func (c *Coordinator) settled(ctx context.Context, req PutRequest) PutRequest {
-	if req.Plain && req.Sibling.Run == object.RunAgain {
-		req.Plain = false
-		_, _, _ = c.readFirst(ctx, &req)
+func (c *Coordinator) settled(ctx context.Context, req Write) Write {
+	if req.Scope == datatype.SupersedeStored && req.Run == object.RunAgain {
+		req.Scope = datatype.SupersedeSeen
+		_, _, _ = c.readFirst(ctx, &req, datatype.ReadQuorum)
 	}
 	return req
 }

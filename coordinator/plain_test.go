@@ -16,6 +16,7 @@ import (
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 var (
@@ -23,15 +24,15 @@ var (
 	plainRuns = flag.Uint64("plain.runs", 60, "schedules that are run")
 )
 
-func plainReq(key, value string) PutRequest {
+func plainReq(key, value string) Write {
 	req := putReq(key, value, Consistency{Strict: true})
-	req.Plain = true
+	req.Scope = datatype.SupersedeStored
 	return req
 }
 
-func deleteReq(key string) PutRequest {
+func deleteReq(key string) Write {
 	req := putReq(key, "", Consistency{Strict: true})
-	req.Sibling.Value, req.Sibling.Tombstone, req.ReadFirst = nil, true, true
+	req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
 	return req
 }
 
@@ -83,10 +84,11 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := c.nodes[c.ids[0]].newPut(ref, pl, plainReq("k", "mine"), ownerIndex(pl, c.ids[0]), false)
+		p.blind = true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		res, err := p.run(ctx, func() (object.Written, error) {
-			return c.stores[c.ids[0]].Update(ref, p.req.Sibling.Op, c.nodes[c.ids[0]].makes(ref, p.req, new(datatype.Run)))
+			return p.apply(ctx, datatype.Siblings.Type(), datatype.Plan{})
 		})
 		if err != nil || len(p.beside) == 0 {
 			t.Fatalf("found %d, error %v", len(p.beside), err)
@@ -118,7 +120,7 @@ func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 			c.setFault(id, refused)
 		}
 		first := plainReq("k", "mine")
-		first.Sibling.Run = object.RunFirst
+		first.Run = object.RunFirst
 		if _, err := c.put(c.ids[0], first); err == nil {
 			t.Fatal("a put at one of three was acknowledged")
 		}
@@ -130,7 +132,7 @@ func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 		c.mustPut(c.ids[1], plainReq("k", "newer"))
 		time.Sleep(10 * time.Second)
 		again := first
-		again.Sibling.Run, again.Age = object.RunAgain, 20*time.Second
+		again.Run, again.Age = object.RunAgain, 20*time.Second
 		c.mustPut(c.ids[2], again)
 		res, err := c.get(c.ids[1], GetRequest{Key: "k"})
 		if err != nil || len(res.Object.Live(0)) != 2 {
@@ -153,7 +155,7 @@ func TestARepeatedPutThatTakesLong(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.delay(c.ids[0], func(ring.NodeID) time.Duration { return 400 * time.Millisecond })
 		again := plainReq("k", "mine")
-		again.Sibling.Run, again.Age = object.RunAgain, 100*time.Millisecond
+		again.Run, again.Age = object.RunAgain, 100*time.Millisecond
 		var done sync.WaitGroup
 		done.Go(func() { c.mustPut(c.ids[0], again) })
 		time.Sleep(200 * time.Millisecond)
@@ -200,7 +202,7 @@ func TestARepeatedDeleteDeletes(t *testing.T) {
 				c.mustPut(c.ids[1], plainReq("k", "value"))
 				time.Sleep(max(0, -tc.put))
 				del := deleteReq("k")
-				del.Sibling.Run = object.RunAgain
+				del.Run = object.RunAgain
 				time.Sleep(300 * time.Millisecond)
 				if tc.ages {
 					del.Age = max(0, tc.put) + 300*time.Millisecond
@@ -237,7 +239,7 @@ func TestADeleteAfterOneThatFailed(t *testing.T) {
 					c.setFault(id, healthy)
 				}
 				c.untilUsable(c.ids[0])
-				del.Sibling.Op = object.OpID{1}
+				del.ID = object.OpID{1}
 				c.mustPut(c.ids[0], del)
 				c.setFault(c.ids[0], refused)
 				c.wantValues(c.ids[1], GetRequest{Key: "k", Consistency: cons})
@@ -249,7 +251,7 @@ func TestADeleteAfterOneThatFailed(t *testing.T) {
 // The first run of a delete reached one owner and was not acknowledged. Its repetition
 // is, and so the value is gone from a quorum, whichever owners answer from then on.
 func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
-	for name, write := range map[string]PutRequest{"delete": deleteReq("k"), "plain put": plainReq("k", "new")} {
+	for name, write := range map[string]Write{"delete": deleteReq("k"), "plain put": plainReq("k", "new")} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, func(o *Options) { o.ReadRepair = false })
@@ -259,14 +261,18 @@ func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				o, _ := c.stores[c.ids[0]].Get(ref)
 				first := write
-				first.Sibling.Run, first.Context, first.Plain = object.RunFirst, o.Vector, false
-				if _, err := c.stores[c.ids[0]].Update(ref, first.Sibling.Op, c.nodes[c.ids[0]].makes(ref, first, new(datatype.Run))); err != nil {
+				first.Run = object.RunFirst
+				supersedeAll := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+					s := first.Sibling()
+					s.ModifiedMS = time.Now().UnixMilli()
+					return o.Vector, s, nil
+				}
+				if _, err := c.stores[c.ids[0]].Update(ref, first.ID, supersedeAll); err != nil {
 					t.Fatal(err)
 				}
 				again := write
-				again.Sibling.Run, again.Age = object.RunAgain, time.Second
+				again.Run, again.Age = object.RunAgain, time.Second
 				c.mustPut(pl.Owners[1], again)
 				synctest.Wait()
 				c.setFault(c.ids[0], refused)
@@ -323,11 +329,11 @@ func (s *plainSearch) write(seed uint64) {
 	if p.deletes = rng.IntN(4) == 0; p.deletes {
 		req, tries = deleteReq("k"), 3
 	}
-	req.Sibling.Run = object.RunFirst
+	req.Run = object.RunFirst
 	for range tries {
 		at := rng.IntN(len(s.ids))
 		_, err := s.put(s.ids[at], req)
-		s.t.Logf("put %s at %d, run %d: %v", p.value, at, req.Sibling.Run, err)
+		s.t.Logf("put %s at %d, run %d: %v", p.value, at, req.Run, err)
 		if err == nil {
 			s.mu.Lock()
 			p.acked, p.end = true, s.tick()
@@ -338,7 +344,7 @@ func (s *plainSearch) write(seed uint64) {
 		p.first, p.repeated = cmp.Or(p.first, s.tick()), true
 		s.mu.Unlock()
 		time.Sleep(time.Duration(rng.IntN(100)) * time.Millisecond)
-		req.Sibling.Run, req.Age = object.RunAgain, max(time.Since(began), time.Millisecond)
+		req.Run, req.Age = object.RunAgain, max(time.Since(began), time.Millisecond)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -79,7 +80,7 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if _, err := c.nodes[owner].HandleForward(ctx, ForwardRequest{Put: putReq("k", "stale", one), Stamp: pl.Stamp}); !errors.Is(err, rpc.ErrNotReady) {
+			if _, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Stamp)); !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: forwarded put: %v", when, err)
 			}
 			time.AfterFunc(time.Millisecond, cancel) // which is when its end is read from the connection
@@ -107,7 +108,7 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 
 // A client that waits for a node which stood still is served as at any other time.
 func TestWhoWaitsForAStandstillIsServed(t *testing.T) {
-	for name, write := range map[string]PutRequest{"put": plainReq("k", "late"), "delete": deleteReq("k")} {
+	for name, write := range map[string]Write{"put": plainReq("k", "late"), "delete": deleteReq("k")} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
@@ -117,7 +118,7 @@ func TestWhoWaitsForAStandstillIsServed(t *testing.T) {
 				c.standStill(c.ids[0]) // since a minute ago
 				c.mustPut(c.ids[0], write)
 				want := []string{"late"}
-				if write.Sibling.Tombstone {
+				if write.Deletes() {
 					want = nil
 				}
 				c.wantValues(c.ids[2], GetRequest{Key: "k", Consistency: all}, want...)
@@ -144,7 +145,7 @@ func TestAStandstillBeforeTheCommit(t *testing.T) {
 		if _, err := n.coordinate(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as an owner: %v", err)
 		}
-		if _, err := n.putAsFallback(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
+		if _, err := n.putAsFallback(ctx, ref, pl, putReq("k", "stale", one), datatype.Plan{}); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as a fallback: %v", err)
 		}
 		synctest.Wait()

@@ -14,6 +14,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -45,11 +46,21 @@ type put struct {
 	c          *Coordinator
 	ref        object.Ref
 	pl         ring.Placement
-	req        PutRequest
+	req        Write
 	core       *quorum.Put
 	self       int // the replica that this node is, or stands in for
 	asFallback bool
 	span       *trace.Span // of the request; set by run
+	nowMS      int64       // the write's timestamp, unless its type chooses a later one
+	// blind asks the replicas to return the values that the write does not supersede.
+	blind bool
+
+	// prior is the read that preceded the write at this node. priorIsDurable reports
+	// whether W replicas hold the object to which the write was applied.
+	prior          GetResult
+	priorIsDurable bool
+	claim          datatype.Run
+	edited         crdt.Result
 
 	replicas  []ring.NodeID
 	up        []bool        // by replica: usable when the put began
@@ -65,12 +76,11 @@ type put struct {
 	running atomic.Int32
 }
 
-func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, self int, asFallback bool) *put {
-	req.Sibling.ModifiedMS = c.nowMS()
+func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self int, asFallback bool) *put {
 	n := len(pl.Owners) + pl.Extra()
 	nodes := make([]ring.NodeID, n, 2*n)
 	p := &put{
-		c: c, ref: ref, pl: pl, req: req, self: self, asFallback: asFallback,
+		c: c, ref: ref, pl: pl, req: req, self: self, asFallback: asFallback, nowMS: c.nowMS(),
 		core: quorum.NewPut(quorum.PutConfig{
 			Owners: len(pl.Owners), Extra: pl.Extra(),
 			W:    max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
@@ -85,6 +95,13 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req PutRequest, 
 	}
 	p.fallbacks = &fallbackNodes{c: c, pl: pl}
 	return p
+}
+
+// sibling returns the client's value or tombstone with the write's timestamp.
+func (p *put) sibling() object.Sibling {
+	s := p.req.Sibling()
+	s.ModifiedMS = p.nowMS
+	return s
 }
 
 // run writes this node's copy, sends it to the other replicas, and waits for
@@ -105,7 +122,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
 	}
-	p.req.Plain = p.req.Plain && written.Changed // a repetition replaces nothing
+	p.blind = p.blind && written.Changed // a repetition replaces nothing
 	p.rows.Add(written.Object.Size())
 	p.running.Store(int32(len(p.replicas)))
 	p.send(ctx, written)
@@ -279,7 +296,7 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 }
 
 func (p *put) copyOf(w object.Written) ReplicateRequest {
-	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Base: w.Base, Alone: p.req.Plain}
+	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Base: w.Base, Alone: p.blind}
 }
 
 // answered reports what replica i made of its copy, and sees to one that did not take it.
@@ -414,8 +431,7 @@ func drain[E any](ctx context.Context, events <-chan E, more func() bool, report
 
 func (p *put) result(w object.Written) PutResult {
 	res := PutResult{
-		Context: datatype.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling.Value), Dot: w.Dot, ModifiedMS: p.req.Sibling.ModifiedMS,
-		Required: p.core.Required(), Coordinator: p.c.self, Replicas: make([]Receipt, len(p.replicas)),
+		Dot: w.Dot, ModifiedMS: p.nowMS, Required: p.core.Required(), Coordinator: p.c.self, Replicas: make([]Receipt, len(p.replicas)),
 	}
 	for i, id := range p.replicas {
 		r := Receipt{Node: id}
@@ -431,9 +447,7 @@ func (p *put) result(w object.Written) PutResult {
 		}
 		res.Replicas[i] = r
 	}
-	if p.req.Increment {
-		res.Count, _ = datatype.Count(w.Object, p.c.nowMS()) // it was in range when it was written
-	}
+	res.Context, res.Count = p.req.Result(w.Object, w.Dot, p.nowMS)
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // a repeated put was stamped by its first try
 			res.ModifiedMS = s.ModifiedMS

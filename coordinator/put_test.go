@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/version"
 )
 
@@ -119,7 +120,7 @@ func TestDeleteDeletesWhatAReadSees(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		del := func(at ring.NodeID) PutResult {
 			req := putReq("k", "", Consistency{})
-			req.Sibling.Tombstone, req.ReadFirst = true, true
+			req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
 			return c.mustPut(at, req)
 		}
 		if res := del(c.ids[0]); res.Dot != (version.Dot{}) {

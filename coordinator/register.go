@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +10,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
@@ -64,10 +63,13 @@ func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResul
 	return GetResult{Object: d.Value, Fence: d.Fence, Required: len(d.Voters), Received: len(d.Voters)}, c.metrics.failure("get", err)
 }
 
-func (c *Coordinator) putRegister(ctx context.Context, req PutRequest) (PutResult, error) {
-	change := register.Change{Value: req.Sibling, Age: req.Age, If: req.If, Edit: req.Edit}
-	if req.Edit != nil {
-		_, _ = rand.Read(change.Value.Op[:]) // it never fails
+func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
+	if req.ID.IsZero() { // The proposer needs an ID to recognize its own proposals.
+		req.ID = newOperationID()
+	}
+	change, err := req.Change(req.If)
+	if err != nil {
+		return PutResult{}, fmt.Errorf("%w: %w", rpc.ErrInvalid, err)
 	}
 	d, err := c.Decide(ctx, req.Bucket, req.Key, change)
 	switch {
@@ -77,7 +79,7 @@ func (c *Coordinator) putRegister(ctx context.Context, req PutRequest) (PutResul
 		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence}
 	}
 	res := PutResult{ModifiedMS: d.ModifiedMS, Acked: len(d.Voters), Required: len(d.Voters), Coordinator: d.Proposer, Edited: d.Edited}
-	if !req.Sibling.Tombstone && d.Version != 0 {
+	if !req.Deletes() && d.Version != 0 {
 		res.Dot, res.Context, res.Fence = d.Version.Dot(), version.Vector{d.Version.Dot()}, d.Fence
 	}
 	for _, id := range d.Voters {
@@ -196,7 +198,7 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 // castVote returns this node's reply, which counts once w is durable. A node takes part only if it
 // knows the bucket's mode, because that is what makes it tell the others when it loses rows.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.Written, err error) {
-	if c.properties(req.Ref.Bucket).Mode != bucket.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
+	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
 	}
 	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {

@@ -15,13 +15,14 @@ import (
 	"starling/coordinator/health"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )
 
-var agreed = Consistency{}.In(bucket.Properties{Mode: bucket.Linearizable})
+var agreed = Consistency{}.In(bucket.Properties{Mode: datatype.Linearizable})
 
 // withRegisters runs a test on five nodes whose bucket "b" is linearizable.
 func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
@@ -34,7 +35,7 @@ func withRegistersOf(t *testing.T, replicas int, test func(t *testing.T, c *clus
 		c.latest = settled(ringWith(t, 5, replicas))
 		for _, n := range c.nodes {
 			n.replica.SetView(c.latest)
-			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: bucket.Linearizable}}})
+			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.Linearizable}}})
 		}
 		test(t, c, c.owners("k"))
 	})
@@ -187,7 +188,7 @@ func TestContentionEnds(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range register.Remembered {
 			all.Go(func() {
-				req := PutRequest{Bucket: "b", Key: "k", Consistency: agreed, Edit: &crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}
+				req := Write{Bucket: "b", Key: "k", Consistency: agreed, Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}}
 				if _, err := c.put(c.ids[i%len(c.ids)], req); err != nil {
 					t.Error(err)
 				}

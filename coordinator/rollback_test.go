@@ -64,7 +64,7 @@ func (c *cluster) antiEntropy(owners []ring.NodeID) {
 	}
 }
 
-func swapReq(from PutResult, value string) PutRequest {
+func swapReq(from PutResult, value string) Write {
 	req := putReq("k", value, agreed)
 	req.If = register.Unchanged(register.Ballot(from.Dot.Seq))
 	return req

@@ -17,7 +17,7 @@ import (
 // other values were merged into it, so that the writer's next put does not replace
 // them. A read must still return that put.
 func (c *Coordinator) requiredOf(stored string, session version.Vector) version.Vector {
-	if len(session) == 0 || !c.properties(stored).Mode.MergesValues() {
+	if len(session) == 0 || !c.properties(stored).Mode.Type().MergesValues() {
 		return session
 	}
 	return session.WithGapsFilled()

@@ -9,6 +9,7 @@ import (
 
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/version"
 )
 
@@ -131,10 +132,10 @@ func TestASessionShowsItsValueOrTheReplacement(t *testing.T) {
 			heal := c.isolate(owners[2])
 			c.wantValues(owners[2], GetRequest{Key: "k", Consistency: one, Session: carol}, "carol 2")
 			if res, err := c.get(owners[2], GetRequest{Key: "k", Consistency: one, Session: alice}); !errors.Is(err, ErrNotVisible) {
-				t.Errorf("Alice read %q with error %v, want ErrNotVisible", shown(bucket.Siblings, res.Object), err)
+				t.Errorf("Alice read %q with error %v, want ErrNotVisible", shown(datatype.Siblings, res.Object), err)
 			}
 			heal()
-			if got, _ := c.show(owners[2], bucket.Siblings, GetRequest{Key: "k", Consistency: one, Session: alice}); !strings.Contains(got, "bob") {
+			if got, _ := c.show(owners[2], datatype.Siblings, GetRequest{Key: "k", Consistency: one, Session: alice}); !strings.Contains(got, "bob") {
 				t.Errorf("Alice read %q, want Bob's value among them", got)
 			}
 		})
@@ -143,13 +144,13 @@ func TestASessionShowsItsValueOrTheReplacement(t *testing.T) {
 
 func TestASessionShowsItsOwnMergedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: bucket.Union})
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Union})
 		owners := c.owners("k")
 		c.mustPut(owners[0], putReq("k", "[1]", all))
 		heal := c.isolate(owners[1])
 		session := c.mustPut(owners[1], putReq("k", "[2]", one)).Context
 		heal()
-		if got, _ := c.show(owners[2], bucket.Union, GetRequest{Key: "k", Consistency: one, Session: session}); got != "[1,2]" {
+		if got, _ := c.show(owners[2], datatype.Union, GetRequest{Key: "k", Consistency: one, Session: session}); got != "[1,2]" {
 			t.Errorf("the writer read %s, want [1,2]", got)
 		}
 	})

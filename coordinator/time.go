@@ -2,9 +2,8 @@ package coordinator
 
 import (
 	"context"
-	"slices"
 
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -26,20 +25,11 @@ func (c *Coordinator) awaitTimeIf(ctx context.Context, dependsOnTime bool) error
 	return c.opts.Clock.Await(ctx)
 }
 
-// awaitTimeToWrite is awaitTimeIf for a write. All modes but siblings order writes by timestamp.
-func (c *Coordinator) awaitTimeToWrite(ctx context.Context, stored string) error {
-	return c.awaitTimeIf(ctx, c.properties(stored).Mode != bucket.Siblings)
-}
-
 // checkTimeToUpdate returns an error if updating o could discard a value as expired while this node
 // does not know the time. It does not block, because the caller holds the key's lock.
-func (c *Coordinator) checkTimeToUpdate(o object.Object) error {
-	if c.opts.Clock == nil || !hasExpiry(o) {
+func (c *Coordinator) checkTimeToUpdate(t datatype.Type, o object.Object) error {
+	if c.opts.Clock == nil || !t.MayExpire(o) {
 		return nil
 	}
 	return c.opts.Clock.Check()
-}
-
-func hasExpiry(o object.Object) bool {
-	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone && s.ExpiresMS != 0 })
 }

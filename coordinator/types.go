@@ -10,6 +10,7 @@ import (
 	"starling/coordinator/trace"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -76,7 +77,7 @@ func (c Consistency) In(p bucket.Properties) Consistency {
 	if !p.IsSloppy() && !c.Sloppy && c.Level != LevelAny {
 		c.Strict = true
 	}
-	if c.linearizable = p.Mode == bucket.Linearizable; c.Level != LevelDefault {
+	if c.linearizable = p.Mode == datatype.Linearizable; c.Level != LevelDefault {
 		return c
 	}
 	if c.R == 0 {
@@ -117,40 +118,16 @@ type GetResult struct {
 	held bool
 }
 
-// PutRequest is a write, or with Sibling.Tombstone a delete, of one key.
-type PutRequest struct {
+// Write is one operation on one key. The type of the key's bucket says how the
+// operation is applied, and Consistency says how the replicas agree on it.
+type Write struct {
 	Bucket, Key string
 	Consistency Consistency
-	// Context is what the writer has seen, and the write supersedes. Empty:
-	// nothing.
-	Context version.Vector
-	// ReadFirst makes a write without a context supersede what a read at the
-	// same consistency sees. A delete that sees nothing is then not done, unless
-	// another read might see something or the bucket has conflicts=lww or redis.
-	ReadFirst bool
-	// Plain: the writer did not say what it has seen. In a bucket that keeps
-	// siblings the put then replaces what is there; see plain.go.
-	Plain bool
-	// Age is how long ago the first run of the put began, where Sibling.Run says
-	// that this may be another; 0: that is not known.
-	Age time.Duration
-	// Sibling is the new value; Dot and ModifiedMS are filled in by the
-	// coordinating replica, Op must be set by the first node that sees it,
-	// except for an increment that its sender does not repeat.
-	Sibling object.Sibling
-	// Increment adds Delta to a counter; of Sibling Op and ExpiresMS are used
-	// alone. Nobody stands in for an owner. It counts once if no try with the same
-	// Op ends, at any owner, more than datatype.KnownForMS after the first began, and a
-	// majority of the owners must answer. Without an Op it is tried once: where
-	// that may have been applied, the error says so, and nobody tries again.
-	Increment bool
-	Delta     int64
-	// Edit, unless nil, changes a key of a bucket with conflicts=redis; only Bucket, Key
-	// and Consistency count beside it. An owner must be up. See cell.go.
-	Edit *crdt.Edit
-	// If is the condition of a write to a linearizable bucket, where Context, ReadFirst and Plain
-	// do not count. If it does not hold, the error is a [*ConditionError].
-	If register.Condition `rpc:"-"`
+	datatype.Mutation
+	// If is the condition of a write to a linearizable bucket, where the mutation's
+	// Context and Scope do not count. If the condition does not hold, the error is a
+	// [*ConditionError].
+	If register.Condition
 
 	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see [forwardWindow].
 	staleAt time.Time
@@ -253,9 +230,22 @@ type ReplicateReply struct {
 	Beside object.Object
 }
 
-// ForwardRequest hands a whole put to a replica that coordinates it.
+// ForwardRequest hands a [Write] to an owner that coordinates it. It is the write's
+// form on the wire: see [newForwardRequest] and [ForwardRequest.write].
 type ForwardRequest struct {
-	Put   PutRequest
+	Bucket, Key string
+	Consistency Consistency
+	Context     version.Vector
+	// SupersedeRead and SupersedeStored encode the [datatype.Scope].
+	SupersedeRead, SupersedeStored bool
+	Age                            time.Duration
+	// Sibling is [datatype.Mutation.Sibling].
+	Sibling object.Sibling
+	// Add and Delta encode a [datatype.Add], and Edit a [datatype.Edit].
+	Add   bool
+	Delta int64
+	Edit  *crdt.Edit
+
 	Stamp uint64
 	// MayBeRetried says that the sender tries elsewhere if it gets no response. The
 	// owner must then assign the put its version within [forwardWindow], or reject it.

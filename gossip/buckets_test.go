@@ -12,10 +12,11 @@ import (
 
 	"starling/gossip/state"
 	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 // declare and drop are what a client asks of the node.
-func (d *node) declare(name string, m bucket.Mode) error {
+func (d *node) declare(name string, m datatype.Mode) error {
 	_, err := d.g.UpdateBuckets(func(g bucket.Registry) (bucket.Registry, error) {
 		return g.With(g.Find(name).Declare(bucket.Properties{Mode: m}, d.self.ID))
 	})
@@ -33,7 +34,7 @@ func TestUpdateBucketsRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)
 		d.found()
-		if err := d.declare("b", bucket.LWW); err != nil {
+		if err := d.declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
 		had, hash, saves := d.g.Map().Buckets, d.g.MapHash(), d.saves
@@ -51,7 +52,7 @@ func TestUpdateBucketsRules(t *testing.T) {
 			}, bucket.ErrInvalid},
 			{"all lost", func(bucket.Registry) (bucket.Registry, error) { return nil, nil }, bucket.ErrInvalid},
 			{"other content under one version", func(g bucket.Registry) (bucket.Registry, error) {
-				return bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: bucket.Max}, d.self.ID)}, nil
+				return bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Max}, d.self.ID)}, nil
 			}, bucket.ErrInvalid},
 			{"nothing", func(g bucket.Registry) (bucket.Registry, error) { return g, nil }, nil},
 		} {
@@ -83,7 +84,7 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 		d.found()
 		before := d.g.MapHash()
 		d.breakDisk(errDisk)
-		if err := d.declare("b", bucket.LWW); !errors.Is(err, errDisk) || d.g.MapHash() != before {
+		if err := d.declare("b", datatype.LWW); !errors.Is(err, errDisk) || d.g.MapHash() != before {
 			t.Errorf("not saved: %v, the map changed: %v", err, d.g.MapHash() != before)
 		}
 		d.breakDisk(nil)
@@ -94,10 +95,10 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 			}
 			return save(m)
 		}
-		if err := d.declare("b", bucket.LWW); err != nil {
+		if err := d.declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
-		if disk := d.saved(); disk.Buckets.Find("b").Properties.Mode != bucket.LWW || disk.Hash() != d.g.MapHash() {
+		if disk := d.saved(); disk.Buckets.Find("b").Properties.Mode != datatype.LWW || disk.Hash() != d.g.MapHash() {
 			t.Errorf("the disk has %+v", disk.Buckets)
 		}
 	})
@@ -111,13 +112,13 @@ func TestBucketsReachAllAndTheirDisks(t *testing.T) {
 		for _, d := range nodes {
 			drain(d.g.Changes())
 		}
-		if err := nodes[3].declare("b", bucket.Counter); err != nil {
+		if err := nodes[3].declare("b", datatype.Counter); err != nil {
 			t.Fatal(err)
 		}
 		// Before any announcement could make them ask: they are told.
 		eventually(t, 20*time.Millisecond, "the bucket is known everywhere", func() bool {
 			for _, d := range nodes {
-				if d.saved().Buckets.Find("b").Properties.Mode != bucket.Counter {
+				if d.saved().Buckets.Find("b").Properties.Mode != datatype.Counter {
 					return false
 				}
 			}
@@ -132,7 +133,7 @@ func TestBucketsReachAllAndTheirDisks(t *testing.T) {
 		}
 		leaveAll(nodes)
 		_ = nodes[0].g.fail(ErrLostTime)
-		if err := nodes[0].declare("b", bucket.Max); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrLostTime) {
+		if err := nodes[0].declare("b", datatype.Max); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrLostTime) {
 			t.Errorf("a node that must stop: %v", err)
 		}
 	})
@@ -150,7 +151,7 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 		for n, d := range nodes {
 			wg.Go(func() {
 				for i := range 10 {
-					if err := errors.Join(d.declare(fmt.Sprintf("own-%d-%d", n, i), bucket.LWW), d.declare("shared", bucket.Max), d.declare("dropped", bucket.Max)); err != nil {
+					if err := errors.Join(d.declare(fmt.Sprintf("own-%d-%d", n, i), datatype.LWW), d.declare("shared", datatype.Max), d.declare("dropped", datatype.Max)); err != nil {
 						t.Error(err)
 					}
 					time.Sleep(3 * time.Millisecond)
@@ -180,7 +181,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
-		if err := nodes[0].declare("b", bucket.LWW); err != nil {
+		if err := nodes[0].declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, time.Second, "one map", agree(nodes, 3))
@@ -190,7 +191,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 			t.Fatal(err)
 		}
 		back.crash()
-		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", bucket.Union)); err != nil {
+		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Union)); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, 30*time.Second, "the others agree and hold it for dead", func() bool {
@@ -216,7 +217,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net.hold = nil
 		net.mu.Unlock()
 		for what, g := range map[string]bucket.Registry{"map": back.g.Map().Buckets, "disk": back.saved().Buckets} {
-			if !g.Gone("b") || g.Find("new").Properties.Mode != bucket.Union {
+			if !g.Gone("b") || g.Find("new").Properties.Mode != datatype.Union {
 				t.Errorf("its %s has %+v", what, g)
 			}
 		}

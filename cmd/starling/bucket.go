@@ -13,6 +13,7 @@ import (
 
 	"starling/client"
 	"starling/config/words"
+	"starling/store/datatype"
 )
 
 // newBucketCommand is about what buckets differ in.
@@ -69,7 +70,7 @@ has the defaults.`,
 	return cmd
 }
 
-var conflictModes = []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis", "linearizable"}
+var conflictModes = datatype.ModeNames()
 
 func newBucketCreateCommand(a *app) *cobra.Command {
 	var p client.BucketProperties

@@ -42,8 +42,8 @@ func (kv *heldKV) Get(context.Context, coordinator.GetRequest) (coordinator.GetR
 	return kv.get, nil
 }
 
-func (kv *heldKV) Put(_ context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
-	kv.entered <- req.Sibling
+func (kv *heldKV) Put(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
+	kv.entered <- req.Sibling()
 	<-kv.leave
 	runtime.KeepAlive(req) // as a KV does that still works on it
 	return coordinator.PutResult{Acked: 2, Required: 2, Coordinator: nodeID(1)}, nil
@@ -360,7 +360,7 @@ func TestBoundsOfARefusedBody(t *testing.T) {
 // TestRefusedAfterTheBody: a body that was read is no reason to close.
 func TestRefusedAfterTheBody(t *testing.T) {
 	f := serve(t)
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, rpc.ErrOverloaded
 	}
 	conn := f.dial()

@@ -19,6 +19,7 @@ import (
 	"starling/client"
 	"starling/config/words"
 	"starling/coordinator"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -294,7 +295,7 @@ func (b *batch) answerAdd(a *client.ResultDocument, o *batchOp, res *coordinator
 	b.answerPut(a, o, res)
 	a.Status = http.StatusOK
 	a.SiblingDocument = &siblingDocs([]object.Sibling{{
-		Dot: res.Dot, ModifiedMS: res.ModifiedMS, ExpiresMS: o.carried.Put.Sibling.ExpiresMS,
+		Dot: res.Dot, ModifiedMS: res.ModifiedMS, ExpiresMS: o.carried.Put.Sibling().ExpiresMS,
 		ContentType: jsonType[0], Value: fmt.Append(nil, res.Count),
 	}})[0]
 }
@@ -369,15 +370,16 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 }
 
 func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given bool) *problem {
-	put := &coordinator.PutRequest{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Context: c, If: b.q.contextCondition(c, given)}
+	put := &coordinator.Write{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), If: b.q.contextCondition(c, given)}
 	idempotency, p := doc.idempotency()
 	if p != nil {
 		return p
 	}
-	sib := &put.Sibling
+	sib := &object.Sibling{}
 	var ttl time.Duration
-	put.Plain = !given && o.op == opPut
-	put.ReadFirst = !given && (doc.Replace || o.op == opDelete)
+	if put.Context, put.Scope = c, scopeOf(o.op, given); doc.Replace {
+		put.Scope = datatype.SupersedeRead
+	}
 	switch {
 	case doc.Replace && given:
 		return field("replace", badOperation("replace and context are both given."))
@@ -390,15 +392,15 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 			return p
 		}
 	}
-	if put.ReadFirst && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
+	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
 		put.Consistency.R = 1 // as for a single delete
 	}
 	if idempotency != "" {
-		if sib.Run, put.Age, p = runOf(b.q); p != nil {
+		if put.Run, put.Age, p = runOf(b.q); p != nil {
 			return p
 		}
 	}
-	sib.Op = under(put.If, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl))
+	put.Op, put.ID = datatype.Store(*sib), under(put.If, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl))
 	o.carried.Put = put
 	return nil
 }
@@ -426,9 +428,12 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	if p != nil {
 		return p
 	}
-	o.carried.Put = &coordinator.PutRequest{
-		Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Increment: true, Delta: *doc.Delta,
-		Sibling: object.Sibling{Op: addID(idempotency, b.q.bucket, o.key, *doc.Delta, ttl), ExpiresMS: expiresMS},
+	o.carried.Put = &coordinator.Write{
+		Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(),
+		Mutation: datatype.Mutation{
+			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expiresMS},
+			Attempt: datatype.Attempt{ID: addID(idempotency, b.q.bucket, o.key, *doc.Delta, ttl)},
+		},
 	}
 	return nil
 }

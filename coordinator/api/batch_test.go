@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/store/datatype"
 	"starling/store/version"
 )
 
@@ -108,11 +109,11 @@ func TestBatchSaysWhatSinglesSay(t *testing.T) {
 		t.Errorf("the value that is no text: %v", again[7])
 	}
 	wantStatuses(t, f.batch("", fields{"op": "put", "key": "s", "value": "three", "replace": true}), 204)
-	if put := f.kv.lastPut(); !put.ReadFirst || put.Sibling.Tombstone {
+	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeRead || put.Deletes() {
 		t.Errorf("the put that replaces: %+v", put)
 	}
 	f.batch("", fields{"op": "delete", "key": "a"})
-	if f.kv.lastPut().Sibling.Tombstone != true || !f.kv.lastPut().ReadFirst {
+	if !f.kv.lastPut().Deletes() || f.kv.lastPut().Scope != datatype.SupersedeRead {
 		t.Errorf("the delete: %+v", f.kv.lastPut())
 	}
 }
@@ -265,7 +266,7 @@ func TestBatchBounds(t *testing.T) {
 
 func TestBatchFailures(t *testing.T) {
 	f := serveBatches(t)
-	f.kv.onPut = func(_ context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		switch req.Key {
 		case "quorum":
 			return coordinator.PutResult{}, &coordinator.QuorumError{Op: "put", Required: 2, Received: 1, MaybeApplied: true}
@@ -306,7 +307,7 @@ func TestBatchFailures(t *testing.T) {
 func TestBatchDeadline(t *testing.T) {
 	f := serveBatches(t)
 	release := make(chan struct{})
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		<-release
 		return coordinator.PutResult{}, nil
 	}

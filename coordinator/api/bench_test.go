@@ -26,7 +26,7 @@ func (kv *instantKV) Get(context.Context, coordinator.GetRequest) (coordinator.G
 	return kv.get, nil
 }
 
-func (kv *instantKV) Put(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+func (kv *instantKV) Put(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 	return kv.put, nil
 }
 

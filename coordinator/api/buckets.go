@@ -49,7 +49,7 @@ type Buckets interface {
 var kindMode = kind{409, "conflicts-differ", "The bucket resolves conflicts in another way", false}
 
 // modeError refuses a change of a declared bucket's mode.
-type modeError struct{ from, to bucket.Mode }
+type modeError struct{ from, to datatype.Mode }
 
 func (e *modeError) Error() string {
 	return fmt.Sprintf("api: conflicts=%s cannot become %s", e.from, e.to)
@@ -57,8 +57,8 @@ func (e *modeError) Error() string {
 
 // compatible: what was written under one mode can be read under the other. Both
 // keep the values as they came; all others merge them, each in its own form.
-func compatible(a, b bucket.Mode) bool {
-	plain := func(m bucket.Mode) bool { return m == bucket.Siblings || m == bucket.LWW }
+func compatible(a, b datatype.Mode) bool {
+	plain := func(m datatype.Mode) bool { return m == datatype.Siblings || m == datatype.LWW }
 	return a == b || plain(a) && plain(b)
 }
 
@@ -107,7 +107,7 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 			return p
 		}
 	}
-	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == bucket.Linearizable && !was.Declared {
+	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == datatype.Linearizable && !was.Declared {
 		if p := s.mayBecomeLinearizable(r.Context(), was); p != nil {
 			return p
 		}
@@ -266,7 +266,7 @@ func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p buc
 	if _, err := d.Token(); err != io.EOF {
 		return p, false, noProperties()
 	}
-	if p.Mode == bucket.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
+	if p.Mode == datatype.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
 		return p, false, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w, sloppy and max_siblings.")
 	}
 	return p, slices.Contains(given, true), nil
@@ -329,9 +329,9 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 	if json.Unmarshal(value, &text) != nil {
 		return errText
 	}
-	mode, err := bucket.ParseMode(text)
+	mode, err := datatype.ParseMode(text)
 	if err != nil {
-		return errors.New("allowed are siblings, lww, max, min, union, json-merge, counter, redis and linearizable")
+		return errors.New("must be one of " + strings.Join(datatype.ModeNames(), ", "))
 	}
 	p.Mode = mode
 	return nil
@@ -449,19 +449,14 @@ func (s *Server) view(b *inBucket, o object.Object) view {
 	return v
 }
 
-// merges reports whether a mode makes values of its own from those that were put.
-func merges(m bucket.Mode) bool {
-	return m != bucket.Siblings && m != bucket.LWW && m != bucket.Linearizable
-}
-
 // keeps reports whether a value that was put is read as it was written. If not,
 // the answer to the put has no ETag: the writer does not have what that is of.
-func (b *inBucket) keeps() bool { return !merges(b.record.Properties.Mode) }
+func (b *inBucket) keeps() bool { return !b.record.Properties.Mode.Type().MergesValues() }
 
 // unfit refuses a value that does not fit the bucket's mode.
 func (b *inBucket) unfit(value []byte) *problem {
 	m := b.record.Properties.Mode
-	if err := datatype.Check(m, value); err != nil {
+	if err := m.Type().Check(value); err != nil {
 		why := strings.TrimPrefix(plainText(err), plainText(datatype.ErrUnfit)+": ") // which is the title
 		return &problem{kind: &kindUnfit, detail: fmt.Sprintf("The bucket has conflicts=%s: %s. Nothing was written.", m, why)}
 	}
@@ -501,7 +496,7 @@ func (s *Server) valueLimit(q *keyRequest) int {
 // redis: Redis clients can grow that to the size of an object, and its export must fit back in.
 // Here it has room for base64; the owner holds what is stored to the exact bound.
 func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
-	if q.record.Properties.Mode != bucket.Redis || !crdt.IsDocument(contentType) {
+	if q.record.Properties.Mode != datatype.Redis || !crdt.IsDocument(contentType) {
 		return s.valueLimit(q)
 	}
 	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))

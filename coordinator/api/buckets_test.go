@@ -285,7 +285,7 @@ func TestARequestOverADrop(t *testing.T) {
 	seen := f.do("PUT", "/v1/buckets/b/keys/k", "old").want(204).context()
 	gone := fmt.Errorf("%w: b", replica.ErrGone)
 	dropped := false
-	f.kv.onPut = func(ctx context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		if req.Bucket == "b" {
 			if !dropped {
 				b.drop("b")
@@ -297,7 +297,7 @@ func TestARequestOverADrop(t *testing.T) {
 	}
 	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(seen), "Idempotency-Key: one").want(204)
 	first, second := f.kv.puts[len(f.kv.puts)-2], f.kv.lastPut()
-	if second.Bucket != "b~1" || len(second.Context) > 0 || first.Sibling.Op != second.Sibling.Op || len(first.Context) == 0 {
+	if second.Bucket != "b~1" || len(second.Context) > 0 || first.ID != second.ID || len(first.Context) == 0 {
 		t.Errorf("the put was %+v, then %+v", first, second)
 	}
 	f.kv.onGet = func(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -328,7 +328,7 @@ func TestAContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	seen := version.Vector{}.With(version.Dot{Actor: 7, Seq: version.SeqStep})
 	secret := f.cluster.Map().Settings.Secret
-	f.kv.onPut = func(_ context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		if req.Bucket == "b" {
 			b.drop("b")
 			return coordinator.PutResult{}, replica.ErrGone
@@ -350,10 +350,10 @@ func TestABatchOverADrop(t *testing.T) {
 	b.cluster = f.cluster
 	seen := f.do("PUT", "/v1/buckets/b/keys/second", "old").want(204).context()
 	b.declare("b", bucket.Properties{TTL: time.Hour, Level: "one"})
-	f.kv.onPut = func(_ context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		switch req.Key {
 		case "first":
-			if want := f.now.Now().Add(time.Hour).UnixMilli(); req.Sibling.ExpiresMS != want || req.Consistency.Level != coordinator.LevelOne {
+			if want := f.now.Now().Add(time.Hour).UnixMilli(); req.Sibling().ExpiresMS != want || req.Consistency.Level != coordinator.LevelOne {
 				t.Errorf("the bucket's defaults were not taken: %+v", req)
 			}
 			b.drop("b")
@@ -362,7 +362,7 @@ func TestABatchOverADrop(t *testing.T) {
 			if req.Bucket == "b" {
 				return coordinator.PutResult{}, fmt.Errorf("%w: b", replica.ErrGone)
 			}
-			if req.Sibling.ExpiresMS != 0 || req.Consistency.Level != coordinator.LevelDefault || len(req.Context) > 0 {
+			if req.Sibling().ExpiresMS != 0 || req.Consistency.Level != coordinator.LevelDefault || len(req.Context) > 0 {
 				t.Errorf("the put in the next incarnation: %+v", req)
 			}
 			return coordinator.PutResult{Acked: 2, Required: 2}, nil
@@ -434,15 +434,15 @@ func TestABucketsDefaults(t *testing.T) {
 		}
 	}
 	f.do("PUT", at, "v").want(204)
-	if got := f.kv.lastPut().Sibling.ExpiresMS; got != f.now.Now().Add(time.Hour).UnixMilli() {
+	if got := f.kv.lastPut().Sibling().ExpiresMS; got != f.now.Now().Add(time.Hour).UnixMilli() {
 		t.Errorf("it expires at %d", got)
 	}
 	f.do("PUT", at+"?ttl=1m", "v").want(204)
-	if got := f.kv.lastPut().Sibling.ExpiresMS; got != f.now.Now().Add(time.Minute).UnixMilli() {
+	if got := f.kv.lastPut().Sibling().ExpiresMS; got != f.now.Now().Add(time.Minute).UnixMilli() {
 		t.Errorf("with a time of its own it expires at %d", got)
 	}
 	f.do("DELETE", at, "").want(204)
-	if got := f.kv.lastPut().Sibling; got.ExpiresMS != 0 {
+	if got := f.kv.lastPut().Sibling(); got.ExpiresMS != 0 {
 		t.Errorf("a tombstone expires: %+v", got)
 	}
 	f.do("PUT", at, "0123456789").want(204)
@@ -451,7 +451,7 @@ func TestABucketsDefaults(t *testing.T) {
 	b.declare("b", bucket.Properties{MaxValueBytes: 1 << 30}) // the node's bound is less
 	f.do("PUT", at, "", "Content-Length: 1048577").wantProblem(413, "value-too-large", "1048576 bytes")
 	f.do("PUT", "/v1/buckets/other/keys/k", "v").want(204)
-	if got := f.kv.lastPut(); got.Sibling.ExpiresMS != 0 || got.Consistency != (coordinator.Consistency{}) {
+	if got := f.kv.lastPut(); got.Sibling().ExpiresMS != 0 || got.Consistency != (coordinator.Consistency{}) {
 		t.Errorf("another bucket has %+v", got)
 	}
 }

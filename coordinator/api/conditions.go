@@ -13,6 +13,7 @@ import (
 	"starling/config/words"
 	"starling/coordinator"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
@@ -26,7 +27,7 @@ var (
 	kindContended = kind{503, "contended", "Too many requests compete for the key", true}
 )
 
-func (b *inBucket) linearizable() bool { return b.record.Properties.Mode == bucket.Linearizable }
+func (b *inBucket) linearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
 
 // readCondition reads If-Match and If-None-Match, but for the latter on a read, which asks for a 304.
 func (q *keyRequest) readCondition() (p *problem) {

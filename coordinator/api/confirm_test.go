@@ -11,13 +11,14 @@ import (
 
 	"starling/config/certs"
 	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 // A client that resolves dots in paths sends a request for a key to another route.
 func TestANormalizedKeyPathChangesNoBucket(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.declare("b", bucket.Properties{TTL: time.Hour})
-	b.declare("other", bucket.Properties{Mode: bucket.LWW})
+	b.declare("other", bucket.Properties{Mode: datatype.LWW})
 	for _, key := range []string{"", ".", "..", "./..", "a/../..", "a//../..", "../..", "../../other", "a/../../../other", "../../new", "../batch", "../../.."} {
 		for _, suffix := range []string{"", "/", "/add"} {
 			if suffix == "/add" && (key == "" || key == ".") {

@@ -266,7 +266,7 @@ func withoutPackages(text string) string {
 	kept := parts[:0]
 	for _, p := range parts {
 		switch p {
-		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "resolve", "register", "backup":
+		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "datatype", "register", "backup":
 		default:
 			kept = append(kept, p)
 		}

@@ -42,7 +42,7 @@ func (l *logBuffer) String() string {
 func TestErrors(t *testing.T) {
 	var log logBuffer
 	f := serve(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-	f.declare("counters", bucket.Properties{Mode: bucket.Counter})
+	f.declare("counters", bucket.Properties{Mode: datatype.Counter})
 	quorum := func(change func(*coordinator.QuorumError)) error {
 		q := &coordinator.QuorumError{Op: "put", Required: 2, Received: 1, MaybeApplied: true, Causes: []coordinator.ReplicaError{
 			{Node: nodeID(3), Err: fmt.Errorf("%w: dial tcp 127.0.0.1:4731: connection refused", rpc.ErrUnreachable)},
@@ -109,7 +109,7 @@ func TestErrors(t *testing.T) {
 			f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
 				return coordinator.GetResult{}, tt.err
 			}
-			f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+			f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 				return coordinator.PutResult{}, tt.err
 			}
 			check := func(a *answer, status int, maybe any) {

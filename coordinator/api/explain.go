@@ -16,7 +16,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store"
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 )
 
@@ -144,12 +144,12 @@ func copyHash(h uint64) string {
 
 // verdict says in a sentence what an explanation comes to, for the person who
 // has to decide whether something is wrong.
-func verdict(e *coordinator.Explanation, mode bucket.Mode, m state.Map) string {
+func verdict(e *coordinator.Explanation, mode datatype.Mode, m state.Map) string {
 	v := verdictOf{e: e, mode: mode, m: m}
 	v.compareOwners()
 	v.compareOthers()
 	v.namePromises()
-	if mode == bucket.Linearizable {
+	if mode == datatype.Linearizable {
 		v.countBackers()
 	}
 	return strings.Join(v.clauses, "; ")
@@ -157,7 +157,7 @@ func verdict(e *coordinator.Explanation, mode bucket.Mode, m state.Map) string {
 
 type verdictOf struct {
 	e       *coordinator.Explanation
-	mode    bucket.Mode
+	mode    datatype.Mode
 	m       state.Map
 	clauses []string
 	// newest is what the others are compared with; nil if nobody answered.
@@ -202,8 +202,8 @@ func (v *verdictOf) compareOwners() {
 
 // describe adds what is unusual about a version. Several stored values are called
 // siblings only in the mode in which a reader gets them all.
-func describe(stored []coordinator.SiblingInfo, mode bucket.Mode) string {
-	if mode == bucket.LWW && len(stored) > 1 {
+func describe(stored []coordinator.SiblingInfo, mode datatype.Mode) string {
+	if mode == datatype.LWW && len(stored) > 1 {
 		winner := slices.MaxFunc(stored, func(s, t coordinator.SiblingInfo) int {
 			return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
 		})
@@ -217,13 +217,13 @@ func describe(stored []coordinator.SiblingInfo, mode bucket.Mode) string {
 		expired = expired || s.Tombstone && s.ExpiresMS != 0
 	}
 	switch {
-	case len(stored) == 0 && mode == bucket.Linearizable:
+	case len(stored) == 0 && mode == datatype.Linearizable:
 		return ", a promise without a value"
 	case live == 0 && expired:
 		return ", expired"
 	case live == 0:
 		return ", a delete"
-	case live > 1 && merges(mode):
+	case live > 1 && mode.Type().MergesValues():
 		return fmt.Sprintf(", in %d parts that a read merges", live)
 	case live > 1:
 		return fmt.Sprintf(", with %d siblings", live)

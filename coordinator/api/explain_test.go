@@ -14,7 +14,7 @@ import (
 	"starling/gossip/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/version"
 )
 
@@ -146,7 +146,7 @@ func TestVerdict(t *testing.T) {
 		"1 of 1 owners holds the same version; pending n2 did not answer; outgoing n3 holds an older version": {
 			node(1, owner, version2), silent(2, pending), node(3, outgoing, version1), silent(4, fallback)},
 	} {
-		if got := verdict(&coordinator.Explanation{Replicas: replicas}, bucket.Siblings, testMap()); got != want {
+		if got := verdict(&coordinator.Explanation{Replicas: replicas}, datatype.Siblings, testMap()); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
@@ -156,15 +156,15 @@ func TestVerdict(t *testing.T) {
 func TestVerdictByMode(t *testing.T) {
 	values := []coordinator.SiblingInfo{{ModifiedMS: 1}, {ModifiedMS: 2}, {ModifiedMS: 3}}
 	for _, tt := range []struct {
-		mode   bucket.Mode
+		mode   datatype.Mode
 		stored []coordinator.SiblingInfo
 		want   string
 	}{
-		{bucket.Siblings, values, "version, with 3 siblings"},
-		{bucket.Counter, values, "version, in 3 parts that a read merges"},
-		{bucket.LWW, values[:1], "version"},
-		{bucket.LWW, values, "version, with 2 earlier writes that lost to the last"},
-		{bucket.LWW, []coordinator.SiblingInfo{{ModifiedMS: 2, Tombstone: true}, {ModifiedMS: 1}}, "version, a delete, with 1 earlier write that lost to the last"},
+		{datatype.Siblings, values, "version, with 3 siblings"},
+		{datatype.Counter, values, "version, in 3 parts that a read merges"},
+		{datatype.LWW, values[:1], "version"},
+		{datatype.LWW, values, "version, with 2 earlier writes that lost to the last"},
+		{datatype.LWW, []coordinator.SiblingInfo{{ModifiedMS: 2, Tombstone: true}, {ModifiedMS: 1}}, "version, a delete, with 1 earlier write that lost to the last"},
 	} {
 		d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
 			owner := node(1, coordinator.RoleOwner, coordinator.Copy{Hash: 1, Siblings: tt.stored})

@@ -15,6 +15,7 @@ import (
 	"starling/client"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -70,7 +71,7 @@ func FuzzRequest(f *testing.F) {
 	f.Add("POST", "/v1/buckets/c/batch?timeout=1s", "A", "b", `{"operations":[{"op":"add","key":"k","delta":1},{"op":"put","key_base64":"/w==","value":"\u0000","replace":true}]}`)
 	f.Add("PUT", "/v1/node/pace", "A", "b", `{"bytes_per_second":65536,"seconds":86400}`)
 	m := testMap()
-	for name, mode := range map[string]bucket.Mode{"c": bucket.Counter, "u": bucket.Union} {
+	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Union} {
 		var err error
 		if m.Buckets, err = m.Buckets.With(bucket.Record{Name: name}.Declare(bucket.Properties{Mode: mode}, [16]byte{1})); err != nil {
 			f.Fatal(err)
@@ -81,7 +82,7 @@ func FuzzRequest(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, method, target, name, value, body string) {
-		modeOf := func(name string) bucket.Mode { return m.Buckets.Find(name).Properties.Mode }
+		modeOf := func(name string) datatype.Mode { return m.Buckets.Find(name).Properties.Mode }
 		kv := &memoryKV{objects: map[string]object.Object{}, now: time.Now, modeOf: modeOf}
 		cluster := &staticCluster{m: m, view: view, dead: map[ring.NodeID]bool{}}
 		top, pace := &fakeTopology{t: t, cluster: cluster}, &fakePace{}

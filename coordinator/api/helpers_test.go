@@ -19,6 +19,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -112,7 +113,7 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 	clock := &testClock{t: time.Date(2026, 11, 2, 10, 0, 0, 125e6, time.UTC)}
 	f := &fixture{t: t, now: clock, cluster: &staticCluster{dead: map[ring.NodeID]bool{}},
 		kv: &memoryKV{objects: map[string]object.Object{}, now: clock.Now}}
-	f.kv.modeOf = func(stored string) bucket.Mode {
+	f.kv.modeOf = func(stored string) datatype.Mode {
 		name, _, _ := bucket.Split(stored)
 		return f.cluster.Map().Buckets.Find(name).Properties.Mode
 	}

@@ -13,7 +13,7 @@ import (
 	"starling/coordinator/admit"
 	"starling/gossip/rpc/workers"
 	"starling/gossip/state"
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/version"
 )
@@ -140,7 +140,7 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if q.op != opPut && q.op != opAdd && q.hasBody() {
 		return &problem{kind: &kindBody, detail: fmt.Sprintf("Only a PUT and an increment have a body, and %s came with one.", q.op.method())}
 	}
-	if q.params.previous && q.record.Properties.Mode != bucket.LWW {
+	if q.params.previous && q.record.Properties.Mode != datatype.LWW {
 		return badParameter("previous", fmt.Sprintf("previous=%q: only buckets with conflicts=lww keep what lost; this one has %s.", "true", q.record.Properties.Mode))
 	}
 	return nil

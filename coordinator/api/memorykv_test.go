@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"starling/coordinator"
-	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
@@ -20,14 +19,14 @@ type memoryKV struct {
 	seq     uint64
 	now     func() time.Time
 	// modeOf is the mode of the bucket that is stored under a name; nil: siblings.
-	modeOf func(stored string) bucket.Mode
+	modeOf func(stored string) datatype.Mode
 
 	gets []coordinator.GetRequest
-	puts []coordinator.PutRequest
+	puts []coordinator.Write
 
 	// onGet and onPut, when set, answer instead.
 	onGet func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error)
-	onPut func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error)
+	onPut func(context.Context, coordinator.Write) (coordinator.PutResult, error)
 }
 
 const testActor = version.Actor(0xfeed)
@@ -48,7 +47,7 @@ func (kv *memoryKV) Get(ctx context.Context, req coordinator.GetRequest) (coordi
 	return coordinator.GetResult{Object: o, Required: 2, Received: 2}, nil
 }
 
-func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 	kv.mu.Lock()
 	defer kv.mu.Unlock()
 	kv.puts = append(kv.puts, req)
@@ -62,7 +61,11 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordi
 		Replicas: []coordinator.Receipt{{Node: nodeID(2), Outcome: coordinator.OutcomeAcked},
 			{Node: nodeID(1), Outcome: coordinator.OutcomeAcked}, {Node: nodeID(3)}},
 	}
-	if req.ReadFirst {
+	mode := datatype.Siblings
+	if kv.modeOf != nil {
+		mode = kv.modeOf(req.Bucket)
+	}
+	if req.Scope == datatype.SupersedeRead {
 		req.Context = o.Vector
 		if len(o.Live(kv.now().UnixMilli())) == 0 {
 			res.Context = req.Context
@@ -70,7 +73,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordi
 		}
 	}
 	for _, s := range o.Siblings {
-		if s.Op == req.Sibling.Op && !s.Op.IsZero() {
+		if s.Op == req.ID && !s.Op.IsZero() {
 			res.Dot, res.ModifiedMS, res.Context = s.Dot, s.ModifiedMS, o.Reply(req.Context, s.Dot)
 			res.Count, _ = datatype.Count(o, kv.now().UnixMilli())
 			return res, nil
@@ -78,30 +81,16 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.PutRequest) (coordi
 	}
 	kv.seq++
 	dot, nowMS := version.Dot{Actor: testActor, Seq: kv.seq}, kv.now().UnixMilli()
-	made, seen, err := req.Sibling, req.Context, error(nil)
-	made.Dot, made.ModifiedMS = dot, nowMS
-	if req.Plain && (kv.modeOf == nil || kv.modeOf(req.Bucket) == bucket.Siblings) {
-		seen = o.Vector
-	}
-	if req.Increment {
-		seen, made, err = datatype.Add(o, dot, req.Sibling.Op, req.Delta, nowMS)
-		made.ExpiresMS = req.Sibling.ExpiresMS
-	} else {
-		mode := bucket.Siblings
-		if kv.modeOf != nil {
-			mode = kv.modeOf(req.Bucket)
-		}
-		seen, made, err = datatype.Put(mode, o, seen, made, nowMS)
-	}
+	u, err := mode.TypeFor(req.Op).Apply(req.Mutation, datatype.Target{Object: o, Dot: dot, NowMS: nowMS})
 	if err != nil {
 		return coordinator.PutResult{}, err
 	}
-	if o, err = o.Update(seen, made, testLimits); err != nil {
+	if o, err = o.Update(u.Supersedes, u.Sibling, testLimits); err != nil {
 		return coordinator.PutResult{}, err
 	}
 	kv.objects[ref] = o
-	res.Dot, res.ModifiedMS, res.Context = dot, made.ModifiedMS, datatype.Reply(o, req.Context, dot, req.Sibling.Value)
-	res.Count, _ = datatype.Count(o, nowMS)
+	res.Dot, res.ModifiedMS = dot, u.Sibling.ModifiedMS
+	res.Context, res.Count = req.Result(o, dot, nowMS)
 	return res, nil
 }
 
@@ -118,7 +107,7 @@ func (kv *memoryKV) lastGet() coordinator.GetRequest {
 	return kv.gets[len(kv.gets)-1]
 }
 
-func (kv *memoryKV) lastPut() coordinator.PutRequest {
+func (kv *memoryKV) lastPut() coordinator.Write {
 	kv.mu.Lock()
 	defer kv.mu.Unlock()
 	return kv.puts[len(kv.puts)-1]

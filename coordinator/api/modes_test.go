@@ -20,7 +20,7 @@ import (
 )
 
 // serveMode serves a bucket b of a mode.
-func serveMode(t *testing.T, m bucket.Mode, change ...func(*Options)) *fixture {
+func serveMode(t *testing.T, m datatype.Mode, change ...func(*Options)) *fixture {
 	f := serveBatches(t, change...)
 	f.declare("b", bucket.Properties{Mode: m})
 	return f
@@ -32,7 +32,7 @@ func delta(n int64) string { return fmt.Sprintf(`{"delta":%d}`, n) }
 
 // TestAdd: increments count, and a counter reads as a number.
 func TestAdd(t *testing.T) {
-	f := serveMode(t, bucket.Counter)
+	f := serveMode(t, datatype.Counter)
 	f.do("GET", testKey, "").want(404)
 	a := f.do("POST", addPath, delta(5)).want(200).wantHeader("Content-Type", "application/json").wantHeader("Cache-Control", "no-store").
 		wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2").wantHeader("X-Starling-Coordinator", "n2").wantHeader("Etag", "")
@@ -41,7 +41,7 @@ func TestAdd(t *testing.T) {
 	if want := (client.CountDocument{KeyName: client.KeyName{Bucket: "b", Key: "k"}, Value: 5, Dot: doc.Dot, Acked: 2, Required: 2, Coordinator: "n2"}); doc != want || doc.Dot == "" {
 		t.Errorf("%+v, want %+v", doc, want)
 	}
-	if put := f.kv.lastPut(); !put.Increment || put.Delta != 5 || put.Bucket != "b" || put.Key != "k" || !put.Sibling.Op.IsZero() || put.Sibling.Value != nil || put.ReadFirst {
+	if put := f.kv.lastPut(); !addsDelta(put, 5) || put.Bucket != "b" || put.Key != "k" || !put.ID.IsZero() || put.Sibling().Value != nil || put.Scope == datatype.SupersedeRead {
 		t.Errorf("%+v", put)
 	}
 	for _, d := range []int64{-7, 0, math.MaxInt64, -1} {
@@ -67,7 +67,7 @@ func TestAdd(t *testing.T) {
 
 // TestAddOfAnyKey: what stands before /add is the key, decoded once.
 func TestAddOfAnyKey(t *testing.T) {
-	f := serveMode(t, bucket.Counter)
+	f := serveMode(t, datatype.Counter)
 	for path, key := range map[string]string{
 		"a/b/add": "a/b", "a%2Fb/add": "a/b", "add/add": "add", "x/add/add": "x/add", "//add": "/", "a%252Fb/add": "a%2Fb",
 		"café/add": "café", "%ff/add": "\xff", "../add": "..", "keys/add/keys/add": "keys/add/keys",
@@ -91,9 +91,9 @@ func TestAddOfAnyKey(t *testing.T) {
 
 // TestRefusedAdds: what is wrong with an increment is said, and nothing is done.
 func TestRefusedAdds(t *testing.T) {
-	f := serveMode(t, bucket.Counter)
+	f := serveMode(t, datatype.Counter)
 	f.declare("plain", bucket.Properties{})
-	f.declare("max", bucket.Properties{Mode: bucket.Max})
+	f.declare("max", bucket.Properties{Mode: datatype.Max})
 	seen := f.do("GET", testKey, "").context()
 	calls := f.kv.calls()
 	for _, body := range []string{
@@ -126,12 +126,12 @@ func TestRefusedAdds(t *testing.T) {
 	}
 	f.do("POST", addPath+"?consistency=all&w=3&pw=1&sloppy=false&timeout=10s&ttl=1h&conflicts=counter", delta(math.MaxInt64)).want(200)
 	want := coordinator.Consistency{Level: coordinator.LevelAll, W: 3, PW: 1, Strict: true}
-	if put := f.kv.lastPut(); put.Consistency != want || put.Sibling.ExpiresMS != f.now.Now().Add(time.Hour).UnixMilli() {
+	if put := f.kv.lastPut(); put.Consistency != want || put.Sibling().ExpiresMS != f.now.Now().Add(time.Hour).UnixMilli() {
 		t.Errorf("%+v", put)
 	}
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
 	f.do("POST", addPath, delta(1)).wantProblem(422, "counter-out-of-range", "9223372036854775807 and 1 more", "Nothing was added")
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrBusy
 	}
 	f.do("POST", addPath, delta(1)).wantHeader("Retry-After", "1").wantProblem(503, "counter-busy", "all nodes are up")
@@ -140,8 +140,8 @@ func TestRefusedAdds(t *testing.T) {
 // TestAddsAreToldApart: an increment is the same as another by its idempotency
 // key and all that it says.
 func TestAddsAreToldApart(t *testing.T) {
-	f := serveMode(t, bucket.Counter)
-	f.declare("c", bucket.Properties{Mode: bucket.Counter})
+	f := serveMode(t, datatype.Counter)
+	f.declare("c", bucket.Properties{Mode: datatype.Counter})
 	const idem = "Idempotency-Key: click 7"
 	var ops []object.OpID
 	for _, q := range []struct{ target, body, key string }{
@@ -149,10 +149,10 @@ func TestAddsAreToldApart(t *testing.T) {
 		{testKey + "2/add", delta(1), idem}, {"/v1/buckets/c/keys/k/add", delta(1), idem},
 	} {
 		f.do("POST", q.target, q.body, q.key).want(200)
-		if f.kv.lastPut().Sibling.Op.IsZero() {
+		if f.kv.lastPut().ID.IsZero() {
 			t.Errorf("%+v has no operation", q)
 		}
-		ops = append(ops, f.kv.lastPut().Sibling.Op)
+		ops = append(ops, f.kv.lastPut().ID)
 	}
 	slices.SortFunc(ops, func(a, b object.OpID) int { return slices.Compare(a[:], b[:]) })
 	if n := len(slices.Compact(slices.Clone(ops))); n != len(ops) {
@@ -169,10 +169,10 @@ func TestAddsAreToldApart(t *testing.T) {
 // TestAnIncrementKnowsOfItsCaller, as every write; its deadline is short enough for a
 // repetition to come in time.
 func TestAnIncrementKnowsOfItsCaller(t *testing.T) {
-	f := serveMode(t, bucket.Counter, func(o *Options) { o.DefaultTimeout = 30 * time.Second })
+	f := serveMode(t, datatype.Counter, func(o *Options) { o.DefaultTimeout = 30 * time.Second })
 	for query, want := range map[string]time.Duration{"": 10 * time.Second, "?timeout=7s": 7 * time.Second} {
 		ctx, leave := context.WithCancel(context.Background())
-		f.kv.onPut = func(ctx context.Context, _ coordinator.PutRequest) (coordinator.PutResult, error) {
+		f.kv.onPut = func(ctx context.Context, _ coordinator.Write) (coordinator.PutResult, error) {
 			leave()
 			deadline, _ := ctx.Deadline()
 			if left := time.Until(deadline); left > want || left < want-2*time.Second || ctx.Err() == nil {
@@ -190,10 +190,10 @@ func TestAnIncrementKnowsOfItsCaller(t *testing.T) {
 // TestAddIntoABucketThatWasDropped: the increment goes to its next incarnation, if
 // that counts.
 func TestAddIntoABucketThatWasDropped(t *testing.T) {
-	for _, m := range []bucket.Mode{bucket.Counter, bucket.LWW} {
+	for _, m := range []datatype.Mode{datatype.Counter, datatype.LWW} {
 		f, b := serveBuckets(t)
-		b.declare("b", bucket.Properties{Mode: bucket.Counter})
-		f.kv.onPut = func(_ context.Context, req coordinator.PutRequest) (coordinator.PutResult, error) {
+		b.declare("b", bucket.Properties{Mode: datatype.Counter})
+		f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 			if req.Bucket == "b" {
 				b.drop("b")
 				b.declare("b", bucket.Properties{Mode: m})
@@ -201,7 +201,7 @@ func TestAddIntoABucketThatWasDropped(t *testing.T) {
 			}
 			return coordinator.PutResult{Count: 1, Dot: version.Dot{Actor: 1, Seq: 1}}, nil
 		}
-		if a := f.do("POST", addPath, delta(1)); m == bucket.Counter {
+		if a := f.do("POST", addPath, delta(1)); m == datatype.Counter {
 			a.want(200)
 		} else {
 			a.wantProblem(503, "bucket-dropping")
@@ -211,12 +211,12 @@ func TestAddIntoABucketThatWasDropped(t *testing.T) {
 
 // TestValuesThatDoNotFit: a mode refuses what it cannot merge, and says why.
 func TestValuesThatDoNotFit(t *testing.T) {
-	for m, values := range map[bucket.Mode]map[string]string{
-		bucket.Max:       {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
-		bucket.Min:       {"[1]": "a JSON number", "\xff": "UTF-8"},
-		bucket.Union:     {"1": "a JSON array", `{"a":1}`: "a JSON array", `["\ud800"]`: "surrogate"},
-		bucket.JSONMerge: {"[]": "a JSON object", `{"a":1,"a":2}`: "twice", `{"a":` + strings.Repeat("[", 65) + strings.Repeat("]", 65) + `}`: "64"},
-		bucket.Counter:   {"1": "increments", "": "increments"},
+	for m, values := range map[datatype.Mode]map[string]string{
+		datatype.Max:       {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
+		datatype.Min:       {"[1]": "a JSON number", "\xff": "UTF-8"},
+		datatype.Union:     {"1": "a JSON array", `{"a":1}`: "a JSON array", `["\ud800"]`: "surrogate"},
+		datatype.JSONMerge: {"[]": "a JSON object", `{"a":1,"a":2}`: "twice", `{"a":` + strings.Repeat("[", 65) + strings.Repeat("]", 65) + `}`: "64"},
+		datatype.Counter:   {"1": "increments", "": "increments"},
 	} {
 		f := serveMode(t, m)
 		for value, why := range values {
@@ -236,13 +236,13 @@ func TestValuesThatDoNotFit(t *testing.T) {
 // TestMergedValues: what is read of concurrent values, and how one is corrected.
 func TestMergedValues(t *testing.T) {
 	for _, tt := range []struct {
-		mode                bucket.Mode
+		mode                datatype.Mode
 		a, b, both, instead string
 	}{
-		{bucket.Max, "3", "7.5", "7.5", "1"},
-		{bucket.Min, "3", "7.5", "3", "9"},
-		{bucket.Union, `["b","a"]`, `["c",1]`, `[1,"a","b","c"]`, `[2]`},
-		{bucket.JSONMerge, `{"a":{"x":1}}`, `{"a":{"y":2},"b":3}`, `{"a":{"x":1,"y":2},"b":3}`, `{}`},
+		{datatype.Max, "3", "7.5", "7.5", "1"},
+		{datatype.Min, "3", "7.5", "3", "9"},
+		{datatype.Union, `["b","a"]`, `["c",1]`, `[1,"a","b","c"]`, `[2]`},
+		{datatype.JSONMerge, `{"a":{"x":1}}`, `{"a":{"y":2},"b":3}`, `{"a":{"x":1,"y":2},"b":3}`, `{}`},
 	} {
 		f := serveMode(t, tt.mode)
 		f.do("PUT", testKey+"?conflicts="+tt.mode.String(), tt.a, "Content-Type: application/json").want(204).wantHeader("Etag", "")
@@ -265,7 +265,7 @@ func TestMergedValues(t *testing.T) {
 
 // TestETagOfAMergedValue: it stays with the value when a part of it expires.
 func TestETagOfAMergedValue(t *testing.T) {
-	f := serveMode(t, bucket.Max)
+	f := serveMode(t, datatype.Max)
 	o := listedObject(1, "9", "1")
 	o.Siblings[0].ExpiresMS = f.now.Now().Add(time.Second).UnixMilli()
 	f.kv.objects["b/k"] = o
@@ -277,7 +277,7 @@ func TestETagOfAMergedValue(t *testing.T) {
 
 // TestLastWriteWins: the newest is read, and what lost with previous=true.
 func TestLastWriteWins(t *testing.T) {
-	f := serveMode(t, bucket.LWW)
+	f := serveMode(t, datatype.LWW)
 	f.do("GET", testKey+"?previous=true", "").want(200).wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
 	for _, v := range []string{"one", "two", "three"} {
 		f.do("PUT", testKey+"?conflicts=lww", v, "Content-Type: text/plain").want(204)
@@ -321,7 +321,7 @@ func TestPreviousIsForLWW(t *testing.T) {
 
 // TestBatchOfCounters: increments in a batch, and what a counter refuses.
 func TestBatchOfCounters(t *testing.T) {
-	f := serveMode(t, bucket.Counter)
+	f := serveMode(t, datatype.Counter)
 	add := fields{"op": "add", "key": "k", "delta": 4, "idempotency_key": "row 1"}
 	r := f.batch("", add, add, fields{"op": "put", "key": "k", "value": "7"}, fields{"op": "add", "key": "k", "delta": -1, "ttl": "1h"}, fields{"op": "get", "key": "k"})
 	wantStatuses(t, r, 200, 200, 422, 200, 200)
@@ -334,7 +334,7 @@ func TestBatchOfCounters(t *testing.T) {
 	if r[3]["value"] != "3" || r[3]["expires_at"] != "2026-11-02T11:00:00.125Z" || r[4]["value"] != "3" || r[4]["expires_at"] != r[3]["expires_at"] {
 		t.Errorf("%v and %v", r[3], r[4])
 	}
-	if put := f.kv.lastPut(); !put.Increment || put.Delta != -1 {
+	if put := f.kv.lastPut(); !addsDelta(put, -1) {
 		t.Errorf("%+v", put)
 	}
 	f.do("POST", addPath, delta(4), "Idempotency-Key: row 1").want(200) // the same one
@@ -344,7 +344,7 @@ func TestBatchOfCounters(t *testing.T) {
 	if wantStatuses(t, long, 400, 200); long[0]["problem"].(fields)["parameter"] != "timeout" {
 		t.Errorf("%v", long)
 	}
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrRange
 	}
 	wantStatuses(t, f.batch("", add), 422)
@@ -352,12 +352,12 @@ func TestBatchOfCounters(t *testing.T) {
 
 // TestListsOfModes: a page has what a read of each key would have.
 func TestListsOfModes(t *testing.T) {
-	for m, want := range map[bucket.Mode]string{
-		bucket.Counter: `"value":"12"`, bucket.Max: `"value":"9"`, bucket.LWW: `"value":"9"`, bucket.Siblings: `"siblings":[`,
+	for m, want := range map[datatype.Mode]string{
+		datatype.Counter: `"value":"12"`, datatype.Max: `"value":"9"`, datatype.LWW: `"value":"9"`, datatype.Siblings: `"siblings":[`,
 	} {
 		l := &memoryLists{pageSize: 10, objects: map[string]object.Object{}}
 		f := serveMode(t, m, func(o *Options) { o.Lists = l })
-		if m == bucket.Counter {
+		if m == datatype.Counter {
 			f.do("POST", addPath, delta(12)).want(200)
 		} else {
 			f.do("PUT", testKey, "3").want(204)
@@ -369,7 +369,7 @@ func TestListsOfModes(t *testing.T) {
 		if !strings.Contains(string(a.body), want) {
 			t.Errorf("%s: %s", m, a.body)
 		}
-		if m != bucket.Siblings {
+		if m != datatype.Siblings {
 			line := f.list("/v1/buckets/b/keys?values=true", "application/x-ndjson").want(200)
 			if !strings.Contains(string(line.body), want) {
 				t.Errorf("%s: %s", m, line.body)
@@ -398,4 +398,9 @@ func TestTTLOfABucket(t *testing.T) {
 	f.do("GET", testKey, "").want(200)
 	f.now.advance(time.Millisecond)
 	f.do("GET", testKey, "").want(404)
+}
+
+func addsDelta(w coordinator.Write, delta int64) bool {
+	add, ok := w.Op.(*datatype.Add)
+	return ok && add.Delta == delta
 }

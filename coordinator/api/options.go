@@ -24,7 +24,7 @@ import (
 // KV carries out reads and writes of keys; [coordinator.Coordinator] is one.
 type KV interface {
 	Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error)
-	Put(ctx context.Context, req coordinator.PutRequest) (coordinator.PutResult, error)
+	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
 }
 
 // Batches carries out many reads and writes at once, each with its own result,

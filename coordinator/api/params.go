@@ -10,7 +10,7 @@ import (
 
 	"starling/config/words"
 	"starling/coordinator"
-	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 // Bounds of the durations that a request may give.
@@ -61,7 +61,7 @@ type paramScope struct {
 	replicas   int
 	maxTimeout time.Duration
 	// mode is that of the bucket.
-	mode bucket.Mode
+	mode datatype.Mode
 	// readsFirst: a DELETE without a context, which reads before it writes.
 	readsFirst bool
 }
@@ -264,7 +264,7 @@ func (p *params) checkOneExpiry() error {
 
 // setConflicts takes the bucket's own mode, by which a caller makes sure of it.
 func setConflicts(c *paramScope, _ *params, value string) error {
-	m, err := bucket.ParseMode(value)
+	m, err := datatype.ParseMode(value)
 	switch {
 	case err != nil:
 		return fmt.Errorf("allowed is what the bucket has, %s", c.mode)

@@ -15,6 +15,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -82,7 +83,7 @@ func TestValues(t *testing.T) {
 		if string(a.body) != value {
 			t.Errorf("%s, chunked: got %d bytes back", name, len(a.body))
 		}
-		stored := f.kv.lastPut().Sibling.Value
+		stored := f.kv.lastPut().Sibling().Value
 		if cap(stored) > 2*len(value)+8<<10 {
 			t.Errorf("%s: %d bytes are kept for a value of %d", name, cap(stored), len(value))
 		}
@@ -274,19 +275,19 @@ func TestDeleteWithoutContextReadsFirst(t *testing.T) {
 	absent := f.do("GET", testKey, "").want(404)
 	f.do("PUT", testKey, "v").want(204)
 	f.do("DELETE", testKey, "", withContext(absent.context())).want(204)
-	if f.kv.lastPut().ReadFirst {
+	if f.kv.lastPut().Scope == datatype.SupersedeRead {
 		t.Error("a DELETE with a context read first")
 	}
 	f.do("GET", testKey, "").want(200).wantBody("v")
 	a := f.do("DELETE", testKey, "").want(204).wantHeader("X-Starling-Coordinator", "n2").
 		wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2")
-	if put := f.kv.lastPut(); !put.ReadFirst || !put.Sibling.Tombstone || put.Sibling.ContentType != "" {
+	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeRead || !put.Deletes() || put.Sibling().ContentType != "" {
 		t.Errorf("put %+v", put)
 	}
 	f.do("GET", testKey, "").want(404)
 	f.do("DELETE", testKey, "", "Prefer: return=representation").want(204) // receipts are for a PUT
 	f.do("DELETE", testKey, "", "X-Starling-Context:").want(204)
-	if !f.kv.lastPut().ReadFirst {
+	if f.kv.lastPut().Scope != datatype.SupersedeRead {
 		t.Error("an empty context counts as one")
 	}
 	f.do("PUT", testKey, "w", withContext(a.context())).want(204)
@@ -301,7 +302,7 @@ func TestPutWithoutContextReplaces(t *testing.T) {
 	f.do("PUT", testKey, "one").want(204)
 	f.do("PUT", testKey, "two").want(204)
 	f.do("GET", testKey, "").want(200).wantBody("two")
-	if put := f.kv.lastPut(); !put.Plain || put.ReadFirst {
+	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeStored {
 		t.Errorf("put %+v", put)
 	}
 	for _, header := range []string{unseen, hContext + ":"} {
@@ -323,13 +324,13 @@ func TestIdempotencyAge(t *testing.T) {
 		"X-Unrelated: 1":        {object.RunAgain, 0},
 	} {
 		f.do("PUT", testKey, "v", "Idempotency-Key: "+header, header).want(204)
-		if put := f.kv.lastPut(); put.Sibling.Run != want.run || put.Age < want.age || put.Age > want.age && want.age == 0 {
-			t.Errorf("%s: run %d of %v", header, put.Sibling.Run, put.Age)
+		if put := f.kv.lastPut(); put.Run != want.run || put.Age < want.age || put.Age > want.age && want.age == 0 {
+			t.Errorf("%s: run %d of %v", header, put.Run, put.Age)
 		}
 	}
 	f.do("PUT", testKey, "v").want(204)
-	if put := f.kv.lastPut(); put.Sibling.Run != object.RunOnly {
-		t.Errorf("without a key: run %d", put.Sibling.Run)
+	if put := f.kv.lastPut(); put.Run != object.RunOnly {
+		t.Errorf("without a key: run %d", put.Run)
 	}
 	for _, method := range []string{"PUT", "DELETE"} {
 		f.do(method, testKey, "", "Idempotency-Age: 0").wantProblem(400, "bad-header", "Idempotency-Key", "missing")

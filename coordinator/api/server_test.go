@@ -107,7 +107,7 @@ func TestPanics(t *testing.T) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		o.Live = func() error { panic("no health") }
 	})
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) { panic("kv on fire") }
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) { panic("kv on fire") }
 	f.do("PUT", testKey, "v").wantProblem(500, "internal")
 	f.do("GET", "/healthz", "").wantProblem(500, "internal")
 	f.do("GET", testKey, "").want(404)

@@ -17,7 +17,7 @@ import (
 	"starling/config/words"
 	"starling/coordinator"
 	"starling/ring"
-	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -64,12 +64,28 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 	if !condition.Given() {
 		condition = q.contextCondition(q.context, q.given)
 	}
-	sib.Op = under(condition, sib.Op)
-	return s.opts.KV.Put(ctx, coordinator.PutRequest{
-		Bucket: q.stored, Key: q.key, Consistency: q.consistency(),
-		Context: q.context, Plain: q.op == opPut && !q.given, ReadFirst: q.op == opDelete && !q.given, Sibling: sib, Age: q.age,
-		Increment: q.op == opAdd, Delta: q.delta, If: condition,
-	})
+	m := datatype.Mutation{
+		Attempt: datatype.Attempt{ID: under(condition, sib.Op), Run: sib.Run, Age: q.age},
+		Context: q.context, Scope: scopeOf(q.op, q.given),
+	}
+	if q.op == opAdd {
+		m.Op = &datatype.Add{Delta: q.delta, ExpiresMS: sib.ExpiresMS}
+	} else {
+		m.Op = datatype.Store(sib)
+	}
+	return s.opts.KV.Put(ctx, coordinator.Write{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Mutation: m, If: condition})
+}
+
+// scopeOf returns what a write supersedes, depending on whether the client gave a context.
+func scopeOf(o op, hasContext bool) datatype.Scope {
+	switch {
+	case hasContext || o == opAdd:
+		return datatype.SupersedeSeen
+	case o == opDelete:
+		return datatype.SupersedeRead
+	default:
+		return datatype.SupersedeStored
+	}
 }
 
 // readSibling reads what is to be stored: first the headers, then the body.
@@ -302,7 +318,7 @@ func (s *Server) admitAdd(q *keyRequest) *problem {
 // uncounted refuses increments in a bucket without counters.
 func (b *inBucket) uncounted() *problem {
 	m := b.record.Properties.Mode
-	if m == bucket.Counter {
+	if m == datatype.Counter {
 		return nil
 	}
 	advice := fmt.Sprintf(`is not declared. Declare it with "starling bucket create %[1]s --conflicts counter", or PUT {"conflicts":"counter"} to /v1/buckets/%[1]s`, b.record.Name)

@@ -46,7 +46,7 @@ func TestReceipt(t *testing.T) {
 		t.Errorf("receipt %+v", doc)
 	}
 	// A hinted write names the node that keeps it.
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{Dot: version.Dot{Actor: 1, Seq: 1}, Acked: 1, Hinted: 1, Required: 2, Replicas: []coordinator.Receipt{
 			{Node: nodeID(3), Outcome: coordinator.OutcomeHinted, Holder: nodeID(5)}, {Node: nodeID(1), Outcome: coordinator.OutcomeFailed}}}, nil
 	}
@@ -56,7 +56,7 @@ func TestReceipt(t *testing.T) {
 		t.Errorf("replicas %+v, want %+v", hinted.Replicas, want)
 	}
 	// A coordinator that the map does not know (yet) is told by its ID.
-	f.kv.onPut = func(context.Context, coordinator.PutRequest) (coordinator.PutResult, error) {
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{Acked: 1, Hinted: 2, Required: 3, Coordinator: nodeID(9)}, nil
 	}
 	f.do("PUT", testKey, "v").want(204).wantHeader("X-Starling-Coordinator", nodeID(9).String()).
@@ -71,7 +71,7 @@ func TestIdempotency(t *testing.T) {
 		if a := f.do(method, target, body, headers...); a.status != 204 {
 			t.Fatalf("%d %s", a.status, a.body)
 		}
-		return f.kv.lastPut().Sibling.Op
+		return f.kv.lastPut().ID
 	}
 	idem := "Idempotency-Key: order 7"
 	base := op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1")
@@ -146,7 +146,7 @@ func TestAWriteKnowsOfItsCaller(t *testing.T) {
 	for _, method := range []string{"PUT", "DELETE"} {
 		ctx, leave := context.WithCancel(context.Background())
 		called := false
-		f.kv.onPut = func(ctx context.Context, _ coordinator.PutRequest) (coordinator.PutResult, error) {
+		f.kv.onPut = func(ctx context.Context, _ coordinator.Write) (coordinator.PutResult, error) {
 			called = true
 			leave()
 			deadline, _ := ctx.Deadline()

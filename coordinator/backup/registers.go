@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -53,7 +52,7 @@ func (r *restoration) restoreRegister(ctx context.Context, ref object.Ref, k sav
 	if err != nil {
 		return ignored, fmt.Errorf("%w: %w", errUndecided, err)
 	}
-	want := datatype.Read(bucket.Linearizable, k.object, r.restorer.NowMS)
+	want := datatype.Read(datatype.Linearizable, k.object, r.restorer.NowMS)
 	result := r.decide(want, datatype.View{Live: present.Value.Siblings}, known || present.Version != 0)
 	if result < restored {
 		return result, nil

@@ -271,7 +271,7 @@ func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedK
 	var registers []int
 	for i, o := range present.objects {
 		mode, nowMS := keys[i].into.Properties.Mode, r.restorer.NowMS
-		if mode == bucket.Linearizable && !r.request.DryRun {
+		if mode == datatype.Linearizable && !r.request.DryRun {
 			registers = append(registers, i)
 			continue
 		}

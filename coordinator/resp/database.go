@@ -11,9 +11,9 @@ import (
 	"starling/coordinator"
 	"starling/gossip/rpc"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/register"
-	"starling/store/object"
 )
 
 // database is a database as one command sees it. Its methods' errors are replies.
@@ -39,7 +39,7 @@ func (c *conn) database(number int) (database, error) {
 // declared refuses buckets of another mode. A command asks before it touches any.
 func (db *database) declared(buckets ...string) error {
 	for _, name := range buckets {
-		if m := db.registry.Find(name).Properties.Mode; m != bucket.Redis && m != bucket.Linearizable {
+		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
 			return reject("NODB database %d uses the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis, or --conflicts linearizable if SET NX is to work", db.number, name)
 		}
 	}
@@ -48,7 +48,7 @@ func (db *database) declared(buckets ...string) error {
 
 // decides refuses a command that promises a single winner, unless the key's owners agree on one.
 func (db *database) decides(command string, key []byte) error {
-	if db.properties(key).Mode == bucket.Linearizable {
+	if db.properties(key).Mode == datatype.Linearizable {
 		return nil
 	}
 	return unsupported(command, noLocks+", unless redis_prefixes sends the key to a bucket with conflicts=linearizable")
@@ -119,15 +119,16 @@ func (db *database) get(key []byte, kind crdt.Kind) (crdt.Value, error) {
 	return v, db.c.hold(size)
 }
 
-// replace writes a string or a tombstone, whatever the key holds.
-func (db *database) replace(key []byte, s object.Sibling) error {
-	_, _ = rand.Read(s.Op[:]) // it never fails
-	_, err := db.put(key, coordinator.PutRequest{Sibling: s})
+// replace applies a put or a delete, whatever the key holds.
+func (db *database) replace(key []byte, op datatype.Op) error {
+	m := datatype.Mutation{Op: op}
+	_, _ = rand.Read(m.ID[:]) // it never fails
+	_, err := db.put(key, m)
 	return err
 }
 
 func (db *database) edit(key []byte, e crdt.Edit) (crdt.Result, error) {
-	return db.put(key, coordinator.PutRequest{Edit: &e})
+	return db.put(key, datatype.Mutation{Op: (*datatype.Edit)(&e)})
 }
 
 // impatient is the context of a caller who has left. A put runs to its deadline regardless,
@@ -139,10 +140,10 @@ var impatient = func() context.Context {
 	return ctx
 }()
 
-func (db *database) put(key []byte, req coordinator.PutRequest) (crdt.Result, error) {
+func (db *database) put(key []byte, m datatype.Mutation) (crdt.Result, error) {
 	ctx, cancel := context.WithDeadline(impatient, db.deadline)
 	defer cancel()
-	req.Key = string(key)
+	req := coordinator.Write{Key: string(key), Mutation: m}
 	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Put(ctx, req)
 	if err != nil {

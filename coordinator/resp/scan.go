@@ -11,6 +11,7 @@ import (
 
 	"starling/coordinator"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/object"
 )
@@ -191,7 +192,7 @@ func flush(c *conn, args [][]byte) error {
 			}
 			wrote = wrote || len(page.Entries) > 0
 			return c.each(len(page.Entries), func(i int) error {
-				return db.replace([]byte(page.Entries[i].Ref.Key), object.Sibling{Tombstone: true})
+				return db.replace([]byte(page.Entries[i].Ref.Key), &datatype.Delete{})
 			})
 		})
 		if err != nil {

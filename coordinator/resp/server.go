@@ -26,7 +26,7 @@ import (
 // KV reads and writes keys; [coordinator.Coordinator] is one.
 type KV interface {
 	Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error)
-	Put(ctx context.Context, req coordinator.PutRequest) (coordinator.PutResult, error)
+	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
 	Awake(ctx context.Context) (late time.Duration, err error)
 }
 

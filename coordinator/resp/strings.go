@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
-	"starling/store/object"
 )
 
 func get(out writer, v crdt.Value, _ [][]byte)    { out.bulkOrNull(v.Bytes, v.Kind == crdt.String) }
@@ -93,7 +93,7 @@ func (c *conn) assign(key []byte, e crdt.Edit) error {
 	case e.Fetch:
 		return c.edit(key, e)
 	case e.If == 0 && !e.KeepExpiry:
-		return c.okUnless(c.db.replace(key, object.Sibling{Value: e.Value, ExpiresMS: e.ExpiresMS}))
+		return c.okUnless(c.db.replace(key, &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS}))
 	}
 	res, err := c.db.edit(key, e)
 	if err == nil && res.N == 0 {
@@ -113,7 +113,7 @@ func mset(c *conn, args [][]byte) error {
 	}
 	pairs := slices.Collect(maps.Values(last))
 	return c.okUnless(c.each(len(pairs), func(i int) error {
-		return c.db.replace(pairs[i][0], object.Sibling{Value: pairs[i][1], ExpiresMS: c.db.defaultExpiry(pairs[i][0])})
+		return c.db.replace(pairs[i][0], &datatype.Put{Value: pairs[i][1], ExpiresMS: c.db.defaultExpiry(pairs[i][0])})
 	}))
 }
 

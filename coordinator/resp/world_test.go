@@ -22,6 +22,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
@@ -61,8 +62,8 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 			t: t, view: ring.NewView(r, func(ring.NodeID, int) bool { return true }), dialled: make(chan net.Conn), stop: stop,
 			objects: map[object.Ref]object.Object{}, broken: map[string]error{},
 			buckets: bucket.Registry{
-				{Name: "one", Properties: bucket.Properties{Mode: bucket.Redis, TTL: time.Minute, MaxValueBytes: 4}},
-				{Name: "zero", Properties: bucket.Properties{Mode: bucket.Redis}},
+				{Name: "one", Properties: bucket.Properties{Mode: datatype.Redis, TTL: time.Minute, MaxValueBytes: 4}},
+				{Name: "zero", Properties: bucket.Properties{Mode: datatype.Redis}},
 			},
 		}
 		guard, err := access.New(access.Options{})
@@ -129,7 +130,7 @@ func (w *world) Get(_ context.Context, req coordinator.GetRequest) (coordinator.
 	return coordinator.GetResult{Object: w.objects[object.Ref{Bucket: req.Bucket, Key: req.Key}]}, w.broken[req.Key]
 }
 
-func (w *world) Put(_ context.Context, req coordinator.PutRequest) (res coordinator.PutResult, err error) {
+func (w *world) Put(_ context.Context, req coordinator.Write) (res coordinator.PutResult, err error) {
 	defer w.call()()
 	w.mayPanic(req.Key)
 	if err := w.broken[req.Key]; err != nil {
@@ -137,15 +138,11 @@ func (w *world) Put(_ context.Context, req coordinator.PutRequest) (res coordina
 	}
 	w.seq++
 	ref, nowMS := object.Ref{Bucket: req.Bucket, Key: req.Key}, time.Now().UnixMilli()
-	req.Sibling.Dot = version.Dot{Actor: 1, Seq: w.seq}
 	o := w.objects[ref]
-	s := crdt.Replace(o, req.Sibling, nowMS)
-	if req.Edit != nil {
-		s, res.Edited, err = req.Edit.Apply(o, s.Dot, nowMS)
-	}
-	switch err {
+	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{Object: o, Dot: version.Dot{Actor: 1, Seq: w.seq}, NowMS: nowMS})
+	switch res.Edited = u.Edited; err {
 	case nil:
-		w.objects[ref], err = o.Update(o.Vector, s, object.Limits{})
+		w.objects[ref], err = o.Update(u.Supersedes, u.Sibling, object.Limits{})
 	case crdt.ErrUnchanged:
 		err = nil
 	}

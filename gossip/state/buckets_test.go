@@ -14,13 +14,14 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 // goldenBuckets is a map with buckets, one declared and one dropped.
 func goldenBuckets() Map {
 	m := Map{Settings: settings()}.With(member(1))
 	m.Buckets = bucket.Registry{
-		bucket.Record{Name: "birds"}.Declare(bucket.Properties{Mode: bucket.LWW, Level: "one", TTL: time.Hour}, id(1)),
+		bucket.Record{Name: "birds"}.Declare(bucket.Properties{Mode: datatype.LWW, Level: "one", TTL: time.Hour}, id(1)),
 		bucket.Record{Name: "gone"}.Drop(id(2)),
 	}
 	return m
@@ -33,7 +34,7 @@ func randomBuckets(r *rand.Rand) (g bucket.Registry) {
 		for range r.IntN(3) {
 			switch w := id(byte(r.IntN(2))); r.IntN(2) {
 			case 0:
-				rec = rec.Declare(bucket.Properties{Mode: bucket.Mode(r.IntN(3))}, w)
+				rec = rec.Declare(bucket.Properties{Mode: datatype.Mode(r.IntN(3))}, w)
 			case 1:
 				rec = rec.Drop(w)
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 // Errors about features, wrapped with their names and what to do.
@@ -47,9 +48,9 @@ var featureNames = map[Features]string{
 func FeaturesOf(buckets bucket.Registry) (f Features) {
 	for _, r := range buckets {
 		switch r.Properties.Mode {
-		case bucket.Redis:
+		case datatype.Redis:
 			f |= RedisBuckets
-		case bucket.Linearizable:
+		case datatype.Linearizable:
 			f |= LinearizableBuckets
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"starling/store/datatype"
+
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -133,7 +135,7 @@ func (r *Record) decode(b []byte) (err error) {
 		case recordWriter:
 			copy(r.Writer[:], f.bytes)
 		case recordMode:
-			p.Mode = Mode(f.value)
+			p.Mode = datatype.Mode(f.value)
 		case recordLevel:
 			p.Level = string(f.bytes)
 		case recordR:

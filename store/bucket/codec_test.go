@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"starling/store/datatype"
+
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -20,7 +22,7 @@ var update = flag.Bool("update", false, "rewrite the golden file")
 // full uses every field.
 var full = Record{
 	Name: "birds", Incarnation: 3, Declared: true, Version: 300, Writer: [16]byte{0xaa, 15: 0xbb},
-	Properties: Properties{Mode: Counter, Level: "quorum", R: 1, W: 2, TTL: time.Hour, MaxSiblings: 50, MaxValueBytes: 4096, Sloppy: SloppyFalse},
+	Properties: Properties{Mode: datatype.Counter, Level: "quorum", R: 1, W: 2, TTL: time.Hour, MaxSiblings: 50, MaxValueBytes: 4096, Sloppy: SloppyFalse},
 	extra:      "\xf2\x01\x03new", // field 30
 }
 
@@ -70,7 +72,7 @@ func TestUnknownFields(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	changed := g[0].Declare(Properties{Mode: LWW}, writer(1))
+	changed := g[0].Declare(Properties{Mode: datatype.LWW}, writer(1))
 	if changed.extra != full.extra {
 		t.Errorf("a declaration left %q of them", changed.extra)
 	}
@@ -123,7 +125,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"version 0":           bad(func(r *Record) { r.Version = 0 }),
 		"nothing to say":      bad(func(r *Record) { *r = Record{Name: "b", Version: 1} }),
 		"undeclared":          bad(func(r *Record) { r.Declared = false }),
-		"mode":                bad(func(r *Record) { r.Properties.Mode = numModes }),
+		"mode":                bad(func(r *Record) { r.Properties.Mode = datatype.Mode(9) }),
 		"level":               bad(func(r *Record) { r.Properties.Level = "any" }),
 		"R":                   bad(func(r *Record) { r.Properties.R = MaxReplicas + 1 }),
 		"W":                   bad(func(r *Record) { r.Properties.W = MaxReplicas + 1 }),

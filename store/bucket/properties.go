@@ -6,55 +6,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"starling/store/datatype"
 )
 
 // ErrInvalid is wrapped with what is wrong and what is allowed.
 var ErrInvalid = errors.New("bucket: invalid")
-
-// Mode says what becomes of concurrent writes of one key.
-type Mode uint8
-
-// The modes. Siblings keeps all values until a writer resolves them; LWW shows
-// the newest; the others merge: the largest or smallest number, the union of
-// JSON arrays, the merge of JSON objects, the sum of increments. Redis holds
-// the strings, counters, sets and hashes of the Redis protocol. Linearizable has no
-// concurrent writes: the owners of a key agree on their order.
-const (
-	Siblings Mode = iota
-	LWW
-	Max
-	Min
-	Union
-	JSONMerge
-	Counter
-	Redis
-	Linearizable
-	numModes
-)
-
-var modeNames = [numModes]string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis", "linearizable"}
-
-// String is the mode's name in the API.
-func (m Mode) String() string {
-	if m < numModes {
-		return modeNames[m]
-	}
-	return fmt.Sprintf("mode(%d)", uint8(m))
-}
-
-// MergesValues reports whether a write in mode m may be stored merged with other
-// values, instead of as it was given.
-func (m Mode) MergesValues() bool { return m != Siblings && m != LWW && m != Linearizable }
-
-// ParseMode is the inverse of [Mode.String].
-func ParseMode(s string) (Mode, error) {
-	for m, name := range modeNames {
-		if name == s {
-			return Mode(m), nil
-		}
-	}
-	return 0, fmt.Errorf("%w: conflicts %q: siblings, lww, max, min, union, json-merge, counter, redis or linearizable", ErrInvalid, s)
-}
 
 // Bounds of [Properties].
 const (
@@ -80,7 +37,7 @@ const (
 // Properties are what a bucket differs in. The zero value of each is the
 // default of the node that serves a request.
 type Properties struct {
-	Mode Mode
+	Mode datatype.Mode
 	// Level is the consistency of requests that name none: one, two, three,
 	// quorum or all; any is for requests alone. R and W, if not 0, win over it.
 	Level string
@@ -100,7 +57,7 @@ type Properties struct {
 // Linearizable buckets never use fallbacks.
 func (p Properties) IsSloppy() bool {
 	if p.Sloppy == SloppyDefault {
-		return p.Mode != Redis && p.Mode != Linearizable
+		return p.Mode != datatype.Redis && p.Mode != datatype.Linearizable
 	}
 	return p.Sloppy == SloppyTrue
 }
@@ -108,7 +65,7 @@ func (p Properties) IsSloppy() bool {
 // Validate is ErrInvalid, wrapped, if a property is out of bounds.
 func (p Properties) Validate() error {
 	switch {
-	case p.Mode >= numModes:
+	case p.Mode.Validate() != nil:
 		return fmt.Errorf("%w: conflicts %s", ErrInvalid, p.Mode)
 	case p.Level != "" && p.Level != "one" && p.Level != "two" && p.Level != "three" && p.Level != "quorum" && p.Level != "all":
 		return fmt.Errorf("%w: consistency %q: one, two, three, quorum or all", ErrInvalid, p.Level)

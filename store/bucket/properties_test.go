@@ -5,28 +5,9 @@ import (
 	"strings"
 	"testing"
 	"time"
-)
 
-func TestModes(t *testing.T) {
-	names := "siblings lww max min union json-merge counter redis linearizable"
-	for m, name := range strings.Fields(names) {
-		got, err := ParseMode(name)
-		if err != nil || got != Mode(m) || got.String() != name {
-			t.Errorf("%s: %v, %v", name, got, err)
-		}
-	}
-	if len(strings.Fields(names)) != int(numModes) {
-		t.Errorf("%d modes", numModes)
-	}
-	for _, bad := range []string{"", "LWW", "mode(9)"} {
-		if m, err := ParseMode(bad); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%q: %v, %v", bad, m, err)
-		}
-	}
-	if got := numModes.String(); got != "mode(9)" {
-		t.Errorf("an unknown mode is %s", got)
-	}
-}
+	"starling/store/datatype"
+)
 
 func TestPropertiesValidate(t *testing.T) {
 	for _, tc := range []struct {
@@ -34,12 +15,12 @@ func TestPropertiesValidate(t *testing.T) {
 		says string // "": valid
 	}{
 		{Properties{}, ""},
-		{Properties{Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse}, ""},
+		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse}, ""},
 		{Properties{Level: "one", TTL: MinTTL}, ""},
 		{Properties{Level: "two"}, ""},
 		{Properties{Level: "three"}, ""},
 		{Properties{Level: "quorum"}, ""},
-		{Properties{Mode: numModes}, "conflicts mode(9)"},
+		{Properties{Mode: datatype.Mode(9)}, "conflicts mode(9)"},
 		{Properties{Level: "any"}, `consistency "any": one,`},
 		{Properties{R: MaxReplicas + 1}, "r 256, w 0: at most 255"},
 		{Properties{W: MaxReplicas + 1}, "r 0, w 256: at most 255"},

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"starling/store/datatype"
 )
 
 // Bounds of a [Registry].
@@ -130,7 +132,7 @@ func (g Registry) Gone(stored string) bool {
 // Linearizable lists the stored names of the buckets with that mode.
 func (g Registry) Linearizable() (stored []string) {
 	for i := range g {
-		if g[i].Properties.Mode == Linearizable {
+		if g[i].Properties.Mode == datatype.Linearizable {
 			stored = append(stored, g[i].Stored())
 		}
 	}
@@ -319,7 +321,7 @@ func (g Registry) Last() (last uint64) {
 // keys. The caller has made sure that it is empty.
 func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	r := g.Find(name)
-	if p.Mode == Linearizable && r.Properties.Mode != Linearizable {
+	if p.Mode == datatype.Linearizable && r.Properties.Mode != datatype.Linearizable {
 		r = g.Drop(name, writer)
 	}
 	r.Version = g.Last()

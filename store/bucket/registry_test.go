@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"starling/store/datatype"
 )
 
 func writer(n byte) [16]byte { return [16]byte{15: n} }
@@ -24,7 +26,7 @@ func randomRecord(r *rand.Rand, name string) Record {
 
 func randomProperties(r *rand.Rand) Properties {
 	return Properties{
-		Mode: Mode(r.IntN(int(numModes))), Level: []string{"", "one", "all"}[r.IntN(3)], R: uint32(r.IntN(2)), W: uint32(r.IntN(2)),
+		Mode: datatype.Mode(r.IntN(len(datatype.ModeNames()))), Level: []string{"", "one", "all"}[r.IntN(3)], R: uint32(r.IntN(2)), W: uint32(r.IntN(2)),
 		TTL: []time.Duration{0, MinTTL, MaxTTL}[r.IntN(3)], MaxSiblings: uint32(r.IntN(2) * MaxSiblings), MaxValueBytes: uint64(r.IntN(2) * MaxValueBytes),
 	}
 }
@@ -141,8 +143,8 @@ func checkForward(t *testing.T, before, after Registry) {
 
 // TestDropWins over what was declared without knowing of it, and two drops of one incarnation are one.
 func TestDropWins(t *testing.T) {
-	was := Record{Name: "b"}.Declare(Properties{Mode: LWW}, writer(1))
-	declared := was.Declare(Properties{Mode: Max}, writer(9)).Declare(Properties{Mode: Min}, writer(9))
+	was := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
+	declared := was.Declare(Properties{Mode: datatype.Max}, writer(9)).Declare(Properties{Mode: datatype.Min}, writer(9))
 	dropped := was.Drop(writer(1))
 	if got := Merge(Registry{declared}, Registry{dropped}); got[0] != dropped {
 		t.Errorf("got %+v", got)
@@ -170,7 +172,7 @@ func TestGone(t *testing.T) {
 }
 
 func TestWith(t *testing.T) {
-	b := Record{Name: "b"}.Declare(Properties{Mode: LWW}, writer(1))
+	b := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
 	g, err := Registry{b}.With(Record{Name: "a"}.Drop(writer(1)))
 	if err != nil || len(g) != 2 || g[0].Name != "a" || g.Find("b") != b {
 		t.Fatalf("%+v, %v", g, err)
@@ -218,7 +220,7 @@ func TestGrowth(t *testing.T) {
 }
 
 func TestStep(t *testing.T) {
-	a, b := Record{Name: "a"}.Declare(Properties{Mode: LWW}, writer(1)), Record{Name: "b"}.Declare(Properties{}, writer(1)).Declare(Properties{}, writer(1))
+	a, b := Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(1)), Record{Name: "b"}.Declare(Properties{}, writer(1)).Declare(Properties{}, writer(1))
 	from := Registry{a, b}
 	for _, tc := range []struct {
 		what string
@@ -226,15 +228,15 @@ func TestStep(t *testing.T) {
 		ok   bool
 	}{
 		{"nothing", from, true},
-		{"another version", Registry{a, b.Declare(Properties{Mode: Max}, writer(1))}, true},
+		{"another version", Registry{a, b.Declare(Properties{Mode: datatype.Max}, writer(1))}, true},
 		{"a drop", Registry{a.Drop(writer(1)), b}, true},
 		{"a new bucket", Registry{a, b, Record{Name: "c"}.Drop(writer(1))}, true},
 		{"one lost", Registry{b}, false},
 		{"all lost", nil, false},
 		{"a version back", Registry{a, Record{Name: "b"}.Declare(Properties{}, writer(1))}, false},
 		{"several versions on", Registry{a, {Name: "b", Version: 9, Declared: true}}, true},
-		{"other content", Registry{Record{Name: "a"}.Declare(Properties{Mode: Max}, writer(1)), b}, false},
-		{"another writer", Registry{Record{Name: "a"}.Declare(Properties{Mode: LWW}, writer(2)), b}, false},
+		{"other content", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.Max}, writer(1)), b}, false},
+		{"another writer", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(2)), b}, false},
 		{"order", Registry{b.Declare(Properties{}, writer(1)), a}, false},
 		{"out of bounds", Registry{a, b.Declare(Properties{TTL: 1}, writer(1))}, false},
 	} {

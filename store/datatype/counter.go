@@ -14,9 +14,38 @@ import (
 // MaxRecent is how many operations a counter remembers by their IDs.
 const MaxRecent = 8192
 
-// readCount is [Read] in mode counter: the count in decimal digits, exact even
+// counter is the type of mode [Counter].
+type counter struct{ Base }
+
+func (counter) Check([]byte) error {
+	return fmt.Errorf("%w: a counter takes increments, and deletes that reset it", ErrUnfit)
+}
+
+func (c counter) Plan(m Mutation) (Plan, error) {
+	switch m.Op.(type) {
+	case *Add:
+		// Only an owner can count an increment, and only an ID makes a retry safe.
+		return Plan{Claim: !m.ID.IsZero(), Repeatable: !m.ID.IsZero(), UsesClock: true}, nil
+	case *Put:
+		return Plan{}, c.Check(nil)
+	}
+	return c.Base.Plan(m)
+}
+
+// Apply does not limit the size of a counter, which is bounded by [MaxRecent].
+func (c counter) Apply(m Mutation, at Target) (u Update, err error) {
+	add, ok := m.Op.(*Add)
+	if !ok {
+		return c.Base.Apply(m, at)
+	}
+	u.Supersedes, u.Sibling, err = at.Claim.Add(at.Object, at.Dot, m.ID, add.Delta, at.NowMS)
+	u.Sibling.ExpiresMS = add.ExpiresMS
+	return u, err
+}
+
+// Read returns the count in decimal digits, exact even
 // beyond 64 bits.
-func readCount(o object.Object, nowMS int64) View {
+func (counter) Read(o object.Object, nowMS int64) View {
 	t, newest, others, ok := tallyOf(o, nowMS)
 	others = distinct(others)
 	if !ok {
@@ -26,17 +55,36 @@ func readCount(o object.Object, nowMS int64) View {
 	return View{Live: append([]object.Sibling{newest}, others...)}
 }
 
+// Restore brings the counter to its saved count. The difference is
+// added as the share of a new actor: the saved shares would lose to their own later states
+// in any concurrent increment.
+func (c counter) Restore(r Restoration) []object.Sibling {
+	if len(r.Live) == 0 {
+		return c.Base.Restore(r)
+	}
+	theirs, newest, others, ok := tallyOf(r.Saved, r.NowMS)
+	if !ok {
+		return others
+	}
+	t, _, _, _ := tallyOf(r.Stored, r.NowMS)
+	want, wantFits := theirs.count().int64()
+	have, haveFits := t.count().int64()
+	delta, deltaFits := addInt64(want, -have)
+	if wantFits && haveFits && deltaFits && have != math.MinInt64 {
+		t = mergeTallies(t, tally{{actor: r.Actor, lane: 1, since: 1, seq: 1, direct: delta}})
+	} else {
+		t = theirs // no single share holds the difference
+	}
+	newest.Value = t.append(nil)
+	return append(others, newest)
+}
+
 // Count is the value of a counter at nowMS, Unix milliseconds. ok is false if
 // there is none, or if it has left the 64-bit integers.
 func Count(o object.Object, nowMS int64) (n int64, ok bool) {
 	t, _, _, found := tallyOf(o, nowMS)
 	n, ok = t.count().int64()
 	return n, ok && found
-}
-
-// Add is [Run.Add] of the zero Run.
-func Add(o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64) (version.Vector, object.Sibling, error) {
-	return new(Run).Add(o, dot, op, delta, nowMS)
 }
 
 // Add is what an increment by delta becomes at a replica that holds o: the

@@ -8,14 +8,13 @@ import (
 	"slices"
 	"testing"
 
-	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/version"
 )
 
 // add adds to a replica's counter.
 func add(r *replica, op object.OpID, delta, nowMS int64) error {
-	c, s, err := Add(r.object, r.mint(), op, delta, nowMS)
+	c, s, err := new(Run).Add(r.object, r.mint(), op, delta, nowMS)
 	if err != nil {
 		return err
 	}
@@ -51,18 +50,18 @@ func TestCounterTellsRetriesApart(t *testing.T) {
 	if s := a.object.Siblings; len(s) != 1 || s[0].ModifiedMS != 6 || s[0].ContentType != jsonType {
 		t.Errorf("siblings %+v", s)
 	}
-	wantView(t, Read(bucket.Counter, a.object, 7), "5", "")
+	wantView(t, Read(Counter, a.object, 7), "5", "")
 }
 
 func TestCounterReset(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 5, 1)
 	b.object = a.object
-	write(t, bucket.Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 2)
+	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 2)
 	if n, ok := Count(a.object, 2); ok {
 		t.Errorf("a deleted counter is %d", n)
 	}
-	wantView(t, Read(bucket.Counter, a.object, 2), "", "")
+	wantView(t, Read(Counter, a.object, 2), "", "")
 	mustAdd(t, a, opOf(2), 1, 3)
 	wantCount(t, a.object, 1)
 	// The old copy does not bring back what was reset.
@@ -70,18 +69,18 @@ func TestCounterReset(t *testing.T) {
 	// What the delete had not seen stays.
 	mustAdd(t, b, opOf(3), 10, 3)
 	wantCount(t, object.Merge(a.object, b.object), 11)
-	_, _, err := Put(bucket.Counter, a.object, nil, value("7"), 4)
+	_, _, err := applyPut(Counter, a.object, nil, value("7"), 4)
 	wantErr(t, err, ErrUnfit)
 }
 
 func TestCounterExpires(t *testing.T) {
 	a := &replica{actor: 1}
-	c, s, err := Add(a.object, a.mint(), opOf(1), 5, 1)
+	c, s, err := new(Run).Add(a.object, a.mint(), opOf(1), 5, 1)
 	must(err)
 	s.ExpiresMS = 10
 	must(a.update(c, s))
-	wantView(t, Read(bucket.Counter, a.object, 9), "5", "")
-	wantView(t, Read(bucket.Counter, a.object, 10), "", "")
+	wantView(t, Read(Counter, a.object, 9), "5", "")
+	wantView(t, Read(Counter, a.object, 10), "", "")
 	mustAdd(t, a, opOf(2), 1, 11)
 	wantCount(t, a.object, 1)
 }
@@ -91,7 +90,7 @@ func TestCounterExpires(t *testing.T) {
 func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 	expiring := func(actor version.Actor, delta, expiresMS int64) *replica {
 		r := &replica{actor: actor}
-		c, s, err := Add(r.object, r.mint(), opOf(int(actor)), delta, 1)
+		c, s, err := new(Run).Add(r.object, r.mint(), opOf(int(actor)), delta, 1)
 		must(err)
 		s.ExpiresMS = expiresMS
 		must(r.update(c, s))
@@ -99,25 +98,25 @@ func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 	}
 	a, b := expiring(1, 5, 8), expiring(2, 3, 300)
 	a.object = object.Merge(a.object, b.object)
-	wantView(t, Read(bucket.Counter, a.object, 7), "8", "")
-	wantView(t, Read(bucket.Counter, a.object, 299), "8", "")
-	wantView(t, Read(bucket.Counter, a.object, 300), "", "")
+	wantView(t, Read(Counter, a.object, 7), "8", "")
+	wantView(t, Read(Counter, a.object, 299), "8", "")
+	wantView(t, Read(Counter, a.object, 300), "", "")
 	mustAdd(t, a, opOf(3), 1, 299)
-	wantView(t, Read(bucket.Counter, a.object, 1000), "9", "")
+	wantView(t, Read(Counter, a.object, 1000), "9", "")
 }
 
 // Values from before the bucket counted stay beside the count.
 func TestCounterBesideOthers(t *testing.T) {
 	a := &replica{actor: 1}
-	write(t, bucket.Siblings, a, nil, value("12"), 1)
+	write(t, Siblings, a, nil, value("12"), 1)
 	mustAdd(t, a, opOf(1), 5, 2)
 	mustAdd(t, a, opOf(2), 5, 3)
-	wantView(t, Read(bucket.Counter, a.object, 4), "10 12", "")
+	wantView(t, Read(Counter, a.object, 4), "10 12", "")
 	b := &replica{actor: 2}
 	b.object = a.object
-	wantView(t, Read(bucket.Counter, object.Object{Vector: a.object.Vector, Siblings: a.object.Siblings[:1]}, 4), "12", "")
-	write(t, bucket.Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 4)
-	wantView(t, Read(bucket.Counter, object.Merge(a.object, b.object), 5), "", "")
+	wantView(t, Read(Counter, object.Object{Vector: a.object.Vector, Siblings: a.object.Siblings[:1]}, 4), "12", "")
+	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 4)
+	wantView(t, Read(Counter, object.Merge(a.object, b.object), 5), "", "")
 }
 
 func TestCounterRange(t *testing.T) {
@@ -127,7 +126,7 @@ func TestCounterRange(t *testing.T) {
 	wantErr(t, add(a, opOf(1), 1, 2), ErrRange)
 	mustAdd(t, b, object.OpID{}, math.MaxInt64, 1)
 	both := object.Merge(a.object, b.object)
-	wantView(t, Read(bucket.Counter, both, 3), "18446744073709551614", "")
+	wantView(t, Read(Counter, both, 3), "18446744073709551614", "")
 	if n, ok := Count(both, 3); ok {
 		t.Errorf("count %d", n)
 	}
@@ -301,14 +300,14 @@ func TestCompactDuringReset(t *testing.T) {
 	small, great := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, small, opOf(1), 1, 0)
 	unaware := &replica{actor: 3, object: small.object}
-	write(t, bucket.Counter, small, small.object.Vector, object.Sibling{Tombstone: true}, 1)
+	write(t, Counter, small, small.object.Vector, object.Sibling{Tombstone: true}, 1)
 	mustAdd(t, great, opOf(1), 1, 2) // a retry that the delete has not seen
 	small.object = object.Merge(small.object, great.object)
 	unaware.object = object.Merge(unaware.object, great.object)
 	great.object = small.object
 	quiet := []Tag{TagOf(opOf(1))}
 	compacted := (&Run{Quiet: quiet, Copies: []object.Object{small.object, great.object, unaware.object}}).compact(great.object, 2)
-	c, s, err := Add(compacted, great.mint(), opOf(2), 10, 2)
+	c, s, err := new(Run).Add(compacted, great.mint(), opOf(2), 10, 2)
 	must(err)
 	must(great.update(c, s))
 	mustAdd(t, unaware, opOf(3), 100, 2)
@@ -329,7 +328,7 @@ func TestResetAfterCompact(t *testing.T) {
 	must(err)
 	must(a.update(c, s))
 	old, _, _, _ := tallyOf(a.object, 1)
-	write(t, bucket.Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 1)
+	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 1)
 	mustAdd(t, a, opOf(3), 1, 1)
 	anew, _, _, _ := tallyOf(a.object, 1)
 	for _, merged := range []tally{mergeTallies(old, anew), mergeTallies(anew, old)} {

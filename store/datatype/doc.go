@@ -1,14 +1,14 @@
-// Package datatype is what the modes of buckets do: what a put becomes at the
-// replica that takes it, and what a reader sees. It is pure: no goroutine, clock,
-// randomness or I/O.
+// Package datatype defines the operations on a key and the modes of buckets. It is pure: it uses
+// no goroutine, clock, randomness or I/O.
 //
-// Objects are merged by [object.Merge] alone, in every mode and everywhere: in
-// reads, read repair, hints, anti-entropy and transfers. A mode is only how a
-// coordinating replica makes a sibling of a put, and how the set of siblings is
-// shown. [Read] is a function of the object and the time, so replicas that hold
-// the same object show the same, in whatever order, grouping and number its merges
-// came. Conflicts that are resolved on reads and by their writers are section 4.4
-// of the Dynamo paper (DeCandia and others, SOSP 2007).
+// A write is an [Op]. The [Type] of the key's bucket says how the operation must be coordinated
+// ([Type.Plan]), what it becomes at the replica that assigns its dot ([Type.Apply]), and what a
+// reader sees of the key's siblings ([Type.Read]). To add a mode, implement Type and call [Register].
+//
+// Types take no part in replication. Reads, read repair, hints, anti-entropy and transfers all
+// merge objects with [object.Merge]. Read is a function of the object and the time, so replicas
+// that hold the same object show the same value, whatever the order of their merges. Section 4.4 of
+// the Dynamo paper (DeCandia et al., SOSP 2007) describes this way of resolving conflicts.
 //
 // # The modes
 //
@@ -39,20 +39,19 @@
 //
 // # Requirements
 //
-//   - Put and Add run in the step in which the object is read and written (store.Store.Update), with a dot of an actor that knows all its own
-//     writes to the key, and the object is updated with the context they return.
+//   - Apply runs under the key's lock (store.Store.Update), with the dot of an actor that knows all
+//     of its own writes to the key.
 //   - A put with a context goes to a replica that knows what the context covers,
 //     or is made to: or else, in mode lww, the stamp may be earlier than one that
 //     the client saw, and a third value may win over it that had lost before.
-//   - The size of what Put and Add return is held against the bucket's bound.
 //   - Clients are answered with [Reply], not [object.Object.Reply].
 //
 // # Invariants
 //
-//  1. Read, Put and Add change nothing that they are given; what they return of a
-//     put holds no memory of the object's values.
-//  2. Put supersedes, beyond what the context covers, only siblings whose values
-//     it folded in, that nobody reads any more, or that mode lww keeps no longer. Add
+//  1. Read and Apply do not modify their arguments. The sibling that Apply returns
+//     shares no memory with the object's values.
+//  2. A put supersedes, beyond what the context covers, only siblings whose values
+//     it folded in, that nobody reads any more, or that mode lww keeps no longer. An increment
 //     supersedes all counters of the object, and what nobody reads any more.
 //  3. A value that fits leaves a union or another join only by a put or delete of a
 //     client who had been shown a value that held it, or wrote it. Who corrects a

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -18,31 +17,41 @@ import (
 // were put with.
 const jsonType = "application/json"
 
-// folded says of each mode that merges JSON values which kind it merges, and how.
-// Every join is idempotent, commutative and associative.
-var folded = map[bucket.Mode]struct {
-	kind kind
-	name string
+// fold is the type of the modes that merge JSON values.
+type fold struct {
+	Base
+	mode Mode
+	// kind is the kind of JSON value that the mode merges, and expected names it in errors.
+	kind     kind
+	expected string
+	// join must be idempotent, commutative and associative.
 	join func(a, b node) node
-}{
-	bucket.Max:       {isNumber, "a JSON number", greater},
-	bucket.Min:       {isNumber, "a JSON number", lesser},
-	bucket.Union:     {isArray, "a JSON array", union},
-	bucket.JSONMerge: {isObject, "a JSON object", mergeJSON},
 }
 
-func folds(m bucket.Mode) bool { return folded[m].join != nil }
+func (f fold) Check(value []byte) error {
+	_, err := f.parse(value)
+	return err
+}
+
+// Restore keeps the parts of a merged value separate. Parts that have expired may still count, and
+// the join may be too large for one value.
+func (f fold) Restore(r Restoration) []object.Sibling {
+	if len(r.Live) == 0 {
+		return f.Base.Restore(r)
+	}
+	return slices.DeleteFunc(slices.Clone(r.Saved.Siblings), func(s object.Sibling) bool { return s.Tombstone })
+}
 
 // parse reads a value that fits a mode, or says with [ErrUnfit] why it does not.
-func parse(m bucket.Mode, value []byte) (node, error) {
+func (f fold) parse(value []byte) (node, error) {
 	n, err := parseJSON(value)
 	if err != nil {
 		return node{}, err
 	}
-	if n.kind != folded[m].kind {
-		return node{}, fmt.Errorf("%w: mode %s takes %s", ErrUnfit, m, folded[m].name)
+	if n.kind != f.kind {
+		return node{}, fmt.Errorf("%w: mode %s takes %s", ErrUnfit, f.mode, f.expected)
 	}
-	if m == bucket.Union {
+	if f.mode == Union {
 		slices.SortFunc(n.items, compare)
 		n.items = slices.CompactFunc(n.items, func(a, b node) bool { return compare(a, b) == 0 })
 	}
@@ -96,12 +105,12 @@ func merge[E any](a, b []E, order func(x, y E) int, join func(x, y E) E) []E {
 	return append(append(out, a...), b...)
 }
 
-// readFold is [Read] in a mode that merges JSON values. Every stamping of a put
+// Read joins the values that fit the mode. Every stamping of a put
 // takes part, for each may have had other values folded into it.
-func readFold(m bucket.Mode, o object.Object, nowMS int64) View {
+func (f fold) Read(o object.Object, nowMS int64) View {
 	var value node
 	var shown object.Sibling
-	parts, unfit := partsOf(o, nowMS, func(value []byte) (node, error) { return parse(m, value) })
+	parts, unfit := partsOf(o, nowMS, f.parse)
 	unfit = distinct(unfit)
 	if len(parts) == 0 {
 		return View{Live: unfit}
@@ -111,30 +120,34 @@ func readFold(m bucket.Mode, o object.Object, nowMS int64) View {
 			value, shown = p.parsed, p.Sibling
 			continue
 		}
-		value, shown = folded[m].join(value, p.parsed), newer(shown, p.Sibling)
+		value, shown = f.join(value, p.parsed), newer(shown, p.Sibling)
 	}
 	shown.Value, shown.ContentType = value.append(nil), jsonType
 	return View{Live: append([]object.Sibling{shown}, unfit...)}
 }
 
-// putFold is [Put] of a value in a mode that merges JSON values. The parts of the
-// merged value that c does not cover are folded into s, and with what is dead
-// superseded; living siblings that do not fit stay. The value stays as it was written
-// if the others add nothing to it.
-func putFold(m bucket.Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
-	own, err := parse(m, s.Value)
+// Apply folds into a put the parts of the merged value that its context does not cover, and
+// supersedes them together with all dead siblings. Live siblings that do not fit the mode stay. The
+// value is stored as it was written if the other parts add nothing to it.
+func (f fold) Apply(m Mutation, at Target) (Update, error) {
+	u, _ := f.Base.Apply(m, at)
+	if m.Deletes() {
+		return u, nil
+	}
+	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
+	own, err := f.parse(s.Value)
 	if err != nil {
-		return nil, object.Sibling{}, err
+		return Update{}, err
 	}
 	value := own
 	var parts []part[node]
 	var unfit []object.Sibling
 	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) { // else nothing is parsed in vain
-		parts, unfit = partsOf(o, nowMS, func(value []byte) (node, error) { return parse(m, value) })
+		parts, unfit = partsOf(o, nowMS, f.parse)
 	}
 	for _, p := range parts {
 		if !c.Covers(p.Dot) {
-			value = folded[m].join(value, p.parsed)
+			value = f.join(value, p.parsed)
 			s.ExpiresMS = laterExpiry(s.ExpiresMS, p.ExpiresMS)
 		}
 	}
@@ -146,11 +159,13 @@ func putFold(m bucket.Mode, o object.Object, c version.Vector, s object.Sibling,
 	}
 	if compare(value, own) != 0 {
 		if value.size() > MaxElements {
-			return nil, object.Sibling{}, tooMany()
+			return Update{}, tooMany()
 		}
-		s.Value = value.append(nil)
+		if s.Value = value.append(nil); len(s.Value) > len(u.Sibling.Value) {
+			err = at.CheckSize(s.Value)
+		}
 	}
-	return superseding(o, c, kept), s, nil
+	return Update{Sibling: s, Supersedes: superseding(o, c, kept)}, err
 }
 
 // Bounds of JSON numbers.

@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"starling/store/bucket"
 )
 
 // Numbers compare as exact fractions do, and their text is that of an equal one.
@@ -56,7 +54,7 @@ func FuzzParse(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
-		for _, m := range []bucket.Mode{bucket.Max, bucket.Union, bucket.JSONMerge} {
+		for _, m := range []Mode{Max, Union, JSONMerge} {
 			n, err := parse(m, value)
 			if err != nil {
 				wantErr(t, err, ErrUnfit)
@@ -67,10 +65,10 @@ func FuzzParse(f *testing.F) {
 			if err != nil || compare(n, again) != 0 || !bytes.Equal(again.append(nil), text) {
 				t.Fatalf("%q is written %q, which is read as %q, %v", value, text, again.append(nil), err)
 			}
-			if joined := folded[m].join(n, again); compare(joined, n) != 0 {
+			if joined := m.Type().(fold).join(n, again); compare(joined, n) != 0 {
 				t.Fatalf("%q merged with itself is %q", value, joined.append(nil))
 			}
-			if m == bucket.JSONMerge && !reflect.DeepEqual(exact(decoded(t, value)), exact(decoded(t, text))) {
+			if m == JSONMerge && !reflect.DeepEqual(exact(decoded(t, value)), exact(decoded(t, text))) {
 				t.Fatalf("%q is written %q", value, text)
 			}
 		}
@@ -151,7 +149,7 @@ func TestJoinLaws(t *testing.T) {
 			t.Errorf("%s, %s, %s are not in order", text(a), text(b), text(c))
 		}
 		asSet := func(n node) node {
-			set, err := parse(bucket.Union, node{kind: isArray, items: []node{n, n}}.append(nil))
+			set, err := parse(Union, node{kind: isArray, items: []node{n, n}}.append(nil))
 			must(err)
 			return set
 		}

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -20,7 +19,7 @@ import (
 // modeRun is one schedule of puts in one mode.
 type modeRun struct {
 	*cluster
-	mode     bucket.Mode
+	mode     Mode
 	contexts []version.Vector // that clients hold
 	values   []string         // put
 	stamps   []object.Sibling // as stored
@@ -28,13 +27,13 @@ type modeRun struct {
 }
 
 // randomValue is a value that fits a mode.
-func randomValue(r *rand.Rand, m bucket.Mode) string {
+func randomValue(r *rand.Rand, m Mode) string {
 	switch m {
-	case bucket.Max, bucket.Min:
+	case Max, Min:
 		return []string{"1", "1.0", "-3", "1e2", "100", "99.5", "-0", "12345678901234567890123", "1E-30"}[r.IntN(9)]
-	case bucket.Union:
+	case Union:
 		return []string{`["a"]`, `["b","a"]`, `[1,1.0,2]`, `[{"x":1,"y":2}]`, `[{"y":2,"x":1.0}]`, `[]`, `[[1],[2]]`, `["\u0061"]`}[r.IntN(8)]
-	case bucket.JSONMerge:
+	case JSONMerge:
 		return []string{`{"a":1}`, `{"a":2,"b":{"c":1}}`, `{"b":{"c":[1],"d":null}}`, `{"b":7}`, `{"a":"x"}`, `{}`, `{"b":{"c":{"e":1}}}`, `{"a":[1,2]}`}[r.IntN(8)]
 	}
 	return fmt.Sprint("v", r.IntN(1000))
@@ -75,12 +74,12 @@ func (r *modeRun) put(p *replica) error {
 	before := string(p.object.Append(nil))
 	var c2 version.Vector
 	var err error
-	if r.mode == bucket.Counter && !s.Tombstone {
+	if r.mode == Counter && !s.Tombstone {
 		expiresMS := s.ExpiresMS
-		c2, s, err = Add(p.object, s.Dot, s.Op, 1<<r.rand.IntN(20), nowMS)
+		c2, s, err = new(Run).Add(p.object, s.Dot, s.Op, 1<<r.rand.IntN(20), nowMS)
 		s.ExpiresMS = expiresMS
 	} else {
-		c2, s, err = Put(r.mode, p.object, c, s, nowMS)
+		c2, s, err = applyPut(r.mode, p.object, c, s, nowMS)
 	}
 	if err != nil {
 		return err
@@ -99,15 +98,15 @@ func (r *modeRun) put(p *replica) error {
 // bounded: puts alone never pile up siblings in a mode that resolves them.
 func (r *modeRun) bounded(p *replica, nowMS int64) error {
 	v := Read(r.mode, p.object, nowMS)
-	if r.mode != bucket.Siblings && len(v.Live) > 1 || len(v.Previous) > MaxPrevious {
+	if r.mode != Siblings && len(v.Live) > 1 || len(v.Previous) > MaxPrevious {
 		return fmt.Errorf("a reader sees %q and %d previous values", shown(v), len(v.Previous))
 	}
 	return nil
 }
 
-var allModes = []bucket.Mode{bucket.Siblings, bucket.LWW, bucket.Max, bucket.Min, bucket.Union, bucket.JSONMerge, bucket.Counter}
+var allModes = []Mode{Siblings, LWW, Max, Min, Union, JSONMerge, Counter}
 
-func play(seed uint64, m bucket.Mode, blind bool, steps int) (*modeRun, error) {
+func play(seed uint64, m Mode, blind bool, steps int) (*modeRun, error) {
 	r := &modeRun{cluster: newCluster(seed), mode: m, blind: blind}
 	r.replicas[0].skewMS = -3_600_000
 	for range steps {
@@ -155,7 +154,7 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 				if dropped := shown(Read(m, o.DropExpired(atMS), atMS)); !slices.Equal(dropped, got) {
 					return fmt.Errorf("%s: %q once the store has dropped what expired, %q before", m, dropped, got)
 				}
-				if m == bucket.Siblings || m == bucket.LWW {
+				if m == Siblings || m == LWW {
 					continue
 				}
 				if len(got) > 0 && !slices.Equal(got, last) {
@@ -175,14 +174,14 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 
 // With blind puts alone the modes have simple models.
 func TestModesFollowTheirModels(t *testing.T) {
-	models := map[bucket.Mode]func(r *modeRun) string{
-		bucket.LWW: func(r *modeRun) string {
+	models := map[Mode]func(r *modeRun) string{
+		LWW: func(r *modeRun) string {
 			return string(slices.MaxFunc(r.stamps, func(a, b object.Sibling) int { return byAge(&a, &b) }).Value)
 		},
-		bucket.Max:       func(r *modeRun) string { return extreme(r.values, 1) },
-		bucket.Min:       func(r *modeRun) string { return extreme(r.values, -1) },
-		bucket.Union:     func(r *modeRun) string { return unionModel(r.values) },
-		bucket.JSONMerge: func(r *modeRun) string { return mergeModel(r.values) },
+		Max:       func(r *modeRun) string { return extreme(r.values, 1) },
+		Min:       func(r *modeRun) string { return extreme(r.values, -1) },
+		Union:     func(r *modeRun) string { return unionModel(r.values) },
+		JSONMerge: func(r *modeRun) string { return mergeModel(r.values) },
 	}
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		for m, model := range models {
@@ -239,7 +238,7 @@ func unionModel(values []string) string {
 
 // sorted is an array of items, in the order in which sets are answered.
 func sorted(items []any) string {
-	n, err := parse(bucket.Union, marshal(items))
+	n, err := parse(Union, marshal(items))
 	must(err)
 	return string(n.append(nil))
 }
@@ -308,7 +307,7 @@ func TestUnionLosesOnlyWhatWasSeen(t *testing.T) {
 				return err
 			}
 		}
-		final := strings.Join(shown(Read(bucket.Union, r.all(), r.nowMS)), "")
+		final := strings.Join(shown(Read(Union, r.all(), r.nowMS)), "")
 		for i := range r.puts {
 			element := fmt.Sprintf(`"e%d."`, i)
 			switch there := strings.Contains(final, element); {
@@ -351,7 +350,7 @@ func (r *unionRun) step() error {
 	case 3:
 		r.deliver()
 	default:
-		r.clients = append(r.clients, unionClient{p.object.Vector, strings.Join(shown(Read(bucket.Union, p.object, r.nowMS)), "")})
+		r.clients = append(r.clients, unionClient{p.object.Vector, strings.Join(shown(Read(Union, p.object, r.nowMS)), "")})
 	}
 	return nil
 }
@@ -368,7 +367,7 @@ func (r *unionRun) put(p *replica) error {
 	}
 	wrote := fmt.Sprintf(`["e%d."]`, r.puts)
 	r.puts++
-	c, s, err := Put(bucket.Union, p.object, by.context, object.Sibling{Value: []byte(wrote)}, r.nowMS)
+	c, s, err := applyPut(Union, p.object, by.context, object.Sibling{Value: []byte(wrote)}, r.nowMS)
 	if err != nil {
 		return err
 	}
@@ -395,7 +394,7 @@ func TestNewestWinsOverWhatItSaw(t *testing.T) {
 				context = seen.Vector
 			}
 			held := p.object
-			c2, s, err := Put(bucket.LWW, held, context, object.Sibling{Value: fmt.Append(nil, i)}, c.nowMS+p.skewMS)
+			c2, s, err := applyPut(LWW, held, context, object.Sibling{Value: fmt.Append(nil, i)}, c.nowMS+p.skewMS)
 			if err != nil {
 				return err
 			}
@@ -408,7 +407,7 @@ func TestNewestWinsOverWhatItSaw(t *testing.T) {
 					return fmt.Errorf("stamp %d after %d", s.ModifiedMS, old.ModifiedMS)
 				}
 			}
-			after := Read(bucket.LWW, c.all(), c.nowMS)
+			after := Read(LWW, c.all(), c.nowMS)
 			if len(after.Live) != 1 || len(context) > 0 && string(after.Live[0].Value) != fmt.Sprint(i) {
 				return fmt.Errorf("put %d after a read: %q", i, shown(after))
 			}

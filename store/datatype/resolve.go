@@ -4,12 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"slices"
-	"time"
 
-	"starling/store/bucket"
-	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -42,62 +38,6 @@ type View struct {
 	// first: [MaxPrevious] at most, each for [PreviousFor] after the write that
 	// won over it. The newest itself need not be live.
 	Previous []object.Sibling
-}
-
-// Read is what a reader in mode m sees of o at nowMS, Unix milliseconds. It
-// depends on nothing else. The result may share memory with o.
-func Read(m bucket.Mode, o object.Object, nowMS int64) View {
-	switch {
-	case m == bucket.LWW:
-		return readNewest(o, nowMS)
-	case m == bucket.Counter:
-		return readCount(o, nowMS)
-	case m == bucket.Redis:
-		return readCell(o, nowMS)
-	case m == bucket.Linearizable:
-		return View{Live: living(register.Shown(o).Siblings, nowMS)}
-	case folds(m):
-		return readFold(m, o, nowMS)
-	}
-	return View{Live: distinct(living(o.Siblings, nowMS))}
-}
-
-// Check is nil if a value may be put in mode m, and otherwise [ErrUnfit],
-// wrapped with why. No value may be put into a counter.
-func Check(m bucket.Mode, value []byte) error {
-	switch {
-	case m == bucket.Counter:
-		return fmt.Errorf("%w: a counter takes increments, and deletes that reset it", ErrUnfit)
-	case folds(m):
-		_, err := parse(m, value)
-		return err
-	}
-	return nil
-}
-
-// Put is what a put of s, a value or a tombstone, by a client that has seen c
-// becomes at a replica that holds o: the context to update o with, and the
-// sibling to store, with the dot of s and memory of its own or of s. The errors
-// are [ErrUnfit] and [ErrFuture].
-//
-// The sibling may hold more than was put: the caller holds its size against the
-// bucket's bound, and answers the client with [Reply].
-func Put(m bucket.Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
-	switch {
-	case m == bucket.LWW:
-		return putNewest(o, c, s, nowMS)
-	case m == bucket.Redis:
-		return putCell(o, c, s, nowMS)
-	case m == bucket.Linearizable:
-		return c, s, fmt.Errorf("%w: a register changes only by agreement", ErrUnfit)
-	case s.Tombstone:
-		return c, s, nil
-	case m == bucket.Counter:
-		return c, s, Check(m, s.Value)
-	case folds(m):
-		return putFold(m, o, c, s, nowMS)
-	}
-	return c, s, nil
 }
 
 // Reply is what a client that had seen c and put the value wrote has seen, when
@@ -226,112 +166,4 @@ func laterExpiry(aMS, bMS int64) int64 {
 // superseding covers what c covers and all siblings of o but those that are kept.
 func superseding(o object.Object, c version.Vector, kept []version.Dot) version.Vector {
 	return version.Merge(c, o.Vector.Without(kept...))
-}
-
-// Bounds of mode lww.
-const (
-	// MaxPrevious is how many values that lost are kept.
-	MaxPrevious = 3
-	// PreviousFor is how long they are kept after they lost.
-	PreviousFor = 10 * time.Minute
-	// MaxAheadMS is how far ahead of a coordinator's clock a stamp may be.
-	MaxAheadMS = 24 * 60 * 60 * 1000
-)
-
-// readNewest is [Read] in mode lww. The winner is the sibling with the greatest
-// stamp, of equal ones that with the greater dot.
-func readNewest(o object.Object, nowMS int64) View {
-	if len(o.Siblings) == 0 {
-		return View{}
-	}
-	order := o.Siblings
-	if len(order) > 1 {
-		order = newestFirst(slices.Clone(order))
-	}
-	view := View{Previous: lost(order, nowMS)}
-	if !dead(&order[0], nowMS) {
-		view.Live = order[:1:1]
-	}
-	return view
-}
-
-// newestFirst sorts siblings in place.
-func newestFirst(siblings []object.Sibling) []object.Sibling {
-	slices.SortFunc(siblings, func(s, t object.Sibling) int { return byAge(&t, &s) })
-	return siblings
-}
-
-// lost is what lost against the first of some siblings, newest first, as far as
-// it is kept. Each lost when the next newer one was written.
-func lost(order []object.Sibling, nowMS int64) []object.Sibling {
-	var out []object.Sibling
-	for i := 1; i < len(order); i++ {
-		s := &order[i]
-		if len(out) == MaxPrevious || nowMS-order[i-1].ModifiedMS >= PreviousFor.Milliseconds() {
-			break
-		}
-		if !dead(s, nowMS) && !restamps(&order[0], s) && !restampsAny(out, s) {
-			out = append(out, *s)
-		}
-	}
-	return out
-}
-
-// putNewest is [Put] in mode lww. A sibling that is neither covered by c nor
-// kept as a previous value is superseded.
-func putNewest(o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
-	stampMS, err := nextStamp(o, c, nowMS)
-	if err != nil {
-		return nil, object.Sibling{}, err
-	}
-	s.ModifiedMS = stampMS
-	order := []object.Sibling{s}
-	for i := range o.Siblings {
-		if t := &o.Siblings[i]; !c.Covers(t.Dot) {
-			order = append(order, *t)
-		}
-	}
-	newestFirst(order[1:])
-	var kept []version.Dot
-	for _, t := range lost(order, nowMS) {
-		kept = append(kept, t.Dot)
-	}
-	return superseding(o, c, kept), s, nil
-}
-
-// DropOldestLoser extends seen, which [Put] returned for o in mode lww, so that the put also
-// supersedes the oldest of the values that it would keep. It reports false if there is none.
-func DropOldestLoser(o object.Object, seen version.Vector) (version.Vector, bool) {
-	losers := slices.DeleteFunc(slices.Clone(o.Siblings), func(s object.Sibling) bool { return seen.Covers(s.Dot) })
-	if len(losers) == 0 {
-		return seen, false
-	}
-	var kept []version.Dot
-	for _, s := range newestFirst(losers)[:len(losers)-1] {
-		kept = append(kept, s.Dot)
-	}
-	return superseding(o, seen, kept), true
-}
-
-// nextStamp is the stamp of a put: later than every stamp in o. Where that would
-// be too far ahead, stamps that the writer has seen do not count, for what bears
-// them is superseded whatever its stamp: so a key can be freed from a stamp of a
-// clock that was wrong.
-func nextStamp(o object.Object, c version.Vector, nowMS int64) (int64, error) {
-	newest, newestUnseen := nowMS-1, nowMS-1
-	for i := range o.Siblings {
-		s := &o.Siblings[i]
-		newest = max(newest, s.ModifiedMS)
-		if !c.Covers(s.Dot) {
-			newestUnseen = max(newestUnseen, s.ModifiedMS)
-		}
-	}
-	switch {
-	case newest < nowMS+MaxAheadMS:
-		return newest + 1, nil
-	case newestUnseen < nowMS+MaxAheadMS:
-		return newestUnseen + 1, nil
-	}
-	return 0, fmt.Errorf("%w: the newest value is stamped %v ahead, at most %v", ErrFuture,
-		time.UnixMilli(newestUnseen).Sub(time.UnixMilli(nowMS)), time.Duration(MaxAheadMS)*time.Millisecond)
 }

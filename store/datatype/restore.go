@@ -4,11 +4,8 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
-	"math"
 	"slices"
 
-	"starling/store/bucket"
-	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -39,38 +36,35 @@ type Restorer struct {
 	NowMS, EarliestMS int64
 }
 
+// A Restoration is the input of [Type.Restore].
+type Restoration struct {
+	// Stored is the key as it is now, and Saved is the key in the backup.
+	Stored, Saved object.Object
+	// Live is what a reader sees of Saved at NowMS.
+	Live []object.Sibling
+	// NowMS and EarliestMS are those of the [Restorer].
+	NowMS, EarliestMS int64
+	// Dot is the dot that the first restored sibling will get.
+	Dot version.Dot
+	// Actor depends only on Stored and Saved, so it is the same for all restorers.
+	Actor version.Actor
+}
+
 // Restore is o after a write that has seen all of it, and leaves what a reader sees of saved:
 // a delete if that is nothing.
 //
 // Equal arguments give equal results, so an attempt may be repeated. The results of two
 // restorers for the same objects merge into one that is read like either.
-func (r Restorer) Restore(m bucket.Mode, o, saved object.Object) (next object.Object, err error) {
+func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, err error) {
 	subject := version.AppendVector(version.AppendVector(nil, o.Vector), saved.Vector)
 	dot := version.Dot{Actor: actorOf(subject, r.Salt[:]), Seq: 1}
-	var siblings []object.Sibling
-	switch live := Read(m, saved, r.NowMS).Live; {
-	case len(live) == 0 && m == bucket.Redis:
-		siblings = append(siblings, crdt.Replace(o, object.Sibling{Dot: dot, Tombstone: true}, r.NowMS))
-	case len(live) == 0:
-		siblings = append(siblings, object.Sibling{Tombstone: true, ModifiedMS: r.NowMS})
-	case m == bucket.Redis:
-		v := crdt.Read(saved, r.NowMS)
-		siblings = append(siblings, v.Replace(o, dot, max(v.ModifiedMS, r.EarliestMS)))
-	case m == bucket.Counter:
-		siblings = r.recount(o, saved, actorOf(subject))
-	case folds(m): // parts that have expired may count, and the join may be too large for one value
-		siblings = slices.DeleteFunc(slices.Clone(saved.Siblings), func(s object.Sibling) bool { return s.Tombstone })
-	default:
-		siblings = live
-	}
+	t := m.Type()
+	restored := t.Restore(Restoration{
+		Stored: o, Saved: saved, Live: t.Read(saved, r.NowMS).Live,
+		NowMS: r.NowMS, EarliestMS: r.EarliestMS, Dot: dot, Actor: actorOf(subject),
+	})
 	next = o
-	for _, s := range siblings {
-		if m == bucket.LWW {
-			s.ModifiedMS = max(s.ModifiedMS, r.EarliestMS)
-			for i := range o.Siblings {
-				s.ModifiedMS = max(s.ModifiedMS, o.Siblings[i].ModifiedMS+1)
-			}
-		}
+	for _, s := range restored {
 		put := s.Op[:]
 		if s.Op.IsZero() {
 			put = version.AppendDot(nil, s.Dot)
@@ -82,27 +76,6 @@ func (r Restorer) Restore(m bucket.Mode, o, saved object.Object) (next object.Ob
 		dot.Seq++
 	}
 	return next, nil
-}
-
-// recount is the siblings that bring the counter o to the count of saved. The difference is
-// added as the share of a new actor: the shares of saved would lose to their own later states
-// in any concurrent increment.
-func (r Restorer) recount(o, saved object.Object, actor version.Actor) []object.Sibling {
-	theirs, newest, others, ok := tallyOf(saved, r.NowMS)
-	if !ok {
-		return others
-	}
-	t, _, _, _ := tallyOf(o, r.NowMS)
-	want, wantFits := theirs.count().int64()
-	have, haveFits := t.count().int64()
-	delta, deltaFits := addInt64(want, -have)
-	if wantFits && haveFits && deltaFits && have != math.MinInt64 {
-		t = mergeTallies(t, tally{{actor: actor, lane: 1, since: 1, seq: 1, direct: delta}})
-	} else {
-		t = theirs // no single share holds the difference
-	}
-	newest.Value = t.append(nil)
-	return append(others, newest)
 }
 
 func digest(parts ...[]byte) []byte {

@@ -5,25 +5,24 @@ import (
 	"math"
 	"testing"
 
-	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/version"
 )
 
 // written is o after an actor, which has seen all of it, wrote a value made of n at the time n.
-func written(t *testing.T, m bucket.Mode, o object.Object, actor version.Actor, n int64) object.Object {
+func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64) object.Object {
 	t.Helper()
 	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + 1}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
 	switch m {
-	case bucket.Union:
+	case Union:
 		s.Value = fmt.Appendf(nil, "[%d]", n)
-	case bucket.JSONMerge, bucket.Redis:
+	case JSONMerge, Redis:
 		s.ContentType, s.Value = "application/vnd.starling.hash+json", fmt.Appendf(nil, `{"%d":"x"}`, n)
 	}
 	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
-	seen, stored, err := Put(m, o, o.Vector, s, n)
-	if m == bucket.Counter {
-		seen, stored, err = Add(o, s.Dot, object.OpID{}, n, 1)
+	seen, stored, err := applyPut(m, o, o.Vector, s, n)
+	if m == Counter {
+		seen, stored, err = new(Run).Add(o, s.Dot, object.OpID{}, n, 1)
 	}
 	if err == nil {
 		o, err = o.Update(seen, stored, object.Limits{})
@@ -34,7 +33,7 @@ func written(t *testing.T, m bucket.Mode, o object.Object, actor version.Actor, 
 	return o
 }
 
-func restored(t *testing.T, salt byte, m bucket.Mode, o, saved object.Object) object.Object {
+func restored(t *testing.T, salt byte, m Mode, o, saved object.Object) object.Object {
 	t.Helper()
 	next, err := Restorer{Salt: [16]byte{salt}, NowMS: 100, EarliestMS: 100}.Restore(m, o, saved)
 	if err == nil {
@@ -48,7 +47,7 @@ func restored(t *testing.T, salt byte, m bucket.Mode, o, saved object.Object) ob
 
 func TestRestore(t *testing.T) {
 	var none object.Object
-	for m := range bucket.Redis + 1 {
+	for m := range Redis + 1 {
 		saved := object.Merge(written(t, m, none, 1, 10), written(t, m, none, 2, 20))
 		later := written(t, m, saved, 1, 30)
 		deleted, _ := later.Update(later.Vector, object.Sibling{Dot: version.Dot{Actor: 3, Seq: 1}, Tombstone: true, ModifiedMS: 40}, object.Limits{})
@@ -74,7 +73,7 @@ func TestRestore(t *testing.T) {
 }
 
 func TestRestoreCounter(t *testing.T) {
-	const m = bucket.Counter
+	const m = Counter
 	saved := written(t, m, object.Object{}, 1, 10)
 	now := written(t, m, saved, 1, 500)
 	if n, _ := Count(object.Merge(restored(t, 1, m, now, saved), written(t, m, now, 1, 3)), 100); n != 13 {

@@ -19,7 +19,7 @@ var rules = map[string]rule{
 	"ring":                    {pure: true},
 	"store/version":           {pure: true},
 	"store/object":            {pure: true, may: []string{"store/version"}},
-	"store/bucket":            {pure: true},
+	"store/bucket":            {pure: true, may: []string{"store/datatype"}},
 	"store/datatype/crdt":     {pure: true, may: []string{"store/object", "store/version"}},
 	"store/datatype/register": {pure: true, may: []string{"store/datatype/crdt", "store/object", "store/version"}},
 	"store/datatype":          {pure: true, may: []string{"store/bucket", "store/datatype/crdt", "store/datatype/register", "store/object", "store/version"}},

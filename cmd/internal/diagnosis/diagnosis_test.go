@@ -14,6 +14,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 var update = flag.Bool("update", false, "write the golden file anew")
@@ -182,7 +183,7 @@ var situations = []struct {
 		w.nodes[1].Total.Traffic[traffic.Failed] += 100
 	}},
 	{"filled from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
-		w.m.Buckets = bucket.Registry{{Name: "locks", Properties: bucket.Properties{Mode: bucket.Linearizable}}}
+		w.m.Buckets = bucket.Registry{{Name: "locks", Properties: bucket.Properties{Mode: datatype.Linearizable}}}
 		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{Doubted: state.FullBits(4), DoubtedAt: 1} })
 	}},
 	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {

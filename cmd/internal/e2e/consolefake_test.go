@@ -101,9 +101,9 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/v1/convergence":
 		answer(f.convergence(r.URL.Query().Get("pairs") == "true"))
 	case "/v1/hints":
-		answer(object{"targets": []object{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
+		answer(jsonObject{"targets": []jsonObject{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
 	case "/v1/buckets":
-		answer(object{"buckets": []object{}})
+		answer(jsonObject{"buckets": []jsonObject{}})
 	default:
 		http.Error(w, "not here", http.StatusNotFound)
 	}
@@ -119,7 +119,7 @@ func (f *fakeNode) owners(p int) []int {
 	return []int{p % f.members, (p + 1 + p/f.members%4) % f.members, (p + 5 + p/f.members/4%4) % f.members}
 }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 func (f *fakeNode) health() client.Health {
 	doc := client.Health{Node: f.name(0), At: fakeAgo(0), Findings: f.findings, Healthy: f.findings[0].Severity == client.Note}
@@ -149,37 +149,37 @@ func fakeTraffic(reads float64) client.Traffic {
 }
 
 // cluster contradicts health about who is alive: the page must not go by it.
-func (f *fakeNode) cluster() object {
-	members := []object{}
+func (f *fakeNode) cluster() jsonObject {
+	members := []jsonObject{}
 	for i := range f.members {
-		members = append(members, object{"name": f.name(i), "id": fmt.Sprint(i), "state": "active", "alive": slices.Contains(f.down, f.name(i)),
+		members = append(members, jsonObject{"name": f.name(i), "id": fmt.Sprint(i), "state": "active", "alive": slices.Contains(f.down, f.name(i)),
 			"settled": 3 * f.partitions / f.members, "answered": true, "hints": 1204})
 	}
-	return object{"cluster_id": "c1", "map_hash": "m1", "partitions": f.partitions, "replicas": 3, "node": f.name(0), "members": members}
+	return jsonObject{"cluster_id": "c1", "map_hash": "m1", "partitions": f.partitions, "replicas": 3, "node": f.name(0), "members": members}
 }
 
-func (f *fakeNode) ring() object {
-	members, owners, pending := []object{}, [][]int{}, [][]int{}
+func (f *fakeNode) ring() jsonObject {
+	members, owners, pending := []jsonObject{}, [][]int{}, [][]int{}
 	for i := range f.members {
-		members = append(members, object{"id": fmt.Sprint(i)})
+		members = append(members, jsonObject{"id": fmt.Sprint(i)})
 	}
 	for p := range f.partitions {
 		owners, pending = append(owners, f.owners(p)), append(pending, []int{})
 	}
-	return object{"map_hash": "m1", "members": members, "owners": owners, "pending": pending}
+	return jsonObject{"map_hash": "m1", "members": members, "owners": owners, "pending": pending}
 }
 
-func (f *fakeNode) convergence(listed bool) object {
-	doc := object{"converged": false, "pairs_total": 3 * f.partitions, "stale": 7, "unproven": 3, "oldest_proof_seconds": nil, "tombstones": 12,
-		"purge_blockers": []object{{"node": f.name(1), "reason": "<b>it is down</b>"}}}
+func (f *fakeNode) convergence(listed bool) jsonObject {
+	doc := jsonObject{"converged": false, "pairs_total": 3 * f.partitions, "stale": 7, "unproven": 3, "oldest_proof_seconds": nil, "tombstones": 12,
+		"purge_blockers": []jsonObject{{"node": f.name(1), "reason": "<b>it is down</b>"}}}
 	if !listed {
 		return doc
 	}
-	pairs := []object{}
+	pairs := []jsonObject{}
 	for p := range f.partitions {
 		o := f.owners(p)
 		for k, pair := range [][2]int{{o[0], o[1]}, {o[0], o[2]}, {o[1], o[2]}} {
-			d := object{"partition": p, "a": f.name(pair[0]), "b": f.name(pair[1]), "holds": p > 6, "proven_seconds_ago": float64((p*13 + k*700) % 3600)}
+			d := jsonObject{"partition": p, "a": f.name(pair[0]), "b": f.name(pair[1]), "holds": p > 6, "proven_seconds_ago": float64((p*13 + k*700) % 3600)}
 			if p < 3 {
 				d["proven_seconds_ago"] = nil
 			}

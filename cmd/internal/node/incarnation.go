@@ -14,6 +14,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/replica"
 )
 
@@ -33,7 +34,7 @@ import (
 // errSuperseded means that a concurrent change of the same bucket came first. The change may be retried.
 var errSuperseded = fmt.Errorf("%w: another change of the bucket is in progress", rpc.ErrOverloaded)
 
-func isLinearizable(r bucket.Record) bool { return r.Properties.Mode == bucket.Linearizable }
+func isLinearizable(r bucket.Record) bool { return r.Properties.Mode == datatype.Linearizable }
 
 // startIncarnations prepares and commits a change that starts the incarnations in started. It returns
 // the new registry. Unless saving the map fails, an error means that the change never takes effect.

@@ -21,6 +21,7 @@ import (
 
 	"starling/client"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -102,7 +103,7 @@ func inMemory(t *testing.T, files map[string][]byte, keys string) *Archive {
 func backUp(a *Archive, n int) error {
 	ctx, began := context.Background(), client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
 	m := Manifest{Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
-		Registry: bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: bucket.LWW}}}}
+		Registry: bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.LWW}}}}
 	base, err := a.Begin(ctx, m.Backup, func(string) bool { return true })
 	if err != nil {
 		return err

@@ -1,0 +1,152 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// This file applies a write at the owner that coordinates it. The type of the bucket supplies a
+// [datatype.Plan] and computes the update. Nothing here depends on which type that is.
+
+// plan returns the type that applies a write at this node, and the type's plan for it.
+func (c *Coordinator) plan(w Write) (datatype.Type, datatype.Plan, error) {
+	t := c.properties(w.Bucket).Mode.TypeFor(w.Op)
+	plan, err := t.Plan(w.Mutation)
+	return t, plan, err
+}
+
+// coordinate carries out a write at this node, an owner. The local commit and the fan-out run in
+// parallel.
+func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Placement, w Write) (PutResult, error) {
+	t, plan, err := c.plan(w)
+	if err != nil {
+		return PutResult{}, err
+	}
+	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
+	p.blind = plan.Blind
+	if plan.FirstOwner {
+		if p.prior, err = c.readBefore(ctx, w, plan.Read, len(pl.Owners)); err != nil {
+			return PutResult{}, err
+		}
+		rows := c.opts.Admission.Hold()
+		defer rows.Release()
+		rows.Add(p.prior.Object.Size())
+	}
+	res, err := p.run(ctx, func() (object.Written, error) { return p.apply(ctx, t, plan) })
+	switch {
+	case err == nil && len(p.beside) > 0:
+		return p.replaceOthers(ctx, res)
+	case err != nil && !errors.Is(err, datatype.ErrUnchanged):
+		return PutResult{}, err
+	}
+	res.Edited = p.edited
+	return res, nil
+}
+
+// apply updates this node's copy of the key.
+func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (object.Written, error) {
+	c, prior := p.c, p.prior.Object
+	if dot, known := prior.Knows(p.req.ID); known {
+		// This is a retry. A new timestamp would undo what was written since the first attempt.
+		w, err := c.replica.Merge(p.ref, p.pl.Stamp, prior)
+		w.Dot = dot
+		return w, err
+	}
+	if plan.Claim {
+		claim, release, err := c.claimOperation(ctx, p.ref, p.pl, p.req.ID)
+		if err != nil {
+			return object.Written{}, err
+		}
+		defer release()
+		if err := c.awake(); err != nil { // Another node may have claimed the operation during a pause.
+			return object.Written{}, err
+		}
+		p.claim = claim
+	}
+	p.nowMS = c.nowMS()
+	w, err := c.replica.Update(p.ref, p.pl.Stamp, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+		// Even a small put copies the whole row if the old values stay as siblings.
+		if !plan.FirstOwner && !o.Absent() && !p.rows.TryAdd(o.Size()) {
+			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
+		}
+		return p.update(t, o, dot)
+	})
+	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
+		// There may be nothing to remove only because a failed removal reached one replica. Once
+		// this write is acknowledged, the removed data must not be read again.
+		return c.replica.Merge(p.ref, p.pl.Stamp, prior)
+	}
+	return w, err
+}
+
+// update computes the new sibling from o, this node's copy. It runs under the key's lock.
+func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+	if !p.prior.Object.Absent() {
+		o = object.Merge(o, p.prior.Object)
+	}
+	p.priorIsDurable = o.Absent() || p.prior.held && o.Equal(p.prior.Object)
+	if err := cmp.Or(p.req.checkFresh(), p.c.checkTimeToUpdate(t, o)); err != nil {
+		return nil, object.Sibling{}, err
+	}
+	limits := p.c.properties(p.ref.Bucket)
+	u, err := t.Apply(p.req.Mutation, datatype.Target{
+		Object: o, Dot: dot, NowMS: p.nowMS, Claim: p.claim,
+		MaxValueBytes: limits.MaxValueBytes, MaxSiblings: int(limits.MaxSiblings), MaxObjectBytes: p.c.opts.MaxObjectBytes,
+	})
+	p.edited = u.Edited
+	return u.Supersedes, u.Sibling, err
+}
+
+// readBefore performs the read that precedes a write to a partition with the given number of owners.
+func (c *Coordinator) readBefore(ctx context.Context, w Write, kind datatype.PriorRead, owners int) (GetResult, error) {
+	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, held: true}
+	switch cons := &get.Consistency; kind {
+	case datatype.NoRead:
+		return GetResult{}, nil
+	case datatype.ReadQuorum:
+		return c.Get(ctx, get)
+	case datatype.ReadToOrder:
+		// A caller who asks for a small W keeps the availability that comes with it.
+		cons.R, get.held = min(required(cons.R, cons.Level, owners), required(cons.W, cons.Level, owners)), false
+	}
+	return c.readToOverwrite(ctx, get)
+}
+
+// readToOverwrite reads a key before a write that is ordered by its timestamp and does not
+// depend on the old value. For a strict request it is [Coordinator.Get].
+//
+// A sloppy write must succeed with fallbacks in place of owners, but a fallback that holds
+// no hint for the key does not count towards a read. So if a sloppy request finds no read
+// quorum, readToOverwrite returns what this node holds, and the clocks decide the order.
+func (c *Coordinator) readToOverwrite(ctx context.Context, req GetRequest) (GetResult, error) {
+	if !c.sloppy(req.Consistency) || req.Consistency.PR > 0 {
+		return c.Get(ctx, req)
+	}
+	ref, pl, err := c.place(req.Bucket, req.Key)
+	if err != nil {
+		return GetResult{}, err
+	}
+	usable := 0
+	for _, id := range pl.Owners {
+		if c.usable(id) {
+			usable++
+		}
+	}
+	if usable > 0 {
+		req.Consistency.R = min(usable, required(req.Consistency.R, req.Consistency.Level, len(pl.Owners)))
+		ctx, cancel := shareOfDeadline(ctx, 2)
+		defer cancel()
+		res, err := c.Get(ctx, req)
+		if _, noQuorum := errors.AsType[*QuorumError](err); !noQuorum {
+			return res, err
+		}
+	}
+	o, err := c.read(ref, pl, true)
+	return GetResult{Object: o}, err
+}

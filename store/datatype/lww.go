@@ -1,0 +1,155 @@
+package datatype
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// Bounds of mode lww.
+const (
+	// MaxPrevious is how many values that lost are kept.
+	MaxPrevious = 3
+	// PreviousFor is how long they are kept after they lost.
+	PreviousFor = 10 * time.Minute
+	// MaxAheadMS is how far ahead of a coordinator's clock a stamp may be.
+	MaxAheadMS = 24 * 60 * 60 * 1000
+)
+
+// lastWriteWins is the type of mode [LWW].
+type lastWriteWins struct{ Base }
+
+func (lastWriteWins) MergesValues() bool { return false }
+
+func (t lastWriteWins) Visible(o object.Object, nowMS int64) (visible, certain bool) {
+	return len(t.Read(o, nowMS).Live) > 0, true
+}
+
+func (t lastWriteWins) Plan(m Mutation) (Plan, error) {
+	plan, err := t.Base.Plan(m)
+	if plan.SkipIfAbsent {
+		// A delete writes its tombstone even if it finds nothing, because it must beat an earlier
+		// put that has not arrived yet.
+		plan.Read, plan.SkipIfAbsent = ReadAvailable, false
+	}
+	return plan, err
+}
+
+// Restore timestamps the siblings after everything that is stored.
+func (t lastWriteWins) Restore(r Restoration) []object.Sibling {
+	earliestMS := r.EarliestMS
+	for i := range r.Stored.Siblings {
+		earliestMS = max(earliestMS, r.Stored.Siblings[i].ModifiedMS+1)
+	}
+	restored := t.Base.Restore(r)
+	for i := range restored {
+		restored[i].ModifiedMS = max(restored[i].ModifiedMS, earliestMS)
+	}
+	return restored
+}
+
+// Read shows only the winner, which is the sibling with the greatest
+// stamp, of equal ones that with the greater dot.
+func (lastWriteWins) Read(o object.Object, nowMS int64) View {
+	if len(o.Siblings) == 0 {
+		return View{}
+	}
+	order := o.Siblings
+	if len(order) > 1 {
+		order = newestFirst(slices.Clone(order))
+	}
+	view := View{Previous: lost(order, nowMS)}
+	if !dead(&order[0], nowMS) {
+		view.Live = order[:1:1]
+	}
+	return view
+}
+
+// newestFirst sorts siblings in place.
+func newestFirst(siblings []object.Sibling) []object.Sibling {
+	slices.SortFunc(siblings, func(s, t object.Sibling) int { return byAge(&t, &s) })
+	return siblings
+}
+
+// lost is what lost against the first of some siblings, newest first, as far as
+// it is kept. Each lost when the next newer one was written.
+func lost(order []object.Sibling, nowMS int64) []object.Sibling {
+	var out []object.Sibling
+	for i := 1; i < len(order); i++ {
+		s := &order[i]
+		if len(out) == MaxPrevious || nowMS-order[i-1].ModifiedMS >= PreviousFor.Milliseconds() {
+			break
+		}
+		if !dead(s, nowMS) && !restamps(&order[0], s) && !restampsAny(out, s) {
+			out = append(out, *s)
+		}
+	}
+	return out
+}
+
+// Apply supersedes every sibling that it does not keep as a previous value.
+func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
+	u, _ := t.Base.Apply(m, at)
+	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
+	stampMS, err := nextStamp(o, c, nowMS)
+	if err != nil {
+		return Update{}, err
+	}
+	s.ModifiedMS = stampMS
+	order := []object.Sibling{s}
+	for i := range o.Siblings {
+		if other := &o.Siblings[i]; !c.Covers(other.Dot) {
+			order = append(order, *other)
+		}
+	}
+	newestFirst(order[1:])
+	var kept []version.Dot
+	for _, loser := range lost(order, nowMS) {
+		kept = append(kept, loser.Dot)
+	}
+	u = Update{Sibling: s, Supersedes: superseding(o, c, kept)}
+	// Previous values make room, oldest first. Otherwise the fourth large put within PreviousFor
+	// would be rejected.
+	for len(kept) > 0 && !fits(u, at) {
+		kept = kept[:len(kept)-1]
+		u.Supersedes = superseding(o, c, kept)
+	}
+	return u, nil
+}
+
+// fits reports whether the updated object stays within [Target.MaxObjectBytes].
+func fits(u Update, at Target) bool {
+	const slackBytes = 64 // The store adds the operation ID to the sibling.
+	limit := at.MaxObjectBytes
+	if limit == 0 || at.Object.Size()+len(u.Sibling.Value) <= limit/2 {
+		return true
+	}
+	next, err := at.Object.Update(u.Supersedes, u.Sibling, object.Limits{})
+	return err != nil || next.Size() <= limit-slackBytes
+}
+
+// nextStamp is the stamp of a put: later than every stamp in o. Where that would
+// be too far ahead, stamps that the writer has seen do not count, for what bears
+// them is superseded whatever its stamp: so a key can be freed from a stamp of a
+// clock that was wrong.
+func nextStamp(o object.Object, c version.Vector, nowMS int64) (int64, error) {
+	newest, newestUnseen := nowMS-1, nowMS-1
+	for i := range o.Siblings {
+		s := &o.Siblings[i]
+		newest = max(newest, s.ModifiedMS)
+		if !c.Covers(s.Dot) {
+			newestUnseen = max(newestUnseen, s.ModifiedMS)
+		}
+	}
+	switch {
+	case newest < nowMS+MaxAheadMS:
+		return newest + 1, nil
+	case newestUnseen < nowMS+MaxAheadMS:
+		return newestUnseen + 1, nil
+	}
+	return 0, fmt.Errorf("%w: the newest value is stamped %v ahead, at most %v", ErrFuture,
+		time.UnixMilli(newestUnseen).Sub(time.UnixMilli(nowMS)), time.Duration(MaxAheadMS)*time.Millisecond)
+}

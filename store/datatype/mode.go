@@ -1,0 +1,112 @@
+package datatype
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"starling/store/object"
+)
+
+// A Mode identifies the [Type] of the keys in a bucket. Users choose it by name, with the bucket
+// property "conflicts". The number is stored in the cluster map and in backups, and must never change.
+type Mode uint8
+
+// The built-in modes. The package documentation describes them.
+const (
+	Siblings Mode = iota
+	LWW
+	Max
+	Min
+	Union
+	JSONMerge
+	Counter
+	Redis
+	Linearizable
+)
+
+func init() {
+	Register(Siblings, "siblings", siblings{})
+	Register(LWW, "lww", lastWriteWins{})
+	Register(Max, "max", fold{mode: Max, kind: isNumber, expected: "a JSON number", join: greater})
+	Register(Min, "min", fold{mode: Min, kind: isNumber, expected: "a JSON number", join: lesser})
+	Register(Union, "union", fold{mode: Union, kind: isArray, expected: "a JSON array", join: union})
+	Register(JSONMerge, "json-merge", fold{mode: JSONMerge, kind: isObject, expected: "a JSON object", join: mergeJSON})
+	Register(Counter, "counter", counter{})
+	Register(Redis, "redis", redis{})
+	Register(Linearizable, "linearizable", linearizable{})
+}
+
+// ErrUnknownMode is returned for a name or number that no type is registered under.
+var ErrUnknownMode = errors.New("datatype: unknown mode")
+
+var registry [math.MaxUint8 + 1]struct {
+	name string
+	typ  Type
+}
+
+// Register makes a type available as a bucket mode. It must be called from an init function, and
+// panics if the number or the name is taken.
+func Register(m Mode, name string, t Type) {
+	if _, err := ParseMode(name); err == nil || m.Validate() == nil {
+		panic(fmt.Sprintf("datatype: mode %d or its name %q is already registered", uint8(m), name))
+	}
+	registry[m].name, registry[m].typ = name, t
+}
+
+// ModeNames returns the names of all registered modes, in the order of their numbers.
+func ModeNames() (names []string) {
+	for m := range registry {
+		if registry[m].typ != nil {
+			names = append(names, registry[m].name)
+		}
+	}
+	return names
+}
+
+// ParseMode returns the mode with the given name. The error wraps [ErrUnknownMode] and lists the names.
+func ParseMode(name string) (Mode, error) {
+	for m := range registry {
+		if registry[m].typ != nil && registry[m].name == name {
+			return Mode(m), nil
+		}
+	}
+	return 0, unknownMode(fmt.Sprintf("%q", name))
+}
+
+// Validate returns an error that wraps [ErrUnknownMode] unless m is registered.
+func (m Mode) Validate() error {
+	if registry[m].typ == nil {
+		return unknownMode(m.String())
+	}
+	return nil
+}
+
+func unknownMode(given string) error {
+	return fmt.Errorf("%w: conflicts %s: must be one of %s", ErrUnknownMode, given, strings.Join(ModeNames(), ", "))
+}
+
+// String returns the name of the mode in the API.
+func (m Mode) String() string {
+	if registry[m].typ == nil {
+		return fmt.Sprintf("mode(%d)", uint8(m))
+	}
+	return registry[m].name
+}
+
+// Type returns the type of the mode, or nil if the mode is not valid.
+func (m Mode) Type() Type { return registry[m].typ }
+
+// Read is shorthand for m.Type().Read(o, nowMS).
+func Read(m Mode, o object.Object, nowMS int64) View { return m.Type().Read(o, nowMS) }
+
+// TypeFor returns the type that applies op in a bucket of mode m. That is m's type, with one
+// exception. A replica that has not yet learned of a bucket's declaration believes that the mode is
+// [Siblings], which has no increments or edits. The replica then uses the type that defines op.
+func (m Mode) TypeFor(op Op) Type {
+	if m == Siblings {
+		return op.defaultMode().Type()
+	}
+	return m.Type()
+}

@@ -1,0 +1,63 @@
+package datatype
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// The numbers of the modes are stored, so their order must never change.
+func TestModeNames(t *testing.T) {
+	names := strings.Fields("siblings lww max min union json-merge counter redis linearizable")
+	if got := ModeNames(); !slices.Equal(got, names) {
+		t.Errorf("the modes are %v, want %v", got, names)
+	}
+	for m, name := range names {
+		if got, err := ParseMode(name); err != nil || got != Mode(m) || got.String() != name {
+			t.Errorf("ParseMode(%q) = %d, %v; want %d", name, got, err, m)
+		}
+	}
+	for _, bad := range []string{"", "LWW", "mode(9)"} {
+		if m, err := ParseMode(bad); !errors.Is(err, ErrUnknownMode) {
+			t.Errorf("ParseMode(%q) = %v, %v; want an error", bad, m, err)
+		}
+	}
+	if unknown := Mode(9); unknown.String() != "mode(9)" || unknown.Validate() == nil {
+		t.Errorf("the unknown mode is called %s, and Validate returns %v", unknown, unknown.Validate())
+	}
+}
+
+func TestEachModeAcceptsItsOperations(t *testing.T) {
+	ops := map[string]Op{"put": &Put{}, "delete": &Delete{}, "add": &Add{}, "edit": &Edit{}}
+	for mode, want := range map[Mode]string{
+		Siblings: "put delete", LWW: "put delete", Union: "put delete",
+		Counter: "delete add", Redis: "put delete edit", Linearizable: "",
+	} {
+		for name, op := range ops {
+			_, err := mode.Type().Plan(Mutation{Op: op})
+			if accepts := strings.Contains(want, name); accepts != (err == nil) || !accepts && !errors.Is(err, ErrUnfit) {
+				t.Errorf("planning %s in mode %v returned %v; the mode accepts: %s", name, mode, err, want)
+			}
+			// A replica that has not learned of the declaration yet must accept everything.
+			if _, err := Siblings.TypeFor(op).Plan(Mutation{Op: op}); err != nil {
+				t.Errorf("planning %s in an undeclared bucket: %v", name, err)
+			}
+		}
+	}
+}
+
+// applyPut applies a put or delete of s in mode m to o, for a writer that has seen c.
+func applyPut(m Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
+	mutation := Mutation{Op: Store(s), Attempt: Attempt{ID: s.Op, Run: s.Run}, Context: c}
+	if _, err := m.Type().Plan(mutation); err != nil {
+		return nil, object.Sibling{}, err
+	}
+	u, err := m.Type().Apply(mutation, Target{Object: o, Dot: s.Dot, NowMS: nowMS})
+	return u.Supersedes, u.Sibling, err
+}
+
+func parse(m Mode, value []byte) (node, error) { return m.Type().(fold).parse(value) }

@@ -1,0 +1,99 @@
+package datatype
+
+import (
+	"errors"
+	"fmt"
+
+	"starling/store/datatype/crdt"
+	"starling/store/object"
+)
+
+// redis is the type of mode [Redis]. Package crdt defines its values.
+//
+// Every write of a key goes to the first of its owners that is up. That owner reads a quorum, merges
+// the result with its own copy under the key's lock, and timestamps the write above everything that
+// it found. This has three consequences:
+//
+//   - If R + W > N, a write is ordered after every write that was acknowledged before it began,
+//     whatever the clocks say.
+//   - While the nodes agree on which owners are up, the key's lock serializes all its writes. No two
+//     INCRs return the same count, and only one GETDEL returns a value.
+//   - An owner that cannot reach a quorum fails at the read, before it stores anything. Otherwise a
+//     failed SET would wait on the isolated node, and erase the increments that the majority
+//     acknowledged in the meantime when the partition heals.
+//
+// A sloppy SET or DEL gives up the first and last of these to stay available; see [ReadAvailable].
+type redis struct{ Base }
+
+// Visible is uncertain about concurrent siblings, because a value may have lost to a delete.
+func (t redis) Visible(o object.Object, nowMS int64) (visible, certain bool) {
+	visible, _ = t.Base.Visible(o, nowMS)
+	return visible, !visible || len(o.Siblings) == 1
+}
+
+// MayExpire is always true, because a value keeps expiry times inside its bytes.
+func (redis) MayExpire(object.Object) bool { return true }
+
+func (redis) Read(o object.Object, nowMS int64) View {
+	v := crdt.Read(o, nowMS)
+	if v.Kind == crdt.None {
+		return View{}
+	}
+	// Redis clients may set any expiry. HTTP shows one that an import can set again.
+	const longestMS = 3649 * 24 * 60 * 60 * 1000
+	s := object.Sibling{Dot: o.Siblings[0].Dot, ModifiedMS: v.ModifiedMS, ExpiresMS: min(v.ExpiresMS, nowMS+longestMS)}
+	s.ContentType, s.Value = v.Document()
+	return View{Live: []object.Sibling{s}}
+}
+
+func (redis) Plan(m Mutation) (Plan, error) {
+	plan := Plan{FirstOwner: true, UsesClock: true}
+	switch op := m.Op.(type) {
+	case *Put, *Delete:
+		plan.Read, plan.Fallback, plan.Repeatable = ReadToOrder, true, true
+	case *Edit:
+		e := (*crdt.Edit)(op)
+		if plan.Read = ReadQuorum; e.AlwaysDeletes() && !e.Fetch {
+			plan.Read = ReadAvailable
+		}
+		// A removal takes only the fields that it has seen. It sees every acknowledged addition
+		// only if the quorums of the two overlap.
+		plan.Strict, plan.Repeatable = e.ChangesFields(), e.Repeatable()
+	default:
+		return Plan{}, unsupported(op)
+	}
+	return plan, nil
+}
+
+func (redis) Apply(m Mutation, at Target) (Update, error) {
+	if e, ok := m.Op.(*Edit); ok {
+		return applyEdit((*crdt.Edit)(e), at)
+	}
+	s := at.Sibling(m)
+	if err := crdt.Check(s.ContentType, s.Value); err != nil {
+		return Update{}, fmt.Errorf("%w: %w", ErrUnfit, err)
+	}
+	s = crdt.Replace(at.Object, s, at.NowMS)
+	return Update{Sibling: s, Supersedes: superseding(at.Object, m.Context, nil)}, at.CheckSize(s.Value)
+}
+
+func applyEdit(e *crdt.Edit, at Target) (Update, error) {
+	s, result, err := e.Apply(at.Object, at.Dot, at.NowMS)
+	if errors.Is(err, ErrUnchanged) && e.AlwaysDeletes() {
+		// An earlier write may be waiting in a hint or at an owner that was not read. Only a
+		// tombstone with a later timestamp keeps it from appearing afterwards.
+		s, err = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS), nil
+	}
+	if err == nil && e.Grows() {
+		err = at.CheckSize(s.Value)
+	}
+	return Update{Sibling: s, Supersedes: at.Object.Vector, Edited: result}, err
+}
+
+func (redis) Restore(r Restoration) []object.Sibling {
+	if len(r.Live) == 0 {
+		return []object.Sibling{crdt.Replace(r.Stored, object.Sibling{Dot: r.Dot, Tombstone: true}, r.NowMS)}
+	}
+	v := crdt.Read(r.Saved, r.NowMS)
+	return []object.Sibling{v.Replace(r.Stored, r.Dot, max(v.ModifiedMS, r.EarliestMS))}
+}
