@@ -101,12 +101,12 @@ func (o Options) mustDefaults(t *testing.T) Options {
 }
 
 // TestReadErrors fails random reads of tables: an answer is an error or right,
-// never absence.
+// never absence. Only EIO counts as damage, which the tests of the scrub cover.
 func TestReadErrors(t *testing.T) {
 	var on atomic.Bool
 	rng := rand.New(&lockedSource{rng: rand.NewPCG(1, 1)})
 	mem := vfs.NewMem()
-	o := small(failing(mem, &on, syscall.EIO, func(op errorfs.Op) bool {
+	o := small(failing(mem, &on, syscall.ETIMEDOUT, func(op errorfs.Op) bool {
 		return onTable(op) && op.Kind.ReadOrWrite() == errorfs.OpIsRead && rng.IntN(4) == 0
 	}))
 	o.MemtableBytes, o.CacheBytes = MinMemtableBytes, 1
@@ -123,7 +123,7 @@ func TestReadErrors(t *testing.T) {
 	count := func(err error) {
 		if err != nil {
 			failed++
-			if errors.Is(err, ErrCorrupt) || !errors.Is(err, syscall.EIO) {
+			if errors.Is(err, ErrCorrupt) || !errors.Is(err, syscall.ETIMEDOUT) {
 				t.Errorf("failed read became %v", err)
 			}
 		}
@@ -188,4 +188,25 @@ func (l *lockedSource) Uint64() uint64 {
 	}
 	defer l.busy.Store(false)
 	return l.rng.Uint64()
+}
+
+func TestOneIOErrorIsNotDamage(t *testing.T) {
+	var on atomic.Bool
+	o := small(failing(vfs.NewMem(), &on, syscall.EIO, func(op errorfs.Op) bool {
+		return onTable(op) && op.Kind == errorfs.OpFileReadAt && on.Swap(false)
+	}))
+	s := openFor(t, o)
+	mustPut(t, s, testRef(1, "k"), nil, "v")
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
+	on.Store(true)
+	for _, err := range s.Scan(1, object.Ref{}) {
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	if on.Load() || len(s.Damaged()) > 0 {
+		t.Errorf("a read has failed: %v; damaged partitions: %v", !on.Load(), s.Damaged())
+	}
 }

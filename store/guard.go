@@ -119,9 +119,15 @@ func openForReading(fsys vfs.FS, name string, opts ...vfs.OpenOption) (vfs.File,
 
 type readableTable struct{ vfs.File }
 
-// ReadAt implements vfs.File.
-func (f readableTable) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := f.File.ReadAt(p, offset)
+// ReadAt implements vfs.File. It retries after an I/O error, so that a brief fault of the disk's
+// connection is not taken for damage.
+func (f readableTable) ReadAt(p []byte, offset int64) (n int, err error) {
+	const attempts = 3
+	for range attempts {
+		if n, err = f.File.ReadAt(p, offset); !errors.Is(err, syscall.EIO) {
+			break
+		}
+	}
 	return n, markBadSector(err)
 }
 
