@@ -66,6 +66,7 @@ func TestAPutCountsUntilItsSlowestReplicaResponds(t *testing.T) {
 		c := limitedCluster(t, datatype.Siblings)
 		owners := c.owners("k")
 		admission := c.nodes[owners[0]].opts.Admission
+		c.credulous.Store(true) // so that the put is sent to it
 		c.setFault(owners[2], hung)
 		c.mustPut(owners[0], putReq("k", strings.Repeat("x", testRowBytes), Consistency{}))
 		synctest.Wait()

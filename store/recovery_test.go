@@ -234,6 +234,9 @@ func TestLostManifestWithReplicas(t *testing.T) {
 			damage(t, broken, name, 10)
 		}
 	}
+	if err := syncDir(broken, testDir); err != nil { // or a power failure would bring the mirror back
+		t.Fatal(err)
+	}
 	tables := filesWith(t, broken, ".sst")
 	options := func(fs vfs.FS) Options {
 		o := small(fs)

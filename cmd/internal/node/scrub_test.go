@@ -176,8 +176,10 @@ func TestScrubWithAnErrorIsNotComplete(t *testing.T) {
 		r.with(func() { r.failing = map[uint64]error{1: errors.New("permission denied")} })
 		r.request()
 		r.finish()
-		if s := r.status(); s.Error == "" || s.Age != 0 || r.verified[3] != 1 {
-			t.Errorf("status %+v, verified %v", s, r.verified)
+		var last int
+		r.with(func() { last = r.verified[3] })
+		if s := r.status(); s.Error == "" || s.Age != 0 || last != 1 {
+			t.Errorf("status %+v, and the last file was verified %d times", s, last)
 		}
 		time.Sleep(9*scrubDay + time.Hour)
 		if s := r.status(); r.overdue() < 49*time.Hour || s.Pass > 10 {
