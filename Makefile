@@ -4,6 +4,7 @@
 # VERSION and PLATFORMS (of make release).
 
 GO          ?= go
+MODULE      := starling
 FUZZTIME    ?= 30s
 SEEDS       ?= 0
 LAYER       ?= nodes
@@ -11,7 +12,7 @@ NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh cmd/internal/deployment/testdata/*.sh findings/*.sh .ci/run
+SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run
 
 .PHONY: help
 help: ## list the targets
@@ -26,16 +27,16 @@ build: ## bin/starling, one static binary
 # These start no goroutine, so the race detector would only slow their tests down. It still
 # watches their code in the tests of the packages that use them.
 SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt store/datatype/register store/datatype store/merkle \
-	gossip/state gossip/topology coordinator/quorum coordinator/health coordinator/pace coordinator/traffic \
-	antientropy/purge coordinator/access/registry config/nearest config/words cmd/internal/diagnosis cmd/internal/arrows \
-	cmd/internal/sim/oracle
+	gossip/state gossip/topology coordinator/quorum coordinator/breaker server/health/traffic \
+	antientropy/purge server/auth/registry internal/words server/health/diagnosis test/lint \
+	tools/check/oracle
 
 # The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
 # stories in virtual time take many times as long with it: make race-stories runs those.
-PLAIN := $(addprefix starling/,cmd/internal/e2e $(SEQUENTIAL))
+PLAIN := $(addprefix $(MODULE)/,test/e2e $(SEQUENTIAL))
 
 # All others, the slowest first.
-WATCHED = $(addprefix starling/,cmd/internal/node store cmd/internal/sim coordinator/api coordinator) \
+WATCHED = $(addprefix $(MODULE)/,server store test/sim server/httpapi coordinator) \
 	$(filter-out $(PLAIN),$(shell $(GO) list -e ./...))
 
 # make lint runs vet.
@@ -69,7 +70,7 @@ test-plain:
 test-watched:
 	$(GORACE_TEST) $(TESTFLAGS) $(WATCHED)
 race-stories: ## the end-to-end stories in virtual time, with the race detector
-	$(GORACE_TEST) -short $(TESTFLAGS) ./cmd/internal/e2e
+	$(GORACE_TEST) -short $(TESTFLAGS) ./test/e2e
 
 .PHONY: lint
 lint: ## gofmt, go vet, staticcheck, and shellcheck where it is installed
@@ -88,12 +89,12 @@ fuzz: ## every fuzz target in turn, each for FUZZTIME (30s)
 		done
 
 # docs/simulation.md says more; SIMFLAGS=-help lists the flags.
-SEARCH = $(GO) run ./cmd/internal/sim/search $(SIMFLAGS)
+SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
 .PHONY: sim sim-registers sim-month
 sim: ## search 5,000 seeds of the cores and 100 of whole nodes, and hunt the canaries; SEED=7 or SEED=FILE replays one
 	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -canary '$(CANARY)'
 sim-registers: ## 200 seeds of linearizable buckets, checked by porcupine, and their canaries
-	@$(GO) run ./cmd/internal/sim/search -registers 200 $(SIMFLAGS)
+	@$(GO) run ./test/sim/search -registers 200 $(SIMFLAGS)
 sim-month: ## a simulated month of an idle cluster and one of a busy one: nothing may grow; over an hour
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy
@@ -103,7 +104,7 @@ chaos: build ## starling lab chaos with CHAOSFLAGS; with CANARY=NAME, on a build
 	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
 	$(if $(CANARY),CANARY='$(CANARY)' bin/starling-with-canaries,bin/starling) lab chaos $(CHAOSFLAGS)
 
-LABTEST = $(GOTEST) ./cmd/internal/e2e -count 1 -lab
+LABTEST = $(GOTEST) ./test/e2e -count 1 -lab
 .PHONY: test-lab test-tour tour-page
 test-lab: ## the lab on real processes: a short chaos, cuts, the demo's buttons, and that nothing is left behind
 	$(LABTEST) -run '^TestLab' $(TESTFLAGS)
@@ -115,7 +116,7 @@ tour-page: ## record docs/tour.md and its pictures anew; needs Chromium
 # On one thread, so that idle threads that spin do not count as CPU time of the nodes.
 .PHONY: sim-large sim-gossip bench-ring
 sim-large: ## NODES (100) whole nodes in virtual time: what one costs when idle, and when members change
-	$(GO) test ./cmd/internal/sim -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
+	$(GO) test ./test/sim -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
 sim-gossip: ## gossip alone among NODES (100, up to 1000): how soon all know of a join, a death, a lost zone
 	$(GO) test ./gossip -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
 bench-ring: ## rings of 100, 300 and 1,000 members: balance, movement, and the time to place them
@@ -123,22 +124,22 @@ bench-ring: ## rings of 100, 300 and 1,000 members: balance, movement, and the t
 
 .PHONY: quiet-week
 quiet-week: ## a week of ordinary load and maintenance in virtual time: no node may find a fault
-	$(GO) test ./cmd/internal/sim -run '^TestAnOrdinaryTimeIsSilent$$' -count 1 -timeout 0 -v -ordinary 168h
+	$(GO) test ./test/sim -run '^TestAnOrdinaryTimeIsSilent$$' -count 1 -timeout 0 -v -ordinary 168h
 
 .PHONY: test-network
 test-network: ## five secure nodes in network namespaces: tcpdump must see no key or value; needs root
-	$(GO) test ./cmd/internal/e2e -run '^TestNothingCanBeReadOnTheNetwork$$' -count 1 -v -network
+	$(GO) test ./test/e2e -run '^TestNothingCanBeReadOnTheNetwork$$' -count 1 -v -network
 
 .PHONY: test-prometheus3
 test-prometheus3: ## the rules and panels in the engine of Prometheus 3, with both kinds of histograms
-	cd cmd/internal/monitoring/prometheus3 && $(GO) test ./...
+	cd tools/monitoring/prometheus3 && $(GO) test ./...
 
 .PHONY: redis-suite redis-faults
 redis-suite: ## Redis's own tests against three nodes; REDIS_SOURCE is the unpacked source of Redis 7.0
-	$(GO) test ./cmd/internal/e2e -run '^TestRedisSuite$$' -count 1 -timeout 1h -v $(TESTFLAGS) \
+	$(GO) test ./test/e2e -run '^TestRedisSuite$$' -count 1 -timeout 1h -v $(TESTFLAGS) \
 		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
 redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes are killed and paused
-	$(GO) test ./cmd/internal/e2e -run '^TestRedis(Incr|Apps)$$' -count 1 -v $(TESTFLAGS) -redis-faults
+	$(GO) test ./test/e2e -run '^TestRedis(Incr|Apps)$$' -count 1 -v $(TESTFLAGS) -redis-faults
 
 # Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
 # BENCHFLAGS=-help lists them.
@@ -164,7 +165,7 @@ bench-scrub: ## scrub 1 GB on each of three nodes under full load; print the tim
 bench-backup: ## back a million keys up under load, in full and incrementally; restore into another shape and compare
 bench-backup-faults: ## kill the node that runs a backup, an owner, and the S3 server; flip bits (needs weed of SeaweedFS)
 $(MEASUREMENTS): build
-	CGO_ENABLED=0 $(GO) build -o bin/bench ./cmd/internal/bench
+	CGO_ENABLED=0 $(GO) build -o bin/bench ./tools/bench
 	bin/bench $(patsubst bench,compare,$(@:bench-%=%)) $(BENCHFLAGS)
 
 .PHONY: cluster
@@ -179,21 +180,21 @@ cluster: build ## build, start five local nodes, show a put and a get at each le
 # The catalogue is read from a real node; all else is rendered from it.
 .PHONY: monitoring
 monitoring: ## render the rules, the dashboards, docs/metrics.md and the list of runbooks anew
-	$(GO) test ./cmd/internal/node -run TestCatalogueIsWhatANodeExposes -update
-	$(GO) test ./cmd/internal/monitoring -run TestFilesAreRendered -update
+	$(GO) test ./server -run TestCatalogueIsWhatANodeExposes -update
+	$(GO) test ./tools/monitoring -run TestFilesAreRendered -update
 
 .PHONY: console-shots console-picture
 console-shots: ## make each fault; check status, doctor, alerts and the console, and photograph that into SHOTS (bin/shots)
 	mkdir -p $(SHOTS)
-	CONSOLE_SHOTS=$(abspath $(SHOTS)) $(GO) test ./cmd/internal/e2e -run '^TestConsole(Faults)?$$' -count 1 -timeout 30m -v $(TESTFLAGS)
+	CONSOLE_SHOTS=$(abspath $(SHOTS)) $(GO) test ./test/e2e -run '^TestConsole(Faults)?$$' -count 1 -timeout 30m -v $(TESTFLAGS)
 console-picture: ## take docs/console.png, the README's picture, anew
-	CONSOLE_SHOTS=$(abspath docs) $(GO) test ./cmd/internal/e2e -run '^TestConsolePicture$$' -count 1 -v
+	CONSOLE_SHOTS=$(abspath docs) $(GO) test ./test/e2e -run '^TestConsolePicture$$' -count 1 -v
 
 # "Releases" in CONTRIBUTING.md says what the next targets need.
 RELEASE = release -version '$(VERSION)' -platforms '$(PLATFORMS)'
 .PHONY: release test-reproducible
 release: ## dist/: binaries, packages, image, chart, bills of materials, checksums; PLATFORMS=linux/amd64 builds fewer
-	CGO_ENABLED=0 $(GO) build -C cmd/internal/release -trimpath -buildvcs=false -o ../../../bin/release .
+	CGO_ENABLED=0 $(GO) build -C tools/release -trimpath -buildvcs=false -o ../../bin/release .
 	rm -rf dist
 	bin/$(RELEASE)
 test-reproducible: release ## release the commit again, in another directory and with an empty build cache, and compare
@@ -226,7 +227,7 @@ bin/crds:
 	cp "$(call MODULE_DIR,github.com/cert-manager/cert-manager@v1.21.3)"/deploy/crds/*_certificates.yaml $@.new
 	mv $@.new $@
 
-DEPLOYMENT = $(GO) test ./cmd/internal/deployment -tags deployment -count 1 -timeout 30m -v
+DEPLOYMENT = $(GO) test ./test/deploy -tags deployment -count 1 -timeout 30m -v
 ISOLATED   = $(DEPLOYMENT) -exec 'unshare --net --pid --mount-proc --kill-child'
 .PHONY: test-upgrade test-packages test-image test-chart test-dashboards
 test-upgrade: build bin/previous/$(PREVIOUS) ## roll five loaded nodes behind HAProxy from the previous release to this one, and back
@@ -240,10 +241,10 @@ test-chart: release bin/crds ## install, upgrade, scale and drain the chart unde
 	$(ISOLATED) -run '^TestChart' $(TESTFLAGS)
 
 test-dashboards: ## hold the dashboards against the schema that Grafana publishes; needs npm
-	mkdir -p bin/.grafana && cp cmd/internal/monitoring/testdata/grafana.ts bin/.grafana
+	mkdir -p bin/.grafana && cp tools/monitoring/testdata/grafana.ts bin/.grafana
 	cd bin/.grafana && npm install --prefix . --silent --ignore-scripts @grafana/schema@13.2.3 ts-json-schema-generator@2.4.0 && \
 		npx ts-json-schema-generator --path grafana.ts --type Schemas --no-type-check --out schema.json
-	$(GO) test ./cmd/internal/monitoring -run '^TestGrafanaSchema$$' -count 1 -v -grafana-schema $(abspath bin/.grafana/schema.json)
+	$(GO) test ./tools/monitoring -run '^TestGrafanaSchema$$' -count 1 -v -grafana-schema $(abspath bin/.grafana/schema.json)
 
 .PHONY: cover
 cover: ## test coverage per function, coverage.out for go tool cover

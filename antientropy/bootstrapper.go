@@ -13,8 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"starling/coordinator/quorum"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/replica"
 )
@@ -470,7 +469,7 @@ func (p *plan) heard(id ring.NodeID, agreed []ring.Claim) {
 func (p *plan) ready() []uint32 {
 	var ready []uint32
 	for part, owners := range p.owners {
-		enough := p.lost[part] || len(p.confirmed[part]) >= quorum.Majority(owners)
+		enough := p.lost[part] || len(p.confirmed[part]) >= ring.Majority(owners)
 		if p.needsAll[part] {
 			enough = len(p.confirmed[part]) == owners
 		}

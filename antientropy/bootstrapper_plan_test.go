@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/replica"
 )

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/antientropy/purge"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/object"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"

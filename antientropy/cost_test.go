@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
-	"starling/gossip/rpc/rpctest"
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
-	"starling/config/words"
+	"starling/internal/words"
 	"starling/ring"
 	"starling/store/replica"
 )

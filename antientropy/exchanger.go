@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/antientropy/purge"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/replica"
 )

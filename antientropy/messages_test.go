@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/antientropy/purge"
-	"starling/gossip/rpc"
-	"starling/gossip/rpc/rpctest"
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"

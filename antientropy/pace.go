@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/coordinator/pace"
+	"starling/internal/throttle"
 )
 
 // Limit is a rate in bytes per second that may be changed for a while: it is
@@ -71,7 +71,7 @@ const (
 // restAfter is how long an exchange pauses after work that took so long, so that
 // the work keeps to its share of the time.
 func restAfter(worked time.Duration, pressure float64) time.Duration {
-	return pace.Rest(worked, pressure, busyShare, leastShare)
+	return throttle.Rest(worked, pressure, busyShare, leastShare)
 }
 
 // errPaceZero: an administrator lets nothing through for now.
@@ -86,11 +86,11 @@ type limiter struct {
 	under func(pressure float64, most int64) float64
 
 	turn   chan struct{} // held by the caller that is served next; guards bucket
-	bucket pace.Bucket
+	bucket throttle.Bucket
 }
 
 func newLimiter(most func() int64, pressure func() float64) *limiter {
-	return &limiter{most: most, pressure: pressure, under: pace.RateUnder, turn: make(chan struct{}, 1)}
+	return &limiter{most: most, pressure: pressure, under: throttle.RateUnder, turn: make(chan struct{}, 1)}
 }
 
 func (l *limiter) rate() float64 { return l.under(l.pressure(), l.most()) }
@@ -192,12 +192,12 @@ func streamShare(part float64, streams int) float64 {
 // transferRest is how long one of so many streams pauses after work that took so
 // long. A node without requests does not pause.
 func transferRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return pace.Rest(worked, pressure, streamShare(transferShare, streams), streamShare(leastTransferShare, streams))
+	return throttle.Rest(worked, pressure, streamShare(transferShare, streams), streamShare(leastTransferShare, streams))
 }
 
 // reclaimRest is the same for one of so many old copies that are compared at once.
 func reclaimRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return pace.Rest(worked, pressure, streamShare(reclaimShare, streams), streamShare(leastReclaimShare, streams))
+	return throttle.Rest(worked, pressure, streamShare(reclaimShare, streams), streamShare(leastReclaimShare, streams))
 }
 
 // sendLimiter is the pace of an owner that sends. What it takes to read a page is the
@@ -244,6 +244,6 @@ func (t *sendLimiter) pay(ctx context.Context, amount int) error {
 
 // sendRate is the rate of an owner that has requests, in bytes per second.
 func sendRate(pressure float64, most int64) float64 {
-	f := pace.Yielding(pressure)
+	f := throttle.Yielding(pressure)
 	return float64(most) * max(sendShare*f*f, leastSendShare)
 }

@@ -6,15 +6,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/coordinator/pace"
+	"starling/internal/throttle"
 )
 
 func TestRateFallsWithThePressure(t *testing.T) {
 	const most = 64 << 20
 	last := float64(most)
 	for p := 0.0; p <= 1; p += 0.05 {
-		rate := pace.RateUnder(p, most)
-		if rate > last || rate < pace.MinBytesPerSecond || p <= pace.EasyPressure && rate != most {
+		rate := throttle.RateUnder(p, most)
+		if rate > last || rate < throttle.MinBytesPerSecond || p <= throttle.EasyPressure && rate != most {
 			t.Errorf("rate %v under pressure %v", rate, p)
 		}
 		last = rate
@@ -22,7 +22,7 @@ func TestRateFallsWithThePressure(t *testing.T) {
 	if last > most/20 {
 		t.Errorf("rate %v on a node that is full", last)
 	}
-	if rate := pace.RateUnder(1, 1000); rate != 1000 {
+	if rate := throttle.RateUnder(1, 1000); rate != 1000 {
 		t.Errorf("rate %v, though at most 1000 are allowed", rate)
 	}
 }
@@ -34,7 +34,7 @@ func TestPagesShrinkWithTheRate(t *testing.T) {
 	if n := p.pageBytes(1 << 20); n != 1<<20 {
 		t.Errorf("%d bytes on an idle node", n)
 	}
-	if pressure = 1; p.pageBytes(1<<20) != pace.MinBytesPerSecond {
+	if pressure = 1; p.pageBytes(1<<20) != throttle.MinBytesPerSecond {
 		t.Errorf("%d bytes on a full node", p.pageBytes(1<<20))
 	}
 	if n := newLimiter(always(10), func() float64 { return 0 }).pageBytes(1 << 20); n != MinPageBytes {
@@ -51,10 +51,10 @@ func TestWorkRestsOnlyUnderPressure(t *testing.T) {
 	if d := restAfter(10*time.Millisecond, 0.001); d != 70*time.Millisecond {
 		t.Errorf("10 ms of work are followed by %v", d)
 	}
-	if d := restAfter(10*time.Millisecond, 1); d < 900*time.Millisecond || d > pace.MaxRest {
+	if d := restAfter(10*time.Millisecond, 1); d < 900*time.Millisecond || d > throttle.MaxRest {
 		t.Errorf("on a full node by %v", d)
 	}
-	if d := restAfter(time.Hour, 1); d != pace.MaxRest {
+	if d := restAfter(time.Hour, 1); d != throttle.MaxRest {
 		t.Errorf("a rest of %v", d)
 	}
 }
@@ -72,7 +72,7 @@ func TestTheLimiterKeepsItsRate(t *testing.T) {
 				t.Fatal(err)
 			}
 			sent += size
-			if most := rate*(time.Since(start)+pace.Burst).Seconds() + 300_000; float64(sent) > most {
+			if most := rate*(time.Since(start)+throttle.Burst).Seconds() + 300_000; float64(sent) > most {
 				t.Fatalf("%d bytes after %v, at most %.0f", sent, time.Since(start), most)
 			}
 		}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/coordinator/pace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -338,7 +338,7 @@ func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
 
 // pause is between two drops. It ends with ctx.
 func (p *Reclaimer) pause(ctx context.Context) {
-	f := pace.Yielding(p.opts.Pressure())
+	f := throttle.Yielding(p.opts.Pressure())
 	_ = sleep(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
 }
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/config/certs"
+	"starling/internal/certs"
 
 	"github.com/spf13/pflag"
 )

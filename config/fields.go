@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"starling/config/certs"
+	"starling/internal/certs"
 )
 
 // field is one row of the table of settings.

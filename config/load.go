@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
 
-	"starling/config/nearest"
+	"starling/internal/words"
 )
 
 const (
@@ -157,8 +157,8 @@ func fromEnv(vars map[string]string) (_ layer, ignored []string, _ Problems) {
 			out[name] = given{vars[env], "env " + env}
 		case !slices.Contains(elsewhere, env):
 			names := append(slices.Collect(maps.Keys(known)), elsewhere...)
-			likely := nearest.Name(env, names)
-			if !nearest.IsMisspelling(strings.TrimPrefix(env, envPrefix), strings.TrimPrefix(likely, envPrefix)) {
+			likely := words.Nearest(env, names)
+			if !words.IsMisspelling(strings.TrimPrefix(env, envPrefix), strings.TrimPrefix(likely, envPrefix)) {
 				ignored = append(ignored, env)
 				continue
 			}
@@ -222,7 +222,7 @@ func fromFile(path, namedBy string) (layer, Problems) {
 // meant is the name that an unknown key misspells or abbreviates, or empty.
 func meant(key string, names []string) string {
 	key = strings.ToLower(key)
-	if name := nearest.Name(key, names); nearest.IsMisspelling(key, name) {
+	if name := words.Nearest(key, names); words.IsMisspelling(key, name) {
 		return name
 	}
 	if i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, key+"_") }); i >= 0 {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"starling/config/certs"
+	"starling/internal/certs"
 )
 
 func securityLevel() kind[certs.Level] {

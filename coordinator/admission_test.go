@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"starling/coordinator/admit"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator/admit"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/store/object"
 )
 

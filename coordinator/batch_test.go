@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/version"

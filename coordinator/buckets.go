@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/bucket"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"

@@ -8,9 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"starling/coordinator/quorum"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -252,7 +251,7 @@ func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Pl
 		return run, err
 	}
 	req := ClaimRequest{Ref: ref, Stamp: pl.Stamp, Op: y.id.op, Close: datatype.Remembered(o, closedAtOnce, c.nowMS())}
-	need := quorum.Majority(len(pl.Owners)) + pl.Extra()
+	need := ring.Majority(len(pl.Owners)) + pl.Extra()
 	away := func(id [16]byte) bool { return !pl.Keeps(id) || !c.usable(id) }
 	for pause := claimPause; ; {
 		req.Claim.By = c.tries.runner(y)

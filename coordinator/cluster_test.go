@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"

@@ -12,10 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/coordinator/admit"
-	"starling/coordinator/quorum"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
-	"starling/gossip/rpc/workers"
+	"starling/internal/rpc"
+	"starling/internal/trace"
+	"starling/internal/workers"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -220,7 +219,7 @@ func required(number int, l Level, owners int) int {
 	case LevelAll:
 		return max(1, owners)
 	default:
-		return quorum.Majority(owners)
+		return ring.Majority(owners)
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/store/replica"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"starling/coordinator/trace"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"

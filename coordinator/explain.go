@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/object"
 )

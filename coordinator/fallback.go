@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"

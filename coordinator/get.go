@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"starling/coordinator/admit"
-	"starling/coordinator/health"
+	"starling/coordinator/breaker"
 	"starling/coordinator/quorum"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -94,7 +94,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		needed = max(needed, len(pl.Owners)) // an acknowledged write may be on any one of them
 	}
 	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.sloppy(req.Consistency), session: c.requiredOf(req.Bucket, req.Session), nodes: pl.Owners}
-	order, usable := c.preferred(pl.Owners, health.Read)
+	order, usable := c.preferred(pl.Owners, breaker.Read)
 	cfg := quorum.GetConfig{
 		Owners: len(pl.Owners), Order: order,
 		R: needed, PR: req.Consistency.PR, Session: g.session,

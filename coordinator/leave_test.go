@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
 	"starling/store/replica"

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"starling/coordinator/health"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/coordinator/breaker"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -103,7 +103,7 @@ func (c *Coordinator) ranking(v *ring.View) map[ring.NodeID]int {
 	for i, m := range members {
 		ids[i] = m.ID
 	}
-	order, _ := c.preferred(ids, health.List)
+	order, _ := c.preferred(ids, breaker.List)
 	rank := make(map[ring.NodeID]int, len(ids))
 	for place, i := range order {
 		rank[ids[i]] = place

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"

@@ -13,9 +13,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
-	"starling/gossip/rpc/rpctest"
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"

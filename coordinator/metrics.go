@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/store"
 	"starling/store/replica"
 )

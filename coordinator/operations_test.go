@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"starling/coordinator/health"
-	"starling/gossip/rpc"
+	"starling/coordinator/breaker"
+	"starling/internal/rpc"
 	"starling/ring"
 )
 
@@ -26,7 +26,7 @@ type peer struct {
 	*peerMetrics
 	mu sync.Mutex
 	// health is guarded by mu.
-	health *health.Peer
+	health *breaker.Peer
 	// fullUntil: nobody had room for this member's hints; guarded by mu.
 	fullUntil time.Time
 	// tardyUntil: rounds do not wait for a vote of this member that they can do without; guarded by mu.
@@ -38,7 +38,7 @@ func (c *Coordinator) peer(id ring.NodeID) *peer {
 	if p, ok := c.peers.Load(id); ok {
 		return p.(*peer)
 	}
-	p := &peer{peerMetrics: newPeerMetrics(c.opts.PeerName(id)), health: health.New(health.Config{})}
+	p := &peer{peerMetrics: newPeerMetrics(c.opts.PeerName(id)), health: breaker.New(breaker.Config{})}
 	actual, _ := c.peers.LoadOrStore(id, p)
 	return actual.(*peer)
 }
@@ -65,28 +65,28 @@ func (c *Coordinator) forgetPeers(members []ring.NodeID) {
 }
 
 // outcomeOf says what an error of a call tells about the peer.
-func outcomeOf(err error, gaveUp bool) health.Outcome {
+func outcomeOf(err error, gaveUp bool) breaker.Outcome {
 	_, others := errors.AsType[*QuorumError](err)
 	switch {
 	case err == nil, others: // other nodes failed the peer
-		return health.OK
+		return breaker.OK
 	case gaveUp || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
-		return health.Expired
+		return breaker.Expired
 	case errors.Is(err, rpc.ErrUnreachable):
-		return health.Unreachable
+		return breaker.Unreachable
 	case errors.Is(err, rpc.ErrOverloaded):
-		return health.Busy
+		return breaker.Busy
 	case errors.Is(err, rpc.ErrUnknown):
-		return health.Lost
+		return breaker.Lost
 	default:
-		return health.OK // a refusal is an answer
+		return breaker.OK // a refusal is an answer
 	}
 }
 
 // Messages of batches are no reads here: how long many keys take must not move
 // the percentile by which single reads are hedged.
-var classOf = [numOps]health.Class{opRead: health.Read, opReplicate: health.Write, opForward: health.Write, opList: health.List,
-	opReadBatch: health.Write, opReplicateBatch: health.Write, opForwardBatch: health.Write, opClaim: health.Write}
+var classOf = [numOps]breaker.Class{opRead: breaker.Read, opReplicate: breaker.Write, opForward: breaker.Write, opList: breaker.List,
+	opReadBatch: breaker.Write, opReplicateBatch: breaker.Write, opForwardBatch: breaker.Write, opClaim: breaker.Write}
 
 // timed runs one request to a peer, counts it, and lets the peer's health
 // learn from it. That of an operation of a batch is part of a message, for which
@@ -137,15 +137,15 @@ func (t *timing) end(err error, gaveUp bool) {
 	p.results[t.op][resultOf(err)].Inc()
 }
 
-func (c *Coordinator) breakerMoved(id ring.NodeID, before, after health.State, err error) {
+func (c *Coordinator) breakerMoved(id ring.NodeID, before, after breaker.State, err error) {
 	p := c.peer(id)
 	p.breaker.Set(float64(after))
-	if after == health.Open {
+	if after == breaker.Open {
 		p.opened.Inc()
 		c.suspects.Store(id, nil)
 	}
 	level := slog.LevelDebug
-	if after == health.Open || after == health.Closed {
+	if after == breaker.Open || after == breaker.Closed {
 		level = slog.LevelInfo
 	}
 	c.opts.Logger.Log(context.Background(), level, "coordinator: breaker of a peer", "peer", c.opts.PeerName(id),
@@ -170,11 +170,11 @@ func (c *Coordinator) tried(id ring.NodeID) bool {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.health.Breaker() == health.HalfOpen
+	return p.health.Breaker() == breaker.HalfOpen
 }
 
 // cost orders peers for requests of a class: the cheapest first.
-func (c *Coordinator) cost(id ring.NodeID, class health.Class) time.Duration {
+func (c *Coordinator) cost(id ring.NodeID, class breaker.Class) time.Duration {
 	if id == c.self {
 		return -1
 	}
@@ -189,13 +189,13 @@ func (c *Coordinator) readP95(id ring.NodeID) time.Duration {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.health.P95(time.Now(), health.Read)
+	return p.health.P95(time.Now(), breaker.Read)
 }
 
 // preferred orders nodes, given by number, for requests of a class: this node,
 // then the usable ones by cost, equals taking turns, then the others. usable is
 // how many come before the others.
-func (c *Coordinator) preferred(nodes []ring.NodeID, class health.Class) (order []int, usable int) {
+func (c *Coordinator) preferred(nodes []ring.NodeID, class breaker.Class) (order []int, usable int) {
 	type choice struct {
 		node   int
 		usable bool
@@ -257,7 +257,7 @@ func (c *Coordinator) checkPeer(ctx context.Context, id ring.NodeID) (suspect bo
 	p := c.peer(id)
 	p.mu.Lock()
 	due := p.health.ProbeDue(time.Now(), alive)
-	suspect = !alive || p.health.Breaker() != health.Closed
+	suspect = !alive || p.health.Breaker() != breaker.Closed
 	p.mu.Unlock()
 	if suspect {
 		c.suspects.LoadOrStore(id, nil)
@@ -320,14 +320,14 @@ func (c *Coordinator) Peers() (peers []PeerStatus) {
 // hedges is the budget of hedged reads.
 type hedges struct {
 	mu     *sync.Mutex
-	budget *health.Budget
+	budget *breaker.Budget
 }
 
 // hedgeBurst is how many hedges may come at once.
 const hedgeBurst = 16
 
 func newHedges(perMille int) hedges {
-	return hedges{mu: new(sync.Mutex), budget: health.NewBudget(perMille, hedgeBurst)}
+	return hedges{mu: new(sync.Mutex), budget: breaker.NewBudget(perMille, hedgeBurst)}
 }
 
 func (h hedges) earn() {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"

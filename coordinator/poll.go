@@ -8,10 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"starling/coordinator/health"
-	"starling/coordinator/quorum"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/coordinator/breaker"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -19,7 +18,7 @@ import (
 )
 
 // votesNeeded is the ring's quorum for writes. All rounds need it, since all rely on each other.
-func votesNeeded(pl ring.Placement) int { return quorum.Majority(len(pl.Owners)) + pl.Extra() }
+func votesNeeded(pl ring.Placement) int { return ring.Majority(len(pl.Owners)) + pl.Extra() }
 
 // poll is one round on its way.
 type poll struct {
@@ -80,7 +79,7 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate 
 		q.req.Fetch = true
 	}
 	replicas := p.pl.AppendWriters(nil)
-	order, usable := p.c.preferred(replicas, health.Write)
+	order, usable := p.c.preferred(replicas, breaker.Write)
 	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
 	for k, i := range order {
 		q.spare[k] = replicas[i]

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 )
 

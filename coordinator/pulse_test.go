@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/coordinator/health"
-	"starling/gossip/rpc"
+	"starling/coordinator/breaker"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
@@ -196,7 +196,7 @@ func TestPingsInALargeCluster(t *testing.T) {
 		}
 		_ = self.timed(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
 		time.Sleep(3 * pulseEvery)
-		if got := self.Peers()[0]; got.Node != back || got.Breaker != health.HalfOpen {
+		if got := self.Peers()[0]; got.Node != back || got.Breaker != breaker.HalfOpen {
 			t.Errorf("it was not pinged: %+v", got)
 		}
 	})

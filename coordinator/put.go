@@ -9,8 +9,8 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/coordinator/quorum"
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/store/version"
 )
 

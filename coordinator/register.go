@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"starling/coordinator/trace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"starling/coordinator/health"
+	"starling/coordinator/breaker"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -130,7 +130,7 @@ func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 			witness := c.nodes[owners[at]].peer(owners[2])
 			witness.mu.Lock()
 			witness.health.Begin(time.Now()) // it seems slow, and so is the last to be asked
-			witness.health.End(time.Now(), health.Write, time.Second, health.OK)
+			witness.health.End(time.Now(), breaker.Write, time.Second, breaker.OK)
 			witness.mu.Unlock()
 			c.wantRegister(owners[at], "first")
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"starling/coordinator/trace"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"

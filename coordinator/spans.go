@@ -3,7 +3,7 @@ package coordinator
 import (
 	"errors"
 
-	"starling/coordinator/trace"
+	"starling/internal/trace"
 	"starling/store"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/coordinator/trace"
+	"starling/internal/trace"
 	"starling/ring"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"starling/coordinator/health"
-	"starling/coordinator/trace"
+	"starling/coordinator/breaker"
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -340,14 +340,14 @@ type PeerStatus struct {
 	Node ring.NodeID
 	// Usable: requests go to it. Breaker is closed, half-open or open.
 	Usable  bool
-	Breaker health.State
+	Breaker breaker.State
 	// InFlight counts the calls under way to it.
 	InFlight int
 	// ReadP95 and WriteP95 are its recent latencies; 0: not known.
 	ReadP95, WriteP95 time.Duration
 }
 
-// Errors that a coordinator answers, beside those of package rpc. Package api has the
+// Errors that a coordinator answers, beside those of package rpc. Package httpapi has the
 // HTTP status of each.
 var (
 	// ErrNotVisible: no reachable replica has what the session context saw.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"starling/gossip/rpc"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/ring"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
-	"starling/gossip/rpc/rpctest"
 	"starling/gossip/state"
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 )
 
 // grown boots the n members of a cluster in three zones that has been up for a while: all partitions are in their places,

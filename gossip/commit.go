@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"starling/config/certs"
 	"starling/gossip/state"
+	"starling/internal/certs"
 	"starling/ring"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/config/certs"
+	"starling/internal/certs"
 )
 
 // hold gives a node the keys of these letters, the first to encrypt with.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"starling/config/certs"
+	"starling/internal/certs"
 
 	"github.com/hashicorp/memberlist"
 )

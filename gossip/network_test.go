@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"starling/gossip/rpc"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 )
 
 // network is the wire of a test: packets and streams for memberlist, and the exchange of maps that RPC would carry.

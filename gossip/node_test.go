@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"starling/config/certs"
 	"starling/gossip/state"
+	"starling/internal/certs"
 	"starling/ring"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/config/certs"
 	"starling/gossip/state"
+	"starling/internal/certs"
 	"starling/ring"
 )
 

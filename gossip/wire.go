@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"starling/gossip/rpc"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/ring"
 )
 

@@ -6,9 +6,9 @@ import (
 	"reflect"
 	"testing"
 
-	"starling/gossip/rpc"
-	"starling/gossip/rpc/rpctest"
 	"starling/gossip/state"
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 )
 

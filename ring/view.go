@@ -406,3 +406,7 @@ func (b bitset) below(end int) iter.Seq[int] {
 		}
 	}
 }
+
+// Majority returns the smallest number of n replicas such that any two sets of that size overlap.
+// Majority(0) is 1, because nothing can be read without an owner.
+func Majority(n int) int { return n/2 + 1 }

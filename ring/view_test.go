@@ -327,3 +327,11 @@ func TestAFillingNodeStaysPending(t *testing.T) {
 		t.Error("two announcements have the same stamp")
 	}
 }
+
+func TestMajorityIsTheSmallestNumberThatOverlaps(t *testing.T) {
+	for n := 1; n <= 9; n++ {
+		if m := Majority(n); 2*m <= n || 2*(m-1) > n {
+			t.Errorf("Majority(%d) = %d", n, m)
+		}
+	}
+}

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"starling/cmd/internal/load"
-	"starling/config/words"
+	"starling/internal/words"
+	"starling/tools/load"
 )
 
 // bar shows progress on standard error, if that is a terminal.

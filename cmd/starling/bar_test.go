@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/cmd/internal/load"
+	"starling/tools/load"
 )
 
 func TestBarLine(t *testing.T) {

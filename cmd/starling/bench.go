@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/cmd/internal/load"
-	"starling/config/words"
+	"starling/internal/words"
+	"starling/tools/load"
 )
 
 // benchFlags are those of bench and bench compare.

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 	"starling/store/datatype"
 )
 

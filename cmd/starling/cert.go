@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/certs"
-	"starling/config/words"
+	"starling/internal/certs"
+	"starling/internal/words"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 var errNotForProduction = errors.New("the cluster is not ready for production")

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"starling/client"
-	"starling/cmd/internal/diagnosis"
+	"starling/server/health/diagnosis"
 )
 
 // flawless is a cluster that meets every point.

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // newClusterCommand is about who is a member of the cluster.

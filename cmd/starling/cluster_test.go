@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // planDoc is a plan in which n3 leaves and n4 joins.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/load"
-	"starling/config/words"
+	"starling/internal/words"
+	"starling/tools/load"
 )
 
 // The goals of a release: the part of a bare HTTP server's throughput that a

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/node"
 	"starling/config"
+	"starling/server"
 )
 
 // newConfigCommand checks and shows what serve would run with.
@@ -25,7 +25,7 @@ func newConfigCommand(a *app) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err == nil {
-				err = node.CheckSecurity(cfg)
+				err = server.CheckSecurity(cfg)
 			}
 			if err != nil {
 				return usageError{err}

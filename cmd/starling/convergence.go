@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 func newConvergenceCommand(a *app) *cobra.Command {

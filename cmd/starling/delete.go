@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 func newDeleteCommand(a *app) *cobra.Command {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/lab"
-	"starling/cmd/internal/lab/demo"
+	"starling/tools/lab"
+	"starling/tools/lab/demo"
 )
 
 // newDemoCommand runs a scratch cluster with a prompt.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/load"
+	"starling/tools/load"
 )
 
 // newBenchEchoCommand is the yardstick of bench compare: a process of its own,

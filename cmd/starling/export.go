@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
-	"starling/coordinator/access/registry"
+	"starling/internal/words"
+	"starling/server/auth/registry"
 )
 
 // exportPart is the file that an export is written to until it is whole. What the

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
 	"starling/gossip/state"
+	"starling/internal/words"
 )
 
 var errTooOld = errors.New("this release cannot run in the cluster")

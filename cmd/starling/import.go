@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // Bounds of the batches of an import.
@@ -119,7 +119,7 @@ type importOptions struct {
 
 // importFrom imports lines. file is nil where the input is not one.
 func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, file *os.File) error {
-	imp := &importer{opts: o, state: newImportState(o.bucket), file: file}
+	imp := &lineImporter{opts: o, state: newImportState(o.bucket), file: file}
 	var size int64
 	if file != nil {
 		_, err := os.Stat(o.statePath)

@@ -312,7 +312,7 @@ func TestImportKeepsItsPlaceBetweenLinesOfAKey(t *testing.T) {
 	}
 	defer f.Close()
 	seconds := 0
-	imp := &importer{file: f, state: newImportState("b"), progress: func(importState) {},
+	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
 		opts: importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"}}
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]client.Result, error) {
 		for _, op := range ops {
@@ -344,7 +344,7 @@ func TestImportThatCannotKeepItsPlace(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	imp := &importer{file: f, state: newImportState("b"), progress: func(importState) {},
+	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
 		opts: importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")}}
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]client.Result, error) {
 		imp.mu.Lock()

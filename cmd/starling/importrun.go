@@ -22,14 +22,14 @@ const (
 	maxAhead = 4
 )
 
-// importer sends the lines of an input in batches, several at once, and knows
+// lineImporter sends the lines of an input in batches, several at once, and knows
 // up to where all are acknowledged.
 //
 // Before the second line of a key is sent, the first is acknowledged, and that
 // is on disk: two of them are never under way together, and after an import was
 // ended the first is not sent again while the second stays. A line replaces what
 // its key has, whatever the bucket's mode.
-type importer struct {
+type lineImporter struct {
 	opts importOptions
 	file *os.File // the input where a state is kept of it; else nil
 	// repeated is the last line that an earlier run of this import may have sent.
@@ -63,7 +63,7 @@ type importBatch struct {
 
 // run imports until the input or ctx ends, or a line cannot be written: then the
 // batches under way are ended, but no other is begun.
-func (i *importer) run(ctx context.Context, input io.Reader) error {
+func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	stop, cancel := context.WithCancel(ctx)
 	defer cancel()
 	i.keys = map[string]struct{}{}
@@ -106,7 +106,7 @@ func (i *importer) run(ctx context.Context, input io.Reader) error {
 }
 
 // fail keeps the error of a batch, if it is the first in the input so far.
-func (i *importer) fail(b *importBatch, err error) {
+func (i *lineImporter) fail(b *importBatch, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if first := b.lines[0]; i.failure == nil || first < i.failed {
@@ -115,7 +115,7 @@ func (i *importer) fail(b *importBatch, err error) {
 }
 
 // gather makes batches of the lines. It is nil only at the end of the input.
-func (i *importer) gather(ctx context.Context, input io.Reader, begin func(*importBatch), under *sync.WaitGroup) error {
+func (i *lineImporter) gather(ctx context.Context, input io.Reader, begin func(*importBatch), under *sync.WaitGroup) error {
 	lines := newLineReader(input, i.state.Offset, i.state.Lines)
 	b := &importBatch{}
 	for ctx.Err() == nil {
@@ -152,14 +152,14 @@ func (i *importer) gather(ctx context.Context, input io.Reader, begin func(*impo
 }
 
 // underWay says whether a line of the key is not acknowledged and on disk yet.
-func (i *importer) underWay(key string) bool {
+func (i *lineImporter) underWay(key string) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	_, ok := i.keys[key]
 	return ok
 }
 
-func (i *importer) add(b *importBatch, op client.Op, lines *lineReader, bytes int) {
+func (i *lineImporter) add(b *importBatch, op client.Op, lines *lineReader, bytes int) {
 	b.ops, b.lines = append(b.ops, op), append(b.lines, lines.lines)
 	b.bytes += bytes
 	b.end, b.last = lines.offset, lines.lines
@@ -169,7 +169,7 @@ func (i *importer) add(b *importBatch, op client.Op, lines *lineReader, bytes in
 }
 
 // carry sends a batch, and is nil when all its lines are acknowledged.
-func (i *importer) carry(ctx context.Context, b *importBatch) error {
+func (i *lineImporter) carry(ctx context.Context, b *importBatch) error {
 	results, err := i.send(ctx, b.ops, b.lines[0] > i.repeated)
 	if err != nil {
 		return fmt.Errorf("lines %d to %d: %w", b.lines[0], b.lines[len(b.lines)-1], err)
@@ -183,7 +183,7 @@ func (i *importer) carry(ctx context.Context, b *importBatch) error {
 }
 
 // acknowledge goes on to the end of the batches that are done.
-func (i *importer) acknowledge(b *importBatch) error {
+func (i *lineImporter) acknowledge(b *importBatch) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	b.done = true
@@ -207,14 +207,14 @@ func (i *importer) acknowledge(b *importBatch) error {
 	return i.keepLocked()
 }
 
-func (i *importer) keep() error {
+func (i *lineImporter) keep() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.keepLocked()
 }
 
 // keepLocked puts the state on disk, if one is kept.
-func (i *importer) keepLocked() (err error) {
+func (i *lineImporter) keepLocked() (err error) {
 	if i.file != nil {
 		i.kept = time.Now()
 		if i.state.Before, err = digestBefore(i.file, i.state.Offset); err == nil {
@@ -232,7 +232,7 @@ func (i *importer) keepLocked() (err error) {
 
 // finish keeps the state of an import that was ended; that of a complete one is
 // of no use any more.
-func (i *importer) finish(complete bool) error {
+func (i *lineImporter) finish(complete bool) error {
 	if i.file == nil || !complete {
 		return i.keep()
 	}

@@ -17,10 +17,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/cmd/internal/migrate"
-	"starling/cmd/internal/migrate/source"
 	"starling/config"
-	"starling/config/words"
+	"starling/internal/words"
+	"starling/tools/importer"
+	"starling/tools/importer/source"
 )
 
 var importFormats = []string{"ndjson", "redis", "etcd", "consul", "dynamodb", "riak"}
@@ -119,7 +119,7 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 		notes.Reset(f)
 		defer func() { err = errors.Join(err, notes.Flush(), f.Close()) }()
 	}
-	opts := migrate.Options{Client: c, Batch: batch, Concurrency: o.concurrency, Rename: s.rename, DryRun: o.dryRun}
+	opts := importer.Options{Client: c, Batch: batch, Concurrency: o.concurrency, Rename: s.rename, DryRun: o.dryRun}
 	if o.dryRun {
 		limits := config.Config{MaxValueBytes: a.maxValueBytes(ctx)}
 		opts.MaxValueBytes, opts.MaxObjectBytes = int(limits.MaxValueBytes), limits.MaxObjectBytes()
@@ -133,10 +133,10 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 		}
 		return writeNotes(notes, r)
 	}
-	report, err := migrate.Copy(endAtSignal(ctx, func() {}), from, opts)
+	report, err := importer.Copy(endAtSignal(ctx, func() {}), from, opts)
 	bar.clear()
 	doc := copiedDoc{Report: report, DryRun: o.dryRun, Complete: err == nil}
-	if err == nil && slices.ContainsFunc(report.Notes, func(n *migrate.NoteCount) bool { return n.Outcome == source.LeftOut }) {
+	if err == nil && slices.ContainsFunc(report.Notes, func(n *importer.NoteCount) bool { return n.Outcome == source.LeftOut }) {
 		err = errLeftOut
 	}
 	return errors.Join(err, a.printCopied(doc))
@@ -178,7 +178,7 @@ func writeNotes(w io.Writer, r source.Record) error {
 
 // copiedDoc is what became of an import from another store.
 type copiedDoc struct {
-	migrate.Report
+	importer.Report
 	DryRun   bool `json:"dry_run"`
 	Complete bool `json:"complete"`
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"starling/client"
-	"starling/cmd/internal/migrate/source"
+	"starling/tools/importer/source"
 )
 
 // emptyNode has declared buckets, in which it finds no key and takes every write.
@@ -32,7 +32,7 @@ func emptyNode(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestImportFromAnotherStore(t *testing.T) {
-	const dumps = "../internal/migrate/source/testdata/"
+	const dumps = "../../tools/importer/source/testdata/"
 	f := newFakeNode(t)
 	f.Config.Handler = http.HandlerFunc(emptyNode)
 	c := newCLI(t, f.URL)

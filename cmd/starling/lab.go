@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/lab/chaos"
-	"starling/config/words"
+	"starling/internal/words"
+	"starling/tools/lab/chaos"
 )
 
 // newLabCommand groups the commands that break a cluster on purpose.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/lab/rig"
-	"starling/cmd/internal/node"
-	"starling/cmd/internal/socket"
 	"starling/config"
+	"starling/internal/socket"
+	"starling/server"
+	"starling/tools/lab/rig"
 )
 
 // newLabNodeCommand is serve on a machine that fails on request. It is the only way to get one.
@@ -48,7 +48,7 @@ func newLabNodeCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			machine := node.Machine{Listen: socket.Listen, Dial: m.Dial, Gossip: packets, FS: m.Disk(), Now: m.Now}
+			machine := server.Machine{Listen: socket.Listen, Dial: m.Dial, Gossip: packets, FS: m.Disk(), Now: m.Now}
 			if err := a.serve(ctx, cfg, machine); err != nil {
 				return err
 			}

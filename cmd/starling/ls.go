@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // listTick is how often the progress of a list is shown.

@@ -12,7 +12,7 @@ import (
 
 	"starling/client"
 	"starling/config"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // What may be asked for in the place of a rate.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // maxPartitionsShown is how many partitions a line names.

@@ -11,7 +11,7 @@ import (
 
 	"starling/client"
 	"starling/config"
-	"starling/config/certs"
+	"starling/internal/certs"
 )
 
 // probePause is between two tries of probe --wait.

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 func newRestoreCommand(a *app) *cobra.Command {

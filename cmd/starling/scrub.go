@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 // maxRepairPolls is how many polls "scrub --wait" waits for a member to repair the damage that its

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/memory"
-	"starling/cmd/internal/node"
-	"starling/cmd/internal/socket"
 	"starling/config"
+	"starling/internal/memory"
+	"starling/internal/socket"
+	"starling/server"
 )
 
 // newServeCommand runs one node until a signal.
@@ -52,14 +52,14 @@ by --config, and defaults, in this order; "starling config show" lists them.`,
 			if err != nil {
 				return usageError{err}
 			}
-			return a.serve(cmd.Context(), cfg, node.Machine{Listen: socket.Listen, Dial: socket.Dial})
+			return a.serve(cmd.Context(), cfg, server.Machine{Listen: socket.Listen, Dial: socket.Dial})
 		},
 	}
 	config.Register(cmd.Flags())
 	return cmd
 }
 
-func (a *app) serve(ctx context.Context, cfg config.Config, machine node.Machine) error {
+func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machine) error {
 	log := newLogger(a.err, cfg)
 	if len(cfg.Ignored) > 0 {
 		log.Warn("variables that are no settings are ignored", "names", cfg.Ignored)
@@ -78,7 +78,7 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine node.Machine
 	}
 	// Before the store opens, which can take long: systemd does not restart what SIGHUP has ended.
 	hangups := catchHangups()
-	n, err := node.New(node.Options{Config: cfg, Machine: machine, Version: version(), Logger: log})
+	n, err := server.New(server.Options{Config: cfg, Machine: machine, Version: version(), Logger: log})
 	if err != nil {
 		return err
 	}

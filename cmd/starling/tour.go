@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"starling/cmd/internal/lab/demo"
-	"starling/cmd/internal/lab/tour"
+	"starling/tools/lab/demo"
+	"starling/tools/lab/tour"
 )
 
 func newTourCommand(a *app) *cobra.Command {

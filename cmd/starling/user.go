@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/cmd/internal/node"
-	"starling/config/words"
+	"starling/internal/words"
+	"starling/server"
 )
 
 func newUserCommand(a *app) *cobra.Command {
@@ -211,7 +211,7 @@ of a cluster whose certificates come from another CA.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(a.timeout, 5*time.Second))
 		defer cancel()
-		token, done, err := node.Recover(ctx, cmp.Or(*dir, a.env("STARLING_DATA_DIR"), "./starling-data"), args[0])
+		token, done, err := server.Recover(ctx, cmp.Or(*dir, a.env("STARLING_DATA_DIR"), "./starling-data"), args[0])
 		if err != nil {
 			return err
 		}

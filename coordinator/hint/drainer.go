@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"starling/coordinator/pace"
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/object"
 )
@@ -24,7 +24,7 @@ type Drainer struct {
 	// turn is held by the pass whose bytes are metered next; those behind it
 	// wait in line, so that none is passed over. It guards bucket.
 	turn   chan struct{}
-	bucket pace.Bucket
+	bucket throttle.Bucket
 
 	mu      sync.Mutex
 	running bool
@@ -309,7 +309,7 @@ func (p *pass) waitOrLearn(ctx context.Context, wait time.Duration) {
 
 // rate is the present rate of all passes together, bytes per second.
 func (d *Drainer) rate() float64 {
-	return pace.RateUnder(d.opts.Pressure(), d.opts.BytesPerSecond)
+	return throttle.RateUnder(d.opts.Pressure(), d.opts.BytesPerSecond)
 }
 
 // sizeOf is about what a hint takes on the wire.
@@ -407,5 +407,5 @@ func (p *pass) finish(ctx context.Context) {
 // widthUnder is how many deliveries may be under way to a target under a
 // pressure.
 func widthUnder(pressure float64, most int) int {
-	return max(int(float64(most)*pace.Yielding(pressure)), 1)
+	return max(int(float64(most)*throttle.Yielding(pressure)), 1)
 }

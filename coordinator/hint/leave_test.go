@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/object"
 )

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 )
 
 // Members fail, hang, are busy and go down, hints change, and the holder is

@@ -218,10 +218,6 @@ func (p *Put) selfFailed() bool {
 
 func (p *Put) isOwner(i int) bool { return i < p.cfg.Owners }
 
-// Majority is the smallest number of n replicas that any two such choices
-// share a member of. Majority(0) is 1: with no owner nothing can be read.
-func Majority(n int) int { return n/2 + 1 }
-
 // Verdict is what is known of a request as a whole.
 type Verdict uint8
 

@@ -214,15 +214,6 @@ func wantPut(t *testing.T, p *Put, want Verdict) {
 	}
 }
 
-// TestAnyReadQuorumMeetsAnyWriteQuorum is the arithmetic behind Majority.
-func TestAnyReadQuorumMeetsAnyWriteQuorum(t *testing.T) {
-	for n := 1; n <= 9; n++ {
-		if m := Majority(n); 2*m <= n || 2*(m-1) > n {
-			t.Errorf("Majority(%d) = %d: not the smallest that always meets itself", n, m)
-		}
-	}
-}
-
 func obj(a version.Actor, seq uint64) object.Object {
 	d := version.Dot{Actor: a, Seq: seq}
 	o, err := object.Object{}.Update(nil, object.Sibling{Dot: d, Value: []byte("v")}, object.Limits{})

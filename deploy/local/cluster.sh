@@ -77,7 +77,7 @@ case $parent in
 *) parent=$PWD/$parent ;;
 esac
 readonly home=$parent/.starling monitoring=$parent/.starling/monitoring
-readonly faults=$home/faults # see cmd/internal/lab/rig
+readonly faults=$home/faults # see tools/lab/rig
 
 monitoring_port() { printf '%s' $((base + 99)); }
 monitoring_url() { printf 'http://127.0.0.1:%s' "$(monitoring_port)"; }

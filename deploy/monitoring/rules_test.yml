@@ -1,4 +1,4 @@
-# Rendered by "make monitoring" from cmd/internal/monitoring: change it there.
+# Rendered by "make monitoring" from tools/monitoring: change it there.
 rule_files:
   - rules.yml
 evaluation_interval: 1m

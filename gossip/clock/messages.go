@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"starling/gossip/rpc"
+	"starling/internal/rpc"
 )
 
 var timeMethod = rpc.NewMethod(90, "time", rpc.Interactive, rpc.None, rpc.Message(codeReading))

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"starling/config/words"
 	"starling/gossip/state"
+	"starling/internal/words"
 	"starling/ring"
 )
 

@@ -3,7 +3,7 @@ package topology
 import (
 	"testing"
 
-	"starling/config/words"
+	"starling/internal/words"
 )
 
 func TestWords(t *testing.T) {

@@ -1,0 +1,129 @@
+package rpc_test
+
+import (
+	"bytes"
+	"math"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
+	"starling/ring"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// sample has a field of each kind that no package's messages need alone.
+type sample struct {
+	Ref      object.Ref
+	Stamp    uint64
+	Flag     bool
+	Node     ring.NodeID
+	Dot      version.Dot
+	Vector   version.Vector
+	Level    int
+	Entries  []object.Entry
+	Numbers  []uint64
+	Halves   []uint32
+	Claims   claims
+	Err      error
+	Names    []string
+	Settings *claims
+}
+
+type claims struct{ All []ring.Claim }
+
+var (
+	sampleMessage = rpc.Message(codeSample)
+	claimsMessage = rpc.Message(codeClaims)
+)
+
+func codeSample(c *rpc.Codec, x *sample) {
+	c.Ref(&x.Ref)
+	c.Fixed(4, &x.Stamp)
+	c.Flag(5, &x.Flag)
+	c.ID(6, &x.Node)
+	c.Dot(7, &x.Dot)
+	c.Vector(8, &x.Vector)
+	rpc.Number(c, 9, &x.Level, 6)
+	c.Entries(10, &x.Entries)
+	rpc.Varints(c, 11, &x.Numbers, 3)
+	rpc.Packed(c, 12, &x.Halves, 3)
+	rpc.Optional(c, 13, &x.Claims, codeClaims)
+	c.Error(14, &x.Err)
+	c.Texts(15, &x.Names, 3)
+	rpc.Pointer(c, 16, &x.Settings, codeClaims)
+}
+
+func codeClaims(c *rpc.Codec, x *claims) { c.Claims(&x.All) }
+
+func samples() []rpctest.Message {
+	vector := version.Vector{{Actor: 7, Seq: 300}}
+	all := claims{[]ring.Claim{{Partition: 1, Stamp: 1}, {Partition: 65535, Stamp: math.MaxUint64}}}
+	ref := object.Ref{Partition: 1023, Bucket: "birds", Key: "murmuration"}
+	err, bad := sampleMessage.Decode(sampleMessage.Append(nil, sample{Err: rpc.ErrOverloaded}))
+	if bad != nil {
+		panic(bad)
+	}
+	return []rpctest.Message{rpctest.Of("sample", sample{
+		Ref: ref, Stamp: 1, Flag: true, Node: ring.NodeID{15: 1}, Dot: vector[0], Vector: vector, Level: 6,
+		Entries: []object.Entry{{Ref: ref, Object: object.Object{Vector: vector}}}, Numbers: []uint64{0, math.MaxUint64},
+		Halves: []uint32{0, 1}, Claims: all, Err: err.Err, Names: []string{"a", ""}, Settings: &claims{all.All[:1]},
+	}, sampleMessage)}
+}
+
+func TestMessages(t *testing.T) { rpctest.Check(t, samples()) }
+
+func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, samples()) }
+
+func TestMalformedMessages(t *testing.T) {
+	tag := func(num protowire.Number, typ protowire.Type, rest ...byte) []byte {
+		return append(protowire.AppendTag(nil, num, typ), rest...)
+	}
+	text := func(num protowire.Number, s string) []byte { return rpctest.Text(nil, num, s) }
+	read, list := rpctest.Refusal(sampleMessage), rpctest.Refusal(claimsMessage)
+	vector := version.AppendVector(nil, version.Vector{{Actor: 7, Seq: 300}})
+	refuses := rpctest.Refuses(t)
+	refuses("tag cut short", read, []byte{0x80}, "bad tag")
+	refuses("field number 0", read, []byte{0x02, 0x00}, "bad tag")
+	refuses("long form of a tag", read, []byte{0x88, 0x00, 0x01}, "bad tag")
+	refuses("group", read, tag(19, protowire.StartGroupType), "bad value of field 19")
+	refuses("wrong type", read, tag(1, protowire.Fixed64Type, 1, 0, 0, 0, 0, 0, 0, 0), "wire type 1")
+	refuses("text as a number", read, text(1, "x"), "wire type 2")
+	refuses("number as text", read, tag(2, protowire.VarintType, 1), "wire type 0")
+	refuses("twice", read, append(text(2, "a"), text(2, "b")...), "field 2 twice")
+	refuses("backwards", read, append(text(3, "a"), text(2, "b")...), "field 2 after field 3")
+	refuses("zero written out", read, tag(1, protowire.VarintType, 0), "zero value of field 1")
+	refuses("empty text written out", read, tag(2, protowire.BytesType, 0), "zero value of field 2")
+	refuses("zero stamp written out", read, tag(4, protowire.Fixed64Type, 0, 0, 0, 0, 0, 0, 0, 0), "zero value of field 4")
+	refuses("long form of a number", read, tag(1, protowire.VarintType, 0x81, 0x00), "bad value of field 1")
+	refuses("long form of a length", read, tag(2, protowire.BytesType, 0x81, 0x00, 'x'), "bad value of field 2")
+	refuses("length beyond the end", read, tag(2, protowire.BytesType, 5, 'x'), "bad value of field 2")
+	refuses("partition too high", read, tag(1, protowire.VarintType, 0x80, 0x80, 0x04), "is 65536, at most 65535")
+	refuses("key too long", read, text(3, strings.Repeat("k", rpc.MaxName+1)), "4097 bytes, at most 4096")
+	refuses("flag of 2", read, tag(5, protowire.VarintType, 2), "is 2, at most 1")
+	refuses("unknown level", read, tag(9, protowire.VarintType, 7), "is 7, at most 6")
+	refuses("short ID", read, text(6, "short"), "5 bytes, want 16")
+	refuses("zero ID", read, text(6, string(make([]byte, 16))), "zero value")
+	refuses("bad dot", read, text(7, "short"), "field 7")
+	refuses("bad vector", read, text(8, "\x01\x02"), "field 8")
+	refuses("bytes after the vector", read, text(8, string(append(vector, 0))), "1 bytes after the vector")
+	refuses("empty vector written out", read, text(8, "\x00"), "zero value")
+	refuses("entry without an object", read, text(10, string(text(3, "k"))), "without an object")
+	refuses("bad object", read, text(10, string(text(4, "x"))), "field 4")
+	refuses("absent object written out", read, text(10, string(text(4, "\x02"))), "zero value of field 4")
+	refuses("long form in a list", read, text(11, "\x80\x00"), "bad number in field 11")
+	refuses("too many numbers", read, text(11, "\x01\x01\x01\x01"), "more than 3 numbers")
+	refuses("half a number", read, text(12, "12345"), "not a multiple of 4")
+	refuses("empty message written out", read, text(13, ""), "zero value of field 13")
+	refuses("codes out of order", read, text(14, string(text(1, "\x02\x01"))), "code 1 out of order")
+	refuses("code 0", read, text(14, string(text(1, "\x00"))), "code 0")
+	refuses("too many codes", read, text(14, string(text(1, string(bytes.Repeat([]byte{1}, 65))))), "more than 64 numbers")
+	refuses("two errors", read, append(text(14, ""), text(14, "")...), "field 14 twice")
+	refuses("text of an error too long", read, text(14, string(text(2, strings.Repeat("x", rpc.MaxShort+1)))), "at most 1024")
+	refuses("too many names", read, bytes.Repeat(text(15, "a"), 4), "more than 3 times")
+	refuses("too many claims", list, bytes.Repeat(text(1, ""), ring.MaxPartitions+1), "more than 65536 times")
+	refuses("claim is a number", list, tag(1, protowire.VarintType, 1), "wire type 0")
+}

@@ -1,0 +1,187 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"starling/internal/rpc/internal/wire"
+)
+
+// errFull is one of another package, errOddlyFull is sent as that.
+var errFull, errOddlyFull = errors.New("full"), errors.New("oddly full")
+
+// voteError is a detail.
+type voteError struct {
+	For   int
+	Known bool
+	Cause error
+}
+
+func (e *voteError) Error() string { return fmt.Sprintf("%d votes: %v", e.For, e.Cause) }
+func (e *voteError) Unwrap() error { return e.Cause }
+func (e *voteError) Open() bool    { return !e.Known }
+
+func init() {
+	RegisterErrors(Retryable, map[uint64]error{1000: errFull})
+	SendAs(errFull, errOddlyFull)
+	RegisterDetail(5, func(c *Codec, e *voteError) {
+		Number(c, 1, &e.For, 10)
+		c.Flag(2, &e.Known)
+		c.Cause(3, &e.Cause)
+	})
+}
+
+func remoteOf(err error) *RemoteError {
+	e, bad := errorMessage.Decode(appendError(nil, err))
+	if bad != nil {
+		panic(bad)
+	}
+	return &e
+}
+
+// Every error that a handler may wrap is found on the far side, with what it
+// says of the outcome; and no other is.
+func TestErrorsTravel(t *testing.T) {
+	all := map[string]struct {
+		err             error
+		retryable, open bool
+	}{
+		"not ready":     {ErrNotReady, true, false},
+		"overloaded":    {ErrOverloaded, true, false},
+		"unreachable":   {ErrUnreachable, true, false},
+		"unknown":       {ErrUnknown, true, true},
+		"invalid":       {ErrInvalid, false, false},
+		"deadline":      {context.DeadlineExceeded, true, true},
+		"wrong cluster": {ErrWrongCluster, false, false},
+		"method":        {ErrMethod, false, false},
+		"full":          {errFull, true, false},
+	}
+	for name, c := range all {
+		near := fmt.Errorf("partition 7: %w", c.err)
+		far := remoteOf(near)
+		if far.Error() != near.Error() || far.Retryable != c.retryable || far.MaybeApplied != c.open {
+			t.Errorf("%s: got %q, retryable %v, maybe applied %v", name, far, far.Retryable, far.MaybeApplied)
+		}
+		for other, o := range all {
+			want := errors.Is(near, o.err) || o.err == ErrUnknown && c.open
+			if got := errors.Is(far, o.err); got != want {
+				t.Errorf("%s: is %s: %v, want %v", name, other, got, want)
+			}
+		}
+	}
+}
+
+func TestErrorsOfTheServerItself(t *testing.T) {
+	for _, c := range []struct {
+		err  error
+		want error
+		open bool
+	}{
+		{wire.ErrGoingAway, ErrNotReady, false},
+		{wire.ErrNotJoined, ErrNotReady, false},
+		{wire.ErrOverloaded, ErrOverloaded, false},
+		{wire.ErrExpired, context.DeadlineExceeded, false},
+		{fmt.Errorf("%w: %w", wire.ErrReplyDropped, wire.ErrOverloaded), ErrUnknown, true},
+		{&wire.WrongClusterError{}, ErrWrongCluster, false},
+		{&wire.PanicError{Value: "boom"}, ErrUnknown, true},
+		{&wire.PanicError{Value: errFull}, ErrUnknown, true},
+		{Malformed("x"), ErrInvalid, false},
+		{errOddlyFull, errFull, false},
+		{errors.New("never heard of"), ErrUnknown, true},
+		{context.Canceled, ErrUnknown, true},
+	} {
+		far := remoteOf(c.err)
+		if !errors.Is(far, c.want) || far.MaybeApplied != c.open || errors.Is(far, ErrUnknown) != c.open {
+			t.Errorf("%v: got %v, maybe applied %v", c.err, far.Unwrap(), far.MaybeApplied)
+		}
+	}
+}
+
+// What stands for another is found as that alone.
+func TestSentAsAnother(t *testing.T) {
+	if far := remoteOf(errOddlyFull); errors.Is(far, errOddlyFull) {
+		t.Errorf("%v is found as itself", far)
+	}
+}
+
+func TestDetailsTravel(t *testing.T) {
+	near := fmt.Errorf("forwarded: %w", &voteError{For: 3, Cause: fmt.Errorf("disk: %w", errFull)})
+	far := remoteOf(near)
+	var got *voteError
+	if !errors.As(far, &got) || got.For != 3 || far.Error() != near.Error() || got.Cause.Error() != "disk: full" || !errors.Is(got.Cause, errFull) {
+		t.Fatalf("got %+v around %q", got, far)
+	}
+	if !far.MaybeApplied || !errors.Is(far, ErrUnknown) || !far.Retryable {
+		t.Errorf("the outcome was lost: %+v", far)
+	}
+	if again := remoteOf(far); !reflect.DeepEqual(again, far) {
+		t.Errorf("passed on, %+v became %+v", far, again)
+	}
+	// It says itself whether anything happened.
+	if far = remoteOf(&voteError{Known: true, Cause: context.DeadlineExceeded}); far.MaybeApplied || !far.Retryable {
+		t.Errorf("got %+v", far)
+	}
+}
+
+func TestLongErrorsAreCut(t *testing.T) {
+	far := remoteOf(errors.New(strings.Repeat("é", 5000)))
+	if n := len(far.Message); n < MaxShort-4 || n > MaxShort || strings.ContainsRune(far.Message, '\uFFFD') {
+		t.Errorf("message of %d bytes: %q", n, far.Message)
+	}
+}
+
+// A code of a later version matches nothing, and the flags still count.
+func TestUnknownErrorCode(t *testing.T) {
+	b := errorMessage.Append(nil, RemoteError{codes: []uint64{1000, 4000}, Message: "new", MaybeApplied: true})
+	e, err := errorMessage.Decode(b)
+	if err != nil || !errors.Is(&e, errFull) || !e.MaybeApplied {
+		t.Fatalf("got %+v, %v", e, err)
+	}
+}
+
+// The outcome of a call in the terms of its caller.
+func TestOutcome(t *testing.T) {
+	live := context.Background()
+	canceled, cancel := context.WithCancel(live)
+	cancel()
+	late, cancelLate := context.WithTimeout(live, 0)
+	defer cancelLate()
+	wrap := func(errs ...error) error { return fmt.Errorf("x: %w", errors.Join(errs...)) }
+	all := []error{
+		ErrUnknown, ErrUnreachable, ErrOverloaded, ErrInvalid,
+		ErrWrongCluster, context.DeadlineExceeded, context.Canceled,
+	}
+	for _, c := range []struct {
+		name string
+		ctx  context.Context
+		err  error
+		want []error
+	}{
+		{"reply lost", live, wrap(wire.ErrLost, wire.ErrDead), []error{ErrUnknown}},
+		{"deadline after sending", late, wrap(wire.ErrLost, context.DeadlineExceeded), []error{ErrUnknown, context.DeadlineExceeded}},
+		{"deadline before sending", late, wrap(context.DeadlineExceeded), []error{context.DeadlineExceeded}},
+		{"queue full", live, wrap(wire.ErrOverloaded), []error{ErrOverloaded}},
+		{"no connection", live, wrap(wire.ErrDown), []error{ErrUnreachable}},
+		{"the dial timed out", live, wrap(wire.ErrDown, context.DeadlineExceeded), []error{ErrUnreachable}},
+		{"deadline while dialling", late, wrap(wire.ErrDown, context.DeadlineExceeded), []error{ErrUnreachable, context.DeadlineExceeded}},
+		{"given up while dialling", canceled, wrap(wire.ErrDown, context.Canceled), []error{context.Canceled}},
+		{"another cluster", live, wrap(wire.ErrDown, &wire.WrongClusterError{}), []error{ErrUnreachable, ErrWrongCluster}},
+		{"too large", live, wrap(wire.ErrTooLarge), []error{ErrInvalid}},
+		{"garbage for an error", live, &wire.RemoteError{Payload: []byte{1}}, []error{ErrUnknown}},
+	} {
+		got := outcome(c.ctx, target{addr: "there"}, c.err)
+		for _, e := range all {
+			want := false
+			for _, w := range c.want {
+				want = want || w == e
+			}
+			if errors.Is(got, e) != want {
+				t.Errorf("%s: %v: is %q: %v", c.name, got, e, !want)
+			}
+		}
+	}
+}

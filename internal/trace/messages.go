@@ -1,0 +1,48 @@
+package trace
+
+import (
+	"math"
+
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+var spansMethod = rpc.NewMethod(32, "spans", rpc.Interactive, rpc.Message(codeSpanID), rpc.Message(codePart))
+
+// Handlers are what a tracer answers the tracers of other nodes.
+func (t *Tracer) Handlers() []rpc.Handler { return []rpc.Handler{spansMethod.Handle(t.handleSpans)} }
+
+// CodeParent describes a [Parent] within another package's message.
+func CodeParent(c *rpc.Codec, p *Parent) {
+	c.ID(1, (*ring.NodeID)(&p.Trace))
+	c.Fixed(2, (*uint64)(&p.Span))
+	c.Flag(3, &p.Sampled)
+	c.Flag(4, &p.Keep)
+}
+
+func codeSpanID(c *rpc.Codec, id *SpanID) { c.Fixed(1, (*uint64)(id)) }
+
+func codePart(c *rpc.Codec, p *Part) {
+	rpc.List(c, 1, &p.Spans, maxSpans, codeRecord)
+	c.Flag(2, &p.Running)
+	rpc.Count(c, 3, &p.Omitted, math.MaxInt32)
+}
+
+func codeRecord(c *rpc.Codec, r *Record) {
+	c.Fixed(1, (*uint64)(&r.ID))
+	c.Fixed(2, (*uint64)(&r.Parent))
+	c.Short(3, &r.Name)
+	c.Short(4, &r.Node)
+	c.Short(5, &r.Peer)
+	c.Signed(6, &r.StartNS)
+	rpc.Number(c, 7, &r.Duration, math.MaxInt64)
+	c.Short(8, &r.Outcome)
+	c.Flag(9, &r.Failed)
+	rpc.List(c, 10, &r.Attrs, maxAttrs, func(c *rpc.Codec, a *Attr) {
+		c.Short(1, &a.Key)
+		c.Short(2, &a.Value)
+	})
+	if r.ID == 0 {
+		c.Refuse("span without an ID")
+	}
+}

@@ -1,0 +1,51 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"starling/coordinator"
+	"starling/gossip/state"
+	"starling/server/backup"
+	"starling/server/backup/archive"
+	"starling/server/health/diagnosis"
+	"starling/store/datatype/register"
+)
+
+func (n *Node) newBackups() *backup.Service {
+	cfg := n.cfg
+	return backup.New(backup.Options{
+		Archive: archive.Config{Targets: cfg.BackupTargets, KeyFile: cfg.BackupKeyFile,
+			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile},
+		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
+		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
+		Store: n.store, Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},
+		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
+		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
+		PeerName:  n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,
+	})
+}
+
+// registers implements [backup.Registers].
+type registers struct{ n *Node }
+
+func (r registers) Decide(ctx context.Context, bucket, key string, c register.Change) (register.Outcome, error) {
+	d, err := r.n.coord.Decide(ctx, bucket, key, c)
+	return d.Outcome, err
+}
+
+func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
+	return coordinator.Empty(ctx, r.n.lister.List, bucket, coordinator.LevelQuorum)
+}
+
+func (r registers) EpochAbove(epoch uint64) error { return r.n.nextEpoch(epoch) }
+
+func (n *Node) sampleBackups(s *diagnosis.Sample) {
+	h := n.backups.Health()
+	if s.BackupMaxAge = n.cfg.BackupMaxAge; !h.Last.IsZero() {
+		s.BackupAge = max(n.clock.Now().Sub(h.Last), 1)
+	}
+	if h.Err != nil {
+		s.BackupError = h.Err.Error()
+	}
+}

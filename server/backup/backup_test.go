@@ -1,0 +1,288 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/server/backup/archive"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/object"
+	"starling/store/replica"
+	"starling/store/version"
+)
+
+// world is five members with one partition, of which the first three are the owners, and a node
+// beside them that runs jobs. Requests are answered one at a time, and an event may come between.
+type world struct {
+	t       *testing.T
+	members []*Service
+	runner  *Service
+	epoch   uint64
+
+	mu    sync.Mutex
+	fails map[ring.NodeID]error // what all but surveys fail with
+	calls int                   // until the event
+	event func()
+}
+
+func inWorld(t *testing.T, story func(w *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t}
+		o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
+			Replica: replica.New(ring.NodeID{9}, nil), Peers: w, Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
+			PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
+		w.runner = New(o)
+		w.runner.setOpen(true)
+		for id := range w.ring(ring.NodeID{}).Order(0) {
+			s, err := store.Open(store.Options{Dir: t.TempDir(), Durability: store.None, CacheBytes: 1 << 20, FreeFloorBytes: -1, HintsMaxBytes: 1 << 30, HintsMaxTargetBytes: 1 << 30})
+			w.must(s, err)
+			defer s.Close()
+			o.Store, o.Replica = s, replica.New(id, s)
+			w.members = append(w.members, New(o))
+		}
+		w.newEpoch(ring.NodeID{})
+		story(w)
+	})
+}
+
+func (w *world) must(_ any, err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) id(i int) ring.NodeID     { return w.members[i].opts.Replica.Self() }
+func (w *world) store(i int) *store.Store { return w.members[i].opts.Store }
+
+func (w *world) ring(leaving ring.NodeID) *ring.Ring {
+	var members []ring.Member
+	for i := range byte(5) {
+		members = append(members, ring.Member{ID: ring.NodeID{i + 1}, Weight: 100, Draining: leaving[0] == i+1})
+	}
+	r, err := ring.New(ring.Config{Partitions: 1, Replicas: 3}, members)
+	w.must(r, err)
+	return r
+}
+
+func (w *world) newEpoch(leaving ring.NodeID) {
+	w.epoch++
+	v := ring.NewViewIn(w.ring(leaving), w.epoch, func(id ring.NodeID, _ int) bool { return id != w.id(3) && id != w.id(4) })
+	for _, s := range append(w.members, w.runner) {
+		s.opts.Replica.SetView(v)
+	}
+}
+
+func (w *world) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
+	i := slices.IndexFunc(w.members, func(s *Service) bool { return s.opts.Replica.Self() == to })
+	time.Sleep(time.Duration(1+i) * time.Millisecond) // so that requests sent together come in one order
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.calls--; w.calls == 0 {
+		w.event()
+	}
+	if err := w.fails[to]; err != nil && method != surveyMethod.Endpoint {
+		return err
+	}
+	return rpc.Answer(ctx, w.members[i].handlers, method, request, reply)
+}
+
+func (*world) Alive(ring.NodeID) bool                     { return true }
+func (*world) Refresh(context.Context, ring.NodeID) error { return nil }
+
+func (*world) ChangeBuckets(_ context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, []ring.NodeID, error) {
+	g, err := change(nil)
+	return g, nil, err
+}
+
+func (w *world) run(kind client.JobKind) client.BackupJob {
+	j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: kind, Target: w.runner.opts.Archive.Targets[0]}, false)
+	w.must(j, err)
+	<-j.ended
+	return j.report()
+}
+
+// valueOf lists the partition and reads a key as a backup would, without writing a part.
+func (w *world) valueOf(ref object.Ref) (value string) {
+	d := &draft{creation: &creation{cluster: newCluster(&job{Service: w.runner})}, totals: totals{}}
+	keys, err := d.list(w.t.Context(), 0, new(listing), nil)
+	w.must(keys, err)
+	w.must(nil, d.fill(w.t.Context(), keys))
+	for text, o := range map[string]object.Object{"old": older, "new": newer} {
+		if o.Hash(ref.Bucket, ref.Key) == keys[ref] {
+			return text
+		}
+	}
+	return ""
+}
+
+func (w *world) hold(ref object.Ref, o object.Object, members ...int) {
+	for _, i := range members {
+		written, err := w.store(i).Merge(ref, o)
+		w.must(nil, errors.Join(err, written.Wait()))
+	}
+}
+
+func (w *world) drop(i int) { w.must(nil, w.store(i).DropPartition(0)) }
+
+func written(seq uint64, value string) object.Object {
+	dot := version.Dot{Actor: 1, Seq: seq}
+	return object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte(value), Tombstone: value == ""}}}
+}
+
+var older, newer, tombstone = written(1, "old"), written(2, "new"), written(3, "")
+
+// A write moves, or is purged, between any two requests of a backup.
+func TestNoWriteSlipsThrough(t *testing.T) {
+	inWorld(t, func(w *world) {
+		ref := object.Ref{Bucket: "b", Key: "k"}
+		hint := func(at int) { w.must(w.store(at).MergeHint(w.id(0), ref, newer)) }
+		unhint := func(at int) { w.must(w.store(at).DropHint(w.id(0), ref, newer.Hash(ref.Bucket, ref.Key))) }
+		purge := func(members ...int) {
+			for _, i := range members {
+				o, _ := w.store(i).Get(ref)
+				_, _, err := w.store(i).Purge(ref, o.Hash(ref.Bucket, ref.Key))
+				w.must(nil, err)
+			}
+		}
+		for _, c := range []struct {
+			name, want    string
+			before, event func()
+		}{
+			{"a hint is delivered", "new", func() { hint(4) }, func() { w.hold(ref, newer, 0); unhint(4) }},
+			{"a leaver hands a hint on", "new", func() { hint(4); w.newEpoch(w.id(4)) }, func() { hint(3); unhint(4) }},
+			{"a member begins to leave", "new", func() { hint(4) }, func() { w.newEpoch(w.id(4)); hint(3); unhint(4) }},
+			{"a former owner hands over", "new", func() { w.hold(ref, newer, 3) }, func() { w.hold(ref, newer, 0, 1, 2); w.drop(3) }},
+			{"an owner fails", "new", func() { w.hold(ref, newer, 1, 2) }, func() { w.fails = map[ring.NodeID]error{w.id(1): store.ErrCorrupt} }},
+			{"a delete is purged", "", func() { w.hold(ref, tombstone, 1, 2) }, func() { w.newEpoch(ring.NodeID{}); purge(0, 1, 2) }},
+			{"a former owner is cleared", "", func() { w.hold(ref, older, 3); w.hold(ref, tombstone, 0, 1, 2) }, func() { purge(3, 0, 1, 2) }},
+		} {
+			for n := 1; n == 1 || w.calls <= 0; n++ {
+				w.newEpoch(ring.NodeID{})
+				w.hold(ref, older, 0, 1, 2)
+				c.before()
+				w.calls, w.event, w.fails = n, c.event, nil
+				if got := w.valueOf(ref); got != c.want {
+					t.Errorf("%s before request %d: got %q, want %q", c.name, n, got, c.want)
+				}
+				purge(0, 1, 2, 3)
+				unhint(3)
+				unhint(4)
+			}
+		}
+	})
+}
+
+// More hints, keys and bytes than a page has; then too few owners.
+func TestPagesAndQuorums(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const pageBytes = 4 << 10
+		for _, s := range w.members {
+			s.pageBytes = pageBytes
+		}
+		const hints, large = pageBytes/keyCost + 2, 5
+		for i := range hints {
+			w.must(w.store(4).MergeHint(w.id(min(i, 1)), object.Ref{Bucket: "h", Key: fmt.Sprint(i)}, newer))
+		}
+		for i := range large {
+			w.hold(object.Ref{Bucket: "b", Key: fmt.Sprint(i)}, written(1, strings.Repeat("v", pageBytes/2)), i%2)
+		}
+		const long = pageBytes/store.MaxKeyBytes + 1
+		for i := range long {
+			w.hold(object.Ref{Bucket: "l", Key: fmt.Sprintf("%*d", store.MaxKeyBytes, i)}, newer, 0)
+		}
+		if job := w.run(client.JobCreate); job.State != client.JobDone || job.Keys != hints+large+long {
+			t.Errorf("backup: %+v", job)
+		}
+		w.drop(1)
+		if job := w.run(client.JobRestore); job.State != client.JobDone || job.Keys != large/2 || job.Keys+job.Equal != hints+large+long {
+			t.Errorf("restore: %+v", job)
+		}
+		if root, _ := w.store(2).Root(0); root.Keys < large+long {
+			t.Errorf("the restore has left a replica with %d keys", root.Keys)
+		}
+		w.fails = map[ring.NodeID]error{w.id(0): store.ErrCorrupt, w.id(1): rpc.ErrOverloaded}
+		if _, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, new(listing), []string{"b"}); err == nil {
+			t.Error("one owner of three was taken for enough")
+		}
+	})
+}
+
+func TestWorthKeeping(t *testing.T) {
+	parts := []oldPart{{bytes: archive.PartBytes, used: archive.PartBytes / 2}, {bytes: archive.PartBytes, used: archive.PartBytes/2 - 1}}
+	for i := range maxSmallParts {
+		parts = append(parts, oldPart{bytes: 10 + i, used: 10 + i})
+	}
+	if parts = worthKeeping(parts); len(parts) != 1+maxSmallParts {
+		t.Errorf("%d parts are kept, want all but the one that is mostly dead", len(parts))
+	}
+	if parts = worthKeeping(append(parts, oldPart{bytes: 99, used: 99})); len(parts) != 1+keptSmallParts || parts[1].bytes != 99 {
+		t.Errorf("got %v, want the largest", parts)
+	}
+}
+
+func TestPace(t *testing.T) {
+	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.1, 0, 166}, {64, 0.1, 0, 50}, {4, 0, 0.1, 83}, {4, 0.1, 1, 200}} {
+		synctest.Test(t, func(t *testing.T) {
+			p, began := pacer{most: 1000, cores: int(c.cores), pressure: func() float64 { return c.own }}, time.Now()
+			for range 1000 {
+				p.heard(c.heard)
+				_ = p.pay(t.Context(), 10)
+			}
+			if got := time.Since(began).Round(time.Second).Seconds(); got != c.seconds {
+				t.Errorf("%+v: took %v s", c, got)
+			}
+		})
+	}
+}
+
+func TestWhichBackupIsRestored(t *testing.T) {
+	at := func(s int64) client.Time { return client.Time{Time: time.Unix(s, 0)} }
+	backup := func(id string, state client.BackupState, finished int64, only ...string) client.Backup {
+		return client.Backup{ID: id, State: state, Cluster: "c", Updated: at(finished), Only: only, Buckets: []client.BackupBucket{{Name: "a"}, {Name: "b"}}}
+	}
+	all := []client.Backup{backup("running", client.BackupUnfinished, 40), backup("of a", client.BackupComplete, 30, "a"),
+		backup("second", client.BackupComplete, 20), backup("first", client.BackupComplete, 10)}
+	for _, c := range []struct {
+		request client.BackupRequest
+		want    string
+	}{
+		{client.BackupRequest{}, "second"},
+		{client.BackupRequest{Buckets: []string{"a=x"}}, "of a"},
+		{client.BackupRequest{Buckets: []string{"a", "b"}}, "second"},
+		{client.BackupRequest{At: at(19)}, "first"},
+		{client.BackupRequest{At: at(9)}, ""},
+		{client.BackupRequest{Backup: "running"}, ""},
+	} {
+		if got, err := toRestore(all, c.request); (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
+			t.Errorf("%+v: got %q, %v; want %q", c.request, got.ID, err, c.want)
+		}
+	}
+	all[0] = client.Backup{State: client.BackupUnreadable}
+	if got, err := toRestore(all, client.BackupRequest{}); err == nil {
+		t.Errorf("%q was taken in place of a later one that is damaged", got.ID)
+	}
+}
+
+func TestInvalidRequests(t *testing.T) {
+	for _, r := range []client.BackupRequest{
+		{}, {Kind: client.JobCreate, DryRun: true}, {Kind: client.JobCreate, Buckets: []string{"a=b"}}, {Kind: client.JobVerify, Rewind: true},
+		{Kind: client.JobPrune, Buckets: []string{"a"}}, {Kind: client.JobRestore, Buckets: []string{"a=b", "b"}}, {Kind: client.JobRestore, Buckets: []string{"a=b~1"}},
+	} {
+		if err := check(r); !errors.Is(err, ErrInvalid) {
+			t.Errorf("%+v: got %v", r, err)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package backup
+
+// This file verifies and prunes.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"starling/client"
+	"starling/internal/words"
+	"starling/server/backup/archive"
+)
+
+// badFiles counts the files that a job goes on without.
+type badFiles struct{ n atomic.Int64 }
+
+// count makes a note of an error that is one file's fault, and returns any other.
+func (b *badFiles) count(j *job, err error) error {
+	if !archive.BadFile(err) {
+		return err
+	}
+	b.n.Add(1)
+	j.note("%v.", err)
+	return nil
+}
+
+func (b *badFiles) err() error {
+	if n := b.n.Load(); n > 0 {
+		return fmt.Errorf("%s missing, damaged or unreadable", words.Count(n, "file")+words.Form(n, " is", " are"))
+	}
+	return nil
+}
+
+// verify reads every file of some backups, once.
+func (j *job) verify(ctx context.Context, backups []client.Backup) error {
+	var bad badFiles
+	neededBy := map[string][]string{}
+	for _, b := range backups {
+		m, err := j.archive.Manifest(ctx, b.ID, client.BackupComplete)
+		if err == nil {
+			for _, p := range m.Parts() {
+				neededBy[p.Name] = append(neededBy[p.Name], b.ID)
+			}
+		} else if err := bad.count(j, err); err != nil {
+			return err
+		}
+	}
+	names := slices.Sorted(maps.Keys(neededBy))
+	j.update(func(s *client.BackupJob) { s.Total = len(names) })
+	err := j.each(ctx, len(names), func(ctx context.Context, i int) error {
+		part := archive.Part{Name: names[i]}
+		entries, err := j.archive.Objects(ctx, part)
+		if errors.Is(err, archive.ErrDamaged) {
+			if j.archive.Condemn(ctx, part) == nil {
+				j.note("Backups from now on do without damaged parts. Once there is one, remove those named here with: starling backup prune TARGET --backup ID")
+			} else {
+				j.note("Damaged parts could not be marked: take the next backup with --full.")
+			}
+		}
+		if err != nil {
+			return bad.count(j, fmt.Errorf("%w; it belongs to %s", err, words.List(neededBy[names[i]])))
+		}
+		j.update(func(s *client.BackupJob) { s.Keys += int64(len(entries)) })
+		size := 0
+		for _, e := range entries {
+			size += e.Object.Size()
+		}
+		return j.pacer.pay(ctx, size)
+	})
+	return cmp.Or(err, bad.err())
+}
+
+// prune removes what is not to be kept of all backups in the target, and frees their space.
+func (j *job) prune(ctx context.Context, all []client.Backup) error {
+	// The one that is named goes in any case, so it must not count as kept.
+	var expired []client.Backup
+	if i := indexOf(all, j.request.Backup); i >= 0 {
+		expired = append(expired, all[i])
+		all = slices.Delete(all, i, i+1)
+	}
+	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(j.request.Keep), For: time.Duration(j.request.KeepSeconds) * time.Second, Scheduled: j.scheduled}
+	var pretended []client.Backup
+	for _, b := range append(expired, keep.Expired(all, j.opts.Now())...) {
+		if j.request.DryRun {
+			pretended = append(pretended, b)
+		} else if err := j.archive.Remove(ctx, b); err != nil {
+			return err
+		}
+		j.update(func(s *client.BackupJob) { s.Pruned = append(s.Pruned, b.ID) })
+	}
+	garbage, err := j.archive.FindGarbage(ctx, pretended...)
+	if err != nil {
+		return err
+	}
+	if garbage.Postponed != "" {
+		j.note("Space is freed by a later prune, because %s.", garbage.Postponed)
+	}
+	if j.request.DryRun {
+		garbage.Files = nil
+	}
+	j.update(func(s *client.BackupJob) { s.Total, s.FreedBytes = len(garbage.Files), garbage.Bytes })
+	return j.each(ctx, len(garbage.Files), func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) })
+}

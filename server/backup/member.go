@@ -1,0 +1,192 @@
+package backup
+
+// This file has what a member does for the node that runs a job.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store"
+	"starling/store/merkle"
+	"starling/store/object"
+	"starling/store/replica"
+)
+
+// Handlers answer the jobs of other members.
+func (s *Service) Handlers() []rpc.Handler {
+	return []rpc.Handler{
+		surveyMethod.Handle(s.handleSurvey), rootMethod.Handle(s.handleRoot), keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
+		readMethod.Handle(s.handleRead), writeMethod.Handle(s.handleWrite), jobsMethod.Handle(s.handleJobs),
+	}
+}
+
+func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err error) {
+	v := s.opts.Replica.View()
+	if v == nil {
+		return h, replica.ErrNoView
+	}
+	for p := range uint32(v.Ring().Config().Partitions) {
+		// What cannot be read counts as there, and fails when it is asked for.
+		if hinted, err := s.opts.Store.HintsIn(p); hinted || err != nil {
+			h.Hints = append(h.Hints, p)
+		}
+		if s.holds(v.Placement(int(p))) {
+			h.Rows = append(h.Rows, p)
+		}
+	}
+	// Afterwards, because a member that has begun to leave may have handed its hints on.
+	if own := s.opts.Replica.View().Epoch(); own != epoch {
+		return holdings{}, fmt.Errorf("%w: epoch %d, not %d", replica.ErrStaleRing, own, epoch)
+	}
+	return h, nil
+}
+
+// holds reports whether this node keeps a partition, or still has rows of it.
+func (s *Service) holds(pl ring.Placement) bool {
+	if pl.Keeps(s.opts.Replica.Self()) {
+		return true
+	}
+	held, err := s.opts.Store.Holds(uint32(pl.Partition))
+	return held || err != nil
+}
+
+// The conditions under which hints, rows and hashes are read.
+func forHints(pl ring.Placement, stamp uint64) bool { return pl.Stamp == stamp }
+
+func (s *Service) forRows(pl ring.Placement, stamp uint64) bool {
+	return pl.Stamp == stamp && s.holds(pl)
+}
+
+func (s *Service) forHashes(pl ring.Placement, layout uint64) bool {
+	return pl.Layout() == layout && s.holds(pl)
+}
+
+// under runs read, and is [replica.ErrStaleRing] unless all claims hold before and after it.
+func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.Claim, read func() error) error {
+	check := func() error {
+		for _, c := range claims {
+			if pl, err := s.opts.Replica.Placement(c.Partition); err != nil {
+				return err
+			} else if !holds(pl, c.Stamp) {
+				return replica.StaleRing(c.Partition)
+			}
+		}
+		return nil
+	}
+	if err := check(); err != nil {
+		return err
+	}
+	return errors.Join(read(), check())
+}
+
+func (s *Service) handleRoot(_ context.Context, layout ring.Claim) (sum uint64, err error) {
+	err = s.under(s.forHashes, []ring.Claim{layout}, func() error {
+		root, err := s.opts.Store.Root(layout.Partition)
+		sum = root.Sum
+		return err
+	})
+	return sum, err
+}
+
+func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, error) {
+	page, size := keysPage{Next: merkle.Leaves}, 0
+	add := func(l store.LeafHashes) bool {
+		for _, d := range l.Keys {
+			size += keyCost + len(d.Ref.Key)
+		}
+		l.Keys = slices.DeleteFunc(l.Keys, func(d store.KeyHash) bool { return len(q.Only) > 0 && !slices.Contains(q.Only, d.Ref.Bucket) })
+		if page.Leaves = append(page.Leaves, l); size >= s.pageBytes || ctx.Err() != nil {
+			page.Next = l.Leaf + 1
+			return false
+		}
+		return true
+	}
+	err := s.under(s.forHashes, []ring.Claim{q.Layout}, func() (err error) {
+		page.ReadBytes, err = s.opts.Store.KeyHashes(q.Layout.Partition, &q.Known, q.First, add)
+		return err
+	})
+	return page, err
+}
+
+func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
+	err = s.under(forHints, []ring.Claim{q.Claim}, func() error {
+		for _, t := range s.opts.Store.HintTotals() {
+			after := object.Ref{Partition: q.Claim.Partition}
+			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
+				continue
+			} else if order == 0 {
+				after = q.After
+			}
+			for h, err := range s.opts.Store.Hints(t.Target, after) {
+				if err != nil {
+					return err
+				}
+				if h.Ref.Partition != q.Claim.Partition || len(page.Refs) == min(batchKeys, s.pageBytes/keyCost) {
+					break
+				}
+				page.Target, page.Refs = t.Target, append(page.Refs, h.Ref)
+			}
+		}
+		return nil
+	})
+	return page, err
+}
+
+func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error) {
+	holds, objects := s.forRows, s.opts.Store.Objects(q.Refs)
+	if q.Hints {
+		holds, objects = forHints, s.hinted(q.Refs)
+	}
+	page, size := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}, 0
+	err := s.under(holds, q.Claims, func() error {
+		for o, err := range objects {
+			page.Objects = append(page.Objects, o)
+			if size += o.Size(); err != nil || size >= s.pageBytes {
+				return err
+			}
+		}
+		return nil
+	})
+	return page, err
+}
+
+// hinted ranges over the merge of each key's hints.
+func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
+	return func(yield func(object.Object, error) bool) {
+		for _, ref := range refs {
+			var o object.Object
+			hints, err := s.opts.Store.Hinted(ref)
+			for _, h := range hints {
+				o = object.Merge(o, h.Object)
+			}
+			if !yield(o, err) {
+				return
+			}
+		}
+	}
+}
+
+func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, err error) {
+	stamps := make(map[uint32]uint64, len(q.Claims))
+	for _, c := range q.Claims {
+		stamps[c.Partition] = c.Stamp
+	}
+	var waits []func() error // all at the end, so that the writes share their syncs
+	for _, e := range q.Entries {
+		var w object.Written
+		if w, err = s.opts.Replica.Merge(e.Ref, stamps[e.Ref.Partition], e.Object); err != nil {
+			break
+		}
+		waits = append(waits, w.Wait)
+	}
+	for _, wait := range waits {
+		err = errors.Join(err, wait())
+	}
+	return struct{}{}, err
+}

@@ -1,0 +1,161 @@
+package backup
+
+import (
+	"math"
+
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store"
+	"starling/store/merkle"
+	"starling/store/object"
+)
+
+var (
+	surveyMethod = rpc.NewMethod(55, "backup_survey", rpc.Bulk, rpc.Message(codeNumber), rpc.Message(codeHoldings))
+	rootMethod   = rpc.NewMethod(56, "backup_root", rpc.Bulk, rpc.Message((*rpc.Codec).Claim), rpc.Message(codeNumber))
+	keysMethod   = rpc.NewMethod(57, "backup_keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage)).Checked(checkKeys)
+	hintsMethod  = rpc.NewMethod(58, "backup_hints", rpc.Bulk, rpc.Message(codeHintsRequest), rpc.Message(codeHintsPage))
+	readMethod   = rpc.NewMethod(59, "backup_read", rpc.Bulk, rpc.Message(codeReadRequest), rpc.Message(codeReadPage)).Checked(checkRead)
+	writeMethod  = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
+	// The request is the ID of a job to cancel, if any; the reply is the node's jobs in JSON.
+	jobsMethod = rpc.NewMethod(61, "backup_jobs", rpc.Interactive, rpc.Message(codeText), rpc.Message(codeText))
+)
+
+const (
+	// pageBytes ends a page of keys or objects, which has one leaf or object at least.
+	pageBytes = 1 << 20
+	// batchKeys bounds the keys that are read or written at once, and a page of hints.
+	batchKeys = 1024
+	// maxBuckets bounds those that a request names.
+	maxBuckets = 1024
+	// fullPressure is a pressure of 1 in messages.
+	fullPressure = 1024
+)
+
+// holdings answers a survey, whose request is the epoch: the partitions in which a member has
+// hints, and those in which it has rows, ascending.
+type holdings struct{ Hints, Rows []uint32 }
+
+// keysRequest asks for the keys of the leaves, from First on, whose sums are not the known ones.
+type keysRequest struct {
+	// Layout has [ring.Placement.Layout] for a stamp, like the request for a root: no object
+	// travels, and a long listing must outlast the epochs of purges.
+	Layout ring.Claim
+	Known  [merkle.Leaves]uint64
+	First  uint16
+	// Only are the stored names of the buckets that matter; empty for all.
+	Only []string
+}
+
+type keysPage struct {
+	Leaves []store.LeafHashes
+	// Next is where to go on, [merkle.Leaves] at the end.
+	Next      uint16
+	ReadBytes int
+}
+
+// hintsRequest asks for the keys of a partition's hints, in the order of their targets, behind
+// the one After of Target.
+type hintsRequest struct {
+	Claim  ring.Claim
+	Target ring.NodeID
+	After  object.Ref
+}
+
+// hintsPage is of one target. It is empty at the end.
+type hintsPage struct {
+	Target ring.NodeID
+	Refs   []object.Ref
+}
+
+// readRequest asks for the rows of some keys, or for their hints. Claims cover their partitions.
+type readRequest struct {
+	Claims []ring.Claim
+	Refs   []object.Ref
+	Hints  bool
+}
+
+// readPage has the objects of the first of those keys.
+type readPage struct {
+	Objects  []object.Object
+	Pressure int
+}
+
+// writeRequest has objects merged, durably.
+type writeRequest struct {
+	Claims  []ring.Claim
+	Entries []object.Entry
+}
+
+func codeNumber(c *rpc.Codec, n *uint64) { c.Fixed(1, n) }
+func codeText(c *rpc.Codec, s *string)   { c.Text(1, s, 4<<20) }
+
+func codeHoldings(c *rpc.Codec, h *holdings) {
+	rpc.Packed(c, 1, &h.Hints, ring.MaxPartitions)
+	rpc.Packed(c, 2, &h.Rows, ring.MaxPartitions)
+}
+
+func codeKeysRequest(c *rpc.Codec, q *keysRequest) {
+	c.Claim(&q.Layout)
+	if c.Filled(3, q.Known != [merkle.Leaves]uint64{}) {
+		rpc.ArrayOrNone(c, 3, q.Known[:])
+	}
+	rpc.Number(c, 4, &q.First, merkle.Leaves-1)
+	c.Texts(5, &q.Only, maxBuckets)
+}
+
+func codeKeysPage(c *rpc.Codec, p *keysPage) {
+	rpc.List(c, 1, &p.Leaves, merkle.Leaves, func(c *rpc.Codec, l *store.LeafHashes) {
+		rpc.Number(c, 1, &l.Leaf, merkle.Leaves-1)
+		rpc.List(c, 2, &l.Keys, math.MaxInt32, func(c *rpc.Codec, d *store.KeyHash) {
+			c.Ref(&d.Ref)
+			if c.Fixed(4, &d.Hash); d.Hash == 0 {
+				c.Refuse("key without a hash")
+			}
+		})
+	})
+	rpc.Number(c, 2, &p.Next, merkle.Leaves)
+	rpc.Count(c, 3, &p.ReadBytes, math.MaxInt)
+}
+
+func checkKeys(q keysRequest, p keysPage) error {
+	if p.Next <= q.First {
+		return rpc.Malformed("a page from leaf %d ends before leaf %d", q.First, p.Next)
+	}
+	return nil
+}
+
+func codeHintsRequest(c *rpc.Codec, q *hintsRequest) {
+	c.Claim(&q.Claim)
+	c.ID(3, &q.Target)
+	rpc.One(c, 4, &q.After, (*rpc.Codec).Ref)
+}
+
+func codeHintsPage(c *rpc.Codec, p *hintsPage) {
+	c.ID(1, &p.Target)
+	rpc.List(c, 2, &p.Refs, batchKeys, (*rpc.Codec).Ref)
+}
+
+func codeReadRequest(c *rpc.Codec, q *readRequest) {
+	c.Claims(&q.Claims)
+	rpc.List(c, 2, &q.Refs, batchKeys, (*rpc.Codec).Ref)
+	c.Flag(3, &q.Hints)
+}
+
+func codeReadPage(c *rpc.Codec, p *readPage) {
+	rpc.Room(c, p.Objects, (*object.Object).Size)
+	rpc.List(c, 1, &p.Objects, batchKeys, func(c *rpc.Codec, o *object.Object) { c.Object(1, o) })
+	rpc.Count(c, 2, &p.Pressure, fullPressure)
+}
+
+func checkRead(q readRequest, p readPage) error {
+	if n := len(p.Objects); n == 0 || n > len(q.Refs) {
+		return rpc.Malformed("%d objects for %d keys", n, len(q.Refs))
+	}
+	return nil
+}
+
+func codeWriteRequest(c *rpc.Codec, q *writeRequest) {
+	c.Claims(&q.Claims)
+	c.Entries(2, &q.Entries)
+}

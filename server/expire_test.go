@@ -1,0 +1,83 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store"
+	"starling/store/object"
+)
+
+// TestExpiredValuesAreDropped checks that a value is dropped within half a minute after it has
+// expired, never before, and not at all while the node does not know the time.
+func TestExpiredValuesAreDropped(t *testing.T) {
+	const ttl, hour = 30 * time.Minute, time.Hour
+	for name, tt := range map[string]struct {
+		now   func() time.Time
+		drops time.Duration // when the value is dropped; 0 means never
+	}{
+		"the time is known":   {now: time.Now, drops: ttl},
+		"the time is unknown": {now: func() time.Time { return time.Unix(0, 0) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, err := store.Open(store.Options{Dir: "data", FS: vfs.NewMem()})
+				if err != nil {
+					t.Fatal(err)
+				}
+				begun := time.Now()
+				e := &expirer{rows: s, now: tt.now, pressure: func() float64 { return 0 }, log: slog.New(slog.DiscardHandler)}
+				put := func(key string, ttl time.Duration) object.Ref {
+					ref := object.Ref{Bucket: "b", Key: key}
+					sib := object.Sibling{Value: bytes.Repeat([]byte(key), 1000), ExpiresMS: begun.Add(ttl).UnixMilli()}
+					if _, err := s.Put(ref, nil, sib); err != nil {
+						t.Fatal(err)
+					}
+					return ref
+				}
+				has := func(ref object.Ref) bool {
+					o, err := s.Get(ref)
+					if err != nil || len(o.Siblings) != 1 {
+						t.Fatal(o, err)
+					}
+					return len(o.Siblings[0].Value) > 0
+				}
+				short, long := put("short", ttl), put("long", 10*hour)
+				ctx, stop := context.WithCancel(t.Context())
+				ended := make(chan error)
+				go func() { ended <- e.Run(ctx) }()
+
+				drops := tt.drops
+				if drops == 0 {
+					drops = 3 * hour
+				}
+				time.Sleep(drops)
+				synctest.Wait()
+				if !has(short) {
+					t.Error("the value went too early")
+				}
+				time.Sleep(30 * time.Second)
+				synctest.Wait()
+				if has(short) != (tt.drops == 0) {
+					t.Errorf("half a minute later it is there: %v", has(short))
+				}
+				if !has(long) {
+					t.Error("a value went that lives")
+				}
+				stop()
+				if err := <-ended; err != nil {
+					t.Error(err)
+				}
+				if err := s.Close(); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}

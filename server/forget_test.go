@@ -1,0 +1,167 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/gossip/state"
+	"starling/store/bucket"
+)
+
+// insist repeats a request that a node refuses because its process stood still, as
+// happens on a busy machine. A refusal because of a bucket that is being forgotten stands:
+// it says so, or comes at the deadline.
+func (p *proc) insist(method, path, body string) (status int, text string) {
+	p.t.Helper()
+	eventually(p.t, method+" "+path, func() bool {
+		begun := time.Now()
+		status, text = p.request(method, path, body)
+		return status != 503 || strings.Contains(text, "forgotten") || time.Since(begun) > 4*time.Second
+	})
+	return status, text
+}
+
+// Buckets that had keys and were dropped while a member was down are forgotten once
+// it is back, and their names are as new: what was there stays gone, and what comes
+// now stays, whichever old map turns up.
+func TestDroppedBucketsAreForgotten(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=16")
+	slices.SortFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })
+	leader, away := nodes[0], nodes[2]
+	do := func(at *proc, want int, method, path, body string) {
+		t.Helper()
+		if status, text := at.insist(method, path, body); status != want {
+			t.Fatalf("%s %s at %s: %d %s", method, path, at.cfg.Name, status, text)
+		}
+	}
+	const buckets, keys = 4, 30
+	each := func(visit func(name, path string, i int)) {
+		for i := range buckets * keys {
+			name := fmt.Sprint("run-", i%buckets)
+			visit(name, fmt.Sprintf("/v1/buckets/%s/keys/k%d", name, i/buckets), i)
+		}
+	}
+	do(leader, 200, "PUT", "/v1/buckets/hits", `{"conflicts":"counter"}`)
+	do(leader, 200, "POST", "/v1/buckets/hits/keys/home/add", `{"delta":1}`)
+	each(func(_, path string, i int) { do(nodes[i%3], 204, "PUT", path+"?consistency=all", "old") })
+	away.shut()
+	each(func(_, path string, i int) { do(nodes[i%2], 204, "PUT", path, "old, with a hint") })
+	old := cluster.Map(cluster{leader.Node})
+	for i := range buckets {
+		do(nodes[i%2], 200, "DELETE", fmt.Sprint("/v1/buckets/run-", i, "?confirm=run-", i), "")
+	}
+	do(leader, 200, "DELETE", "/v1/buckets/hits?confirm=hits", "")
+	dropped := cluster.Map(cluster{leader.Node})
+	if err := leader.forgetter.round(t.Context(), 0); err == nil {
+		t.Fatal("buckets were forgotten while a member was down")
+	}
+	known := func(p *proc) bucket.Registry { return cluster.Map(cluster{p.Node}).Buckets }
+	if n := len(known(leader)); n != buckets+1 {
+		t.Fatalf("%d buckets are known", n)
+	}
+
+	nodes[2] = launch(t, away.cfg.DataDir, away.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_JOIN="+leader.RPCAddr())
+	eventually(t, "the buckets are forgotten everywhere", func() bool {
+		_ = leader.forgetter.round(t.Context(), 0) // it says why not yet
+		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Named()) > 0 })
+	})
+	each(func(_, path string, i int) { do(nodes[i%3], 404, "GET", path+"?consistency=all", "") })
+
+	each(func(_, path string, i int) {
+		if i%2 == 0 {
+			do(nodes[i%3], 204, "PUT", path+"?consistency=all", "new")
+		}
+	})
+	for i, late := range []state.Map{old, dropped} {
+		if _, err := nodes[i].exchange(context.Background(), late); err != nil {
+			t.Fatal(err)
+		}
+	}
+	each(func(name, path string, i int) {
+		if i%2 == 1 {
+			do(nodes[i%3], 404, "GET", path+"?consistency=all", "")
+		} else if status, text := nodes[i%3].insist("GET", path+"?consistency=all", ""); status != 200 || text != "new" {
+			t.Fatalf("%s in %s: %d %s", path, name, status, text)
+		}
+	})
+}
+
+// A bucket that is written to while it is being forgotten stays as it is, and
+// no write is lost or refused.
+func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=16")
+	leader := slices.MinFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })
+	stop, stopped := make(chan struct{}), make(chan struct{})
+	rounds := 0
+	go func() {
+		defer close(stopped)
+		for {
+			select {
+			case <-stop:
+				return
+			default:
+				_ = leader.forgetter.round(context.Background(), 0) // it says why not yet
+				rounds++
+			}
+		}
+	}()
+	forgotten := 0
+	for i := range 60 {
+		at, other := nodes[i%3], nodes[(i+1)%3]
+		if status, text := at.insist("DELETE", "/v1/buckets/b?confirm=b", ""); status != 204 {
+			t.Fatalf("drop %d: %d %s", i, status, text)
+		}
+		if i%3 == 0 {
+			eventually(t, "the bucket is forgotten", func() bool { return cluster.Map(cluster{at.Node}).Buckets.Find("b").Version == 0 })
+			forgotten++
+		}
+		value := fmt.Sprint(i)
+		if status, text := at.insist("PUT", "/v1/buckets/b/keys/k", value); status != 204 {
+			t.Fatalf("put %d: %d %s", i, status, text)
+		}
+		for range 3 {
+			if status, text := other.insist("GET", "/v1/buckets/b/keys/k", ""); status != 200 || text != value {
+				t.Fatalf("get %d: %d %s", i, status, text)
+			}
+		}
+	}
+	close(stop)
+	<-stopped
+	if forgotten == 0 || rounds < forgotten {
+		t.Errorf("forgotten %d times in %d rounds", forgotten, rounds)
+	}
+}
+
+// Buckets that were closed by a member which stopped in the middle, or was removed
+// then, are opened again.
+func TestAClosedBucketIsOpenedAgain(t *testing.T) {
+	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
+	eventually(t, "it is ready", p.ready)
+	for name, by := range map[string][16]byte{"own": p.id, "abandoned": {1}} {
+		if status, text := p.request("DELETE", "/v1/buckets/"+name+"?confirm="+name, ""); status != 204 {
+			t.Fatal(status, text)
+		}
+		_, err := p.gossip.Load().UpdateBuckets(func(g bucket.Registry) (bucket.Registry, error) {
+			return g.Close(map[string]bool{name: true}, by), nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.shut()
+	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
+	eventually(t, "it is ready", p.ready)
+	for _, name := range []string{"own", "abandoned"} {
+		eventually(t, "the bucket can be written to: "+name, func() bool {
+			_ = p.forgetter.round(t.Context(), forgetAfter) // the next one is a while away
+			status, _ := p.request("PUT", "/v1/buckets/"+name+"/keys/k", "v")
+			return status == 204
+		})
+	}
+}

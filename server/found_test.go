@@ -1,0 +1,214 @@
+package server
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+// launchWith is launch with a change of the node before it runs.
+func launchWith(t *testing.T, dir, name string, change func(*Node), env ...string) *proc {
+	t.Helper()
+	n, err := New(Options{Config: configure(t, dir, name, env...), Version: "test", Logger: slog.New(slog.NewTextHandler(testWriter{t}, nil))})
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	change(n)
+	ctx, stop := context.WithCancel(context.Background())
+	p := &proc{Node: n, t: t, stop: stop, done: make(chan error, 1)}
+	go func() { p.done <- n.Run(ctx) }()
+	t.Cleanup(p.shut)
+	return p
+}
+
+// why is what keeps a node from being ready.
+func (p *proc) why() string {
+	if err := p.Ready(); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+func (p *proc) says(parts ...string) func() bool {
+	return func() bool {
+		for _, part := range parts {
+			if !strings.Contains(p.why(), part) {
+				return false
+			}
+		}
+		return true
+	}
+}
+
+// freeAddrs are loopback addresses that nobody listens on.
+func freeAddrs(t *testing.T, n int) []string {
+	t.Helper()
+	addrs := make([]string, n)
+	for i := range addrs {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		addrs[i] = l.Addr().String()
+	}
+	return addrs
+}
+
+// The node that created the cluster is started with the same command as ever, and an
+// empty directory: its disk is lost, or not mounted.
+func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=16")
+	const key = "/v1/buckets/b/keys/k"
+	if code, body := nodes[0].request("PUT", key+"?consistency=all", "precious"); code != 204 {
+		t.Fatalf("PUT: %d %s", code, body)
+	}
+	addr, cluster := "STARLING_RPC="+nodes[0].RPCAddr(), nodes[0].gossip.Load().Map().Settings.Cluster
+	nodes[0].shut()
+
+	dir := t.TempDir()
+	empty := launch(t, dir, "n1", addr)
+	eventually(t, "the others to be heard", empty.says("is the address of member", nodes[0].id.String(), "mount it", "--join", dir))
+	for method, path := range map[string]string{"GET": key, "PUT": key, "POST": "/v1/buckets/b/batch"} {
+		if code, body := empty.request(method, path, "x"); code != 503 || !strings.Contains(body, "/problems/not-ready") || !strings.Contains(body, nodes[0].id.String()) {
+			t.Errorf("%s: %d %s", method, code, body)
+		}
+	}
+	if code, body := empty.request("GET", "/v1/cluster", ""); code != 200 || !strings.Contains(body, `"cluster_id":""`) || !strings.Contains(body, nodes[0].id.String()) {
+		t.Errorf("the cluster: %d %s", code, body)
+	}
+
+	// A member that starts now, and joined through that address, belongs to the old cluster still.
+	empty.shut()
+	again := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, addr)
+	eventually(t, "the next start to hear them, too", again.says("is the address of member"))
+	if again.gossip.Load() != nil {
+		t.Error("the next start serves")
+	}
+	n4 := launch(t, t.TempDir(), "n4", "STARLING_JOIN="+again.RPCAddr()+","+nodes[1].RPCAddr())
+	eventually(t, "a new node to find the old cluster", func() bool { return n4.gossip.Load() != nil })
+	if got := n4.gossip.Load().Map().Settings.Cluster; got != cluster {
+		t.Errorf("it joined %x, want %x", got, cluster)
+	}
+
+	// With a join list the node becomes a new member, as any that has lost its disk.
+	again.shut()
+	back := launch(t, t.TempDir(), "n1", addr, "STARLING_JOIN="+nodes[1].RPCAddr())
+	eventually(t, "the value to be read there", func() bool {
+		code, body := back.request("GET", key, "")
+		return code == 200 && body == "precious"
+	})
+}
+
+// What nobody looks for any more is served again, and a cluster that is used is never
+// given up for what others say.
+func TestAClusterThatIsUsedIsKept(t *testing.T) {
+	dir := t.TempDir()
+	mistake := rpc.Mistake{Cluster: [16]byte{1}, Member: ring.NodeID{2}, Caller: ring.NodeID{3}, From: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9}}
+	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
+	eventually(t, "ready", n.ready)
+	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 204 {
+		t.Fatalf("PUT: %d %s", code, body)
+	}
+	n.mistaken(mistake)
+	if n.ready() {
+		t.Fatal("a cluster that was just created is kept, whoever looks for another one here")
+	}
+	n.shut()
+	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond })
+	eventually(t, "ready again, as nobody comes", n.ready)
+	if code, body := n.request("GET", "/v1/buckets/b/keys/k", ""); code != 200 || body != "v" {
+		t.Errorf("GET: %d %s", code, body)
+	}
+	n.mistaken(mistake)
+	if !n.ready() {
+		t.Errorf("an old cluster with a key in it was given up: %s", n.why())
+	}
+}
+
+// Beyond loopback an empty directory may be a lost disk.
+func TestBeyondLoopbackAClusterIsCreatedOnlyOnRequest(t *testing.T) {
+	dir := t.TempDir()
+	env := []string{"STARLING_PARTITIONS=16", "STARLING_ADVERTISE_RPC=192.0.2.1:0", "STARLING_ADVERTISE_GOSSIP=192.0.2.1:0"}
+	n := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 0 }, env...)
+	eventually(t, "it to say what it waits for", n.says(dir, "--join", "--bootstrap"))
+	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 503 || !strings.Contains(body, "--bootstrap") {
+		t.Errorf("PUT: %d %s", code, body)
+	}
+	n.shut()
+	env = append(env, "STARLING_BOOTSTRAP=true")
+	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, env...)
+	eventually(t, "it to listen for an older cluster", n.says("listens for members of an older cluster"))
+	n.shut()
+	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond }, env...)
+	eventually(t, "ready", n.ready)
+	cluster := n.gossip.Load().Map().Settings.Cluster
+	n.shut()
+	n = launch(t, dir, "n1", env...) // which says so still
+	eventually(t, "ready", n.ready)
+	if got := n.gossip.Load().Map().Settings.Cluster; got != cluster {
+		t.Errorf("cluster %x became %x", cluster, got)
+	}
+}
+
+func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
+	t.Parallel()
+	addrs := freeAddrs(t, 3)
+	start := func(i int, dir string) *proc {
+		return launch(t, dir, "n"+string(rune('1'+i)), "STARLING_PARTITIONS=16", "STARLING_RPC="+addrs[i], "STARLING_JOIN="+strings.Join(addrs, ","))
+	}
+	dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	nodes := []*proc{start(0, dirs[0]), start(1, dirs[1])}
+	eventually(t, "two of them to wait for the third", func() bool {
+		return nodes[0].says(addrs[2])() && nodes[1].says(addrs[2])()
+	})
+	nodes = append(nodes, start(2, dirs[2]))
+	one := func() bool {
+		for _, n := range nodes {
+			if !n.ready() || len(n.gossip.Load().Map().Members) != 3 {
+				return false
+			}
+		}
+		return true
+	}
+	eventually(t, "one cluster of three", one)
+	cluster := nodes[0].gossip.Load().Map().Settings.Cluster
+	for _, n := range nodes {
+		n.shut()
+	}
+	// The first one's disk is lost while nobody runs: it waits for the others.
+	nodes[0] = start(0, t.TempDir())
+	eventually(t, "it to wait", nodes[0].says(addrs[1], addrs[2]))
+	nodes[1], nodes[2] = start(1, dirs[1]), start(2, dirs[2])
+	eventually(t, "it to join them", func() bool { return nodes[0].gossip.Load() != nil && nodes[0].ready() })
+	if got := nodes[0].gossip.Load().Map().Settings.Cluster; got != cluster {
+		t.Errorf("cluster %x, want %x", got, cluster)
+	}
+}
+
+func TestLoopbackIsNotToldToOtherMachines(t *testing.T) {
+	n := launch(t, t.TempDir(), "n1", "STARLING_JOIN=192.0.2.7:4701")
+	wantAll(t, n.ended(), "192.0.2.7:4701 is on another machine", "127.0.0.1", "--rpc", "--gossip")
+
+	ctx := t.Context()
+	if peer, _ := elsewhere(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "nonsense"}); peer != "" {
+		t.Errorf("%s is taken for another machine", peer)
+	}
+	own, err := net.InterfaceAddrs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range own {
+		addr := net.JoinHostPort(a.(*net.IPNet).IP.String(), "4701")
+		if peer, _ := elsewhere(ctx, []string{addr}); peer != "" {
+			t.Errorf("this machine's own %s is taken for another machine", peer)
+		}
+	}
+}

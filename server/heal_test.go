@@ -1,0 +1,230 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/antientropy"
+	"starling/store"
+	"starling/store/object"
+)
+
+// damageLargestTable flips some bytes in the middle of a node's largest table.
+func damageLargestTable(t *testing.T, dir string) {
+	t.Helper()
+	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	largest, size := "", int64(0)
+	for _, name := range tables {
+		info, err := os.Stat(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if info.Size() > size {
+			largest, size = name, info.Size()
+		}
+	}
+	b, err := os.ReadFile(largest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 6 {
+		b[len(b)/3+i] ^= 0x55
+	}
+	if err := os.WriteFile(largest, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// metric sums up a metric of a node.
+func (p *proc) metric(name string) float64 {
+	p.t.Helper()
+	families, err := p.registry.Gather()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	sum := 0.0
+	for _, f := range families {
+		if f.GetName() == name {
+			for _, m := range f.GetMetric() {
+				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			}
+		}
+	}
+	return sum
+}
+
+// A damaged table is healed once: its keys are fetched again, and nothing reads
+// it any more.
+func TestDamagedTableHealsOnce(t *testing.T) {
+	t.Parallel()
+	env := []string{"STARLING_PARTITIONS=16", "STARLING_ANTIENTROPY_INTERVAL=1s"}
+	nodes := form(t, 3, env...)
+	value := func(i int) string { return fmt.Sprintf("%d %s", i, strings.Repeat(fmt.Sprint(i*i), 300)) }
+	const keys = 300
+	for i := range keys {
+		eventually(t, "a put is taken", func() bool {
+			code, _ := nodes[0].request("PUT", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), value(i))
+			return code == 204
+		})
+	}
+	dir := nodes[2].cfg.DataDir
+	nodes[2].shut()
+	damageLargestTable(t, dir)
+	hurt := launch(t, dir, "n3", append(env, "STARLING_JOIN="+nodes[0].RPCAddr())...)
+	eventually(t, "n3 to be ready", hurt.ready)
+	read := func() (bad int) {
+		for i := range keys {
+			code, body := hurt.request("GET", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), "")
+			if code != 200 || body != value(i) {
+				bad++
+			}
+		}
+		return bad
+	}
+	eventually(t, "the damage is met, and healed", func() bool {
+		return read() == 0 && hurt.metric("starling_store_damage_healed_total") == 1
+	})
+	eventually(t, "nothing is filled any more", func() bool { return hurt.Pending() == 0 })
+	met := hurt.metric("starling_store_corruption_events_total")
+	if met == 0 {
+		t.Fatal("there was no damage")
+	}
+	since := time.Now()
+	eventually(t, "every partition is compared again", func() bool {
+		r, err := hurt.exchanger.HandleReport(t.Context())
+		return err == nil && len(r.Pairs) > 0 &&
+			!slices.ContainsFunc(r.Pairs, func(p antientropy.Pair) bool { return !p.Proven || p.Age > time.Since(since) })
+	})
+	if n := read(); n > 0 {
+		t.Errorf("%d keys cannot be read at n3", n)
+	}
+	if again := hurt.metric("starling_store_corruption_events_total"); again != met {
+		t.Errorf("damage was met %v times, and %v more after it was healed", met, again-met)
+	}
+	if healed := hurt.metric("starling_store_damage_healed_total"); healed != 1 {
+		t.Errorf("healed %v times", healed)
+	}
+}
+
+// All replicas of a partition are damaged at once. Keys 1, 3 and 5 are damaged at one node each,
+// key 7 at two nodes, and key 9 at all three.
+func TestDamageAtEveryReplica(t *testing.T) {
+	for _, mode := range []string{"siblings", "linearizable"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			nodes := form(t, 3, "STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_INTERVAL=1s")
+			nodes[0].mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
+			path := func(k int) string { return fmt.Sprintf("/v1/buckets/b/keys/k%02d", k) }
+			value := func(k int) []byte { // fills a block, and cannot be compressed
+				b := make([]byte, 20_000)
+				_, _ = rand.NewChaCha8([32]byte{byte(k)}).Read(b)
+				return b
+			}
+			const keys, lost = 12, 9
+			for k := range keys {
+				nodes[0].mustPut(path(k), string(value(k)))
+			}
+			eventually(t, "all replicas to be equal", func() bool {
+				first, _ := nodes[0].store.Root(0)
+				return !slices.ContainsFunc(nodes, func(p *proc) bool {
+					root, _ := p.store.Root(0)
+					return root != first
+				})
+			})
+			for _, p := range nodes {
+				p.shut()
+			}
+			for i, damaged := range [][]int{{1, 7, lost}, {3, 7, lost}, {5, lost}} {
+				tables, _ := filepath.Glob(filepath.Join(nodes[i].cfg.DataDir, "*.sst"))
+				for _, table := range tables {
+					b, err := os.ReadFile(table)
+					for _, k := range damaged {
+						if at := bytes.Index(b, value(k)[512:544]); at >= 0 {
+							b[at] ^= 1
+						}
+					}
+					if err := errors.Join(err, os.WriteFile(table, b, 0o600)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				nodes[i] = nodes[i].again(nodes[i].cfg.DataDir)
+			}
+			for _, p := range nodes {
+				eventually(t, "the damage to be repaired", func() bool {
+					var err error
+					for _, err = range p.store.Scan(0, object.Ref{}) {
+					}
+					return err == nil
+				})
+				if named := p.lostData().keys; len(named) != 1 || named[0].Key != "k09" {
+					t.Errorf("%s has lost %v", p.cfg.Name, named)
+				}
+			}
+			n := nodes[0]
+			for k := range keys {
+				if k != lost {
+					n.eventuallyReads(path(k), 200, string(value(k)))
+				}
+			}
+			if code, body := n.request("GET", path(lost), ""); code < 500 {
+				t.Errorf("the lost key reads %d %s", code, body)
+			}
+			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
+			n.eventuallyReads("/v1/health", 200, "b/k09")
+			eventually(t, "the loss to be accepted", func() bool {
+				n.request("POST", "/v1/cluster/accept-loss", "")
+				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.lostData().keys) > 0 })
+			})
+			n.eventuallyReads(path(lost), 404, "")
+		})
+	}
+}
+
+// A store that cannot read which partitions it has names all that there could be.
+func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
+	t.Parallel()
+	n := form(t, 1, "STARLING_PARTITIONS=16")[0]
+	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
+		t.Errorf("got %v, want the store to be asked, and to say that it has no such damage", err)
+	}
+}
+
+// Without its own records a store cannot be used again, and the node says what to do.
+func TestDamagedRecordsOfTheStoreItself(t *testing.T) {
+	dir := t.TempDir()
+	p := launch(t, dir, "n1")
+	eventually(t, "the node to be ready", p.ready)
+	p.shut()
+	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
+	if err != nil || len(tables) == 0 {
+		t.Fatalf("tables %v, %v", tables, err)
+	}
+	for _, table := range tables {
+		b, err := os.ReadFile(table)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range b[:len(b)/2] {
+			b[i] ^= 0x55
+		}
+		if err := os.WriteFile(table, b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err = New(Options{Config: configure(t, dir, "n1")})
+	if !errors.Is(err, store.ErrCorrupt) {
+		t.Fatalf("a start with damaged records: %v", err)
+	}
+	wantAll(t, err.Error(), dir, "empty --data-dir", "--replace n1", "mv "+dir)
+}

@@ -1,0 +1,121 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/internal/certs"
+	"starling/ring"
+	"starling/server/health/diagnosis"
+	"starling/server/health/observer"
+)
+
+// ownSettings are those that differ from node to node, or that matter only when a cluster is
+// created. All others should be the same everywhere.
+var ownSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
+	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "audit_log", "log_level", "log_format"}
+
+// assembleObserver makes the component that judges the cluster's health.
+func (n *Node) assembleObserver() error {
+	identity := n.store.Identity()
+	fixed := diagnosis.Sample{Boot: identity.Boot, Crashed: !identity.Clean && !identity.Created, Version: n.version, HintLimitBytes: n.cfg.HintsMaxBytes}
+	if commit := revision(); len(commit) >= 7 && !strings.Contains(n.version, commit[:7]) {
+		fixed.Version += " " + commit[:7]
+	}
+	for _, s := range n.cfg.Settings() {
+		if !slices.Contains(ownSettings, s.Name) {
+			fixed.Settings += s.Name + "=" + s.Value + "\n"
+		}
+	}
+	n.observer = observer.New(observer.Options{
+		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
+		Cluster: n.observed, Sample: func() diagnosis.Sample { return n.sample(fixed) },
+		Settings: fixed.Settings, Alive: cluster{n}.Alive,
+		Gossips: func(ctx context.Context, id ring.NodeID) bool {
+			_, err := n.gossip.Load().Reach(ctx, id)
+			return err == nil
+		},
+		Now: n.wall, Logger: n.log,
+	})
+	return n.registry.Register(n.observer)
+}
+
+// observed is the cluster as this node has it.
+func (n *Node) observed() diagnosis.Cluster {
+	if why := n.apart(); why != nil {
+		return diagnosis.Cluster{Waits: why.Error()}
+	}
+	m, view := n.gossip.Load().Map(), n.copies.View()
+	if view == nil {
+		return diagnosis.Cluster{Waits: "it is loading its cluster map"}
+	}
+	return diagnosis.Cluster{Map: m, View: view}
+}
+
+// sample adds to what never changes the state of every component, without waiting for any.
+func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
+	s.Uptime = time.Since(n.started)
+	if g := n.gossip.Load(); g != nil {
+		s.Layout = g.LayoutHash()
+	}
+
+	st := n.store.Stats()
+	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full
+	s.Damaged, s.Hints, s.HintBytes = min(st.Damaged, n.partitions()), st.Hints, st.HintBytes
+	for _, t := range n.store.HintTotals() {
+		if limit := n.cfg.HintsMaxTargetBytes; float64(t.Bytes)*float64(s.HintLimitBytes) > float64(s.HintBytes)*float64(limit) {
+			s.HintBytes, s.HintLimitBytes = t.Bytes, limit
+		}
+	}
+	s.Total = diagnosis.Counters{
+		Syncs: st.Syncs, SlowSyncs: st.SlowSyncs, DiskHangs: st.Hangs, Stalled: st.Stalled, Corruptions: st.Corruptions,
+		HintsDelivered: st.HintsDeleted,
+	}
+
+	n.sampleLostKeys(&s)
+	scrub := n.scrubber.status()
+	s.ScrubAge, s.ScrubOverdue, s.ScrubError = scrub.Age, n.scrubber.overdue(), scrub.Error
+	n.sampleSecurity(&s)
+	n.sampleBackups(&s)
+	s.Total.Traffic = n.api.Traffic()
+	s.Total.Freezes, s.Total.Frozen = n.coord.Frozen()
+	s.Connections, s.ConnectionLimit = n.api.Connections()
+	s.Descriptors, s.DescriptorLimit = n.machine.Descriptors()
+
+	progress := n.bootstrapper.Progress()
+	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.Settled)
+	var until time.Time
+	if s.Pace, until = n.pace.Now(); !until.IsZero() {
+		s.PacedFor = time.Until(until)
+	}
+	if n.cfg.AntientropyEnabled {
+		oldest, _ := n.exchanger.Oldest()
+		s.OldestProof = max(0, oldest-n.cfg.AntientropyInterval)
+	}
+	s.DroppedHints = n.exchanger.DroppedHints()
+	s.PurgeBlocked = len(n.collector.Blockers()) > 0
+	if repair := n.exchanger.RepairStatus(); !repair.Running {
+		s.Repair, s.RepairedKeys = repair.ID, repair.KeysShipped
+	}
+	return s
+}
+
+// sampleLostKeys reports the keys that no replica could restore. Their names are left out if
+// security is on, because a user who may read the health need not be allowed to see keys.
+func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
+	lost := n.lostData()
+	s.LostKeys, s.UnnamedLosses = len(lost.keys), len(lost.unnamed)
+	if n.cfg.Security != certs.Off {
+		return
+	}
+	for _, ref := range lost.keys {
+		name := fmt.Sprintf(" %q", bucketName(ref)+"/"+ref.Key)
+		if len(s.LostKeyNames)+len(name) > diagnosis.MaxLostKeyNamesBytes {
+			break
+		}
+		s.LostKeyNames += name
+	}
+}

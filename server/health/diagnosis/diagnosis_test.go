@@ -1,0 +1,418 @@
+package diagnosis
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/gossip/state"
+	"starling/ring"
+	"starling/server/health/traffic"
+	"starling/store/bucket"
+	"starling/store/datatype"
+)
+
+var update = flag.Bool("update", false, "write the golden file anew")
+
+// world is five trackers that exchange reports as observers do. Nodes are numbered from 1.
+type world struct {
+	t     *testing.T
+	now   time.Time
+	m     state.Map
+	nodes [6]*machine
+	// probes says how asking goes, from the first node to the second, where not as usual.
+	probes   map[[2]int]Probe
+	noGossip int
+}
+
+type machine struct {
+	Sample
+	tracker *Tracker
+	away    LinkState
+	ahead   time.Duration
+	health  client.Health
+}
+
+func id(i int) ring.NodeID { return ring.NodeID{byte(i)} }
+func name(i int) string    { return fmt.Sprint("n", i) }
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), probes: map[[2]int]Probe{}}
+	w.m.Settings = state.Settings{Cluster: [16]byte{1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{1}}
+	for i := 1; i <= 5; i++ {
+		w.m = w.m.With(state.Member{ID: id(i), Name: name(i), RPC: name(i) + ":4701", HTTP: name(i) + ":4700", Gossip: name(i) + ":4702", Weight: 100, State: state.Active})
+		w.start(i, 1)
+	}
+	view := w.view()
+	for i := range w.m.Members {
+		w.m.Members[i].Settled = state.Bits{}.With(view.PendingFor(id(i + 1))...)
+	}
+	w.pass(3*time.Second, nil)
+	return w
+}
+
+func (w *world) view() *ring.View {
+	v, err := w.m.View()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return v
+}
+
+func (w *world) start(i int, boot uint64) {
+	w.nodes[i] = &machine{tracker: NewTracker(id(i), w.now), Sample: Sample{
+		Boot: boot, Version: "v1", Settings: "durability=sync\nmax_connections=8192\n",
+		DiskUsed: 10 << 30, DiskFree: 50 << 30, DiskTotal: 64 << 30, DiskFloor: 256 << 20,
+		Descriptors: 8300, Connections: 8192, DescriptorLimit: 65536, ConnectionLimit: 8192, HintLimitBytes: 1 << 30, Pace: 64 << 20,
+	}}
+}
+
+func (w *world) edit(i int, change func(*state.Member)) {
+	m, _ := w.m.Member(id(i))
+	change(&m)
+	w.m = w.m.With(m)
+}
+
+// pass lets time go by in rounds, and calls before each.
+func (w *world) pass(d time.Duration, before func(*world, *machine)) {
+	interval := max(3*time.Second, d/20)
+	for range d / interval {
+		w.now = w.now.Add(interval)
+		for _, n := range w.nodes[1:] {
+			n.Uptime += interval
+			n.Total.Traffic[traffic.Reads] += 300
+			n.Total.Traffic[traffic.Bucket(time.Millisecond)] += 300
+		}
+		if before != nil {
+			before(w, w.nodes[3])
+		}
+		view := w.view()
+		for i := 1; i <= 5; i++ {
+			if w.nodes[i].away == Reached {
+				w.round(i, view)
+			}
+		}
+	}
+}
+
+func (w *world) hear(i, from int) {
+	w.nodes[i].tracker.Heard(w.now, name(from), new(w.nodes[from].tracker.Report(w.now, w.nodes[from].Sample)))
+}
+
+func (w *world) probe(i, to int) bool {
+	p := w.probes[[2]int{i, to}]
+	if p.State = max(p.State, w.nodes[to].away); p.State == Reached {
+		p.Ahead = new(w.nodes[to].ahead - w.nodes[i].ahead)
+		w.nodes[i].tracker.Gossiped(id(to), i != w.noGossip && to != w.noGossip)
+		w.nodes[to].tracker.Greeted(w.now, id(i), w.nodes[i].Boot)
+		defer w.hear(i, to)
+	}
+	w.nodes[i].tracker.Probed(id(to), p)
+	return p.State == Reached
+}
+
+func (w *world) round(i int, view *ring.View) {
+	n := w.nodes[i]
+	n.tracker.Begin()
+	others := slices.DeleteFunc([]int{1, 2, 3, 4, 5}, func(k int) bool { return k == i || w.m.Members[k-1].State == state.Removed })
+	for _, to := range others {
+		w.probe(i, to)
+	}
+	for _, witness := range others {
+		for _, disputed := range n.tracker.Disputes()[id(witness)] {
+			if w.m.Members[disputed[0]-1].State != state.Removed && w.probe(witness, int(disputed[0])) {
+				w.hear(i, int(disputed[0]))
+			}
+			w.hear(i, witness)
+		}
+	}
+	w.hear(i, i)
+	if elder, ok := n.tracker.Elder(); ok {
+		n.tracker.Inherit(w.now, w.nodes[elder[0]].tracker.Past(w.now))
+	}
+	n.health = n.tracker.Judge(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view})
+}
+
+// link sets both directions between n3 and others.
+func (w *world) link(p Probe, others ...int) {
+	for _, i := range others {
+		w.probes[[2]int{3, i}], w.probes[[2]int{i, 3}] = p, p
+	}
+}
+
+func brief(h client.Health) string {
+	var list []string
+	for _, f := range h.Findings {
+		list = append(list, strings.TrimSpace(f.Name+" "+f.Subject))
+	}
+	return strings.Join(list, "; ")
+}
+
+const soon = 15 * time.Second
+
+// situations go on for a time, mostly at n3. Then every node that runs has exactly these findings.
+var situations = []struct {
+	what  string
+	lasts time.Duration
+	want  string
+	each  func(w *world, n *machine)
+}{
+	{"all is well", 3 * time.Hour, "", nil},
+	{"dead", soon, "NodeDown n3", func(w *world, n *machine) { n.away, w.nodes[1].Hints = Refused, 12 }},
+	{"dead for hours", 3 * time.Hour, "NodeDown n3; PurgeBlocked", func(w *world, n *machine) {
+		n.away, w.nodes[1].Hints, w.nodes[1].OldestProof, w.nodes[2].PurgeBlocked = Silent, 1, n.Uptime, true
+	}},
+	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
+	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
+	{"starting", soon, "NodeNotReady n3", func(_ *world, n *machine) { n.away = Starting }},
+	{"restored", soon, "DataDirectoryOutdated n3", func(w *world, n *machine) { n.away = Refused; w.nodes[2].tracker.Farewell(id(3), 1, Outdated) }},
+	{"lost its disk", soon, "DataDirectoryLost n3", func(_ *world, n *machine) { n.away = Usurped }},
+	{"lost its disk and joined anew", soon, "DataDirectoryLost n3", func(w *world, n *machine) {
+		n.away = Usurped
+		w.edit(5, func(m *state.Member) { m.RPC = "n3:4701" })
+	}},
+	{"crashing", soon, "NodeRestarting n3", func(w *world, n *machine) { w.start(3, n.Boot+1); w.nodes[3].Crashed = true }},
+	{"restarted often", soon, "", func(w *world, n *machine) { w.start(3, n.Boot+1) }},
+	{"two dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4", func(w *world, n *machine) {
+		n.away, w.nodes[4].away = Refused, Refused
+		w.nodes[1].Total.Traffic[traffic.Failed] += 100
+	}},
+	{"filled from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
+		w.m.Buckets = bucket.Registry{{Name: "locks", Properties: bucket.Properties{Mode: datatype.Linearizable}}}
+		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{Doubted: state.FullBits(4), DoubtedAt: 1} })
+	}},
+	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {
+		for _, n := range w.nodes[2:] {
+			n.away = Silent
+		}
+	}},
+	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) { w.link(Probe{Took: 300 * time.Millisecond}, 1, 2, 4, 5) }},
+	{"freezing, and so slow", soon, "ProcessStandstill n3", func(w *world, n *machine) {
+		n.Total.Freezes, n.Total.Frozen, n.Total.DiskHangs = n.Total.Freezes+3, n.Total.Frozen+2600*time.Millisecond, 1
+		w.link(Probe{Took: 400 * time.Millisecond}, 1, 2, 4, 5)
+	}},
+	{"freezing and full, and frozen just now", soon, "DiskFull n3; ProcessStandstill n3", func(_ *world, n *machine) {
+		n.DiskFull, n.DiskFree, n.Total.Freezes, n.Total.Frozen = true, 0, 2, 6*time.Second
+		if n.Uptime > 12*time.Second {
+			n.away = Silent
+		}
+	}},
+	{"advertises a wrong address", soon, "PeerUnreachable n3", func(w *world, _ *machine) {
+		for _, i := range []int{1, 2, 4, 5} {
+			w.probes[[2]int{i, 3}] = Probe{State: Refused}
+		}
+	}},
+	{"stopped often with a full disk", soon, "", func(w *world, n *machine) {
+		for _, other := range w.nodes[1:] {
+			other.tracker.Farewell(id(3), n.Boot, Stopped)
+		}
+		w.start(3, n.Boot+1)
+		w.nodes[3].Crashed = true
+	}},
+	{"a joiner and an owner dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; DataMoving", func(w *world, n *machine) {
+		joining(w, n)
+		for _, i := range []int{1, 2, 4, 5} {
+			w.edit(i, func(m *state.Member) { m.Settled = m.Settled.With(w.view().PendingFor(id(3))...) })
+		}
+		n.away, w.nodes[4].away = Refused, Refused
+	}},
+	{"two clocks", soon, "PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3", func(w *world, n *machine) {
+		n.ahead, w.nodes[2].away, w.nodes[4].away, w.nodes[5].away = time.Minute, Refused, Refused, Refused
+	}},
+	{"paused once", soon, "", func(_ *world, n *machine) { n.Total.Freezes, n.Total.Frozen = 1, 10*time.Second }},
+	{"cut from one, and full", soon, "DiskFull n3; PeerUnreachable n1,n3", func(w *world, n *machine) {
+		n.DiskFull, n.DiskFree = true, 200<<20
+		w.link(Probe{State: Silent}, 1)
+	}},
+	{"cut one way", soon, "PeerUnreachable n1,n3", func(w *world, _ *machine) { w.probes[[2]int{3, 1}] = Probe{State: Refused} }},
+	{"cut from two", soon, "PeerUnreachable n3", func(w *world, _ *machine) { w.link(Probe{State: Silent}, 1, 5) }},
+	{"no UDP", time.Minute, "GossipBlocked n3", func(w *world, _ *machine) { w.noGossip = 3 }},
+	{"clock", soon, "ClockSkew n3", func(_ *world, n *machine) { n.ahead = -5 * time.Minute }},
+	{"clock a little off", soon, "", func(_ *world, n *machine) { n.ahead = maxSkew }},
+	{"full while requests fail", soon, "RequestErrors; DiskFull n3", func(_ *world, n *machine) {
+		n.DiskFull, n.DiskFree = true, 0
+		n.Total.Traffic[traffic.Failed] += 300
+	}},
+	{"few errors", soon, "", func(_ *world, n *machine) { n.Total.Traffic[traffic.Failed] += 10 }},
+	{"full and dead", soon, "WritesRefused; NodeDown n4; DiskFull n3", func(w *world, n *machine) { n.DiskFull, n.DiskFree, w.nodes[4].away = true, 0, Refused }},
+	{"13 MiB above the floor", soon, "DiskSpaceLow n3", func(_ *world, n *machine) { n.DiskUsed, n.DiskFree = 1<<20, n.DiskFloor+13<<20 }},
+	{"disk of unknown size", soon, "", func(_ *world, n *machine) { n.DiskFree, n.DiskTotal = -1, -1 }},
+	{"disk hangs", soon, "DiskSlow n3", func(_ *world, n *machine) { n.Total.DiskHangs++ }},
+	{"disk slow", time.Minute, "DiskSlow n3", func(_ *world, n *machine) { n.Total.Syncs += 100; n.Total.SlowSyncs += 40 }},
+	{"stalls", time.Minute, "WriteStalls n3", func(_ *world, n *machine) { n.Total.Stalled += time.Second }},
+	{"damaged", soon, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions, n.Damaged = 1, 2 }},
+	{"healing", soon, "CorruptionDetected n3", func(w *world, n *machine) {
+		n.Total.Corruptions = 1
+		w.edit(3, loseLog)
+	}},
+	{"most logs lost", soon, "WritesLost; CorruptionDetected n3; CorruptionDetected n4", func(w *world, _ *machine) {
+		w.edit(3, loseLog)
+		w.edit(4, loseLog)
+	}},
+	{"lost keys", soon, "KeysLost n3; CorruptionDetected n3", func(_ *world, n *machine) {
+		n.Total.Corruptions, n.LostKeys, n.UnnamedLosses, n.LostKeyNames = 1, 2, 1, ` "carts/ada" "carts/bob"`
+	}},
+	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
+	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
+	{"scrub overdue", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubAge, n.ScrubOverdue = 9*24*time.Hour, 48*time.Hour }},
+	{"scrub fails", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubOverdue, n.ScrubError = 48*time.Hour, "permission denied" }},
+	{"scrub catches up", 5 * time.Minute, "", func(_ *world, n *machine) { n.ScrubOverdue = 48 * time.Hour }},
+	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
+	{"certificate about to expire", soon, "CertificateExpiring n3", func(_ *world, n *machine) {
+		n.CertificateLeft, n.CertificateLife = 20*24*time.Hour, 365*24*time.Hour
+	}},
+	{"short-lived certificate", soon, "", func(_ *world, n *machine) { n.CertificateLeft, n.CertificateLife = 8*time.Hour, 24*time.Hour }},
+	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) { n.CertificateError = "tls.key is not the key of tls.crt" }},
+	{"revoked", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Untrusted }},
+	{"lacks the new CA", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Rejecting }},
+	{"audit log", soon, "AuditFailing n3", func(_ *world, n *machine) { n.AuditError = "no space left on device" }},
+	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) { n.BackupError = "/mnt/backups is not shared with n1" }},
+	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) { n.BackupAge, n.BackupMaxAge = 13*time.Hour, 12*time.Hour }},
+	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
+	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
+	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},
+	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Refused] += 10 }},
+	{"slow requests", time.Minute, "RequestsSlow", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] += 60 }},
+	{"one hiccup", soon, "", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] = 1000 }},
+	{"siblings", time.Minute, "SiblingsMany", func(_ *world, n *machine) { n.Total.Traffic[traffic.Crowded] += 60 }},
+	{"many hints", soon, "HintSpaceLow n3", func(_ *world, n *machine) { n.HintBytes = 800 << 20 }},
+	{"too many hints", soon, "HintsDropped n3", func(_ *world, n *machine) { n.HintBytes = 1 << 30; n.DroppedHints = 12 }},
+	{"hints stay", 6 * time.Minute, "HintsNotDelivered n3", func(_ *world, n *machine) { n.Hints = 7 }},
+	{"hints go", 6 * time.Minute, "", func(_ *world, n *machine) { n.Hints = 7; n.Total.HintsDelivered++ }},
+	{"maps differ", 2 * time.Minute, "RingDisagreement", func(_ *world, n *machine) { n.Layout = 7 }},
+	{"maps change", 2 * time.Minute, "", func(_ *world, n *machine) { n.Layout++ }},
+	{"no proof", time.Hour, "ConvergenceStale", func(_ *world, n *machine) { n.OldestProof = 2 * time.Hour }},
+	{"a long join", 3 * time.Hour, "DataMoving", func(w *world, n *machine) { joining(w, n); n.Total.Transferred++ }},
+	{"a stalled join", time.Hour, "TransferStalled n3; DataMoving", joining},
+	{"a paused join", time.Hour, "DataMoving; TransfersPaced", func(w *world, n *machine) { joining(w, n); n.Pace, n.PacedFor = 0, time.Hour }},
+	{"advice", soon, "UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3", func(_ *world, n *machine) {
+		n.Version, n.Settings = "v2", "durability=none\nmax_connections=90000\n"
+	}},
+	{"few nodes", soon, "FewCopies", func(w *world, _ *machine) {
+		w.m.Settings.Replicas = 7
+		for i := 1; i <= 5; i++ {
+			w.edit(i, func(m *state.Member) { m.Settled = m.Settled.With(w.view().PendingFor(m.ID)...) })
+		}
+	}},
+}
+
+func stopped(w *world, n *machine) {
+	n.away = Refused
+	w.nodes[5].tracker.Farewell(id(3), n.Boot, Stopped)
+}
+
+func joining(w *world, _ *machine) {
+	w.edit(3, func(m *state.Member) { m.State, m.Settled = state.Joining, nil })
+}
+
+// The golden file has every text that an operator can be shown.
+func TestSituations(t *testing.T) {
+	var text strings.Builder
+	for _, s := range situations {
+		w := newWorld(t)
+		w.pass(s.lasts, s.each)
+		for _, n := range w.nodes[1:] {
+			if got := brief(n.health); n.away == Reached && got != s.want {
+				t.Errorf("%s: %s finds %q, want %q", s.what, n.health.Node, got, s.want)
+			}
+		}
+		h := w.nodes[1].health
+		fmt.Fprintf(&text, "== %s: healthy %v\n", s.what, h.Healthy)
+		for _, f := range h.Findings {
+			fmt.Fprintf(&text, "%s %s: %s\n  %s\n", f.Severity, f.Name, f.Summary, f.Impact)
+			for _, step := range f.Steps {
+				fmt.Fprintf(&text, "  - %s\n", strings.TrimSpace(step.Text+" "+step.Command))
+			}
+			if f.Impact == "" || len(f.Steps) == 0 || h.Findings[0].Severity == client.Critical && strings.Contains(f.Impact, "go on") {
+				t.Errorf("%s: %+v", s.what, f)
+			}
+		}
+	}
+	for _, k := range Kinds {
+		if !strings.Contains(text.String(), " "+k.Name+": ") {
+			t.Errorf("no situation leads to %s", k.Name)
+		}
+	}
+	const golden = "testdata/findings.txt"
+	if *update {
+		if err := os.WriteFile(golden, []byte(text.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want, err := os.ReadFile(golden); err != nil || string(want) != text.String() {
+		t.Errorf("the texts differ from %s (%v): run with -update, and read the diff", golden, err)
+	}
+}
+
+// Every node is restarted while n3 is down, and n1 comes back with a wrong clock.
+func TestThePastOutlivesARollingRestart(t *testing.T) {
+	w := newWorld(t)
+	w.nodes[3].tracker.Acted(w.now, "Somebody did it.")
+	w.pass(time.Minute, nil)
+	w.nodes[3].away = Refused
+	died := w.now.Add(3 * time.Second)
+	for _, i := range []int{5, 4, 2, 1} {
+		w.pass(time.Minute, nil)
+		w.start(i, 2)
+	}
+	n := w.nodes[1]
+	n.ahead = time.Hour
+	w.pass(time.Minute, nil)
+	if f := n.health.Findings[0]; f.Name != "NodeDown" || !f.Since.Equal(died.Add(n.ahead)) {
+		t.Errorf("%s since %v, want NodeDown since %v", f.Name, f.Since, died.Add(n.ahead))
+	}
+	events := fmt.Sprint(n.tracker.Events(w.now, w.now))
+	for text, want := range map[string]int{"n3 is down": 1, "Somebody did it": 1, "n3 started": 1, "n4 started": 2, "n1 started": 2, "clock of n1": 1} {
+		if got := strings.Count(events, text); got != want {
+			t.Errorf("%q is there %d times, want %d: %s", text, got, want, events)
+		}
+	}
+	h := n.tracker.History(w.now, w.now)
+	before := int(died.Add(-30*time.Second).Sub(h.Start.Time) / step)
+	if all, dead := h.Cluster, h.Nodes["n3"]; *all.Reads[before] != 500 || *dead.Reads[before] != 100 || *all.Reads[steps-1] != 400 || dead.Reads[steps-1] != nil {
+		t.Errorf("reads before %v, at n3 %v; now %v", *all.Reads[before], *dead.Reads[before], *all.Reads[steps-1])
+	}
+	if p50 := *h.Cluster.P50MS[before]; p50 < 0.7 || p50 > 1.4 || h.Cluster.Reads[0] != nil {
+		t.Errorf("the median is %v ms, want about 1; before the start %v", p50, h.Cluster.Reads[0])
+	}
+}
+
+func TestAFarewellIsForOneStart(t *testing.T) {
+	w := newWorld(t)
+	w.pass(soon, stopped)
+	w.nodes[5].tracker.Greeted(w.now, id(3), 2) // and it crashes at once
+	if w.pass(3*time.Second, nil); brief(w.nodes[1].health) != "NodeDown n3" {
+		t.Error(brief(w.nodes[1].health))
+	}
+}
+
+func TestMemoryIsBounded(t *testing.T) {
+	w := newWorld(t)
+	w.nodes[3].away = Refused
+	tracker := w.nodes[1].tracker
+	w.pass(time.Minute, func(w *world, _ *machine) {
+		for range 2 * MaxActions {
+			tracker.Acted(w.now, "Somebody did it.")
+		}
+	})
+	if events := fmt.Sprint(tracker.Events(w.now, w.now)); strings.Count(events, "Somebody") != eventsPerKind || !strings.Contains(events, "n3 is down") {
+		t.Errorf("the events: %s", events)
+	}
+	w.edit(3, func(m *state.Member) { m.State, m.Settled = state.Removed, nil })
+	w.pass(61*time.Minute, nil)
+	if tracker.peers[id(3)] != nil || tracker.history.series["n3"] != nil || len(tracker.samples) > 2 || len(tracker.actions) > MaxActions {
+		t.Errorf("%d peers, %d series, %d samples, %d actions", len(tracker.peers), len(tracker.history.series), len(tracker.samples), len(tracker.actions))
+	}
+}
+
+// loseLog changes a member's record as the loss of its log does.
+func loseLog(m *state.Member) {
+	if m.Settled != nil {
+		m.Settled, m.Losses = nil, state.Losses{Behind: m.Settled, BehindAt: 1}
+	}
+}

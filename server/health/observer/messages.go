@@ -1,0 +1,183 @@
+package observer
+
+import (
+	"encoding/json"
+	"math"
+
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/server/health/diagnosis"
+	"starling/server/health/traffic"
+)
+
+var (
+	healthMethod   = rpc.NewMethod(27, "health", rpc.Interactive, rpc.Message(codeQuestion), rpc.Message(codeAnswer))
+	farewellMethod = rpc.NewMethod(28, "farewell", rpc.Interactive, rpc.Message(codeFarewell), rpc.None)
+	pastMethod     = rpc.NewMethod(29, "past", rpc.Bulk, rpc.None, rpc.Message(codePast))
+)
+
+// question asks a node for its report.
+type question struct {
+	From ring.NodeID
+	Boot uint64
+	// Check are members that the node is to ask for theirs first.
+	Check []ring.NodeID
+	// Settings is the hash of the asker's. A node that has the same leaves them out of its own
+	// report, of which they are the larger part.
+	Settings uint64
+}
+
+type answer struct {
+	// ClockMicros is the node's wall clock, in Unix microseconds.
+	ClockMicros int64
+	Own         diagnosis.Report
+	// Checked are the reports of those members to check that answered.
+	Checked []diagnosis.Report
+}
+
+// farewell announces the end of a node.
+type farewell struct {
+	Why diagnosis.LinkState
+	// Last has what happened there since it was last asked.
+	Last diagnosis.Report
+}
+
+// Bounds of the messages.
+const (
+	anyCount    = math.MaxInt64
+	anyNumber   = math.MaxUint64
+	maxSettings = 64 << 10
+	maxOnsets   = 32 * ring.MaxMembers
+	maxPast     = 32 << 20
+)
+
+func codeQuestion(c *rpc.Codec, q *question) {
+	c.ID(1, &q.From)
+	rpc.Number(c, 2, &q.Boot, anyNumber)
+	rpc.List(c, 3, &q.Check, ring.MaxMembers, codeID)
+	c.Fixed(4, &q.Settings)
+}
+
+// codeID is the first field of a message that is about a node.
+func codeID(c *rpc.Codec, id *ring.NodeID) {
+	if c.ID(1, id); c.Reading() && id.IsZero() {
+		c.Refuse("no node")
+	}
+}
+
+func codeAnswer(c *rpc.Codec, a *answer) {
+	c.Signed(1, &a.ClockMicros)
+	rpc.One(c, 2, &a.Own, codeReport)
+	rpc.List(c, 3, &a.Checked, ring.MaxMembers, codeReport)
+}
+
+func codeFarewell(c *rpc.Codec, f *farewell) {
+	rpc.Number(c, 1, &f.Why, math.MaxUint8)
+	rpc.One(c, 2, &f.Last, codeReport)
+}
+
+func codeReport(c *rpc.Codec, r *diagnosis.Report) {
+	codeID(c, &r.ID)
+	rpc.One(c, 2, &r.Sample, codeSample)
+	rpc.One(c, 3, &r.Recent, codeCounters)
+	rpc.Count(c, 4, &r.Span, anyCount)
+	rpc.Count(c, 5, &r.DamageAge, anyCount)
+	rpc.Count(c, 6, &r.PanicAge, anyCount)
+	rpc.Count(c, 7, &r.LayoutAge, anyCount)
+	c.Signed(8, (*int64)(&r.ClockOffset))
+	rpc.List(c, 9, &r.Links, 2*ring.MaxMembers, codeLink)
+	rpc.List(c, 10, &r.Onsets, maxOnsets, codeOnset)
+	rpc.List(c, 11, &r.Actions, 4*diagnosis.MaxActions, codeAction)
+}
+
+func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
+	rpc.Number(c, 1, &s.Boot, anyNumber)
+	c.Flag(2, &s.Crashed)
+	rpc.Count(c, 3, &s.Uptime, anyCount)
+	c.Short(4, &s.Version)
+	c.Text(5, &s.Settings, maxSettings)
+	c.Fixed(6, &s.Layout)
+	rpc.Count(c, 7, &s.DiskUsed, anyCount)
+	c.Signed(8, &s.DiskFree)
+	c.Signed(9, &s.DiskTotal)
+	rpc.Count(c, 10, &s.DiskFloor, anyCount)
+	c.Flag(11, &s.DiskFull)
+	rpc.Count(c, 12, &s.Damaged, math.MaxInt32)
+	rpc.Count(c, 13, &s.Descriptors, math.MaxInt32)
+	rpc.Count(c, 14, &s.DescriptorLimit, math.MaxInt32)
+	rpc.Count(c, 15, &s.Connections, math.MaxInt32)
+	rpc.Count(c, 16, &s.ConnectionLimit, math.MaxInt32)
+	rpc.Count(c, 17, &s.Hints, anyCount)
+	rpc.Count(c, 18, &s.HintBytes, anyCount)
+	rpc.Count(c, 19, &s.HintLimitBytes, anyCount)
+	rpc.Count(c, 20, &s.OldestProof, anyCount)
+	c.Flag(21, &s.PurgeBlocked)
+	rpc.Count(c, 22, &s.Pace, anyCount)
+	rpc.Count(c, 23, &s.PacedFor, anyCount)
+	rpc.Number(c, 24, &s.Repair, anyNumber)
+	rpc.Number(c, 25, &s.RepairedKeys, anyNumber)
+	rpc.One(c, 26, &s.Total, codeCounters)
+	rpc.Count(c, 27, &s.CertificateLeft, anyCount)
+	rpc.Count(c, 28, &s.CertificateLife, anyCount)
+	c.Short(29, &s.CertificateError)
+	c.Short(30, &s.AuditError)
+	rpc.Count(c, 31, &s.AccessAge, anyCount)
+	rpc.Count(c, 32, &s.BackupAge, anyCount)
+	rpc.Count(c, 33, &s.BackupMaxAge, anyCount)
+	c.Short(34, &s.BackupError)
+	rpc.Count(c, 45, &s.DroppedHints, anyCount)
+	rpc.Count(c, 50, &s.LostKeys, math.MaxInt32)
+	rpc.Count(c, 51, &s.UnnamedLosses, math.MaxInt32)
+	c.Text(52, &s.LostKeyNames, diagnosis.MaxLostKeyNamesBytes)
+	rpc.Count(c, 53, &s.ScrubAge, anyCount)
+	rpc.Count(c, 54, &s.ScrubOverdue, anyCount)
+	c.Short(55, &s.ScrubError)
+}
+
+func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
+	if c.Filled(1, x.Traffic != traffic.Counts{}) {
+		rpc.ArrayOrNone(c, 1, x.Traffic[:])
+	}
+	rpc.Number(c, 2, &x.Syncs, anyNumber)
+	rpc.Number(c, 3, &x.SlowSyncs, anyNumber)
+	rpc.Number(c, 4, &x.DiskHangs, anyNumber)
+	rpc.Count(c, 5, &x.Stalled, anyCount)
+	rpc.Number(c, 6, &x.Corruptions, anyNumber)
+	rpc.Number(c, 7, &x.Freezes, anyNumber)
+	rpc.Count(c, 8, &x.Frozen, anyCount)
+	rpc.Number(c, 9, &x.HintsDelivered, anyNumber)
+	rpc.Number(c, 11, &x.Transferred, anyNumber)
+}
+
+func codeLink(c *rpc.Codec, l *diagnosis.Link) {
+	codeID(c, &l.Peer)
+	rpc.Number(c, 2, &l.State, math.MaxUint8)
+	rpc.Count(c, 3, &l.Delay, anyCount)
+	c.Flag(4, &l.NoGossip)
+	rpc.Count(c, 5, &l.Crashes, math.MaxInt32)
+}
+
+func codeOnset(c *rpc.Codec, o *diagnosis.Onset) {
+	c.Short(1, &o.Name)
+	c.Short(2, &o.Subject)
+	rpc.Count(c, 3, &o.Age, anyCount)
+}
+
+func codeAction(c *rpc.Codec, a *diagnosis.Action) {
+	rpc.Number(c, 1, &a.Number, anyNumber)
+	rpc.Count(c, 2, &a.Age, anyCount)
+	c.Short(3, &a.Text)
+}
+
+// codePast sends the documents of the API as they are. A node asks for them once.
+func codePast(c *rpc.Codec, p *diagnosis.Past) {
+	var b []byte
+	if !c.Reading() {
+		b, _ = json.Marshal(p) // it has only texts, times and finite numbers
+	}
+	if c.Bytes(1, &b, maxPast); c.Reading() {
+		if err := json.Unmarshal(b, p); err != nil {
+			c.Refuse("%v", err)
+		}
+	}
+}

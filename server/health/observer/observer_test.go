@@ -1,0 +1,33 @@
+package observer
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/ring"
+	"starling/server/health/diagnosis"
+)
+
+func TestRestOfALargeCluster(t *testing.T) {
+	interval := diagnosis.Interval(900)
+	for name, tc := range map[string]struct {
+		dead, kick bool
+		want       time.Duration
+	}{
+		"all is well":     {want: 90 * time.Second},
+		"a peer has died": {dead: true, want: diagnosis.Recheck},
+		"somebody asks":   {kick: true, want: 3 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			o, start := New(Options{Alive: func(ring.NodeID) bool { return !tc.dead }}), time.Now()
+			o.tracker.Probed(ring.NodeID{2}, diagnosis.Probe{State: diagnosis.Reached})
+			if tc.kick {
+				o.Kick()
+			}
+			if o.rest(t.Context(), start, interval); time.Since(start) != tc.want {
+				t.Errorf("%s: the next round comes after %v, want %v", name, time.Since(start), tc.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,35 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"starling/client"
+)
+
+// The routes themselves are tested with whole clusters, in test/e2e.
+func TestBackupDocuments(t *testing.T) {
+	at, some := client.Time{Time: time.Unix(1e9, 0)}, []string{"x"}
+	for schema, doc := range map[string]any{
+		"Backups": client.Backups{Backups: []client.Backup{
+			{State: client.BackupUnreadable},
+			{State: client.BackupComplete, Error: "e", Began: at, Updated: at, Only: some, KeyID: "k", Missed: some, Buckets: []client.BackupBucket{{}}},
+		}},
+		"BackupJobs": client.BackupJobs{Unreachable: some, Jobs: []client.BackupJob{
+			{State: client.JobRunning, Request: client.BackupRequest{Kind: client.JobCreate}},
+			{State: client.JobDone, Error: "e", Backup: "b", Equal: 1, Kept: 1, LeftDeleted: 1, Deleted: 1, Pruned: some, FreedBytes: 1, Notes: some,
+				Request: client.BackupRequest{Kind: client.JobRestore, Backup: "b", At: at, Buckets: some, Full: true,
+					Undelete: true, Overwrite: true, Rewind: true, Keep: 1, KeepSeconds: 1, DryRun: true}},
+		}},
+	} {
+		var value any
+		text, _ := json.Marshal(doc)
+		if err := json.Unmarshal(text, &value); err != nil {
+			t.Fatal(err)
+		}
+		if err := openapi(t).Components.Schemas[schema].Value.VisitJSON(value); err != nil {
+			t.Errorf("%s: %v", schema, err)
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package httpapi
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/internal/certs"
+	"starling/store/bucket"
+)
+
+// namedCensus counts one key in each of its buckets, two buckets a page.
+type namedCensus []string
+
+func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (page coordinator.CensusPage, _ error) {
+	for _, name := range c {
+		switch {
+		case name <= req.After || !slices.ContainsFunc(req.Patterns, func(p string) bool { ok, _ := path.Match(p, name); return ok }):
+		case len(page.Buckets) == 2:
+			page.Next = page.Buckets[1].Name
+		default:
+			page.Buckets = append(page.Buckets, coordinator.BucketCount{Name: name, Keys: 1, Bytes: 9, Estimated: !req.Exact})
+		}
+	}
+	return page, nil
+}
+
+func TestCountsKeepToGrants(t *testing.T) {
+	s := secure(t, certs.Require, func(o *Options) { o.Census = namedCensus{"a1", "a3", "b", "c"} })
+	s.declare("a2", bucket.Properties{})
+	s.declare("b", bucket.Properties{})
+	for i, tc := range []struct{ grant, query, want string }{
+		{"admin", "count=exact", "a1&{1 9 false} a2&{0 0 false} a3&{1 9 false} a3"},
+		{"admin", "count=estimate&after=a3", "b&{1 9 true} c&{1 9 true} "},
+		{"admin", "", "a2<nil> b<nil> "},
+		{"list a*", "count=exact", "a1&{1 9 false} a2&{0 0 false} a3&{1 9 false} "},
+		{"list c", "count=exact", "c&{1 9 false} "},
+		{"list */mine", "count=exact", "a2<nil> b<nil> "},
+		{"read *", "count=exact", "a2<nil> b<nil> "},
+		{"operate", "count=exact", ""},
+	} {
+		var doc client.BucketsDocument
+		s.ask("GET", "/v1/buckets?"+tc.query, "", s.user(fmt.Sprint("u", i), time.Hour, tc.grant)).want(200).decode(&doc)
+		got := ""
+		for _, b := range doc.Buckets {
+			got += fmt.Sprint(b.Name, b.Usage, " ")
+		}
+		if got += doc.Next; got != tc.want {
+			t.Errorf("with %q, ?%s gives %q, want %q", tc.grant, tc.query, got, tc.want)
+		}
+	}
+	user := s.user("alice", time.Hour, "list *")
+	s.ask("GET", "/v1/buckets?count=yes", "", user).wantProblem(400, "bad-parameter", "estimate")
+	s.ask("GET", "/v1/buckets?after=a/b", "", user).wantProblem(400, "bad-parameter", "after")
+}

@@ -1,0 +1,236 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/gossip/state"
+	"starling/ring"
+)
+
+// layout is the placement of every partition under one cluster map, prepared
+// for answers.
+type layout struct {
+	hash uint64 // of the map
+	view *ring.View
+	// owners and pending have for each partition the indices of members in the map.
+	owners, pending [][]uint16
+	// owns and waits count partitions by member index.
+	owns, waits []int
+}
+
+// layoutCache keeps the layout of the map that was last asked for: with many
+// partitions it takes milliseconds to compute and seldom changes.
+type layoutCache struct {
+	mu   sync.Mutex
+	last *layout
+}
+
+// get is the layout of m, whose hash it also tells. A map that makes no ring
+// is an error.
+func (c *layoutCache) get(m state.Map) (*layout, error) {
+	hash := m.Hash()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last != nil && c.last.hash == hash {
+		return c.last, nil
+	}
+	var prev *ring.View
+	if c.last != nil {
+		prev = c.last.view
+	}
+	view, err := m.ViewFrom(prev)
+	if err != nil {
+		return nil, err
+	}
+	c.last = newLayout(m, view, hash)
+	return c.last, nil
+}
+
+func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
+	l := &layout{hash: hash, view: view, owns: make([]int, len(m.Members)), waits: make([]int, len(m.Members))}
+	index := make(map[ring.NodeID]int, len(m.Members))
+	for i, r := range m.Members {
+		index[r.ID] = i
+	}
+	indices := func(ids []ring.NodeID, count []int) []uint16 {
+		list := make([]uint16, len(ids))
+		for i, id := range ids {
+			list[i] = uint16(index[id])
+			count[list[i]]++
+		}
+		return list
+	}
+	partitions := view.Ring().Config().Partitions
+	l.owners, l.pending = make([][]uint16, partitions), make([][]uint16, partitions)
+	for p := range partitions {
+		pl := view.Placement(p)
+		l.owners[p], l.pending[p] = indices(pl.Owners, l.owns), indices(pl.Pending, l.waits)
+	}
+	return l
+}
+
+// hashName is the hash of [ring.Hash] for clients.
+const hashName = "xxh64"
+
+func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
+	if s.opts.Cluster.View() == nil {
+		return s.notReady(opAdmin)
+	}
+	m := s.opts.Cluster.Map()
+	l, err := s.layouts.get(m)
+	if err != nil {
+		return s.problemOf(err, false, m)
+	}
+	doc := client.Ring{
+		Partitions: int(m.Settings.Partitions), Replicas: int(m.Settings.Replicas), Hash: hashName, MapHash: hexHash(l.hash),
+		Members: make([]client.RingMember, len(m.Members)), Owners: l.owners, Pending: l.pending,
+	}
+	for i, mem := range m.Members {
+		doc.Members[i] = client.RingMember{
+			Name: mem.Name, ID: mem.ID.String(), HTTP: mem.HTTP, Zone: mem.Zone, Weight: int(mem.Weight),
+			State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID), Owns: l.owns[i],
+		}
+	}
+	// Weak, because liveness may differ under the same map.
+	etag := `W/"` + doc.MapHash + `"`
+	h := w.Header()
+	h.Set("Etag", etag)
+	h["Cache-Control"] = noCache
+	if matchesETag(r.Header["If-None-Match"], etag) {
+		w.WriteHeader(http.StatusNotModified)
+		return nil
+	}
+	writeJSON(w, http.StatusOK, doc)
+	return nil
+}
+
+func (s *Server) getKeyRing(w http.ResponseWriter, r *http.Request) *problem {
+	bucket, key, p := parseKeyPath(r.URL, "/v1/ring/", "/")
+	if p != nil {
+		return p
+	}
+	// The view comes first: the map that is read after it knows its members.
+	view := s.opts.Cluster.View()
+	if view == nil {
+		return s.notReady(opAdmin)
+	}
+	m := s.opts.Cluster.Map()
+	partition := ring.Partition(m.Buckets.Find(bucket).Stored(), key, view.Ring().Config().Partitions)
+	pl := view.Placement(partition)
+	doc := client.Placement{Partition: partition, Owners: nodeNames(m, pl.Owners), Pending: nodeNames(m, pl.Pending), Fallbacks: []string{}}
+	for id := range view.Fallbacks(partition) {
+		doc.Fallbacks = append(doc.Fallbacks, nodeName(m, id))
+	}
+	w.Header()["Cache-Control"] = noCache
+	writeJSON(w, http.StatusOK, doc)
+	return nil
+}
+
+func nodeNames(m state.Map, ids []ring.NodeID) []string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = nodeName(m, id)
+	}
+	return names
+}
+
+func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
+	statuses, peers, p := s.askMembers(r.Context())
+	if p != nil {
+		return p
+	}
+	m := s.opts.Cluster.Map()
+	doc := client.Cluster{Node: s.opts.Name, Members: make([]client.Member, len(m.Members))}
+	owns, waits := make([]int, len(m.Members)), make([]int, len(m.Members))
+	if m.Settings.IsZero() {
+		doc.MapHash = hexHash(m.Hash())
+		if err := s.opts.Ready(); err != nil {
+			doc.WaitsFor = plainTextWithin(err, maxReasonBytes)
+		}
+	} else {
+		l, err := s.layouts.get(m)
+		if err != nil {
+			return s.problemOf(err, false, m)
+		}
+		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
+		doc.Partitions, doc.Replicas = int(m.Settings.Partitions), int(m.Settings.Replicas)
+		owns, waits = l.owns, l.waits
+		for f := range state.Supported.All() {
+			doc.Features = append(doc.Features, client.Feature{
+				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), Lacking: m.Lacking(f),
+			})
+		}
+	}
+	for i, mem := range m.Members {
+		status, answered := statuses[mem.ID]
+		doc.Members[i] = client.Member{
+			Name: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID),
+			HTTP: mem.HTTP, RPC: mem.RPC, Gossip: mem.Gossip, Zone: mem.Zone, Weight: int(mem.Weight),
+			Boot: mem.Boot, Version: fmt.Sprintf("%d.%d", mem.Version>>32, uint32(mem.Version)),
+			Settled: owns[i], Pending: waits[i], Answered: answered, Hints: status.Hints, Peer: peers[mem.ID],
+		}
+		if answered {
+			tell(&doc.Members[i], &status, m)
+		}
+	}
+	w.Header()["Cache-Control"] = noCache
+	writeJSON(w, http.StatusOK, doc)
+	return nil
+}
+
+// tell adds what the member says of itself.
+func tell(d *client.Member, status *coordinator.NodeStatus, m state.Map) {
+	d.HintBytes, d.Draining, d.Leaving = &status.HintBytes, &status.Draining, named(m, status.Leaving)
+	if status.Pending > 0 {
+		d.Transfer = &client.Transfer{Pending: status.Pending, BytesDone: status.TransferDone, BytesTotal: status.TransferTotal}
+	}
+}
+
+// askMembers gathers what the members say of themselves, and how they look
+// from here.
+func (s *Server) askMembers(ctx context.Context) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*client.Peer, *problem) {
+	if s.opts.Diagnostics == nil {
+		return nil, nil, nil
+	}
+	done, p := s.diagnose()
+	if p != nil {
+		return nil, nil, p
+	}
+	defer done()
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	statuses := s.opts.Diagnostics.Statuses(ctx)
+	peers := make(map[ring.NodeID]*client.Peer)
+	for _, p := range s.opts.Diagnostics.Peers() {
+		peers[p.Node] = &client.Peer{
+			Usable: p.Usable, Breaker: p.Breaker.String(), InFlight: p.InFlight,
+			ReadP95MS: milliseconds(p.ReadP95), WriteP95MS: milliseconds(p.WriteP95),
+		}
+	}
+	delete(peers, s.opts.Self)
+	return statuses, peers, nil
+}
+
+// milliseconds are whole microseconds in JSON.
+func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
+
+// hexHash is a 64-bit hash in JSON, whose numbers are too short for it.
+func hexHash(h uint64) string { return fmt.Sprintf("%016x", h) }
+
+func writeJSON(w http.ResponseWriter, status int, doc any) {
+	body := mustJSON(doc)
+	h := w.Header()
+	h["Content-Type"] = jsonType
+	h["X-Content-Type-Options"] = noSniff
+	h.Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(status)
+	_, _ = w.Write(body)
+}

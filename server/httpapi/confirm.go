@@ -1,0 +1,31 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+)
+
+// Many HTTP clients and proxies resolve "." and ".." in a path before they send it. A request for the
+// key ".." then arrives as a request for its bucket, and a key with unescaped slashes can arrive at any
+// route. A PUT or DELETE that destroys something therefore needs the parameter confirm, which no request
+// for a key carries.
+
+// confirmed wraps a handler so that it runs only if the parameter confirm repeats the named path parameter.
+func confirmed(pathName string, h adminHandler) adminHandler {
+	return func(w http.ResponseWriter, r *http.Request) *problem {
+		if p := checkConfirm(r, pathParam(r, pathName), "This request cannot be undone"); p != nil {
+			return p
+		}
+		return h(w, r)
+	}
+}
+
+// checkConfirm returns a problem that begins with reason unless the parameter confirm equals name.
+func checkConfirm(r *http.Request, name, reason string) *problem {
+	if query := r.URL.Query(); query.Has("confirm") && query.Get("confirm") == name {
+		return nil
+	}
+	return badParameter("confirm", fmt.Sprintf(`%s, so it needs ?confirm=%s. If you meant a key, your HTTP client has removed "." or ".." from the path: `+
+		`send the path unchanged, or use a batch. Nothing changed.`, reason, url.QueryEscape(clip(name))))
+}

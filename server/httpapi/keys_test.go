@@ -1,0 +1,84 @@
+package httpapi
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"starling/coordinator"
+)
+
+// TestDeadlineIsKept: a KV that neither looks at its context nor returns does
+// not keep the caller waiting. Its requests count until it does.
+func TestDeadlineIsKept(t *testing.T) {
+	kv := newHeldKV(8)
+	f := serve(t, func(o *Options) { o.KV, o.MaxInflight = kv, 3 })
+	for i, method := range []string{"GET", "PUT", "DELETE"} {
+		start := time.Now()
+		a := f.do(method, testKey+"?timeout=150ms", "")
+		took := time.Since(start)
+		doc := a.wantProblem(504, "deadline-exceeded", "deadline passed")
+		if write := method != "GET"; doc["maybe_applied"] != write {
+			t.Errorf("%s: %v", method, doc)
+		}
+		if took < 150*time.Millisecond {
+			t.Errorf("%s: answered after %v, before the deadline", method, took)
+		}
+		<-kv.entered
+		if got := f.server.admission.requests.Load(); got != int64(i+1) {
+			t.Errorf("%d requests are in flight", got)
+		}
+	}
+	f.do("GET", testKey, "").wantProblem(503, "overloaded")
+	close(kv.leave)
+	waitFor(t, func() bool { return f.server.admission.requests.Load() == 0 })
+	f.do("GET", testKey, "").want(404)
+	<-kv.entered
+	if n := testutil.ToFloat64(f.server.metrics.overdue); n != 3 {
+		t.Errorf("%v requests are counted as overdue", n)
+	}
+	for _, op := range []op{opGet, opPut, opDelete} {
+		if h := f.server.metrics.handles[op][labelQuorum][504-minStatus].Load(); h == nil || testutil.ToFloat64(*h) != 1 {
+			t.Errorf("%v: not counted once as 504", op)
+		}
+		if h := f.server.metrics.handles[op][labelQuorum][200-minStatus].Load(); h != nil {
+			t.Errorf("%v: counted as 200", op)
+		}
+	}
+}
+
+// A KV that comes back at the very moment when the deadline is answered is no second
+// answer.
+func TestOneAnswerAtTheDeadline(t *testing.T) {
+	kv := &memoryKV{now: time.Now}
+	f := serve(t, func(o *Options) { o.KV = lateKV{kv} })
+	for range 20 {
+		if a := f.do("GET", testKey+"?timeout=1ms", ""); a.status != 504 && a.status != 404 {
+			t.Fatalf("%d: %s", a.status, a.body)
+		}
+	}
+	waitFor(t, func() bool { return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0 })
+}
+
+// lateKV answers a millisecond after the deadline, when its grace ends.
+type lateKV struct{ *memoryKV }
+
+func (kv lateKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
+	time.Sleep(time.Millisecond + overdueGrace)
+	return kv.memoryKV.Get(ctx, req)
+}
+
+// TestPanicAfterTheDeadline is no second answer.
+func TestPanicAfterTheDeadline(t *testing.T) {
+	kv := newHeldKV(1)
+	f := serve(t, func(o *Options) { o.KV = panicKV{kv} })
+	f.do("GET", testKey+"?timeout=1ms", "").wantProblem(504, "deadline-exceeded")
+	close(kv.leave)
+	waitFor(t, func() bool { return testutil.ToFloat64(f.server.metrics.panics) == 1 })
+	waitFor(t, func() bool { return f.server.admission.requests.Load() == 0 })
+	if h := f.server.metrics.handles[opGet][labelQuorum][500-minStatus].Load(); h != nil {
+		t.Error("counted as 500 too")
+	}
+}

@@ -1,0 +1,270 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/coordinator/hint"
+	"starling/ring"
+)
+
+// fakeHost is a node that reaches others as it is told.
+type fakeHost struct{ ways []Reachability }
+
+func (h *fakeHost) Report() client.Node {
+	return client.Node{Version: "v1", Revision: "abc", Go: "go1", OS: "linux", Arch: "amd64", CPUs: 2, Started: timeOf(1000),
+		Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}}}
+}
+
+func (h *fakeHost) Reach(ctx context.Context) []Reachability {
+	if _, ok := ctx.Deadline(); !ok {
+		panic("no deadline")
+	}
+	return h.ways
+}
+
+func TestHost(t *testing.T) {
+	now := time.UnixMilli(5678)
+	f := serve(t, func(o *Options) { o.Host, o.Now = &fakeHost{}, func() time.Time { return now } })
+	var doc client.Node
+	a := f.do("GET", "/v1/node", "").want(200).wantHeader("Cache-Control", "no-store")
+	a.decode(&doc)
+	want := client.Node{Name: "n1", ID: nodeID(1).String(), ClusterID: doc.ClusterID, Version: "v1", Revision: "abc", Go: "go1", OS: "linux", Arch: "amd64", CPUs: 2,
+		Started: client.Time{Time: time.UnixMilli(1000).UTC()}, Now: client.Time{Time: now.UTC()}, Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}}}
+	if !reflect.DeepEqual(doc, want) || len(doc.ClusterID) != 32 || !bytes.Contains(a.body, []byte(`"started":"1970-01-01T00:00:01.000Z","now":"1970-01-01T00:00:05.678Z"`)) {
+		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
+	}
+	f.do("GET", "/v1/node?x=1", "").wantProblem(400, "bad-parameter", "takes none")
+	serve(t).do("GET", "/v1/node", "").want(503)
+}
+
+func TestReach(t *testing.T) {
+	h := &fakeHost{}
+	f := serve(t, func(o *Options) { o.Host = h })
+	f.do("GET", "/v1/node/peers", "").want(200).wantBody(`{"node":"n1","peers":[]}`)
+	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: Way{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: Way{Took: 420 * time.Microsecond}}}
+	var doc client.Reach
+	f.do("GET", "/v1/node/peers", "").want(200).decode(&doc)
+	want := client.Reach{Node: "n1", Peers: []client.PeerReach{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.Way{Error: doc.Peers[0].UDP.Error}, RPC: client.Way{OK: true, RoundTripMS: 0.42}}}}
+	if !reflect.DeepEqual(doc, want) || !strings.Contains(doc.Peers[0].UDP.Error, "no answer") {
+		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
+	}
+	serve(t).do("GET", "/v1/node/peers", "").want(503)
+}
+
+func TestProfiles(t *testing.T) {
+	f := serve(t, func(o *Options) { o.Profiles = true })
+	for _, name := range []string{"heap", "goroutine", "allocs", "mutex", "block", "threadcreate"} {
+		if a := f.do("GET", "/debug/pprof/"+name, "").want(200); string(a.body[:2]) != "\x1f\x8b" {
+			t.Errorf("%s is not what pprof reads: %.40q", name, a.body)
+		}
+	}
+	if a := f.do("GET", "/debug/pprof/goroutine?debug=2", "").want(200); !strings.Contains(string(a.body), "goroutine 1 [") {
+		t.Errorf("goroutines as text: %.100s", a.body)
+	}
+	if a := f.do("GET", "/debug/pprof/profile?seconds=1", "").want(200); string(a.body[:2]) != "\x1f\x8b" {
+		t.Errorf("the CPU's profile: %.40q", a.body)
+	}
+	f.do("GET", "/debug/pprof/profile?seconds=31", "").wantProblem(400, "bad-parameter", "1 to 30")
+	f.do("GET", "/debug/pprof/heap?debug=x", "").wantProblem(400, "bad-parameter", "0 to 2")
+	f.do("GET", "/debug/pprof/keys", "").wantProblem(404, "no-such-resource", "heap")
+	serve(t).do("GET", "/debug/pprof/heap", "").want(503)
+}
+
+// fakePace does as it is told, and notes it.
+type fakePace struct {
+	rate, setting int64
+	until         time.Time
+	calls         []string
+}
+
+func (p *fakePace) Setting() int64          { return p.setting }
+func (p *fakePace) Now() (int64, time.Time) { return p.rate, p.until }
+
+func (p *fakePace) Change(bytesPerSecond int64, until time.Time) {
+	p.rate, p.until = bytesPerSecond, until
+	p.calls = append(p.calls, fmt.Sprint("change ", bytesPerSecond))
+}
+
+func (p *fakePace) Reset() {
+	p.rate, p.until = p.setting, time.Time{}
+	p.calls = append(p.calls, "reset")
+}
+
+// servePace serves a node whose setting is 64 MiB a second.
+func servePace(t *testing.T, change ...func(*Options)) (*fixture, *fakePace) {
+	pace := &fakePace{rate: 64 << 20, setting: 64 << 20}
+	return serve(t, append(change, func(o *Options) { o.Pace = pace })...), pace
+}
+
+// atSetting is the pace of a node that nobody has changed.
+const atSetting = `{"node":"n1","bytes_per_second":67108864,"held":false,"setting":67108864}`
+
+// TestPace: the pace is shown, changed for a while, and the setting's again. The
+// clock of the test stands at 10:00:00.125.
+func TestPace(t *testing.T) {
+	var log logBuffer
+	f, pace := servePace(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	f.do("GET", paceRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
+	f.do("HEAD", paceRoute, "").want(200).wantBody("")
+	for _, tc := range []struct{ body, want, until string }{
+		{`{"bytes_per_second":0}`, `"bytes_per_second":0,"held":true`, "11:00:00.125"},
+		{`{"seconds":1,"bytes_per_second":65536}`, `"bytes_per_second":65536,"held":false`, "10:00:01.125"},
+		{`{"bytes_per_second":68719476736,"seconds":7200}`, `"bytes_per_second":68719476736,"held":false`, "12:00:00.125"},
+	} {
+		want := fmt.Sprintf(`{"node":"n1",%s,"setting":67108864,"until":"2026-11-02T%sZ"}`, tc.want, tc.until)
+		f.do("PUT", paceRoute, tc.body, "Content-Type: application/json").want(200).wantHeader("Cache-Control", "no-store").wantBody(want)
+		f.do("GET", paceRoute, "").want(200).wantBody(want)
+	}
+	f.do("PUT", paceRoute, `{"bytes_per_second":0,"seconds":86400}`, "Content-Type: application/json").want(200)
+	if day := f.now.Now().Add(24 * time.Hour); !pace.until.Equal(day) {
+		t.Errorf("until %v, want %v", pace.until, day)
+	}
+	for range 2 { // again does no harm
+		f.do("DELETE", paceRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
+	}
+	if want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}; !slices.Equal(pace.calls, want) {
+		t.Errorf("called %v, want %v", pace.calls, want)
+	}
+	for _, says := range []string{"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "back to the setting"} {
+		if !strings.Contains(log.String(), says) {
+			t.Errorf("the log does not say %q: %s", says, log.String())
+		}
+	}
+}
+
+// TestPaceRefused: what is wrong and what is allowed is named, and nothing is
+// changed.
+func TestPaceRefused(t *testing.T) {
+	f, pace := servePace(t)
+	const rates, spans = "0, which holds the transfers, or a whole number from 65536 to 68719476736", "a whole number from 1 to 86400"
+	for _, tc := range []struct {
+		body string
+		says []string
+	}{
+		{``, []string{`"bytes_per_second" is missing`, rates}},
+		{`{"seconds":60}`, []string{`"bytes_per_second" is missing`, rates}},
+		{`{"bytes_per_second":-1}`, []string{`"bytes_per_second" is -1`, rates}},
+		{`{"bytes_per_second":65535}`, []string{`"bytes_per_second" is 65535`, rates}},
+		{`{"bytes_per_second":68719476737}`, []string{`"bytes_per_second" is 68719476737`, rates}},
+		{`{"bytes_per_second":99999999999999999999}`, []string{rates}},
+		{`{"bytes_per_second":65536.5}`, []string{rates}},
+		{`{"bytes_per_second":"64MiB"}`, []string{`"bytes_per_second" is "64MiB"`, rates}},
+		{`{"bytes_per_second":null}`, []string{`"bytes_per_second" is null`, rates}},
+		{`{"bytes_per_second":0,"seconds":0}`, []string{`"seconds" is 0`, spans}},
+		{`{"bytes_per_second":0,"seconds":86401}`, []string{`"seconds" is 86401`, spans}},
+		{`{"bytes_per_second":0,"seconds":null}`, []string{`"seconds" is null`, spans}},
+		{`{"bytes_per_second":0,"seconds":"1h"}`, []string{`"seconds" is "1h"`, spans}},
+		{`{"bytes_per_second":0,"for":60}`, []string{`no field "for"`, "allowed are bytes_per_second, seconds."}},
+		{`{"bytes_per_second":0,"bytes_per_second":65536}`, []string{`"bytes_per_second" is given twice`}},
+		{`[0]`, []string{"one JSON object with fields among bytes_per_second, seconds"}},
+	} {
+		f.do("PUT", paceRoute, tc.body, "Content-Type: application/json").wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
+	}
+	f.do("DELETE", paceRoute, `{}`).wantProblem(400, "bad-body", "Only a PUT has a body")
+	f.do("PUT", paceRoute+"?seconds=60", `{"bytes_per_second":0}`).wantProblem(400, "bad-parameter", "takes none")
+	f.do("POST", paceRoute, `{}`).wantProblem(405, "method-not-allowed", "DELETE, GET, HEAD, OPTIONS, PUT")
+	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin", "Nothing changed")
+	f.do("DELETE", paceRoute, "", "Origin: http://elsewhere.example").wantProblem(403, "cross-origin", "Nothing changed")
+	if pace.calls != nil {
+		t.Errorf("called %v", pace.calls)
+	}
+	f = serve(t)
+	f.do("GET", paceRoute, "").wantProblem(503, "not-ready", "does not offer")
+	f.do("DELETE", paceRoute, "").wantProblem(503, "not-ready", "does not offer")
+	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Content-Type: application/json").wantProblem(503, "not-ready", "does not offer")
+}
+
+// fakeHints keeps numbers of hints.
+type fakeHints struct {
+	targets  []hint.Target
+	replayed []ring.NodeID
+	err      error
+}
+
+func (h *fakeHints) Targets() []hint.Target { return h.targets }
+
+func (h *fakeHints) Replay(target ring.NodeID) (int64, error) {
+	h.replayed = append(h.replayed, target)
+	var pending int64
+	for _, t := range h.targets {
+		if target.IsZero() || t.Node == target {
+			pending += t.Hints
+		}
+	}
+	return pending, h.err
+}
+
+func TestHints(t *testing.T) {
+	h := &fakeHints{}
+	f := serve(t, func(o *Options) { o.Hints = h })
+	f.do("GET", "/v1/hints", "").want(200).wantBody(`{"node":"n1","hints":0,"bytes":0,"targets":[]}`)
+	h.targets = []hint.Target{
+		{Node: nodeID(4), Hints: 3, Bytes: 300, State: hint.Waiting, LastError: fmt.Sprintf("coordinator: peer unreachable: %s", nodeID(4))},
+		{Node: nodeID(9), Hints: 2, Bytes: 50, State: hint.Draining, Delivered: 40},
+	}
+	var doc client.Hints
+	f.do("GET", "/v1/hints", "").want(200).wantHeader("Cache-Control", "no-store").decode(&doc)
+	want := client.Hints{Node: "n1", Hints: 5, Bytes: 350, Targets: []client.HintTarget{
+		{Target: "n4", ID: nodeID(4).String(), Hints: 3, Bytes: 300, State: "waiting", LastError: "peer unreachable: n4"},
+		{Target: nodeID(9).String(), ID: nodeID(9).String(), Hints: 2, Bytes: 50, State: "draining", Delivered: 40},
+	}}
+	if !reflect.DeepEqual(doc, want) {
+		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
+	}
+	f.do("HEAD", "/v1/hints", "").want(200)
+	f.do("GET", "/v1/hints?target=n4", "").wantProblem(400, "bad-parameter", "takes none")
+}
+
+func TestReplay(t *testing.T) {
+	h := &fakeHints{targets: []hint.Target{{Node: nodeID(4), Hints: 3}, {Node: nodeID(9), Hints: 2}}}
+	f := serve(t, func(o *Options) { o.Hints = h })
+	for query, want := range map[string]struct {
+		pending  int
+		replayed []ring.NodeID
+	}{
+		"":                                    {5, []ring.NodeID{{}}},
+		"?target=n4":                          {3, []ring.NodeID{nodeID(4)}},
+		"?target=n%34":                        {3, []ring.NodeID{nodeID(4)}},
+		"?target=" + nodeID(4).String():       {3, []ring.NodeID{nodeID(4)}},
+		"?target=" + nodeID(9).String():       {2, []ring.NodeID{nodeID(9)}},
+		"?target=n2":                          {0, []ring.NodeID{nodeID(2)}},
+		"?&target=" + nodeID(2).String() + "": {0, []ring.NodeID{nodeID(2)}},
+	} {
+		h.replayed = nil
+		f.do("POST", "/v1/hints/replay"+query, "").want(202).wantBody(fmt.Sprintf(`{"pending":%d}`, want.pending))
+		if !reflect.DeepEqual(h.replayed, want.replayed) {
+			t.Errorf("%q replayed %v", query, h.replayed)
+		}
+	}
+	h.replayed = nil
+	f.do("POST", "/v1/hints/replay?target=n7", "").wantProblem(404, "no-such-node", `"n7"`)
+	f.do("POST", "/v1/hints/replay?target=", "").wantProblem(404, "no-such-node", `""`)
+	f.do("POST", "/v1/hints/replay?target=n4&target=n2", "").wantProblem(400, "bad-parameter", "twice")
+	f.do("POST", "/v1/hints/replay?for=n4", "").wantProblem(400, "bad-parameter", "takes target")
+	f.do("GET", "/v1/hints/replay", "").wantProblem(405, "method-not-allowed", "POST")
+	f.do("POST", "/v1/hints", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
+	if h.replayed != nil {
+		t.Errorf("a refused request replayed %v", h.replayed)
+	}
+	h.err = hint.ErrNotRunning
+	f.do("POST", "/v1/hints/replay?target=n4", "").wantProblem(503, "not-ready")
+	h.err = errors.New("secret")
+	f.do("POST", "/v1/hints/replay?target=n4", "").wantProblem(500, "internal")
+}
+
+// TestWithoutHints: a node that was made without them says so.
+func TestWithoutHints(t *testing.T) {
+	f := serve(t)
+	f.do("GET", "/v1/hints", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("POST", "/v1/hints/replay", "").wantProblem(503, "not-ready", "does not offer")
+}

@@ -1,0 +1,38 @@
+package httpapi
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/coordinator/admit"
+)
+
+func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
+	kv := newHeldKV(8)
+	queue := admit.New(admit.Options{Bytes: 100_000, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Minute, TargetLatency: time.Minute})
+	f := serve(t, func(o *Options) {
+		o.KV, o.Admission, o.MaxInflight, o.DefaultTimeout = kv, queue, 2, time.Minute
+	})
+	answers := make(chan *answer, 3)
+	put := func(size int) { go func() { answers <- f.do("PUT", testKey, strings.Repeat("x", size)) }() }
+	put(60_000)
+	<-kv.entered
+	put(50_000)
+	waitFor(t, func() bool { return queue.Stats().Waiters == 1 })
+	if got := f.server.admission.bytes.Load(); got != 60_000 {
+		t.Errorf("%d bytes of bodies are counted, want only those of the first request", got)
+	}
+	f.raw(fmt.Sprintf("PUT %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50000\r\n\r\n", testKey)).
+		wantProblem(503, "overloaded", "memory limit", "Nothing was written")
+	put(10) // the request that waits has no place in MaxInflight
+	if sib := <-kv.entered; len(sib.Value) != 10 {
+		t.Errorf("a value of %d bytes was admitted, want the small one", len(sib.Value))
+	}
+	close(kv.leave)
+	for range 3 {
+		(<-answers).want(204)
+	}
+	waitFor(t, func() bool { return queue.Stats().UsedBytes == 0 && f.server.admission.requests.Load() == 0 })
+}

@@ -1,0 +1,75 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/ring"
+)
+
+// Scrubs gives access to the members' scrubs, which verify the data on their disks.
+type Scrubs interface {
+	// Scrub returns the status of every member that responds before ctx ends, this node included.
+	// If start is true, each member first starts a pass, unless it is running a requested one.
+	Scrub(ctx context.Context, start bool) map[ring.NodeID]ScrubStatus
+}
+
+// ScrubStatus is the state of one member's scrub. [client.MemberScrub] describes the fields.
+type ScrubStatus struct {
+	Pass                  uint64
+	Running               bool
+	BytesDone, BytesTotal int64
+	DamagedFiles          int
+	Error                 string
+	// Age is the time since the last complete pass began, or 0 if there was none.
+	Age                 time.Duration
+	Repairing, KeysLost bool
+}
+
+// scrub reports the state of all members' scrubs. A POST first starts them.
+func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
+	if s.opts.Cluster.View() == nil {
+		return s.notReady(opAdmin)
+	}
+	if s.opts.Scrubs == nil {
+		return notOffered()
+	}
+	done, p := s.diagnose()
+	if p != nil {
+		return p
+	}
+	defer done()
+	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
+	defer cancel()
+	start := r.Method == http.MethodPost
+	statuses, m := s.opts.Scrubs.Scrub(ctx, start), s.opts.Cluster.Map()
+	doc := &client.ScrubStatus{Node: s.opts.Name, Members: []client.MemberScrub{}, Unreachable: []string{}}
+	for _, id := range wantedMembers(m) {
+		st, ok := statuses[id]
+		if !ok {
+			doc.Unreachable = append(doc.Unreachable, nodeName(m, id))
+			continue
+		}
+		member := client.MemberScrub{
+			Node: nodeName(m, id), Pass: st.Pass, Running: st.Running, BytesDone: st.BytesDone, BytesTotal: st.BytesTotal,
+			DamagedFiles: st.DamagedFiles, Error: st.Error, Repairing: st.Repairing, KeysLost: st.KeysLost,
+		}
+		if st.Age > 0 {
+			member.VerifiedSecondsAgo = seconds(st.Age)
+		}
+		doc.Members = append(doc.Members, member)
+	}
+	slices.SortFunc(doc.Members, func(a, b client.MemberScrub) int { return strings.Compare(a.Node, b.Node) })
+	slices.Sort(doc.Unreachable)
+	if !start {
+		return answerFresh(w, doc)
+	}
+	s.acted(r, "started a scrub")
+	w.Header()["Cache-Control"] = noStore
+	writeJSON(w, http.StatusAccepted, doc)
+	return nil
+}

@@ -1,0 +1,85 @@
+package httpapi
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/coordinator"
+	"starling/internal/certs"
+	"starling/internal/certs/certstest"
+)
+
+// countedConn counts the calls of Read.
+type countedConn struct {
+	net.Conn
+	reads int
+}
+
+func (c *countedConn) Read(b []byte) (int, error) {
+	c.reads++
+	return c.Conn.Read(b)
+}
+
+func TestAQuickRequestIsNotWatched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca := certstest.New(t)
+		near, far := net.Pipe()
+		defer near.Close()
+		socket := &countedConn{Conn: near}
+		conn := newHTTP1Conn(tls.Server(socket, ca.Node("n1", certs.Require).ClientPort()))
+		go func() {
+			client := tls.Client(far, ca.Client(""))
+			go func() { _, _ = io.Copy(io.Discard, client) }()
+			_, _ = client.Write([]byte("x"))
+		}()
+		if err := conn.Handshake(); err != nil {
+			t.Fatal(err)
+		}
+
+		b, before := make([]byte, 1), socket.reads
+		time.AfterFunc(watchAfter/2, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
+		if _, err := conn.Read(b); !errors.Is(err, os.ErrDeadlineExceeded) || socket.reads != before {
+			t.Errorf("an interrupted read: %v, after %d reads of the socket", err, socket.reads-before)
+		}
+
+		// A deadline that nobody ran into is forgotten with the next.
+		_, _ = conn.SetReadDeadline(time.Unix(1, 0)), conn.SetReadDeadline(time.Time{})
+		if _, err := conn.Read(b); err != nil || b[0] != 'x' {
+			t.Errorf("a read that is left alone: %q, %v", b, err)
+		}
+	})
+}
+
+func TestHTTP1OverTLS(t *testing.T) {
+	s := secure(t, certs.Require)
+	request := "GET /v1/buckets/b/keys/k?timeout=50s HTTP/1.1\r\nHost: x\r\n" + s.user("reader", time.Hour, "read b") + "\r\n\r\n"
+	started, ended := make(chan struct{}), make(chan error, 1)
+	s.kv.onGet = func(ctx context.Context, _ coordinator.GetRequest) (coordinator.GetResult, error) {
+		if len(s.kv.gets) == 3 {
+			close(started)
+			<-ctx.Done()
+			ended <- ctx.Err()
+		}
+		return coordinator.GetResult{Required: 2, Received: 2}, ctx.Err()
+	}
+	conn := tls.Client(s.dial(), s.ca.Client(""))
+	if _, err := io.WriteString(conn, request+request+request); err != nil {
+		t.Fatal(err)
+	}
+	in := bufio.NewReader(conn)
+	s.receive(in, request).want(404)
+	s.receive(in, request).want(404)
+	<-started
+	conn.Close()
+	if err := <-ended; err != context.Canceled {
+		t.Errorf("the request of a client that has gone ends with %v", err)
+	}
+}

@@ -1,0 +1,135 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-chi/chi/v5"
+
+	"starling/client"
+	"starling/internal/trace"
+)
+
+const (
+	traceRoute = "/v1/trace/{name}"
+	// hTrace has a request traced, and kept under the name that it gives.
+	hTrace = "X-Starling-Trace"
+)
+
+// Traces are named like buckets.
+var traceNameRule = fmt.Sprintf("The name of a trace is 1 to %d of the characters A-Z a-z 0-9 . _ -", client.MaxBucketBytes)
+
+// beginSpan starts the request's root span if it is traced, and puts it into its context.
+func (s *Server) beginSpan(q *keyRequest) *problem {
+	name, p := one(q.r.Header, hTrace)
+	if p != nil {
+		return p
+	}
+	if name != "" && !validBucket(name) {
+		return badHeader(hTrace, traceNameRule)
+	}
+	if name != "" {
+		if err := s.opts.Guard.Check(&q.caller, client.RightOperate, "", ""); err != nil {
+			return refused(err)
+		}
+	}
+	if span := s.opts.Tracer.Begin(q.op.String(), trace.ParseParent(q.r.Header["Traceparent"]), name); span != nil {
+		q.r = q.r.WithContext(trace.With(q.r.Context(), span))
+	}
+	return nil
+}
+
+// endSpan ends the root span of a request that has been answered.
+func (q *keyRequest) endSpan() {
+	span := trace.From(q.r.Context())
+	if span == nil {
+		return
+	}
+	if q.bucket != "" {
+		span.Set("bucket", strings.Clone(q.bucket)) // or the span would hold on to the whole URL
+	}
+	span.Set("consistency", labelName(q.label))
+	span.End(strconv.Itoa(q.status), q.status >= http.StatusInternalServerError)
+}
+
+func (s *Server) traceName(r *http.Request) (string, *problem) {
+	name := chi.URLParam(r, "name")
+	switch {
+	case !validBucket(name):
+		return "", badParameter("name", traceNameRule)
+	case s.opts.Tracer == nil:
+		return "", notOffered()
+	}
+	return name, nil
+}
+
+// catchTrace has the next request traced.
+func (s *Server) catchTrace(w http.ResponseWriter, r *http.Request) *problem {
+	name, p := s.traceName(r)
+	if p != nil {
+		return p
+	}
+	query, traced := r.URL.Query(), opNames[:opAdmin]
+	op := query.Get("op")
+	if query.Has("op") && !slices.Contains(traced, op) {
+		return badParameter("op", fmt.Sprintf("op=%q: allowed are %s.", clip(op), strings.Join(traced, ", ")))
+	}
+	s.opts.Tracer.Catch(name, op)
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
+	name, p := s.traceName(r)
+	if p != nil {
+		return p
+	}
+	done, p := s.diagnose()
+	if p != nil {
+		return p
+	}
+	defer done()
+	t, ok := s.opts.Tracer.Gather(r.Context(), name)
+	if !ok {
+		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d, and waits %.0f s for a request to catch. "+
+			"PUT this path to catch the next request, or send one with the header %s.", name, trace.MaxKept, trace.CatchFor.Seconds(), hTrace)}
+	}
+	grants, err := s.opts.Guard.Grants(&visitOf(r).Caller)
+	if err != nil {
+		return refused(err)
+	}
+	doc := traceDocument(t)
+	for _, span := range doc.Spans {
+		if !grants.Reveal(span.Attributes["bucket"]) {
+			delete(span.Attributes, "bucket")
+		}
+	}
+	return answerFresh(w, doc)
+}
+
+func traceDocument(t trace.Trace) client.Trace {
+	doc := client.Trace{State: client.TraceWaiting, Spans: make([]client.Span, len(t.Spans)), Missing: t.Missing, Omitted: t.Omitted}
+	if len(t.Spans) == 0 {
+		return doc
+	}
+	doc.State, doc.TraceID = client.TraceComplete, t.ID.String()
+	if t.Running {
+		doc.State = client.TraceRunning
+	}
+	const ms = float64(time.Millisecond)
+	for i, r := range t.Spans {
+		attrs := make(map[string]string, len(r.Attrs))
+		for _, a := range r.Attrs {
+			attrs[a.Key] = a.Value
+		}
+		doc.Spans[i] = client.Span{
+			ID: r.ID.String(), Parent: r.Parent.String(), Name: r.Name, Node: r.Node, Peer: r.Peer, Outcome: r.Outcome, Failed: r.Failed,
+			StartMS: float64(r.StartNS-t.Spans[0].StartNS) / ms, DurationMS: float64(r.Duration) / ms, Attributes: attrs,
+		}
+	}
+	return doc
+}

@@ -1,0 +1,305 @@
+package httpapi
+
+// This file has the routes of sessions, users, tokens, revoked certificates and gossip keys.
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/go-chi/chi/v5"
+
+	"starling/client"
+	"starling/internal/certs"
+	"starling/ring"
+	"starling/server/auth"
+	"starling/server/auth/registry"
+)
+
+// The lifetime of a token.
+const (
+	defaultTokenLifetime = 90 * 24 * time.Hour
+	maxTokenLifetime     = 3650 * 24 * time.Hour
+)
+
+func (s *Server) accessRoutes() {
+	s.get("/v1/session", s.admin(forUsers, s.getSession))
+	s.router.Post("/v1/session", s.admin(forNamedUsers, s.signIn))
+	s.router.Delete("/v1/session", s.admin(forNamedUsers, s.signOut))
+	s.get("/v1/users", s.admin(forNamedAdmins, s.getUsers))
+	s.router.Put("/v1/users/{user}", s.admin(forNamedAdmins, s.createUser))
+	s.router.Delete("/v1/users/{user}", s.admin(forNamedAdmins, confirmed("user", s.removeUser), "confirm"))
+	s.router.Put("/v1/users/{user}/password", s.admin(forNamedUsers, s.setPassword))
+	s.router.Delete("/v1/users/{user}/password", s.admin(forNamedAdmins, confirmed("user", s.removePassword), "confirm"))
+	s.router.Post("/v1/users/{user}/grant", s.admin(forNamedAdmins, s.changeGrants((*registry.Change).Grant)))
+	s.router.Post("/v1/users/{user}/revoke", s.admin(forNamedAdmins, s.changeGrants((*registry.Change).Revoke)))
+	s.get("/v1/tokens", s.admin(forNamedAdmins, s.getTokens))
+	s.router.Post("/v1/tokens", s.admin(forNamedAdmins, s.createToken))
+	s.router.Delete("/v1/tokens/{id}", s.admin(forNamedAdmins, confirmed("id", s.revokeToken), "confirm"))
+	s.get("/v1/revocations", s.admin(forNamedAdmins, s.getRevocations))
+	s.router.Put("/v1/revocations/{fingerprint}", s.admin(forNamedAdmins, confirmed("fingerprint", s.revokeCertificate), "confirm"))
+	s.get("/v1/cluster/keys", s.admin(forOperators, s.getKeyring))
+	s.router.Post("/v1/cluster/keys", s.admin(forNamedAdmins, s.rotateKeyring))
+}
+
+// pathParam is a part of the path, percent-decoded.
+func pathParam(r *http.Request, name string) string {
+	value := chi.URLParam(r, name)
+	if decoded, err := url.PathUnescape(value); err == nil && r.URL.RawPath != "" {
+		return decoded
+	}
+	return value
+}
+
+// spread puts the outcome of a change of the registry into the API's terms.
+func (s *Server) spread(pending []ring.NodeID, err error) (client.Spread, *problem) {
+	var k *kind
+	switch {
+	case err == nil:
+		return client.Spread{Pending: nodeNames(s.opts.Cluster.Map(), pending)}, nil
+	case errors.As(err, new(*auth.Refusal)):
+		return client.Spread{}, refused(err)
+	case errors.Is(err, registry.ErrInvalid):
+		k = &kindBody
+	case errors.Is(err, registry.ErrNotFound):
+		k = &kindNoRoute
+	case errors.Is(err, registry.ErrConflict):
+		k = &kindPrecondition
+	default:
+		return client.Spread{}, s.changeProblem(err, "ask another node to make it, which does no harm.")
+	}
+	return client.Spread{}, &problem{kind: k, detail: "Nothing changed: " + err.Error() + "."}
+}
+
+// revoke makes a change whose answer says only how far it has got.
+func (s *Server) revoke(w http.ResponseWriter, r *http.Request, edit func(*registry.Change)) *problem {
+	spread, p := s.spread(s.opts.Guard.Change(r.Context(), edit))
+	if p != nil {
+		return p
+	}
+	return answerFresh(w, spread)
+}
+
+func (s *Server) getSession(w http.ResponseWriter, r *http.Request) *problem {
+	guard, c := s.opts.Guard, &visitOf(r).Caller
+	grants, err := guard.Grants(c)
+	if err != nil {
+		return refused(err)
+	}
+	return answerFresh(w, client.Session{
+		Security: guard.Certs().Level().String(), User: c.User, Method: string(c.Method), Grants: append([]client.Grant{}, grants...),
+		Expires: client.Time{Time: c.Expires()}, AgeSeconds: int64(guard.Age().Seconds()),
+	})
+}
+
+func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
+	v := visitOf(r)
+	v.subject = "signed in by " + string(v.Method)
+	secret, err := s.opts.Guard.SignIn(r.Context(), &v.Caller)
+	if _, p := s.spread(nil, err); p != nil {
+		return p
+	}
+	setSession(w, secret, time.Until(v.Expires())+time.Second)
+	return s.getSession(w, r)
+}
+
+func (s *Server) signOut(w http.ResponseWriter, r *http.Request) *problem {
+	v := visitOf(r)
+	v.subject = "signed out"
+	spread, p := s.spread(s.opts.Guard.SignOut(r.Context(), &v.Caller))
+	if p != nil {
+		return p
+	}
+	setSession(w, "", -time.Second)
+	return answerFresh(w, spread)
+}
+
+// setSession gives the browser its cookie. A negative lifetime takes it away.
+func setSession(w http.ResponseWriter, secret string, lifetime time.Duration) {
+	http.SetCookie(w, &http.Cookie{
+		Name: sessionCookie, Value: secret, Path: "/", MaxAge: int(lifetime.Seconds()),
+		Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode,
+	})
+}
+
+func userDocument(known *registry.Registry, name string) client.User {
+	return client.User{Name: name, HasPassword: known.InForce(known.Password(name)), Grants: append([]client.Grant{}, known.Grants(name)...)}
+}
+
+func (s *Server) getUsers(w http.ResponseWriter, _ *http.Request) *problem {
+	known, doc := s.opts.Guard.Registry(), client.UsersDocument{Users: []client.User{}}
+	for _, user := range known.Live(registry.User) {
+		doc.Users = append(doc.Users, userDocument(known, user.Name))
+	}
+	return answerFresh(w, doc)
+}
+
+// changeUser edits the user that the path names, and answers with what it is then.
+func (s *Server) changeUser(w http.ResponseWriter, r *http.Request, edit func(c *registry.Change, user string)) *problem {
+	name := pathParam(r, "user")
+	spread, p := s.spread(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
+	if p != nil {
+		return p
+	}
+	doc := userDocument(s.opts.Guard.Registry(), name)
+	doc.Spread = spread
+	return answerFresh(w, doc)
+}
+
+func (s *Server) createUser(w http.ResponseWriter, r *http.Request) *problem {
+	if _, p := readFields(w, r, nil); p != nil {
+		return badBody("A user is created without a body. Its password and its grants have routes of their own, below this one.")
+	}
+	return s.changeUser(w, r, (*registry.Change).CreateUser)
+}
+
+func (s *Server) removeUser(w http.ResponseWriter, r *http.Request) *problem {
+	return s.revoke(w, r, func(c *registry.Change) { c.RemoveUser(pathParam(r, "user")) })
+}
+
+func (s *Server) setPassword(w http.ResponseWriter, r *http.Request) *problem {
+	// One's own password is changed with the old one, so that a stolen token or session cannot become a password.
+	guard, c := s.opts.Guard, &visitOf(r).Caller
+	if c.Method != auth.ByPassword || c.User != pathParam(r, "user") {
+		if err := guard.Check(c, client.RightAdmin, "", ""); err != nil {
+			return refused(err)
+		}
+	}
+	var password string
+	if _, p := readFields(w, r, map[string]any{"password": &password}); p != nil {
+		return badBody(`The body must be {"password": "..."}.`) // p may quote it
+	}
+	if len(password) < auth.MinPassword || len(password) > auth.MaxPassword {
+		return badBody(fmt.Sprintf("A password has %d to %d bytes.", auth.MinPassword, auth.MaxPassword))
+	}
+	hash, err := guard.HashPassword(r.Context(), password)
+	if err != nil {
+		return refusal(&kindOverloaded, opAdmin, err.Error())
+	}
+	if _, err := guard.Grants(c); err != nil { // an admin may have reset the password meanwhile
+		return refused(err)
+	}
+	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, hash) })
+}
+
+func (s *Server) removePassword(w http.ResponseWriter, r *http.Request) *problem {
+	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, "") })
+}
+
+// grantsField is a list of grants in which no field is unknown: a misspelt prefix would grant a whole bucket.
+type grantsField []client.Grant
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (f *grantsField) UnmarshalJSON(b []byte) error {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	return d.Decode((*[]client.Grant)(f))
+}
+
+func (s *Server) changeGrants(edit func(*registry.Change, string, client.Grant)) adminHandler {
+	return func(w http.ResponseWriter, r *http.Request) *problem {
+		var grants grantsField
+		if _, p := readFields(w, r, map[string]any{"grants": &grants}); p != nil {
+			return p
+		}
+		if len(grants) == 0 {
+			return badBody(`The body must list at least one grant, as in {"grants": [{"right": "read", "bucket": "photos", "prefix": "2026/"}]}.`)
+		}
+		visitOf(r).subject = fmt.Sprintf("%s %q", clip(pathParam(r, "user")), grants)
+		return s.changeUser(w, r, func(c *registry.Change, user string) {
+			for _, g := range grants {
+				edit(c, user, g)
+			}
+		})
+	}
+}
+
+func tokenDocument(r registry.Record) client.Token {
+	return client.Token{ID: r.Name, User: r.Parent.Name, Note: r.Text, Created: timeOf(r.SetMS), Expires: timeOf(r.ExpiresMS)}
+}
+
+func (s *Server) getTokens(w http.ResponseWriter, _ *http.Request) *problem {
+	tokens, doc := s.opts.Guard.Registry().Live(registry.Token), client.TokensDocument{Tokens: []client.Token{}}
+	slices.SortStableFunc(tokens, func(a, b registry.Record) int { return cmp.Compare(a.SetMS, b.SetMS) })
+	for _, token := range tokens {
+		doc.Tokens = append(doc.Tokens, tokenDocument(token))
+	}
+	return answerFresh(w, doc)
+}
+
+func (s *Server) createToken(w http.ResponseWriter, r *http.Request) *problem {
+	const most = int64(maxTokenLifetime / time.Second)
+	var user, note string
+	seconds := boundedField{
+		value: int64(defaultTokenLifetime / time.Second), allowed: fmt.Sprintf("a whole number from 1 to %d, which is ten years", most),
+		within: func(n int64) bool { return n >= 1 && n <= most },
+	}
+	if _, p := readFields(w, r, map[string]any{"user": &user, "note": &note, "seconds": &seconds}); p != nil {
+		return p
+	}
+	if user == "" {
+		return badBody(`The field "user" must name the user whose rights the token is to have.`)
+	}
+	secret, token := auth.NewSecret(time.Duration(seconds.value) * time.Second)
+	visitOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
+	spread, p := s.spread(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { c.AddToken(user, token, note) }))
+	if p != nil {
+		return p
+	}
+	doc := tokenDocument(s.opts.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
+	doc.Secret, doc.Spread = secret, spread
+	return answerFresh(w, doc)
+}
+
+func (s *Server) revokeToken(w http.ResponseWriter, r *http.Request) *problem {
+	return s.revoke(w, r, func(c *registry.Change) { c.End(registry.Key{Kind: registry.Token, Name: pathParam(r, "id")}) })
+}
+
+func (s *Server) getRevocations(w http.ResponseWriter, _ *http.Request) *problem {
+	doc := client.RevocationsDocument{Revocations: []client.Revocation{}}
+	for _, r := range s.opts.Guard.Registry().All(registry.Certificate) {
+		doc.Revocations = append(doc.Revocations, client.Revocation{Fingerprint: r.Name, Revoked: client.Time{Time: r.Revoked()}})
+	}
+	return answerFresh(w, doc)
+}
+
+func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem {
+	fingerprint := pathParam(r, "fingerprint")
+	if fingerprint == certs.Fingerprint(s.opts.Guard.Certs().Certificate()) {
+		return &problem{kind: &kindPrecondition, detail: "This is the certificate of the node that you are asking. Give it a new one first or, to cut it off, ask another node. Nothing changed."}
+	}
+	if fingerprint == visitOf(r).Credential() {
+		return &problem{kind: &kindPrecondition, detail: "This is the certificate that you are using, so you would lock yourself out. Renew it, then revoke the old one. Nothing changed."}
+	}
+	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
+}
+
+func (s *Server) keyring(spread client.Spread) client.Keyring {
+	doc := client.Keyring{Keys: []client.GossipKey{}, Spread: spread}
+	for i, key := range s.opts.Guard.Registry().GossipKeys() {
+		doc.Keys = append(doc.Keys, client.GossipKey{ID: key.Name, Created: timeOf(key.SetMS), Primary: i == 0})
+	}
+	return doc
+}
+
+func (s *Server) getKeyring(w http.ResponseWriter, _ *http.Request) *problem {
+	if s.opts.Guard.Certs() == nil {
+		return securityOff()
+	}
+	return answerFresh(w, s.keyring(client.Spread{}))
+}
+
+func (s *Server) rotateKeyring(w http.ResponseWriter, r *http.Request) *problem {
+	spread, p := s.spread(s.opts.Guard.RotateGossipKey(r.Context()))
+	if p != nil {
+		return p
+	}
+	s.acted(r, "rotated the gossip key")
+	return answerFresh(w, s.keyring(spread))
+}

@@ -1,0 +1,465 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/antientropy"
+	"starling/config"
+	"starling/coordinator"
+	"starling/coordinator/hint"
+	"starling/gossip"
+	"starling/gossip/clock"
+	"starling/gossip/state"
+	"starling/internal/certs"
+	"starling/internal/rpc"
+	"starling/internal/throttle"
+	"starling/internal/trace"
+	"starling/internal/words"
+	"starling/ring"
+	"starling/server/auth"
+	"starling/server/backup"
+	"starling/server/health/diagnosis"
+	"starling/server/health/observer"
+	"starling/server/httpapi"
+	"starling/server/resp"
+	"starling/store"
+	"starling/store/replica"
+)
+
+// Options says what a node is made of.
+type Options struct {
+	Config config.Config
+	// Version is the release of this program.
+	Version string
+	// Logger may be nil: nothing is logged.
+	Logger *slog.Logger
+	// Machine is what the node runs on.
+	Machine Machine
+}
+
+// Machine is a network, a disk and a clock. What is nil is this machine's own.
+type Machine struct {
+	Listen func(addr string) (net.Listener, error)
+	Dial   func(ctx context.Context, addr string) (net.Conn, error)
+	Gossip gossip.Transport
+	FS     vfs.FS
+	// Now is the wall clock, which may jump.
+	Now func() time.Time
+	// Descriptors says how many files and connections are open, and how many may be.
+	Descriptors func() (open, limit int)
+	// LowMemory reports whether the process is close to its memory limit. It is nil if there is none.
+	LowMemory func() bool
+}
+
+// Node is one running member of a cluster. Make it with [New], run it with
+// [Node.Run].
+type Node struct {
+	cfg      config.Config
+	machine  Machine
+	version  string
+	started  time.Time
+	log      *slog.Logger
+	registry *prometheus.Registry
+
+	store        *store.Store
+	id           ring.NodeID
+	listeners    map[string]net.Listener // "http", "rpc" and perhaps "redis"
+	transport    *rpc.Transport
+	maps         gossip.Wire // exchanges cluster maps
+	clock        *clock.Clock
+	copies       *replica.Replica
+	coord        *coordinator.Coordinator
+	tracer       *trace.Tracer
+	lister       *coordinator.Lister
+	census       *coordinator.Census
+	drainer      *hint.Drainer
+	source       *antientropy.Server
+	bootstrapper *antientropy.Bootstrapper
+	reclaimer    *antientropy.Reclaimer
+	pace         *antientropy.Limit // of transfers
+	exchanger    *antientropy.Exchanger
+	replica      *antientropy.ReplicaServer
+	collector    *antientropy.Collector
+	purges       *antientropy.PurgeServer
+	sweeper      *sweeper
+	expirer      *expirer
+	scrubber     *scrubber
+	forgetter    *forgetter
+	preparing    chan struct{} // holds an element while this node changes its prepared incarnations
+	backups      *backup.Service
+	observer     *observer.Observer
+	api          *httpapi.Server
+	redis        *resp.Server
+
+	// certs is nil while security is off. certsErr is why its files cannot be reloaded.
+	certs    *certs.Source
+	certsErr atomic.Pointer[error]
+	guard    *auth.Guard
+	audit    *auth.Audit
+	keyring  gossip.Keyring
+
+	// startMap is the cluster map before there is gossip.
+	startMap atomic.Pointer[state.Map]
+	// gossip is set once the node has found its cluster.
+	gossip atomic.Pointer[gossip.Gossip]
+	// applyMu makes maps take effect in order; see apply.
+	applyMu sync.Mutex
+	// memberRecords is the number of records in the map that took effect last.
+	memberRecords int
+	// placed is closed when the node has its first view of the ring.
+	placed    chan struct{}
+	takesPart atomic.Bool // in what other members do; see takePart
+	draining  atomic.Bool
+	demandMu  sync.Mutex // guards demand
+	demand    throttle.Demand
+	healer    healer
+	// waits is why the node has no cluster yet. committed: it has one, or is about to
+	// create it, and is no newcomer to others any more. created is when it did, in
+	// this start. gaveUp: it serves its cluster no more. See found.go.
+	waits             atomic.Pointer[error]
+	committed, gaveUp atomic.Bool
+	created           time.Time
+	mistakes          mistakes
+	quietTime         time.Duration
+	// replaces is the member whose place this node takes when it joins; zero: none.
+	replaces ring.NodeID
+	// heard is what members answered before this start was published; allHeard: each did.
+	// actorsKept: the store was told so; see keepActors.
+	heard      state.Map
+	allHeard   bool
+	actorsKept atomic.Bool
+}
+
+// New opens the data directory and binds the HTTP and RPC ports. Whoever
+// calls it must call [Node.Run], which gives both back.
+func New(o Options) (*Node, error) {
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Machine.Listen == nil {
+		o.Machine.Listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+	}
+	if o.Machine.Now == nil {
+		o.Machine.Now = time.Now
+	}
+	if o.Machine.Descriptors == nil {
+		o.Machine.Descriptors = descriptors
+	}
+	n := &Node{cfg: o.Config, machine: o.Machine, version: o.Version, started: time.Now(), log: o.Logger, listeners: map[string]net.Listener{},
+		quietTime: quietTime, placed: make(chan struct{})}
+	n.healer.kick = make(chan struct{}, 1)
+	if err := n.open(); err != nil {
+		return nil, errors.Join(err, n.close())
+	}
+	return n, nil
+}
+
+// open makes every component that needs no cluster.
+func (n *Node) open() error {
+	if err := n.loadCerts(); err != nil {
+		return err
+	}
+	registry, err := newRegistry(n.version)
+	if err != nil {
+		return err
+	}
+	n.registry = registry
+	for what, addr := range map[string]string{"http": n.cfg.HTTP, "rpc": n.cfg.RPC, "redis": n.cfg.Redis} {
+		if addr == "" {
+			continue
+		}
+		l, err := n.machine.Listen(addr)
+		if err != nil {
+			return fmt.Errorf("node: %w; set --%s to a free address of this machine", err, what)
+		}
+		n.listeners[what] = l
+	}
+	if n.store, err = n.openStore(); err != nil {
+		return err
+	}
+	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) {
+		return err // before any component reads what a newer release wrote
+	}
+	identity := n.store.Identity()
+	n.id = ring.NodeID(identity.ID)
+	n.log.Info("data directory opened", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot, "clean", identity.Clean)
+	if loss := n.store.LogLoss(); loss != "" {
+		n.log.Error("the write-ahead log is missing or damaged: this node keeps what it can read, but does not vote until it has caught up with the other owners. "+
+			"If it is the only owner, or most owners are affected, the keys stay unavailable until you run \"starling cluster accept-loss\"", "loss", loss)
+	}
+	return n.assemble()
+}
+
+// assemble makes the components that serve requests.
+func (n *Node) assemble() (err error) {
+	if n.transport, err = rpc.New(n.rpcOptions()); err != nil {
+		return err
+	}
+	if err = n.assembleGuard(); err != nil {
+		return err
+	}
+	n.maps = gossip.Wire{Transport: n.transport}
+	n.clock = clock.New(clock.Options{Wall: n.wall, Peers: n.otherMembers, Caller: n.transport, Logger: n.log})
+	n.copies = replica.New(n.id, n.store)
+	n.tracer, err = trace.New(trace.Options{
+		Node: n.cfg.Name, Version: n.version, Peers: n.transport, PeerName: n.peerName,
+		Endpoint: n.cfg.TraceEndpoint, Ratio: n.cfg.TraceRatio, Logger: n.log, Metrics: n.registry,
+	})
+	if err != nil {
+		return err
+	}
+	admission := n.newAdmission()
+	co := coordinator.Options{
+		Replica: n.copies, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
+		Transfer: n.transferred, LeaveWaits: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
+		NextEpoch: n.nextEpoch, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
+		IsLost:      n.store.IsLost,
+		Verified:    func(partition uint32) bool { return n.exchanger.Verified(partition) },
+		HintDropped: func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
+		Tracer:      n.tracer, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
+	}
+	if n.coord, err = coordinator.New(co); err != nil {
+		return err
+	}
+	n.census = coordinator.NewCensus(n.coord, n.store)
+	n.lister, err = coordinator.NewLister(coordinator.ListerOptions{
+		Coordinator: n.coord, Store: n.openList, MaxReaders: n.shareOfMemory(8, coordinator.ScanRows*int(n.cfg.MaxValueBytes), 1),
+	})
+	if err != nil {
+		return err
+	}
+	n.drainer, err = hint.New(hint.Options{
+		Store: n.store, Deliverer: n.coord, Mover: n.coord, Pressure: n.pressure, BytesPerSecond: n.cfg.HintsBytesPerSecond,
+		Members: n.coord.Others, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
+	})
+	if err != nil {
+		return err
+	}
+	n.scrubber = &scrubber{store: n.store, interval: n.cfg.ScrubInterval, now: n.clock.Now, awaitClock: n.clock.Await, pressure: n.pressure, log: n.log}
+	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleObserver()); err != nil {
+		return err
+	}
+	n.forgetter, n.preparing = newForgetter(n), make(chan struct{}, 1)
+	n.sweeper = &sweeper{rows: n.store, gone: n.copies.Gone, partitions: n.partitions, log: n.log,
+		pressure: n.pressure}
+	if err = n.sweeper.register(n.registry); err != nil {
+		return err
+	}
+	n.expirer = &expirer{rows: n.store, now: n.clock.Verified, pressure: n.pressure, log: n.log}
+	n.backups = n.newBackups()
+	connections := n.clientConnections()
+	n.api, err = httpapi.New(httpapi.Options{
+		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: everybody{n},
+		Scrubs: everybody{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, Pace: n.pace, Profiles: n.cfg.ProfilesEnabled,
+		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, Awake: n.coord.Awake,
+		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
+		MaxInflightBytes: max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes), MaxConnections: connections, LowMemory: n.machine.LowMemory,
+		Admission: admission, BatchReadBytes: n.batchReadBytes(),
+		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
+		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,
+		Backups: n.backups, Guard: n.guard, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wall,
+		Tracer: n.tracer, Logger: n.log, Metrics: n.registry, Gatherer: n.registry,
+	})
+	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))
+}
+
+// pressure is how busy this node is with requests, its clients' own and what
+// others ask it for theirs: 0 idle, 1 as busy as it may be. It may be asked for
+// once Run has begun.
+func (n *Node) pressure() float64 {
+	n.demandMu.Lock()
+	defer n.demandMu.Unlock()
+	return n.demand.Pressure(time.Now(), n.api.Admitted()+n.coord.Asked(), n.api.Pressure())
+}
+
+// ID is that of the node's data directory.
+func (n *Node) ID() ring.NodeID { return n.id }
+
+// Boot counts the starts of the data directory, this one included.
+func (n *Node) Boot() uint64 { return n.store.Identity().Boot }
+
+// Exchanger returns the node's anti-entropy, so that a benchmark can pause it.
+func (n *Node) Exchanger() *antientropy.Exchanger { return n.exchanger }
+
+// Metrics returns what the node exposes at /metrics.
+func (n *Node) Metrics() prometheus.Gatherer { return n.registry }
+
+// HTTPAddr and RPCAddr are the addresses that the node listens on.
+func (n *Node) HTTPAddr() string { return n.listeners["http"].Addr().String() }
+
+// RPCAddr is the address that others join by.
+func (n *Node) RPCAddr() string { return n.listeners["rpc"].Addr().String() }
+
+// Ready is nil once the node is an active member and not stopping, and says
+// what it waits for otherwise. The setting readiness makes two exceptions.
+func (n *Node) Ready() error {
+	if n.draining.Load() {
+		return errors.New("the node is stopping")
+	}
+	if err := n.apart(); err != nil {
+		return err
+	}
+	if n.copies.View() == nil {
+		return errors.New("the node has not loaded its cluster map yet")
+	}
+	if n.rejected() {
+		return errors.New("the other members refuse this node's certificate")
+	}
+	rollout := n.cfg.Readiness == "rollout"
+	if rollout && !n.takesPart.Load() {
+		return errors.New("the node has not reached another member since it started")
+	}
+	self, _ := n.gossip.Load().Map().Member(n.id)
+	switch self.State {
+	case state.Active:
+	case state.Leaving:
+		if rollout {
+			return nil // quorums still depend on it, and what is not ready may be stopped at any time
+		}
+		return fmt.Errorf(leavingCluster+"waits for %s", cmp.Or(n.leaveWaits(), "its end"))
+	default:
+		return fmt.Errorf("the node is %v: %s still to be filled", self.State, words.Count(n.Pending(), "partition"))
+	}
+	return nil
+}
+
+// Pending is how many partitions the node is to own and does not hold yet.
+func (n *Node) Pending() int {
+	if v := n.copies.View(); v != nil {
+		return len(v.PendingFor(n.id))
+	}
+	return 0
+}
+
+// close gives back what New took. The store comes last: everything else uses it.
+func (n *Node) close() error {
+	var errs []error
+	if n.transport != nil {
+		n.transport.Close()
+	}
+	for _, l := range n.listeners {
+		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
+			errs = append(errs, err)
+		}
+	}
+	errs = append(errs, n.audit.Close())
+	if n.store != nil {
+		errs = append(errs, n.store.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// Run serves until ctx ends or a component fails, and returns when everything
+// has stopped and the store is closed.
+func (n *Node) Run(ctx context.Context) error {
+	front, stopFront := context.WithCancelCause(ctx)
+	back, stopBack := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopBack()
+	var parts sync.WaitGroup
+	start := func(ctx context.Context, part func(context.Context) error) {
+		parts.Go(func() {
+			if err := part(ctx); err != nil {
+				stopFront(err)
+			}
+		})
+	}
+	start(back, func(ctx context.Context) error { return n.transport.Serve(ctx, n.listeners["rpc"]) })
+	start(back, n.coord.Run)
+	start(back, n.tracer.Run)
+	start(back, n.watchCerts)
+	observing, stopObserving := context.WithCancel(back)
+	defer stopObserving()
+	start(observing, n.observer.Run)
+	// What depart waits for.
+	gossiped, drained := make(chan struct{}), make(chan struct{})
+	var departed error
+	start(front, func(serving context.Context) error {
+		defer stopBack() // the rest serves until the last request is done
+		err := n.serveClients(serving)
+		stopObserving()
+		switch cause := context.Cause(serving); {
+		case errors.Is(cause, errLeft):
+			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Stopped)
+			departed = n.depart(ctx, drained, gossiped)
+		case errors.Is(cause, gossip.ErrLostTime):
+			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Outdated)
+			n.handOver(back, drained)
+		case ctx.Err() != nil: // it was told to stop, and has not failed
+			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Stopped)
+		}
+		return err
+	})
+	stopped := context.AfterFunc(front, func() {
+		n.draining.Store(true)
+		n.coord.Drain()
+	})
+	defer stopped()
+
+	// The part that needs a cluster: found by the front's time, run by the back's.
+	g, err := n.enterCluster(front)
+	if err != nil {
+		close(drained)
+		stopFront(err)
+	} else {
+		start(back, closing(gossiped, g.Run))
+		n.observer.Kick()
+		start(back, n.clock.Run)
+		start(back, n.followMap)
+		start(back, n.guard.Run)
+		start(back, n.oncePlaced(n.watchRecovery))
+		start(back, n.oncePlaced(n.bootstrapper.Run))
+		start(back, n.oncePlaced(n.runHealer))
+		start(front, n.scrubber.Run)
+		start(back, n.oncePlaced(n.reclaimer.Run))
+		start(back, n.oncePlaced(n.sweeper.Run))
+		start(back, n.expirer.Run)
+		start(back, n.oncePlaced(n.forgetter.Run))
+		start(back, n.oncePlaced(n.keepActors))
+		start(front, n.oncePlaced(n.exchanger.Run))
+		start(front, n.oncePlaced(n.backups.Run))
+		if n.cfg.AntientropyEnabled {
+			start(front, n.oncePlaced(n.collector.Run))
+		}
+		start(front, closing(drained, n.oncePlaced(n.drainer.Run)))
+		start(front, func(ctx context.Context) error { return n.leave(ctx, stopFront) })
+	}
+	parts.Wait()
+	err = errors.Join(departed, n.close())
+	if cause := context.Cause(front); ctx.Err() == nil && cause != nil && !errors.Is(cause, errLeft) {
+		err = errors.Join(cause, err)
+	}
+	stopFront(nil)
+	return err
+}
+
+// oncePlaced delays a component until the node has a view of the ring. A new node has none until an
+// established member has admitted it.
+func (n *Node) oncePlaced(run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		select {
+		case <-n.placed:
+			return run(ctx)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// closing has a channel closed when a part ends.
+func closing(ended chan<- struct{}, part func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		defer close(ended)
+		return part(ctx)
+	}
+}

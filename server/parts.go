@@ -1,0 +1,119 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"starling/coordinator"
+	"starling/coordinator/admit"
+	"starling/gossip/state"
+	"starling/internal/rpc"
+	"starling/internal/words"
+	"starling/ring"
+	"starling/store"
+	"starling/store/object"
+)
+
+func (n *Node) openStore() (*store.Store, error) {
+	cfg := n.cfg
+	durability, err := store.ParseDurability(cfg.Durability)
+	if err != nil {
+		return nil, err
+	}
+	s, err := store.Open(store.Options{
+		Dir: cfg.DataDir, FS: n.machine.FS, Durability: durability, SyncEvery: cfg.DurabilityInterval,
+		CacheBytes: cfg.CacheBytes, FreeFloorBytes: cfg.FreeFloorBytes,
+		MaxConcurrentLoads: n.shareOfMemory(16, cfg.MaxObjectBytes(), 2), MaxSublevels: n.shareOfMemory(4, cfg.MaxObjectBytes(), 12),
+		Limits: object.Limits{
+			Siblings: cfg.MaxSiblings,
+			Bytes:    cfg.MaxObjectBytes(),
+		},
+		HintsMaxBytes: cfg.HintsMaxBytes, HintsMaxTargetBytes: cfg.HintsMaxTargetBytes, IndexHashes: len(cfg.BackupTargets) > 0,
+		Logger: n.log, Metrics: n.registry,
+		OnDamage: n.damaged, HasReplicas: hasReplicas,
+	})
+	if errors.Is(err, store.ErrCorrupt) {
+		// Which of its actors' dots and which starts others have seen is lost with these
+		// records, so the directory must not take part again: nothing heals it.
+		err = fmt.Errorf("node: %s is damaged where the node keeps what it must know to start. Where other members have copies of its data, replace it: "+
+			"start it with an empty --data-dir, --join with another member, and --replace %s. "+
+			"If it has the only copy, accept the loss of its data with \"mv %s %s\", start it again, and restore a backup: %w",
+			cfg.DataDir, cfg.Name, words.Shell(cfg.DataDir), words.Shell(filepath.Clean(cfg.DataDir)+".damaged"), err)
+	}
+	return s, err
+}
+
+// hasReplicas reports whether the saved cluster map has other members that keep copies of the data.
+func hasReplicas(record func(name string) []byte) bool {
+	m, err := state.Decode(record(mapRecord))
+	holders := 0
+	for _, member := range m.Members {
+		if member.State != state.Removed && len(member.Settled)+len(member.Losses.Behind) > 0 {
+			holders++
+		}
+	}
+	return err == nil && m.Settings.Replicas > 1 && holders > 1
+}
+
+// shareOfMemory returns how many things of a size fit into one part in so many of the memory
+// limit, and at least floor. Without a limit it returns 0.
+func (n *Node) shareOfMemory(parts, size, floor int) int {
+	if n.cfg.MemoryLimit == 0 {
+		return 0
+	}
+	return max(floor, int(n.cfg.MemoryLimit/int64(parts)/int64(size)))
+}
+
+// newAdmission returns the node's admission controller, or nil if there is no memory limit.
+func (n *Node) newAdmission() *admit.Controller {
+	cfg := n.cfg
+	if cfg.MemoryLimit == 0 {
+		return nil
+	}
+	// Most of a request's time is left for the work, and that time is several times the target.
+	wait := min(time.Second, cfg.DefaultTimeout/4)
+	return admit.New(admit.Options{
+		Bytes: cfg.MaxInflightBytes, MinWindowBytes: int64(cfg.MaxObjectBytes() / 2),
+		MaxWaiters: 2 * cfg.MaxConnections, MaxWait: wait, TargetLatency: wait / 2,
+	})
+}
+
+// batchReadBytes bounds what one batch reads, so that its response fits into max_inflight_bytes.
+func (n *Node) batchReadBytes() int64 {
+	if n.cfg.MemoryLimit == 0 {
+		return coordinator.MaxBatchReadBytes
+	}
+	return min(coordinator.MaxBatchReadBytes, n.cfg.MaxInflightBytes/4)
+}
+
+// maxQueueBytes bounds what waits to be written to one peer when memory is plentiful.
+const maxQueueBytes = 16 << 20
+
+func (n *Node) rpcOptions() rpc.Options {
+	return rpc.Options{
+		Node: n.id, Resolve: n.rpcAddress, Dial: n.machine.Dial, Logger: n.log, Metrics: n.registry,
+		Mistaken: n.mistaken, Ready: n.takesPart.Load, Certs: n.certs, Admit: n.admitPeer, Refused: n.refusedPeer,
+		MaxServerInFlightBytes: int(n.cfg.PeerBytes), QueueBytes: int(min(n.cfg.PeerBytes/2, maxQueueBytes)),
+	}
+}
+
+// rpcAddress is where a member is reached.
+func (n *Node) rpcAddress(id ring.NodeID) (string, bool) {
+	m, ok := n.knownMap().Member(id)
+	return m.RPC, ok
+}
+
+// peerName labels a member in metrics and logs.
+func (n *Node) peerName(id ring.NodeID) string {
+	if g := n.gossip.Load(); g != nil {
+		if m, ok := g.Map().Member(id); ok {
+			return m.Name
+		}
+	}
+	return id.String()
+}
+
+// wall reads the machine's clock, moved by a test's offset. Decisions about data use n.clock instead.
+func (n *Node) wall() time.Time { return n.machine.Now().Add(n.cfg.TestClockOffset) }

@@ -1,0 +1,31 @@
+package server
+
+import (
+	"fmt"
+	"testing"
+
+	"starling/gossip/state"
+)
+
+func TestReadinessForRollouts(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 2, "STARLING_PARTITIONS=4")
+	nodes[0].shut()
+	nodes[1].shut()
+	p := launch(t, nodes[0].cfg.DataDir, "n1", "STARLING_READINESS=rollout")
+	eventually(t, "it has loaded its map", func() bool { return p.copies.View() != nil })
+	wantAll(t, fmt.Sprint(p.Ready()), "has not reached another member")
+
+	peer := launch(t, nodes[1].cfg.DataDir, "n2", "STARLING_JOIN="+p.RPCAddr())
+	eventually(t, "both are ready", func() bool { return p.ready() && peer.ready() })
+	if status, text := p.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); status != 204 {
+		t.Fatal(status, text)
+	}
+	peer.shut() // so that the leave cannot end
+	if err := p.gossip.Load().Advance(p.id, state.Leaving); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.Ready(); err != nil {
+		t.Errorf("leaving, and alone again: %v", err)
+	}
+}

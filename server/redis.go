@@ -1,0 +1,39 @@
+package server
+
+import (
+	"context"
+	"sync"
+
+	"starling/coordinator/admit"
+	"starling/server/resp"
+)
+
+// assembleRedis makes the server of the Redis protocol. It is made even if it does not
+// listen, so that all nodes expose the same metrics.
+func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err error) {
+	var routes []resp.Route
+	for _, p := range n.cfg.RedisPrefixes {
+		routes = append(routes, resp.Route(p))
+	}
+	n.redis, err = resp.New(resp.Options{
+		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Queue: queue, Guard: n.guard,
+		Databases: n.cfg.RedisDatabases, Routes: routes, Version: n.version,
+		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
+		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
+		Now: n.clock.Now, TTLStart: n.clock.TTLStart, Logger: n.log, Metrics: n.registry,
+	})
+	return err
+}
+
+// serveClients serves both protocols until ctx ends and their last requests are answered.
+func (n *Node) serveClients(ctx context.Context) error {
+	var redis sync.WaitGroup
+	defer redis.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if ln := n.listeners["redis"]; ln != nil {
+		n.log.Info("serving the Redis protocol", "address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
+		redis.Go(func() { n.redis.Serve(ctx, ln) })
+	}
+	return n.api.Serve(ctx, n.listeners["http"])
+}

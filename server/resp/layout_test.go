@@ -1,0 +1,107 @@
+package resp
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/internal/certs"
+	"starling/store/object"
+)
+
+// routed has database 0 keep its keys "s:…", but for "s:big:…", in the bucket of database 1.
+func routed(o *Options) {
+	o.Routes = []Route{{Bucket: "one", Prefix: "s:"}, {Bucket: "zero", Prefix: "s:big:"}}
+}
+
+func TestAKeyHasThePropertiesOfItsBucket(t *testing.T) {
+	inWorld(t, routed, func(w *world) {
+		w.dial().talk(`
+			MSET k large s:a large => -ERR the value has 5 bytes…
+			EXISTS k => :0
+			HSET s:h f large => -ERR the value has 5 bytes…
+			MSET k large s:a v s:big:a large => +OK
+			MGET k s:a s:big:a => *3 large v large
+			TTL k => :-1
+			TTL s:a => :60
+			INCR s:n => :1
+			TTL s:n => :60
+			SELECT 1 => +OK
+			MGET k s:a s:big:a => *3 $-1 v $-1`)
+	})
+}
+
+func TestADatabaseHasOnlyTheKeysThatItRoutes(t *testing.T) {
+	inWorld(t, routed, func(w *world) {
+		u, other := w.dial(), w.dial()
+		other.talk("SELECT 1 => +OK\nMSET k v s:big:b v => +OK")
+		u.talk("MSET k v s:a v s:big:a v => +OK")
+		w.objects[object.Ref{Bucket: "zero", Key: "s:old"}] = w.objects[object.Ref{Bucket: "zero", Key: "k"}]
+		u.talk(`
+			KEYS * => *3 k s:big:a s:a
+			KEYS s* => *2 s:big:a s:a
+			SCAN 0 MATCH s:a* => *2 0 *1 s:a
+			DBSIZE => :3
+			FLUSHDB => +OK
+			DBSIZE => :0`)
+		other.talk("KEYS * => *2 k s:big:b")
+	})
+}
+
+func TestScanGoesThroughAllBuckets(t *testing.T) {
+	inWorld(t, routed, func(w *world) {
+		u := w.dial()
+		var want, got []string
+		for _, prefix := range []string{"k", "s:", "s:big:"} {
+			for i := range 8 {
+				want = append(want, fmt.Sprint(prefix, i))
+				u.talk(fmt.Sprint("SET ", prefix, i, " v => +OK"))
+			}
+		}
+		for cursor, first := "0", true; first || cursor != "0"; first = false {
+			words := strings.Fields(u.do("SCAN " + cursor))
+			cursor, got = words[1], append(got, words[3:]...)
+		}
+		if slices.Sort(got); !slices.Equal(got, want) {
+			w.t.Errorf("got %v", got)
+		}
+		u.talk(fmt.Sprint("SCAN ", cursor{bucket: 2, width: 1}.number(), " => -ERR invalid cursor"))
+	})
+}
+
+func TestAnUndeclaredBucketFailsOnlyItsOwnKeys(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Routes = []Route{{Bucket: "carts", Prefix: "c:"}} }, func(w *world) {
+		w.dial().talk(`
+			SET k old => +OK
+			MSET k new c:1 v => -NODB database 0 uses the bucket carts…
+			FLUSHDB => -NODB…
+			KEYS * => -NODB…
+			KEYS k* => *1 k
+			GET k => old`)
+	})
+}
+
+func TestGrantsAreThoseOfTheKeysBucket(t *testing.T) {
+	inSecured(t, certs.Require, func(s *secured) {
+		s.as("both", "write *").talk("MSET k v s:a v => +OK")
+		s.as("of-zero", "read zero", "list zero", "delete zero").talk(`
+			MGET k s:a => -NOPERM…
+			KEYS * => *1 k
+			KEYS s:a* => -NOPERM…
+			SCAN 0 => *2 0 *1 k
+			FLUSHDB => -NOPERM…
+			GET k => v`)
+		u := s.as("of-one", "read one", "list one")
+		u.talk(`
+			GET k => -NOPERM…
+			GET s:a => v
+			SCAN 0 => *2 0 *1 s:a
+			DBSIZE => :1`)
+		u.send(encode("ECHO", strings.Repeat("x", 2*freeBytes)))
+		u.expect("a large command", "xxx…")
+		if s.audited("lacks list zero") {
+			s.t.Error("a bucket that a listing leaves out was audited as a refusal")
+		}
+	}, routed)
+}

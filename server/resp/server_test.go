@@ -1,0 +1,251 @@
+package resp
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/internal/rpc"
+	"starling/store"
+)
+
+func TestConversations(t *testing.T) {
+	for _, name := range []string{"strings", "expiry", "fields", "refusals"} {
+		t.Run(name, func(t *testing.T) {
+			script, err := os.ReadFile("testdata/" + name + ".txt")
+			if err != nil {
+				t.Fatal(err)
+			}
+			inWorld(t, nil, func(w *world) { w.dial().talk(string(script)) })
+		})
+	}
+}
+
+func TestTheRepliesToATransactionArriveTogether(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u := w.dial()
+		if u.do("MULTI\r\nSET k v\r\nEXEC"); u.in.Buffered() == 0 {
+			w.t.Error("the refusal of MULTI came alone")
+		}
+	})
+}
+
+func TestABucketOfAnotherModeIsLeftAlone(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Databases = []string{"carts"} }, func(w *world) {
+		w.dial().talk("SET k v => -NODB database 0 uses the bucket carts, which needs conflicts=redis…")
+	})
+}
+
+func TestFlushAllChecksEveryDatabaseFirst(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Databases = []string{"zero", "carts"} }, func(w *world) {
+		w.dial().talk("SET k v => +OK\nFLUSHALL => -NODB…\nGET k => v")
+	})
+}
+
+func TestPatternsAreBounded(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u, longest := w.dial(), strings.Repeat("*", client.MaxKeyBytes)
+		for _, command := range []string{"KEYS ", "SCAN 0 MATCH ", "SSCAN k 0 MATCH ", "HSCAN k 0 MATCH "} {
+			u.talk(command + longest + " => *…")
+			u.talk(command + longest + "* => -ERR the pattern has 1025 bytes…")
+		}
+	})
+}
+
+func TestAPanicDoesNotEndTheProcess(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Logger = slog.New(slog.DiscardHandler) }, func(w *world) {
+		w.dial().talk(`
+			MGET k panic => -TRYAGAIN…
+			DEL panic panic => -UNCERTAIN…
+			GET panic => closed`)
+		w.dial().talk("PING => +PONG")
+	})
+}
+
+func TestTheFirstWordSaysWhetherAWriteMayHaveHappened(t *testing.T) {
+	unreachable := []coordinator.ReplicaError{{Err: rpc.ErrUnreachable}}
+	for err, word := range map[error]string{
+		store.ErrDiskFull: "TRYAGAIN",
+		errors.Join(rpc.ErrNotReady, context.Canceled):                    "TRYAGAIN",
+		&coordinator.QuorumError{Causes: unreachable}:                     "TRYAGAIN",
+		&coordinator.QuorumError{Causes: unreachable, MaybeApplied: true}: "UNCERTAIN",
+		errors.Join(rpc.ErrUnknown, store.ErrClosed):                      "UNCERTAIN",
+		context.DeadlineExceeded:                                          "UNCERTAIN",
+		errors.New("unheard of"):                                          "UNCERTAIN",
+	} {
+		inWorld(t, nil, func(w *world) {
+			w.broken["bad"] = err
+			w.dial().talk(`
+				SET good v => +OK
+				INCR bad => -` + word + `…
+				GET bad => -TRYAGAIN…
+				MGET good bad => -TRYAGAIN…
+				DEL good bad => -UNCERTAIN…`)
+		})
+	}
+}
+
+func TestScanReturnsEachKeyOnceThroughAnyConnection(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u := w.dial()
+		var want, got []string
+		for i := range 30 {
+			want = append(want, fmt.Sprintf("k%02dx", i))
+			u.talk(fmt.Sprintf("MSET k%02dx v k%[1]dy v => +OK", i))
+		}
+		pages := 0
+		for cursor := "0"; pages == 0 || cursor != "0"; pages++ {
+			words := strings.Fields(w.dial().do("SCAN " + cursor + " MATCH k*x"))
+			cursor, got = words[1], append(got, words[3:]...)
+		}
+		if slices.Sort(got); !slices.Equal(got, want) || pages != testPartitions {
+			w.t.Errorf("%d pages with %v", pages, got)
+		}
+		u.talk(`
+			SCAN 18446744073709551615 => -ERR invalid cursor
+			SELECT 1 => +OK
+			FLUSHDB => +OK
+			SELECT 0 => +OK
+			DBSIZE => :60
+			FLUSHALL => +OK
+			DBSIZE => :0`)
+	})
+}
+
+func TestLimitsRefuseACommandAndKeepTheConnection(t *testing.T) {
+	inWorld(t, func(o *Options) { o.MaxConnections = 1 }, func(w *world) {
+		u, large := w.dial(), strings.Repeat("x", 2*freeBytes)
+		w.dial().expect("a second connection", "-ERR max number of clients reached")
+		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)) + encode("SET", "k", large) + encode("GET", "k"))
+		for _, want := range []string{"-ERR a command may have at most…", "+OK", large} {
+			u.expect("a pipeline", want)
+		}
+		w.full.Store(true)
+		u.send(encode("ECHO", large))
+		u.expect("a large command", "-TRYAGAIN…")
+		u.talk("GET absent => -TRYAGAIN…\nPING => +PONG")
+	})
+}
+
+func TestBrokenInputEndsTheConnection(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		for _, raw := range []string{
+			"*x\r\n", "*1\r\n\r\n", "*1\r\n$-1\r\n", "*1\r\n$1\r\nab\r\n", "GET \"k\r\n",
+			strings.Repeat("x", bufferBytes), "POST / HTTP/1.1\r\n",
+		} {
+			u := w.dial()
+			u.send(raw + "PING\r\n")
+			u.expect(raw, "-ERR Protocol error…")
+			u.expect(raw, "closed")
+		}
+		u := w.dial()
+		u.send("*1\r\n$100000\r\n")
+		u.expect("a command that stalls", "closed")
+	})
+}
+
+func TestAWriteGivenUpDuringAStandstillIsDropped(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.stoodStill.Store(true)
+		gone := w.dial()
+		gone.send("SET a old\r\nSET b old\r\n")
+		_ = gone.Close()
+		w.dial().talk("SET c new => +OK\n1m\nMGET a b c => *3 $-1 $-1 new")
+	})
+}
+
+func TestStopAnswersWhatHasBegun(t *testing.T) {
+	inWorld(t, func(o *Options) { o.DrainDelay = time.Second }, func(w *world) {
+		idle, busy := w.dial(), w.dial()
+		w.stop()
+		synctest.Wait()
+		idle.talk("PING => +PONG")
+		busy.send("SET k")
+		idle.expect("the delay", "closed")
+		busy.send(" v\r\n")
+		busy.expect("the rest of a command", "+OK")
+		busy.expect("the last command", "closed")
+	})
+}
+
+func FuzzReader(f *testing.F) {
+	f.Add(encode("SET", "k", "a\r\nb"))
+	f.Add("SET 'k' \"\\x00\"\n")
+	read := func(raw string) ([][]byte, error) {
+		return reader{bufio.NewReader(strings.NewReader(raw)), func(_, _, n int) error {
+			if n > 1<<16 {
+				return errNoBytes
+			}
+			return nil
+		}}.command(nil)
+	}
+	f.Fuzz(func(t *testing.T, raw string) {
+		args, err := read(raw)
+		if err != nil {
+			return
+		}
+		var words []string
+		for _, arg := range args {
+			words = append(words, string(arg))
+		}
+		if again, err := read(encode(words...)); err != nil || !reflect.DeepEqual(again, args) {
+			t.Errorf("%q comes back as %q, %v", args, again, err)
+		}
+	})
+}
+
+// Package path is the twin, where it has the same rules.
+func TestGlob(t *testing.T) {
+	products := func(parts ...string) []string {
+		all := []string{""}
+		for range 3 {
+			for _, head := range all {
+				for _, part := range parts {
+					all = append(all, head+part)
+				}
+			}
+		}
+		return all
+	}
+	keys := products("a", "c", "*")
+	for _, pattern := range products("a", "*", "*a", "?", `\*`, "[a-b]", "[^a]") {
+		for _, key := range keys {
+			g := glob(pattern)
+			if want, _ := path.Match(pattern, key); g.matches(key) != want || want && !strings.HasPrefix(key, g.prefix()) {
+				t.Fatalf("%q, with the prefix %q, on %q: want %v", g, g.prefix(), key, want)
+			}
+		}
+	}
+	for g, key := range map[glob]string{"*": "a/b", "[a": "a", `a\`: `a\`, "[c-a]": "b"} {
+		if !g.matches(key) {
+			t.Errorf("%q does not match %q", g, key)
+		}
+	}
+}
+
+func TestAnExpiryInThePastWritesATombstone(t *testing.T) {
+	for _, command := range []string{"EXPIRE k -1", "PEXPIREAT k 5", "GETEX k EXAT 1"} {
+		inWorld(t, nil, func(w *world) {
+			u := w.dial()
+			u.do("SET k v")
+			u.do(command)
+			for _, o := range w.objects {
+				if !o.Siblings[0].Tombstone {
+					t.Errorf("%s stored %+v, want a tombstone", command, o.Siblings[0])
+				}
+			}
+		})
+	}
+}

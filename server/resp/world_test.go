@@ -1,0 +1,245 @@
+package resp
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/coordinator"
+	"starling/gossip/state"
+	"starling/ring"
+	"starling/server/auth"
+	"starling/server/health/traffic"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/datatype/crdt"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+const testPartitions = 4
+
+// world is a server with all that surrounds it: one replica in memory, a budget and a listener.
+// Database 0 is the bucket "zero", and 1 is "one", which has a ttl and small values.
+type world struct {
+	t       *testing.T
+	view    *ring.View
+	buckets bucket.Registry
+	dialled chan net.Conn
+	stop    context.CancelFunc
+
+	requests, bytes atomic.Int64
+	full            atomic.Bool // the budget is
+	stoodStill      atomic.Bool
+
+	mu      sync.Mutex
+	objects map[object.Ref]object.Object
+	seq     uint64
+	broken  map[string]error // by key
+	calls   int
+}
+
+// inWorld runs a test in virtual time, and checks that the whole budget is given back.
+func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := ring.New(ring.Config{Partitions: testPartitions, Replicas: 1}, []ring.Member{{ID: ring.NodeID{1}, Weight: 100}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		w := &world{
+			t: t, view: ring.NewView(r, func(ring.NodeID, int) bool { return true }), dialled: make(chan net.Conn), stop: stop,
+			objects: map[object.Ref]object.Object{}, broken: map[string]error{},
+			buckets: bucket.Registry{
+				{Name: "one", Properties: bucket.Properties{Mode: datatype.Redis, TTL: time.Minute, MaxValueBytes: 4}},
+				{Name: "zero", Properties: bucket.Properties{Mode: datatype.Redis}},
+			},
+		}
+		guard, err := auth.New(auth.Options{})
+		must(t, err)
+		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Admission: w, Databases: []string{"zero", "one"}}
+		if set != nil {
+			set(&o)
+		}
+		s, err := New(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var serving sync.WaitGroup
+		serving.Go(func() { s.Serve(ctx, w) })
+		t.Cleanup(func() {
+			if serving.Wait(); w.requests.Load() != 0 || w.bytes.Load() != 0 {
+				t.Errorf("%d requests and %d bytes were not given back", w.requests.Load(), w.bytes.Load())
+			}
+		})
+		test(w)
+	})
+}
+
+func (w *world) Map() state.Map        { return state.Map{Buckets: w.buckets} }
+func (w *world) View() *ring.View      { return w.view }
+func (w *world) Enter() bool           { return !w.full.Load() && w.requests.Add(1) > 0 }
+func (w *world) Leave(traffic.Request) { w.requests.Add(-1) }
+func (w *world) Hold(n int64) bool     { return (n < 0 || !w.full.Load()) && w.bytes.Add(n) >= 0 }
+func (w *world) CountRejection()       {}
+func (w *world) Addr() net.Addr        { return nil }
+func (w *world) Close() error          { close(w.dialled); return nil }
+
+func (w *world) Accept() (net.Conn, error) {
+	if c, ok := <-w.dialled; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (w *world) Awake(context.Context) (late time.Duration, _ error) {
+	if w.stoodStill.Load() {
+		late = time.Second
+		time.Sleep(late)
+	}
+	return late, nil
+}
+
+// call locks the replica for one request.
+func (w *world) call() (end func()) {
+	w.mu.Lock()
+	w.calls++
+	return w.mu.Unlock
+}
+
+func (w *world) mayPanic(key string) {
+	if key == "panic" {
+		panic("a bug")
+	}
+}
+
+func (w *world) Get(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
+	defer w.call()()
+	w.mayPanic(req.Key)
+	return coordinator.GetResult{Object: w.objects[object.Ref{Bucket: req.Bucket, Key: req.Key}]}, w.broken[req.Key]
+}
+
+func (w *world) Put(_ context.Context, req coordinator.Write) (res coordinator.PutResult, err error) {
+	defer w.call()()
+	w.mayPanic(req.Key)
+	if err := w.broken[req.Key]; err != nil {
+		return res, err
+	}
+	w.seq++
+	ref, nowMS := object.Ref{Bucket: req.Bucket, Key: req.Key}, time.Now().UnixMilli()
+	o := w.objects[ref]
+	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{Object: o, Dot: version.Dot{Actor: 1, Seq: w.seq}, NowMS: nowMS})
+	switch res.Edited = u.Edited; err {
+	case nil:
+		w.objects[ref], err = o.Update(u.Supersedes, u.Sibling, object.Limits{})
+	case crdt.ErrUnchanged:
+		err = nil
+	}
+	return res, err
+}
+
+// List has pages of three keys.
+func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
+	defer w.call()()
+	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) }) {
+		o, p := w.objects[ref], ring.Partition(ref.Bucket, ref.Key, testPartitions)
+		switch {
+		case ref.Bucket != req.Bucket || ref.Key <= req.After || !strings.HasPrefix(ref.Key, req.Prefix):
+		case req.To != 0 && (p < req.From || p >= req.To) || len(o.Live(time.Now().UnixMilli())) == 0:
+		case len(page.Entries) == 3:
+			page.More = true
+		default:
+			page.Entries, page.Next = append(page.Entries, object.Entry{Ref: ref, Object: o.Bare()}), ref.Key
+		}
+	}
+	return page, nil
+}
+
+// user is the client's end of a connection.
+type user struct {
+	net.Conn
+	t  *testing.T
+	in *bufio.Reader
+}
+
+func (w *world) dial() *user {
+	near, far := net.Pipe()
+	w.dialled <- far
+	w.t.Cleanup(func() { _ = near.Close() })
+	return &user{near, w.t, bufio.NewReader(near)}
+}
+
+// send does not wait: a pipe has no buffer.
+func (u *user) send(raw string) {
+	go func() { _, _ = io.WriteString(u, raw) }()
+	synctest.Wait()
+}
+
+func encode(args ...string) string {
+	raw := fmt.Sprintf("*%d\r\n", len(args))
+	for _, arg := range args {
+		raw += fmt.Sprintf("$%d\r\n%s\r\n", len(arg), arg)
+	}
+	return raw
+}
+
+// reply is the next reply as on the wire, but on one line and without the lengths of strings.
+func (u *user) reply() string {
+	line, err := u.in.ReadString('\n')
+	if err != nil {
+		return "closed"
+	}
+	line = strings.TrimSuffix(line, "\r\n")
+	n, _ := strconv.Atoi(line[1:])
+	if line[0] == '$' && n >= 0 {
+		b := make([]byte, n+2)
+		_, _ = io.ReadFull(u.in, b)
+		return string(b[:n])
+	}
+	for range n * map[byte]int{'*': 1, '~': 1, '%': 2}[line[0]] {
+		line += " " + u.reply()
+	}
+	return line
+}
+
+func (u *user) do(command string) string {
+	u.send(command + "\r\n")
+	return u.reply()
+}
+
+// expect checks the next reply; want may end in "…".
+func (u *user) expect(after, want string) {
+	u.t.Helper()
+	prefix, open := strings.CutSuffix(want, "…")
+	if got := u.reply(); got != want && !(open && strings.HasPrefix(got, prefix)) {
+		u.t.Errorf("%.60q: got %.200q, want %q", after, got, want)
+	}
+}
+
+// talk holds a conversation whose lines are "command => reply", durations to wait, or comments.
+func (u *user) talk(script string) {
+	u.t.Helper()
+	for line := range strings.Lines(script) {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		if d, err := time.ParseDuration(line); err == nil {
+			time.Sleep(d)
+			continue
+		}
+		command, want, _ := strings.Cut(line, " => ")
+		u.send(command + "\r\n")
+		u.expect(command, want)
+	}
+}

@@ -1,0 +1,19 @@
+package server
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// TestScriptKnowsALeavingNode: cluster.sh tells by the text of /readyz that a node
+// leaves, and does not wait for it to be ready.
+func TestScriptKnowsALeavingNode(t *testing.T) {
+	script, err := os.ReadFile("../deploy/local/cluster.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(script), `"detail":"`+leavingCluster) {
+		t.Errorf("cluster.sh does not look for %q", leavingCluster)
+	}
+}

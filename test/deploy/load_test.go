@@ -1,0 +1,117 @@
+//go:build deployment && linux
+
+package deploy
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+var tries = flag.Int("tries", 1, "how often the load may send a request; raise it on a machine so busy that processes stall")
+
+// web is a plain HTTP client. Unlike that of package client, it hides no failure.
+type web struct {
+	http.Client
+	token string
+}
+
+// newWeb makes a client that trusts the certificates of a PEM text, if they are for a host.
+func newWeb(ca, host, token string) *web {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(ca))
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: host}, MaxIdleConnsPerHost: writers}
+	return &web{http.Client{Transport: transport, Timeout: time.Minute}, token}
+}
+
+// do returns the body of an answer, and an error unless its status is 2xx.
+func (w *web) do(method, url, body string) (string, error) {
+	req := must(http.NewRequest(method, url, strings.NewReader(body)))
+	if w.token != "" {
+		req.Header.Set("Authorization", "Bearer "+w.token)
+	}
+	if method == http.MethodPatch {
+		req.Header.Set("Content-Type", "application/merge-patch+json")
+	}
+	resp, err := w.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	answer, err := io.ReadAll(resp.Body)
+	if resp.StatusCode/100 != 2 {
+		err = fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, answer)
+	}
+	return string(answer), err
+}
+
+const writers, keysPerWriter = 4, 500
+
+// load has writers put their keys in turn, and read one at random after each put. Every request
+// that fails, and every read without the last value, fails the test. finish ends the load, and
+// reads all keys from all their owners.
+func load(t *testing.T, w *web, endpoint func() string) (finish func()) {
+	var requests atomic.Int64
+	send := func(method, key, body, want string) {
+		requests.Add(1)
+		for attempt := 1; ; attempt++ {
+			got, err := w.do(method, endpoint()+"/v1/buckets/load/keys/"+key, body)
+			if err == nil && got == want {
+				return
+			}
+			if attempt == *tries {
+				t.Errorf("%s: %s %s: got %q, want %q: %v", time.Now().Format(time.StampMilli), method, key, got, want, err)
+				return
+			}
+			time.Sleep(time.Second)
+		}
+	}
+	var finishing atomic.Bool
+	var running sync.WaitGroup
+	for writer := range writers {
+		running.Go(func() {
+			key := func(n int) string { return fmt.Sprintf("%d-%d", writer, n%keysPerWriter) }
+			values := map[string]string{}
+			for n := 0; !finishing.Load() && !t.Failed(); n++ {
+				values[key(n)] = fmt.Sprint("value ", n)
+				send("PUT", key(n), values[key(n)], "")
+				other := key(rand.N(n + 1))
+				send("GET", other, "", values[other])
+				time.Sleep(25 * time.Millisecond)
+			}
+			for key, value := range values {
+				if !t.Failed() {
+					send("GET", key+"?consistency=all&sloppy=false", "", value)
+				}
+			}
+		})
+	}
+	return sync.OnceFunc(func() {
+		finishing.Store(true)
+		running.Wait()
+		t.Logf("the load made %d requests", requests.Load())
+	})
+}
+
+// balance runs HAProxy with the configuration of deploy/haproxy, and returns its URL. Each
+// server is an address, perhaps with options.
+func balance(t *testing.T, listen string, servers []string) string {
+	config, _, _ := strings.Cut(read(root+"/deploy/haproxy/haproxy.cfg"), "    server n1 ")
+	config = strings.Replace(config, "127.0.0.1:4600", listen, 1)
+	for i, server := range servers {
+		config += fmt.Sprintf("    server n%d %s\n", i+1, server)
+	}
+	start(t, "haproxy", exec.Command("haproxy", "-db", "-n", "200", "-f", write(t.TempDir()+"/haproxy.cfg", config)))
+	await(t, "ready", "curl", "-sSf", "http://"+listen+"/readyz")
+	return "http://" + listen
+}

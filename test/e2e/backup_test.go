@@ -1,0 +1,405 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/test/sim"
+)
+
+// operator works with the backups of a cluster in one directory.
+type operator struct {
+	*client.Client
+	t   *testing.T
+	dir string
+}
+
+func operate(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator {
+	o := client.Options{HTTPClient: c.Client(), DisableRing: true}
+	for i := range nodes {
+		o.Endpoints = append(o.Endpoints, c.URL(i+1))
+	}
+	cl, err := client.New(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cl.Close() })
+	return &operator{cl, t, dir}
+}
+
+func (o *operator) ok(_ any, err error) {
+	o.t.Helper()
+	if err != nil {
+		o.t.Fatal(err)
+	}
+}
+
+func (o *operator) try(kind client.JobKind, r client.BackupRequest, progress func(client.BackupJob)) (client.BackupJob, error) {
+	r.Kind, r.Target = kind, o.dir
+	job, err := o.StartBackupJob(o.t.Context(), r)
+	if err != nil {
+		return client.BackupJob{}, err
+	}
+	return o.AwaitBackupJob(o.t.Context(), *job, progress)
+}
+
+func (o *operator) job(kind client.JobKind, r client.BackupRequest) client.BackupJob {
+	o.t.Helper()
+	job, err := o.try(kind, r, func(client.BackupJob) {})
+	o.ok(job, err)
+	return job
+}
+
+// fails wants some words in the error or the notes.
+func (o *operator) fails(kind client.JobKind, r client.BackupRequest, words string) {
+	o.t.Helper()
+	if job, err := o.try(kind, r, func(client.BackupJob) {}); err == nil || !strings.Contains(fmt.Sprint(err, job.Notes), words) {
+		o.t.Errorf("%s %+v: got %v %v, want %q", kind, r, err, job.Notes, words)
+	}
+}
+
+func (o *operator) put(bucket, key, value, context string) string {
+	o.t.Helper()
+	w, err := o.Put(o.t.Context(), bucket, key, []byte(value), &client.PutOptions{Context: context})
+	o.ok(w, err)
+	return w.Context
+}
+
+// fill writes n keys of 1 KB to the bucket "bulk".
+func (o *operator) fill(n int) {
+	ops := make([]client.Op, n)
+	for i := range ops {
+		ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: fmt.Appendf(nil, "%1000d", i)}
+	}
+	o.ok(o.Batch(o.t.Context(), "bulk", ops, nil))
+}
+
+// contents are the siblings of each key, described and sorted.
+func (o *operator) contents(bucket string, describe func(client.Sibling) string) map[string]string {
+	o.t.Helper()
+	all := map[string]string{}
+	for k, err := range o.Keys(o.t.Context(), bucket, &client.KeysOptions{Values: true}) {
+		o.ok(k, err)
+		siblings := k.Value.Siblings
+		if v := k.Value; len(siblings) == 0 {
+			siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}
+		}
+		var texts []string
+		for _, s := range siblings {
+			texts = append(texts, describe(s))
+		}
+		slices.Sort(texts)
+		all[k.Name] = strings.Join(texts, "|")
+	}
+	return all
+}
+
+func dataOf(s client.Sibling) string { return string(s.Data) }
+
+func (o *operator) wantContents(bucket, want string) {
+	o.t.Helper()
+	if got := fmt.Sprint(o.contents(bucket, dataOf)); got != "map["+want+"]" {
+		o.t.Errorf("%s: got %s, want %s", bucket, got, want)
+	}
+}
+
+func (o *operator) complete() []client.Backup {
+	list, err := o.Backups(o.t.Context(), o.dir)
+	o.ok(list, err)
+	return slices.DeleteFunc(list.Backups, func(b client.Backup) bool { return b.State != client.BackupComplete })
+}
+
+func (o *operator) finds(name string) bool {
+	h, err := o.Health(o.t.Context())
+	o.ok(h, err)
+	return slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name })
+}
+
+func backupSettings(dir string, more ...string) []string {
+	return append([]string{"STARLING_BACKUP_TARGETS=" + dir, "STARLING_PARTITIONS=16"}, more...)
+}
+
+func TestRestoreIntoAnotherShape(t *testing.T) {
+	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, []byte(strings.Repeat("5a", 32)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	settings := backupSettings(dir, "STARLING_BACKUP_KEY_FILE="+key)
+	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
+		ctx, old, all := t.Context(), operate(t, c.sim.Cluster, 3, dir), client.BackupRequest{}
+		for _, mode := range []string{"lww", "union", "counter", "redis"} {
+			old.ok(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
+		}
+		old.ok(old.CreateBucket(ctx, "empty", client.BucketProperties{Sloppy: new(false), W: 3, Consistency: "three", TTL: time.Hour}))
+		old.put("b", "of an earlier incarnation", "x", "")
+		old.ok(old.DropBucket(ctx, "b"))
+		seen := old.put("b", "siblings", "first", "")
+		old.put("b", "siblings", "left", seen)
+		old.put("b", "siblings", "right", seen)
+		old.ok(old.Put(ctx, "b", "\xff described", []byte("{}"), &client.PutOptions{ContentType: "a/b", Meta: map[string]string{"by": "me"}, TTL: time.Hour}))
+		old.put("lww", "k", "v", "")
+		old.put("union", "k", "[1]", "")
+		old.put("union", "k", "[2]", "")
+		old.ok(old.Put(ctx, "redis", "k", []byte(`["a","b"]`), &client.PutOptions{ContentType: "application/vnd.starling.set+json"}))
+		for range 3 {
+			old.ok(old.Add(ctx, "counter", "k", 7, nil))
+		}
+		old.fill(200)
+		first := old.job(client.JobCreate, all)
+		old.put("bulk", "7", "changed", "")
+		old.ok(old.Delete(ctx, "bulk", "8", nil))
+		second := old.job(client.JobCreate, all)
+		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 || second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
+			t.Errorf("want a full backup that is compressed, and one of two keys:\n%+v\n%+v", first, second)
+		}
+		if pruned := old.job(client.JobPrune, client.BackupRequest{Keep: 1}).Pruned; !slices.Equal(pruned, []string{first.Backup}) {
+			t.Errorf("pruned %v", pruned)
+		}
+
+		other := sim.New(t, sim.Options{Nodes: 2, Settings: append(settings, "STARLING_PARTITIONS=4", "STARLING_REPLICAS=2")})
+		defer other.End()
+		fresh := operate(t, other, 2, dir)
+		fresh.job(client.JobCreate, all) // of nothing, as a schedule would take it
+		fresh.fails(client.JobRestore, all, "several clusters")
+		if job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true}); job.Keys != 205 {
+			t.Errorf("dry run: %+v", job)
+		}
+		if buckets, err := fresh.Buckets(ctx); err != nil || len(buckets) > 0 {
+			t.Errorf("buckets after a dry run: %v, %v", buckets, err)
+		}
+		for _, want := range []int64{205, 0} {
+			if job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup}); job.Keys != want || job.Equal != 205-want {
+				t.Errorf("want %d keys restored: %+v", want, job)
+			}
+		}
+		whole := func(s client.Sibling) string { s.Dot = ""; return fmt.Sprint(s) }
+		for _, bucket := range []string{"b", "bulk", "lww", "union", "counter", "redis"} {
+			if got, want := fresh.contents(bucket, whole), old.contents(bucket, whole); !maps.Equal(got, want) {
+				t.Errorf("%s: got %v, want %v", bucket, got, want)
+			}
+		}
+		fresh.wantContents("b", "siblings:left|right \xff described:{}")
+		fresh.ok(fresh.Add(ctx, "counter", "k", 1, nil))
+		fresh.wantContents("counter", "k:22")
+		if b, err := fresh.ShowBucket(ctx, "empty"); err != nil || !reflect.DeepEqual(b.Properties, client.BucketProperties{Conflicts: "siblings", W: 2, Consistency: "all", Sloppy: new(false), TTL: time.Hour}) {
+			t.Errorf("properties: %+v, %v", b, err)
+		}
+		_, err := fresh.Put(ctx, "b", "siblings", nil, &client.PutOptions{Context: seen})
+		if p, ok := errors.AsType[*client.Problem](err); !ok || p.Status != 400 {
+			t.Errorf("a context of the old cluster: %v", err)
+		}
+
+		parts, _ := filepath.Glob(filepath.Join(dir, "parts", second.Backup+"*"))
+		old.ok(nil, os.Truncate(parts[0], 10))
+		old.fails(client.JobVerify, all, filepath.Base(parts[0])+" is damaged")
+		old.fails(client.JobRestore, client.BackupRequest{Backup: second.Backup}, filepath.Base(parts[0]))
+		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+		if job := old.job(client.JobCreate, client.BackupRequest{Full: true}); job.Keys != first.Keys {
+			t.Errorf("a full backup: %+v", job)
+		}
+
+		// Damage behind a part's index is not inherited, if it changes the size or has been found.
+		damage := func(change func([]byte) []byte) {
+			backups := old.complete()
+			parts, _ := filepath.Glob(filepath.Join(dir, "parts", backups[len(backups)-1].ID+"*"))
+			content, err := os.ReadFile(parts[0])
+			old.ok(nil, err)
+			old.ok(nil, os.WriteFile(parts[0], change(content), 0o600))
+		}
+		damage(func(b []byte) []byte { return b[:len(b)-1] })
+		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		old.fails(client.JobVerify, all, "Backups from now on do without")
+		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
+		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
+
+		old.fails(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "no bucket typo")
+		old.dir = filepath.Dir(key)
+		old.fails(client.JobCreate, all, "does not allow that target")
+	})
+}
+
+func TestRestoreBesideWhatIsThere(t *testing.T) {
+	dir := t.TempDir()
+	simulate(t, 3, backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s"), func(t *testing.T, c *cluster) {
+		ctx, o := t.Context(), operate(t, c.sim.Cluster, 3, dir)
+		for _, key := range []string{"same", "changed", "deleted", "purged"} {
+			o.put("b", key, "old", "")
+		}
+		o.put("dropped", "k", "old", "")
+		o.job(client.JobCreate, client.BackupRequest{})
+		then := client.Time{Time: time.Now()}
+		sawDelete, err := o.Delete(ctx, "b", "purged", nil)
+		o.ok(sawDelete, err)
+		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 })
+		sawChange := o.put("b", "changed", "new", "")
+		o.put("b", "later", "new", "")
+		o.ok(o.Delete(ctx, "b", "deleted", nil))
+		o.ok(o.DropBucket(ctx, "dropped"))
+		o.put("dropped", "later", "new", "")
+		if job := o.job(client.JobCreate, client.BackupRequest{Buckets: []string{"b"}}); job.Keys != 4 {
+			t.Errorf("a backup of one bucket: %+v", job)
+		}
+		c.sim.Kill(3)
+
+		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 1 ||
+			!strings.Contains(fmt.Sprint(job.Notes), "later backup of only b") {
+			t.Errorf("only what is missing: %+v", job)
+		}
+		o.wantContents("b", "changed:new later:new purged:old same:old")
+		o.wantContents("dropped", "later:new")
+		o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b=copy", "dropped"}})
+		o.wantContents("copy", "changed:old deleted:old purged:old same:old")
+		o.wantContents("dropped", "k:old later:new")
+		o.job(client.JobRestore, client.BackupRequest{Overwrite: true})
+		o.wantContents("b", "changed:old later:new purged:old same:old")
+
+		// These clients have not seen the restored values, so they must not replace them.
+		o.put("b", "changed", "mine", sawChange)
+		o.put("b", "purged", "mine", sawDelete.Context)
+		o.job(client.JobRestore, client.BackupRequest{Undelete: true})
+		o.wantContents("b", "changed:mine|old deleted:old later:new purged:mine|old same:old")
+
+		c.sim.Start(3)
+		o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b"}, Rewind: true})
+		o.wantContents("b", "changed:old deleted:old purged:old same:old")
+		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, Rewind: true})
+		o.wantContents("copy", "changed:new later:new same:old")
+		o.wantContents("dropped", "k:old later:new")
+
+		o.ok(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
+		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
+		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
+
+		// A bucket with keys counts as declared.
+		o.ok(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
+		o.job(client.JobCreate, client.BackupRequest{})
+		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
+		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"brief=copy"}})
+		if b, err := o.ShowBucket(ctx, "copy"); err != nil || b.Properties.TTL != 0 {
+			t.Errorf("a bucket in use has become %+v, %v", b, err)
+		}
+
+		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
+		defer other.End()
+		fresh := operate(t, other, 1, dir)
+		fresh.ok(fresh.DropBucket(ctx, "b"))
+		fresh.put("b", "own", "new", "")
+		fresh.job(client.JobRestore, client.BackupRequest{})
+		fresh.wantContents("b", "own:new")
+	})
+}
+
+// Clients count keys up. One node is dead when the backup begins and returns during it, then the
+// node that runs it dies, and then a new one joins.
+func TestBackupWhileNodesDie(t *testing.T) {
+	dir := t.TempDir()
+	simulate(t, 4, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
+		o := operate(t, c.sim.Cluster, 4, dir)
+		o.fill(200)
+		var acknowledged [32]atomic.Int64
+		var stop atomic.Bool
+		var load sync.WaitGroup
+		defer load.Wait()
+		defer stop.Store(true)
+		load.Go(func() {
+			for n := 1; !stop.Load(); n++ {
+				if _, err := o.Put(t.Context(), "b", strconv.Itoa(n%len(acknowledged)), fmt.Appendf(nil, "%06d", n), nil); err == nil {
+					acknowledged[n%len(acknowledged)].Store(int64(n))
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		})
+		eventually(t, "every key is written", func() bool { return acknowledged[0].Load() > 0 })
+		c.sim.Kill(4)
+		eventually(t, "and again", func() bool { return acknowledged[0].Load() > int64(len(acknowledged)) })
+
+		var before [len(acknowledged)]int64
+		faults := 0
+		job, err := o.try(client.JobCreate, client.BackupRequest{}, func(j client.BackupJob) {
+			switch {
+			case faults == 0:
+				c.sim.Start(4)
+			case faults == 1 && j.Done >= j.Total/4:
+				c.sim.Kill(int(j.Node[1] - '0'))
+			case faults == 2 && j.State == client.JobInterrupted: // the backup that counts begins next
+				for i := range before {
+					before[i] = acknowledged[i].Load()
+				}
+				c.sim.Join()
+			default:
+				return
+			}
+			faults++
+		})
+		stop.Store(true)
+		if b := o.complete(); err != nil || faults != 3 || len(b) != 1 || len(b[0].Missed) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
+			t.Fatalf("want a backup that goes on where another ended: after %d faults %+v, %v: %+v", faults, job, err, b)
+		}
+		o.job(client.JobPrune, client.BackupRequest{})
+		o.job(client.JobVerify, client.BackupRequest{})
+		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=restored"}})
+		restored := o.contents("restored", dataOf)
+		for i, n := range before {
+			if got := restored[strconv.Itoa(i)]; slices.Max(strings.Split(got, "|")) < fmt.Sprintf("%06d", n) {
+				t.Errorf("key %d: %d was acknowledged, and the backup has %q", i, n, got)
+			}
+		}
+
+		job, _ = o.try(client.JobCreate, client.BackupRequest{Full: true}, func(j client.BackupJob) { o.ok(o.CancelBackupJob(t.Context(), j.ID)) })
+		if job.State != client.JobCanceled || len(o.complete()) != 1 {
+			t.Errorf("want it canceled: %+v", job)
+		}
+	})
+}
+
+func TestBackupSchedule(t *testing.T) {
+	dir, apart := t.TempDir(), t.TempDir()
+	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_EVERY=20s", "STARLING_BACKUP_KEEP=2"), func(t *testing.T, c *cluster) {
+		o := operate(t, c.sim.Cluster, 3, dir)
+		o.put("b", "k", "v", "")
+		byHand := o.job(client.JobCreate, client.BackupRequest{}).Backup
+		next := func() (b client.Backup) {
+			since := time.Now()
+			eventually(t, "a scheduled backup", func() bool {
+				all := o.complete()
+				b = all[len(all)-1]
+				return b.Scheduled && b.Began.After(since)
+			})
+			return b
+		}
+		runner := int(next().Node[1] - '0')
+		if o.finds("BackupFailing") || o.finds("BackupOverdue") {
+			t.Error("a finding while all is well")
+		}
+		c.sim.Kill(runner)
+		next()
+		next()
+		eventually(t, "two are kept, and the one made by hand", func() bool {
+			all := o.complete()
+			return len(all) == 3 && all[0].ID == byHand
+		})
+
+		c.sim.Start(runner, "STARLING_BACKUP_TARGETS="+apart)
+		eventually(t, "the directory is found not to be shared", func() bool { return o.finds("BackupFailing") })
+		o.ok(nil, os.Rename(dir, dir+".away"))
+		eventually(t, "the backup is overdue", func() bool { return o.finds("BackupOverdue") })
+		o.ok(nil, os.Rename(dir+".away", dir))
+		eventually(t, "another takes the turn of the node that is apart", func() bool { return !o.finds("BackupOverdue") })
+		if taken, _ := filepath.Glob(filepath.Join(apart, "backups", "*")); len(taken) > 0 {
+			t.Errorf("backups in a directory that is not shared: %v", taken)
+		}
+	})
+}

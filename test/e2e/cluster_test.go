@@ -1,0 +1,307 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// root is the top of the repository.
+var root = filepath.Join("..", "..")
+
+// TestMain builds bin/starling, which cluster.sh runs, and ends what tests share.
+func TestMain(m *testing.M) {
+	build := exec.Command("make", "-s", "-C", root, "build")
+	build.Env = append(os.Environ(), "MAKEFLAGS=") // it is no job of a make that runs the tests
+	build.Stdout, build.Stderr = os.Stderr, os.Stderr
+	if err := build.Run(); err != nil {
+		fmt.Fprintln(os.Stderr, "building bin/starling:", err)
+		os.Exit(1)
+	}
+	// Tests wait for other processes most of the time.
+	flag.Parse()
+	if p := flag.Lookup("test.parallel"); p.Value.String() == p.DefValue {
+		_ = p.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number is fine
+	}
+	code := m.Run()
+	if whole.cluster != nil {
+		if out, err := whole.script(nil, "wipe"); err != nil {
+			fmt.Fprintln(os.Stderr, out, err)
+			code = 1
+		}
+		_ = os.RemoveAll(filepath.Dir(whole.home)) // which is in the directory for such things
+	}
+	os.Exit(code)
+}
+
+// cluster is a local cluster with its own ports and directory, or a simulated one.
+type cluster struct {
+	t    *testing.T
+	n    int
+	http *http.Client
+
+	base int
+	home string
+	env  []string
+
+	sim *simulated // in place of processes
+}
+
+// up starts n nodes; they end with the test. env has further STARLING_
+// settings for all of them.
+func up(t *testing.T, n int, env ...string) *cluster {
+	t.Helper()
+	c := processes(t, n, t.TempDir(), env...)
+	t.Cleanup(func() {
+		c.showLogs()
+		c.http.CloseIdleConnections()
+		c.run("down")
+	})
+	c.run("up", fmt.Sprint(n))
+	return c
+}
+
+// processes is a cluster that has its ports, and does not run yet.
+func processes(t *testing.T, n int, home string, env ...string) *cluster {
+	t.Helper()
+	c := &cluster{t: t, n: n, base: freeBase(t), home: filepath.Join(home, ".starling"), http: &http.Client{
+		Timeout:   30 * time.Second,
+		Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true},
+	}}
+	c.env = slices.Concat(os.Environ(), modest, env, []string{"STARLING_HOME=" + home, fmt.Sprintf("STARLING_PORT_BASE=%d", c.base)})
+	return c
+}
+
+// modest settings are enough where little is stored, and many nodes share a machine: each
+// partition takes its time when nodes join, compare and leave, and each processor when
+// it looks for work.
+var modest = []string{"STARLING_PARTITIONS=64", "GOMAXPROCS=1"}
+
+// whole is the cluster that tests share.
+var whole struct {
+	sync.Mutex
+	*cluster
+}
+
+// share gives a test five nodes that others use as well. It must break nothing,
+// and have keys of its own.
+func share(t *testing.T) *cluster {
+	t.Helper()
+	whole.Lock()
+	defer whole.Unlock()
+	if whole.cluster == nil {
+		needsProcesses(t)
+		home, err := os.MkdirTemp("", "starling-e2e-")
+		if err != nil {
+			t.Fatal(err)
+		}
+		whole.cluster = processes(t, 5, home)
+		whole.run("up", "5")
+	}
+	c := *whole.cluster
+	c.t = t
+	t.Cleanup(c.showLogs)
+	return &c
+}
+
+// showLogs shows the end of every node's log if the test has failed.
+func (c *cluster) showLogs() {
+	if !c.t.Failed() {
+		return
+	}
+	logs, _ := filepath.Glob(filepath.Join(c.home, "n*", "log"))
+	for _, f := range logs {
+		text, _ := os.ReadFile(f)
+		c.t.Logf("%s:\n%s", f, tail(text, 4000))
+	}
+}
+
+func tail(b []byte, n int) []byte { return b[max(0, len(b)-n):] }
+
+func needsProcesses(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short leaves out the tests of real processes")
+	}
+}
+
+// basesTried counts the port bases that were tried: tests that run at the same
+// time never share one.
+var basesTried atomic.Int64
+
+// freeBase finds a port base whose ports for nine nodes are free now. It stays
+// below the ports that systems give to outgoing connections (32768 and up on
+// Linux): one of those could take a node's port while the node is down.
+func freeBase(t *testing.T) int {
+	t.Helper()
+	needsProcesses(t)
+	const first, last, step = 10_000, 32_000, 100
+	const bases = (last - first) / step
+	for range bases {
+		base := first + (os.Getpid()+int(basesTried.Add(1)))%bases*step
+		if portsFree(base) {
+			return base
+		}
+	}
+	t.Fatal("no range of free ports")
+	return 0
+}
+
+func portsFree(base int) bool {
+	for i := 10; i <= 99; i++ { // those of nine nodes, and of what watches them
+		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", base+i))
+		if err != nil {
+			return false
+		}
+		_ = l.Close()
+	}
+	return true
+}
+
+// run calls one verb of cluster.sh and wants it to succeed.
+func (c *cluster) run(args ...string) string {
+	c.t.Helper()
+	return c.runWith(nil, args...)
+}
+
+// runWith is run with further settings for the nodes that it starts.
+func (c *cluster) runWith(settings []string, args ...string) string {
+	c.t.Helper()
+	out, err := c.script(settings, args...)
+	if err != nil {
+		c.t.Fatalf("cluster.sh %s: %v\n%s", strings.Join(args, " "), err, out)
+	}
+	return out
+}
+
+// script calls one verb, which may fail.
+func (c *cluster) script(settings []string, args ...string) (string, error) {
+	if c.sim != nil {
+		return "", c.sim.run(settings, args[0], args[1:]...)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, filepath.Join(root, "deploy", "local", "cluster.sh"), args...)
+	cmd.Env = append(slices.Clip(c.env), settings...)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// url is an address at node i (1 to n).
+func (c *cluster) url(i int, path string) string {
+	if c.sim != nil {
+		return c.sim.URL(i) + path
+	}
+	return fmt.Sprintf("http://127.0.0.1:%d%s", c.base+10*i, path)
+}
+
+// answer is a response with its body read.
+type answer struct {
+	*http.Response
+	body []byte
+}
+
+func (a answer) context() string { return a.Header.Get("X-Starling-Context") }
+
+// problem is the body of an error.
+type problem struct {
+	Type, Title, Detail string
+	Status              int
+	Required, Received  *int
+	MaybeApplied        *bool `json:"maybe_applied"`
+}
+
+func (a answer) problem(t *testing.T) problem {
+	t.Helper()
+	var p problem
+	if err := json.Unmarshal(a.body, &p); err != nil {
+		t.Fatalf("status %d with a body that is no problem: %q", a.StatusCode, a.body)
+	}
+	return p
+}
+
+// try sends one request; header has pairs of name and value.
+func (c *cluster) try(method string, i int, path, body string, header ...string) (answer, error) {
+	req, err := http.NewRequest(method, c.url(i, path), strings.NewReader(body))
+	if err != nil {
+		return answer{}, err
+	}
+	for k := 0; k < len(header); k += 2 {
+		req.Header.Set(header[k], header[k+1])
+	}
+	return c.send(req)
+}
+
+func (c *cluster) send(req *http.Request) (answer, error) {
+	resp, err := c.http.Do(req)
+	if err != nil {
+		return answer{}, err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	return answer{resp, b}, err
+}
+
+// do sends one request and wants one of the statuses.
+func (c *cluster) do(want int, method string, i int, path, body string, header ...string) answer {
+	c.t.Helper()
+	a, err := c.try(method, i, path, body, header...)
+	if err != nil {
+		c.t.Fatalf("%s %s at n%d: %v", method, path, i, err)
+	}
+	if a.StatusCode != want {
+		c.t.Fatalf("%s %s at n%d: status %d, want %d: %s", method, path, i, a.StatusCode, want, bytes.TrimSpace(a.body))
+	}
+	return a
+}
+
+// owners are the numbers of the nodes that own a key, as node at sees it.
+func (c *cluster) owners(at int, bucket, key string) []int {
+	c.t.Helper()
+	a := c.do(200, "GET", at, "/v1/ring/"+bucket+"/"+key, "")
+	var r struct{ Owners, Pending []string }
+	if err := json.Unmarshal(a.body, &r); err != nil {
+		c.t.Fatal(err)
+	}
+	if len(r.Pending) > 0 {
+		c.t.Fatalf("%s/%s has pending replicas %v", bucket, key, r.Pending)
+	}
+	var nodes []int
+	for _, name := range r.Owners {
+		var i int
+		if _, err := fmt.Sscanf(name, "n%d", &i); err != nil {
+			c.t.Fatalf("owner %q: %v", name, err)
+		}
+		nodes = append(nodes, i)
+	}
+	return nodes
+}
+
+// eventually waits until a condition holds.
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for begun := time.Now(); !holds(); {
+		waited := time.Since(begun)
+		if waited > time.Minute {
+			t.Fatalf("gave up waiting for: %s", what)
+		}
+		// The condition is another process's: it can only be asked, which costs that one's time.
+		time.Sleep(min(max(waited/8, 25*time.Millisecond), 500*time.Millisecond))
+	}
+}

@@ -1,0 +1,297 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"starling/client"
+	"starling/server/console"
+)
+
+// fakeNode serves the console and answers of a cluster that no test could start.
+type fakeNode struct {
+	members, partitions int
+	names               []string
+	down                []string
+	findings            []client.Finding
+	fails               atomic.Bool // /v1/health
+	// held has paths that are not answered until their channel is closed.
+	held map[string]chan struct{}
+}
+
+// fakeNow is the time at a fake node, which is far from the browser's.
+var fakeNow = time.Date(2025, 3, 1, 12, 0, 0, 0, time.UTC)
+
+func fakeAgo(d time.Duration) client.Time { return client.Time{Time: fakeNow.Add(-d)} }
+
+// troubled is a large cluster with findings of every severity, and names that look like markup.
+func troubled() *fakeNode {
+	f := &fakeNode{members: 12, partitions: 4096, names: []string{"<img src=x onerror=alert(1)>", "a-node-with-a-name-that-is-far-too-long-", "n"}}
+	f.down = []string{"n2"}
+	f.findings = []client.Finding{
+		{Name: "RequestErrors", Severity: client.Critical, Since: fakeAgo(5 * time.Minute), Summary: "4 % of all requests are failing.", Impact: "Clients of " + f.name(0) + " get errors."},
+		{Name: "NodeDown", Severity: client.Warning, Subject: "n2", Since: fakeAgo(30 * time.Minute), Summary: "n2 is down.", Runbook: "docs/runbooks/NodeDown.md", Steps: []client.Step{
+			{Text: "Watch it:", Command: "starling status --watch"},
+			{Text: "Replace it:", Command: "starling serve --replace n2 --join " + f.name(1) + ".example.internal:4701"},
+		}},
+		{Name: "PeerUnreachable", Severity: client.Warning, Subject: "n5,n8", Since: fakeAgo(2 * time.Hour), Summary: "n5 does not reach n8."},
+		{Name: "DataMoving", Severity: client.Planned, Since: fakeAgo(time.Minute), Summary: "n11 is joining."},
+		{Name: "Insecure", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Insecure: n2 requires neither TLS nor credentials."},
+		{Name: "VersionsDiffer", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Versions differ."},
+	}
+	return f
+}
+
+// open shows the fake's console until the test ends, and returns its address.
+func (f *fakeNode) open(b *browser, view string) string {
+	s := httptest.NewServer(f)
+	b.t.Cleanup(func() {
+		b.visit("about:blank")
+		b.see("an empty page", `location.href === 'about:blank'`)
+		s.CloseClientConnections()
+		s.Close()
+	})
+	b.visit(s.URL + "/#/" + view)
+	return s.Listener.Addr().String()
+}
+
+func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if console.Serve(w, r) {
+		return
+	}
+	answer := func(doc any) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(doc)
+	}
+	if release := f.held[r.URL.Path]; release != nil {
+		select {
+		case <-release:
+		case <-r.Context().Done():
+			return
+		}
+	}
+	switch r.URL.Path {
+	case "/v1/health":
+		if f.fails.Load() {
+			http.Error(w, "no node here", http.StatusBadGateway)
+			return
+		}
+		answer(f.health())
+	case "/v1/history":
+		answer(client.History{Start: fakeAgo(time.Hour), StepSeconds: 10, Cluster: fakeTraffic(12_000), Nodes: map[string]client.Traffic{"n5": fakeTraffic(700)}})
+	case "/v1/session":
+		answer(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
+	case "/v1/events":
+		answer(client.Events{Events: []client.Event{
+			{At: fakeAgo(time.Minute), Kind: client.EventMember, Text: f.name(0) + " started."},
+			{At: fakeAgo(40 * time.Minute), Kind: client.EventRepair, Text: "Over after 5 min: n5 is slow."},
+			{At: fakeAgo(45 * time.Minute), Kind: client.EventFault, Text: "n5 is slow."},
+			{At: fakeAgo(48 * time.Hour), Kind: client.EventOperator, Text: "Somebody began a repair."},
+		}})
+	case "/v1/cluster":
+		answer(f.cluster())
+	case "/v1/ring":
+		answer(f.ring())
+	case "/v1/convergence":
+		answer(f.convergence(r.URL.Query().Get("pairs") == "true"))
+	case "/v1/hints":
+		answer(jsonObject{"targets": []jsonObject{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
+	case "/v1/buckets":
+		answer(jsonObject{"buckets": []jsonObject{}})
+	default:
+		http.Error(w, "not here", http.StatusNotFound)
+	}
+}
+
+func (f *fakeNode) name(i int) string { return f.names[i%len(f.names)] + fmt.Sprint(i) }
+
+// owners are three different members, where there are that many.
+func (f *fakeNode) owners(p int) []int {
+	if f.members < 9 {
+		return []int{p % f.members}
+	}
+	return []int{p % f.members, (p + 1 + p/f.members%4) % f.members, (p + 5 + p/f.members/4%4) % f.members}
+}
+
+type jsonObject = map[string]any
+
+func (f *fakeNode) health() client.Health {
+	doc := client.Health{Node: f.name(0), At: fakeAgo(0), Findings: f.findings, Healthy: f.findings[0].Severity == client.Note}
+	for i := range f.members {
+		n := client.NodeHealth{Name: f.name(i), HTTP: fmt.Sprintf("10.0.0.%d:4700", i+1), Up: !slices.Contains(f.down, f.name(i))}
+		if n.Up {
+			n.Vitals = &client.Vitals{Version: "v1.2.3", UptimeSeconds: 7200, ClockOffsetSeconds: -300,
+				DiskUsedBytes: 20 << 30, DiskFreeBytes: 60 << 30, DiskTotalBytes: 100 << 30, DiskFloorBytes: 1 << 30}
+		}
+		doc.Nodes = append(doc.Nodes, n)
+	}
+	return doc
+}
+
+// fakeTraffic is an hour with a gap, which ends at this rate of reads.
+func fakeTraffic(reads float64) client.Traffic {
+	wave := func(last float64) []*float64 {
+		values := make([]*float64, 360)
+		for i := range values {
+			if i < 100 || i > 120 {
+				values[i] = new(last * (1 + math.Sin(float64(359-i)/20)/5))
+			}
+		}
+		return values
+	}
+	return client.Traffic{Reads: wave(reads), Writes: wave(reads / 3), Errors: wave(reads / 20), P50MS: wave(1.5), P99MS: wave(12)}
+}
+
+// cluster contradicts health about who is alive: the page must not go by it.
+func (f *fakeNode) cluster() jsonObject {
+	members := []jsonObject{}
+	for i := range f.members {
+		members = append(members, jsonObject{"name": f.name(i), "id": fmt.Sprint(i), "state": "active", "alive": slices.Contains(f.down, f.name(i)),
+			"settled": 3 * f.partitions / f.members, "answered": true, "hints": 1204})
+	}
+	return jsonObject{"cluster_id": "c1", "map_hash": "m1", "partitions": f.partitions, "replicas": 3, "node": f.name(0), "members": members}
+}
+
+func (f *fakeNode) ring() jsonObject {
+	members, owners, pending := []jsonObject{}, [][]int{}, [][]int{}
+	for i := range f.members {
+		members = append(members, jsonObject{"id": fmt.Sprint(i)})
+	}
+	for p := range f.partitions {
+		owners, pending = append(owners, f.owners(p)), append(pending, []int{})
+	}
+	return jsonObject{"map_hash": "m1", "members": members, "owners": owners, "pending": pending}
+}
+
+func (f *fakeNode) convergence(listed bool) jsonObject {
+	doc := jsonObject{"converged": false, "pairs_total": 3 * f.partitions, "stale": 7, "unproven": 3, "oldest_proof_seconds": nil, "tombstones": 12,
+		"purge_blockers": []jsonObject{{"node": f.name(1), "reason": "<b>it is down</b>"}}}
+	if !listed {
+		return doc
+	}
+	pairs := []jsonObject{}
+	for p := range f.partitions {
+		o := f.owners(p)
+		for k, pair := range [][2]int{{o[0], o[1]}, {o[0], o[2]}, {o[1], o[2]}} {
+			d := jsonObject{"partition": p, "a": f.name(pair[0]), "b": f.name(pair[1]), "holds": p > 6, "proven_seconds_ago": float64((p*13 + k*700) % 3600)}
+			if p < 3 {
+				d["proven_seconds_ago"] = nil
+			}
+			pairs = append(pairs, d)
+		}
+	}
+	doc["pairs"] = pairs
+	return doc
+}
+
+// consoleLoadsStill lets the answers arrive one by one, and wants nothing on the page to move.
+func consoleLoadsStill(b *browser) {
+	arrivals := []struct{ path, shown string }{
+		{"/v1/health", text("#headline", "failing")},
+		{"/v1/cluster", text(".ring .heart", "nodes up")},
+		{"/v1/history", text(".chart", "12K")},
+		{"/v1/events", text(".event-list", "is slow")},
+		{"/v1/convergence", text(".figures", "to compare")},
+	}
+	for _, s := range []screen{desk, phone} {
+		// Only shifts on the screen count, so the findings must leave room on it.
+		f := &fakeNode{members: 3, partitions: 16, names: []string{"n"}, findings: troubled().findings[:1], held: map[string]chan struct{}{}}
+		for _, a := range arrivals {
+			f.held[a.path] = make(chan struct{})
+		}
+		b.emulate(s, "light")
+		f.open(b, "")
+		b.see("that it waits", text("#live", "asking"))
+		for _, a := range arrivals {
+			b.eval("painted()", nil)
+			close(f.held[a.path])
+			b.see(a.path, a.shown)
+		}
+		var shifts []string
+		if b.eval("painted().then(() => shifts)", &shifts); len(shifts) > 0 {
+			b.t.Errorf("the layout shifts on a %s: %q", s.name, shifts)
+		}
+	}
+	b.wantQuiet()
+}
+
+// consoleShowsFindings goes through the views of a large cluster in trouble.
+func consoleShowsFindings(b *browser) {
+	f := troubled()
+	address := f.open(b, "")
+	b.see("the worst finding", text(".bad #headline", f.findings[0].Summary))
+	b.see("what it means", text(".finding", f.findings[0].Impact))
+	b.see("its age by the node's clock", text(".finding", "for 5 min"))
+	b.see("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
+	b.see("that it is insecure", `document.querySelector("#insecure").checkVisibility()`)
+	b.see("a runbook", text("#findings", "docs/runbooks/NodeDown.md"))
+	b.see("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
+		"starling status --watch --endpoint "+address+","+f.findings[1].Steps[1].Command))
+	b.see("who is up", text(".ring .heart", "11 of 12"))
+	b.see("who is down", text("[data-name=n2] .tag", "down")+` && document.querySelector('.piece.down')`)
+	b.see("the far end of a link", text("[data-name=n8] .tag", "peer unreachable"))
+	b.see("hints with separators", text(".figures", "14,448"))
+	b.see("the onsets of the last hour", `document.querySelector('.plot[aria-label*="n2 down since"]:not([aria-label*=unreachable])')`)
+	b.see("events", `document.querySelectorAll('.event-list li').length === 4`)
+	b.see("no markup", `document.querySelectorAll('main img').length === 0`)
+	b.see("all nodes", `document.querySelectorAll('.node-list li').length === 12`)
+	b.inspect("bounds")
+	b.eval(`Object.assign(document.querySelector('.command code').style, {whiteSpace: 'nowrap', color: '#444'}), null`, nil)
+	b.see("that flaws would be noticed", `/cut off.*contrast/.test(flaws(360))`)
+	b.pick("#traffic-scope", "n5")
+	b.see("the reads of one node", text(".chart", "700"))
+	b.pick("#event-kind", "fault")
+	b.see("faults alone", `document.querySelectorAll('.event-list li').length === 1`)
+	b.click(".switch [data-order=hash]")
+	b.see("the other order", `document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
+	b.click(".node-list li:nth-child(3) button")
+	b.see("one node's pieces brought out", `document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
+	b.click("nav [data-view=nodes]")
+	b.see("that there is more", text("#more", "and 3 more findings"))
+	for _, vital := range []string{"60 GiB of 100 GiB free", "5 min behind", "2 h", "v1.2.3"} {
+		b.see(vital, text("#nodes tbody tr", vital))
+	}
+	b.see("a link to another console", `document.querySelector('#nodes a[href="http://10.0.0.6:4700/"]')`)
+	b.see("for whom hints are kept", text("#kept tbody th", "<i>"))
+	b.inspect("bounds-nodes")
+	b.click("nav [data-view=convergence]")
+	b.see("the pairs that are in trouble first", `/not proven/.test(document.querySelector('.pair .pair-note')?.innerText)`)
+	b.see("what blocks a purge, as text", text("#convergence", "<b>it is down</b>"))
+	b.inspect("bounds-convergence")
+	b.click("nav [data-view=keys]")
+	b.fill("#bucket", "..")
+	b.fill("#key", "k")
+	b.click("#read")
+	b.see("what is wrong", text(".form-message", "Browsers cannot ask for"))
+	b.wantQuiet()
+}
+
+// consoleWithoutAnswers says what it can while answers hang or fail, and how old that is.
+func consoleWithoutAnswers(b *browser) {
+	never := make(chan struct{})
+	f := &fakeNode{members: 1, partitions: 16, names: []string{"n"},
+		findings: []client.Finding{{Name: "FewCopies", Severity: client.Note, Since: fakeAgo(time.Hour), Summary: "There is one copy."}},
+		held:     map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never}}
+	f.open(b, "convergence")
+	b.see("that it waits", text("#convergence", "Asking all members"))
+	b.click("nav [data-view=overview]")
+	b.see("that a note is no fault", text(".ok #headline", "All is well."))
+	b.see("the note", text("#notes", "1 note: There is one copy."))
+	b.see("the node", text(".ring .heart", "1 of 1"))
+
+	f.fails.Store(true)
+	b.see("that the headline is old", text(".unknown #headline", "Last known: All is well."))
+	b.see("that the node does not answer", `!document.querySelector('#stale').hidden`)
+	b.see("how old it is", text("#live", "not reachable, updated"))
+	b.inspect("stale")
+	f.fails.Store(false)
+	b.click("#stale button")
+	b.see("that it answers again", `document.querySelector('#stale').hidden`)
+	b.wantQuiet("502")
+}

@@ -1,0 +1,206 @@
+package e2e
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/png"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/tools/lab"
+	"starling/tools/load"
+	"starling/tools/monitoring"
+)
+
+// The tests in this file take minutes. They run with make console-shots and make console-picture.
+
+// scene opens the console of the first of five nodes, which are under load.
+func scene(t *testing.T) (*browser, *cluster) {
+	t.Helper()
+	if shotsDir == "" {
+		t.Skip("run by make console-shots and make console-picture")
+	}
+	b, c := browse(t), up(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
+	spared := *c
+	spared.n = 2 // clients use the nodes that no fault strikes
+	drive(t, spared.clients(load.ClientOptions{Clients: 8, KeysEach: 16, Rate: 60}))
+	b.visit(c.url(1, "/"))
+	b.see("that all is well", text("#headline", "All is well."))
+	return b, c
+}
+
+// seeSteps waits until the history has n steps.
+func (b *browser) seeSteps(n int) {
+	b.t.Helper()
+	b.see(fmt.Sprint(n, " steps of history"), fmt.Sprintf(`(await (await fetch('v1/history')).json()).cluster.reads.filter(v => v !== null).length >= %d`, n))
+}
+
+// wantNamed wants the commands and the alerts to show a finding about a node.
+func (c *cluster) wantNamed(p *prometheus, finding string, node int) {
+	c.t.Helper()
+	for _, command := range []string{"status", "doctor"} {
+		if out := c.starling(4, 2, command); !strings.Contains(out, "("+finding+" since ") {
+			c.t.Errorf("%s does not name %s:\n%s", command, finding, out)
+		}
+	}
+	eventually(c.t, "one alert "+finding, func() bool {
+		n, _ := p.sum(fmt.Sprintf(`ALERTS{alertstate="firing",alertname=%q,subject=~"n%d.*"}`, finding, node))
+		return n == 1
+	})
+}
+
+// The console, the commands and the alerts name every real fault, alone and in pairs.
+func TestConsoleFaults(t *testing.T) {
+	scenes := []string{"full-dead", "clock-slow", "stopped-dead"}
+	faults := map[string]lab.Fault{}
+	for _, f := range lab.Faults {
+		scenes, faults[f.Name] = append(scenes, f.Name), f
+	}
+	for _, name := range scenes {
+		t.Run(name, func(t *testing.T) {
+			b, c := scene(t)
+			p := c.watch(monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}, 2)
+			b.seeSteps(1)
+			var shown []string
+			for i, fault := range strings.Split(name, "-") {
+				node := 3 + i
+				repair, err := faults[fault].Strike(t.Context(), c.site(), node)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer func() {
+					if err := repair(t.Context()); err != nil {
+						t.Error(err)
+					}
+				}()
+				shown = append(shown, text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
+			}
+			b.see("a finding for each fault", strings.Join(shown, " && "))
+			for i, fault := range strings.Split(name, "-") {
+				c.wantNamed(p, faults[fault].Finding, 3+i)
+			}
+			b.inspect(name)
+			b.click("nav [data-view=nodes]")
+			b.see("that n3 is marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)
+			b.inspect(name + "-nodes")
+			b.wantQuiet()
+		})
+	}
+	t.Run("return-join", func(t *testing.T) {
+		b, c := scene(t)
+		consoleShowsLoss(b, c, 3)
+		consoleShowsJoin(b, c)
+		b.wantQuiet()
+	})
+}
+
+// TestConsolePicture takes the picture for the README.
+func TestConsolePicture(t *testing.T) {
+	b, c := scene(t)
+	b.seeSteps(4)
+	b.seeSteps(8)
+	c.run("kill", "3")
+	b.seeSteps(12)
+	b.see("that n3 is down", text("#headline", "n3 is down"))
+	b.emulate(desk, "light")
+	b.keepSmall("console", b.photograph())
+}
+
+// keepSmall keeps a picture that is to be checked in.
+func (b *browser) keepSmall(name string, picture []byte) {
+	b.t.Helper()
+	full, err := png.Decode(bytes.NewReader(picture))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	var small bytes.Buffer
+	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, paletted(full)); err != nil {
+		b.t.Fatal(err)
+	}
+	b.keep(name, small.Bytes())
+}
+
+// paletted reduces a picture to its 256 most frequent colours.
+func paletted(full image.Image) image.Image {
+	box, counts := full.Bounds(), map[color.Color]int{}
+	for y := range box.Dy() {
+		for x := range box.Dx() {
+			counts[full.At(x, y)]++
+		}
+	}
+	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
+	reduced := image.NewPaletted(box, colours[:min(len(colours), 256)])
+	draw.Draw(reduced, box, full, box.Min, draw.Src)
+	return reduced
+}
+
+// site is the cluster as package lab knows it.
+func (c *cluster) site() *lab.Cluster {
+	site := &lab.Cluster{Script: filepath.Join(root, "deploy", "local", "cluster.sh"), Env: c.env}
+	for i := range c.n {
+		site.Endpoints = append(site.Endpoints, c.url(i+1, ""))
+	}
+	return site
+}
+
+// consoleShowsLoss kills node i, writes while it is down, and starts it again.
+func consoleShowsLoss(b *browser, c *cluster, i int) {
+	b.t.Helper()
+	name := fmt.Sprintf("n%d", i)
+	b.click("nav [data-view=overview]")
+	c.run("kill", fmt.Sprint(i))
+	b.see("that it is down", text("#headline", name+" is down"))
+	for k := range 60 {
+		c.do(204, "PUT", 1, fmt.Sprint(keys, "while-down-", k), strings.Repeat("x", 100))
+	}
+	b.see("hints", text("#findings", "as hints"))
+	b.see("what to do", text("#findings", "starling status --watch"))
+	b.see("its pieces", `document.querySelectorAll('.ring .piece.down').length > 0`)
+	b.see("its state", text(fmt.Sprintf(".node-list [data-name=%s] .tag", name), "down"))
+	b.click("nav [data-view=nodes]")
+	b.see("the hints that n1 keeps for it", fmt.Sprintf(`[...document.querySelectorAll('#kept tbody th')].some(e => e.innerText === %q)`, name))
+	k := 0
+	for !slices.Contains(c.owners(1, "b", fmt.Sprint("while-down-", k)), i) {
+		k++
+	}
+	b.eval(fmt.Sprintf("location.hash = '#/keys/b/while-down-%d'", k), nil)
+	b.see("that an owner is silent", text("#explanation .lead", name+" did not answer"))
+	b.see("that this is no difference", text("#explanation .tag", "not all answered"))
+	b.see("who holds a hint", text("#explanation .lead", "a hint for "+name))
+	b.inspect("down-key")
+	b.click("nav [data-view=overview]")
+	c.run("start", fmt.Sprint(i))
+	b.see("that all is well again", text("#headline", "All is well."))
+}
+
+// consoleShowsJoin adds a node and sees it being filled.
+func consoleShowsJoin(b *browser, c *cluster) {
+	b.t.Helper()
+	value := strings.Repeat("v", 50_000)
+	for k := range 60 {
+		c.do(204, "PUT", k%5+1, fmt.Sprint(keys, "big-", k), value)
+	}
+	added := make(chan error, 1)
+	go func() {
+		_, err := c.script([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=384KiB"}, "add")
+		added <- err
+	}()
+	b.see("that a node joins", text("#headline", "n6 is joining"))
+	b.see("how far it is", text("#headline", "still to be copied to n6"))
+	b.see("what settles, in the ring", `document.querySelector('.ring .piece.settling')`)
+	b.see("its state", text(".node-list [data-name=n6] .tag", "joining"))
+	b.inspect("join")
+	if err := <-added; err != nil {
+		b.t.Fatal(err)
+	}
+	b.see("a ring of six nodes", text(".ring .heart", "6 of 6"))
+	b.see("that all is well", text("#headline", "All is well."))
+}

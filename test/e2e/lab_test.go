@@ -1,0 +1,180 @@
+package e2e
+
+import (
+	"bufio"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"starling/tools/lab"
+	"starling/tools/lab/demo"
+)
+
+var labTests = flag.Bool("lab", false, "run the tests of the lab and the tour")
+
+// labBinary is the path of starling, for a test that make test leaves out.
+func labBinary(t *testing.T) string {
+	t.Helper()
+	if !*labTests {
+		t.Skip("make test-lab and make test-tour run these")
+	}
+	binary, err := filepath.Abs(filepath.Join(root, "bin", "starling"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return binary
+}
+
+// labCommand prepares starling to keep all its files in dir.
+func labCommand(t *testing.T, dir, input string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), labBinary(t), args...)
+	cmd.Dir, cmd.Stdin = dir, strings.NewReader(input)
+	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "HOME="+dir, "XDG_CONFIG_HOME=")
+	return cmd
+}
+
+func wantOutput(t *testing.T, cmd *exec.Cmd, pattern string) {
+	t.Helper()
+	if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile("(?s)"+pattern).Match(out) {
+		t.Fatalf("%v: %v, want %s:\n%s", cmd, err, pattern, out)
+	}
+}
+
+func startDemo(t *testing.T, o lab.Options) *demo.Demo {
+	t.Helper()
+	o.Binary = labBinary(t)
+	d, err := demo.Start(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := d.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return d
+}
+
+// visitDemo opens a demo's console, for as long as t runs.
+func (b *browser) visitDemo(t *testing.T, d *demo.Demo) {
+	t.Helper()
+	console, err := demo.OpenConsole()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = console.Close() })
+	console.Attach(d)
+	b.emulate(desk, "light")
+	b.visit(console.URL)
+	b.see("the panel", text(".lab-map", "n1"))
+}
+
+func TestLabLeavesNothingBehind(t *testing.T) {
+	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
+		dir := t.TempDir()
+		cmd := labCommand(t, dir, "pause n2\n", "demo", "--nodes", "2", "--sample", "--load", "5")
+		cmd.Env = append(cmd.Env, "STARLING_JOIN=127.0.0.1:1") // must not reach the nodes
+		out, err := cmd.StdoutPipe()
+		if err == nil {
+			err = cmd.Start()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		var said string
+		for lines := bufio.NewScanner(out); !strings.Contains(said, "> pause n2\n  ") && lines.Scan(); {
+			said += lines.Text() + "\n"
+		}
+		if !strings.Contains(said, "a counter") || !strings.Contains(said, "n2 is frozen") {
+			t.Fatalf("the demo says:\n%s", said)
+		}
+		if err := cmd.Process.Signal(signal); err != nil {
+			t.Fatal(err)
+		}
+		if err := cmd.Wait(); err != nil && signal == syscall.SIGINT {
+			t.Error(err)
+		}
+		eventually(t, fmt.Sprint("no file and no listener after ", signal), func() bool {
+			for _, addr := range regexp.MustCompile(`127\.0\.0\.1:\d+`).FindAllString(said, -1) {
+				if conn, err := net.Dial("tcp", addr); err == nil {
+					_ = conn.Close()
+					return false
+				}
+			}
+			left, err := os.ReadDir(dir)
+			return err == nil && len(left) == 0
+		})
+	}
+}
+
+func TestLabNodeStaysOnLoopback(t *testing.T) {
+	out, err := labCommand(t, t.TempDir(), "", "lab-node", "faults", "--name=n1", "--http=:4700", "--insecure").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "loopback only") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
+func TestLabChaos(t *testing.T) {
+	dir := t.TempDir()
+	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
+		`healed.* [1-9]\d* failed calls?\.\nCLEAN`) // faults that do nothing would be clean too
+	wantOutput(t, labCommand(t, dir, "", "lab", "check", "kept"), "\nCLEAN")
+}
+
+func TestLabCutsTheLocalCluster(t *testing.T) {
+	labBinary(t)
+	c := up(t, 3)
+	reads := func(i, status int) {
+		t.Helper()
+		eventually(t, fmt.Sprintf("n%d answers a read of all replicas with %d", i, status), func() bool {
+			a, err := c.try("GET", i, keys+"k?r=3", "")
+			return err == nil && a.StatusCode == status
+		})
+	}
+	c.wantRefusedVerb("two different nodes", "cut", "1", "n1")
+	c.wantRefusedVerb("ends all cuts", "heal", "1", "2")
+	if out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2"); err == nil || !strings.Contains(out, "other settings") {
+		t.Errorf("a cut that would change a node's settings: %v, %q", err, out)
+	}
+	c.run("cut", "1", "2")
+	if out := c.run("cut", "1", "2"); out != "" {
+		t.Errorf("a second cut says %q", out)
+	}
+	c.run("stop", "2")
+	c.run("start", "2")
+	reads(3, 404)
+	reads(1, 503)
+	reads(2, 503)
+	c.run("heal")
+	reads(1, 404)
+	reads(2, 404)
+}
+
+func TestLabButtons(t *testing.T) {
+	d := startDemo(t, lab.Options{Nodes: 5})
+	b := browse(t)
+	b.visitDemo(t, d)
+	press := func(command, selector, shows string) {
+		t.Helper()
+		b.click(fmt.Sprintf("#lab button[title=%q]", command))
+		b.see("what comes of "+command, text(selector, shows))
+	}
+	press("kill n1", "#headline", "n1 is down") // by the word of another node
+	press("pause n4", ".lab-map", "paused")
+	press("cut n5", ".lab-map", "cut off")
+	press("put demo/hello world", ".lab-way", "client → n2")
+	b.inspect("lab")
+	press("resume n4", "#lab pre", "n4 is running")
+	press("heal n5", "#lab pre", "Healed")
+	press("start n1", "#lab pre", "n1 is running")
+	press("load 20", "#lab pre", "20 requests")
+	press("follow", ".lab-way", "a client's")
+	b.wantQuiet("502", "503")
+}

@@ -1,0 +1,149 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/tools/importer"
+	"starling/tools/importer/source"
+)
+
+// records is a source in memory.
+type records []source.Record
+
+func (rs records) Read(_ context.Context, emit func(source.Record) error) (err error) {
+	for i := 0; i < len(rs) && err == nil; i++ {
+		err = emit(rs[i])
+	}
+	return err
+}
+
+// record is a key in a bucket that is named after its mode.
+func record(mode, key string, values ...string) source.Record {
+	r := source.Record{Bucket: source.Bucket{Origin: mode, Name: mode, Mode: mode}, Key: key}
+	for _, v := range values {
+		r.Values = append(r.Values, source.Value{Data: []byte(v), ContentType: "application/json"})
+	}
+	return r
+}
+
+// wantCopy copies, and compares the error or else a summary of the report.
+func wantCopy(t *testing.T, from source.Source, o importer.Options, want string) {
+	t.Helper()
+	report, err := importer.Copy(t.Context(), from, o)
+	sums := map[source.Outcome]int64{}
+	for _, b := range report.Buckets {
+		sums["written"] += b.Written
+		sums["equal"] += b.Equal
+	}
+	for _, n := range report.Notes {
+		sums[n.Outcome] += n.Count
+	}
+	if got := fmt.Sprint(sums); err == nil && got != "map["+want+"]" || err != nil && !strings.Contains(err.Error(), want) {
+		t.Errorf("%s, %v; want %s", got, err, want)
+	}
+}
+
+func wantHeld(t *testing.T, cl *client.Client, bucket, key string, want ...string) {
+	t.Helper()
+	v, err := cl.Get(t.Context(), bucket, key, &client.GetOptions{Resolve: client.LatestModified})
+	noError(t, err)
+	var got []string
+	for _, s := range v.Siblings {
+		got = append(got, string(s.Data))
+	}
+	if slices.Sort(got); got == nil {
+		got = []string{string(v.Data)}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%s/%s holds %q, want %q", bucket, key, got, want)
+	}
+}
+
+func TestImportFromOtherStores(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_MAX_VALUE_BYTES=20000"}, func(t *testing.T, c *cluster) {
+		o := importer.Options{Client: c.goClient(), Concurrency: 2, MaxValueBytes: 20000, MaxObjectBytes: 4 << 20}
+		defer o.Client.Close()
+		importsDoubleNothing(t, c, o)
+		importsRespectBuckets(t, c, o)
+		redisClientsFindTheirKeys(t, c, o)
+		importsAreRunAgain(t, c, o)
+	})
+}
+
+func importsDoubleNothing(t *testing.T, c *cluster, o importer.Options) {
+	from := records{
+		record("lww", "ends", "1"), record("lww", "ended", "1"), record("lww", "leased", "1"), record("lww", "meta", "1"),
+		record("siblings", "k", "1", "2", "3"), record("counter", "k", "-7"), record("counter", "zero", "0"), record("union", "k", `["b","a"]`),
+		record("lww", "large", strings.Repeat("1", 20001)), record("lww", "huge", strings.Repeat("1", 8<<20)), record("lww", "", "1"), record("no name", "k", "1"),
+	}
+	from[0].Expires, from[1].Expires, from[2].TTL = time.Now().Add(time.Hour), time.Now(), time.Minute
+	from[3].Values[0].Meta = map[string]string{"owner": "Zoë"}
+	dry := o
+	dry.DryRun = true
+	wantCopy(t, from, dry, "equal:0 left out:4 skipped:1 written:7")
+	if list, err := o.Client.CountBuckets(t.Context(), true); err != nil || len(list) > 0 {
+		t.Errorf("after a dry run: %v, %v", list, err)
+	}
+	wantCopy(t, from, o, "equal:0 left out:4 skipped:1 written:7")
+	from = from[:8]
+	wantCopy(t, from, o, "equal:7 skipped:1 written:0")
+	wantHeld(t, o.Client, "siblings", "k", "1", "2", "3")
+	wantHeld(t, o.Client, "counter", "k", "-7")
+
+	from[0].Expires, from[2].TTL, from[3].Values[0].Meta = time.Now().Add(time.Minute), 0, nil
+	from[4], from[5], from[7] = record("siblings", "k", "2", "3"), record("counter", "k", "5"), record("union", "k", `["b"]`)
+	c.do(204, "DELETE", 1, "/v1/buckets/counter/keys/zero", "")
+	wantCopy(t, from, o, "equal:0 replaced:6 skipped:1 written:7")
+	wantCopy(t, from, dry, "equal:7 skipped:1 written:0")
+	wantHeld(t, o.Client, "siblings", "k", "2", "3")
+	wantHeld(t, o.Client, "counter", "k", "5")
+	wantHeld(t, o.Client, "union", "k", `["b"]`)
+}
+
+func importsRespectBuckets(t *testing.T, c *cluster, o importer.Options) {
+	c.do(200, "PUT", 1, "/v1/buckets/brief", `{"conflicts":"lww","ttl":"1h"}`)
+	o.Rename = map[string]string{"counter": "siblings", "siblings": "brief", "lww": "brief"}
+	wantCopy(t, records{record("counter", "k", "1")}, o, "siblings is in use")
+	wantCopy(t, records{record("siblings", "a", "1"), record("lww", "b", "1")}, o, "both siblings and lww")
+	o.Rename = map[string]string{"siblings": "brief"}
+	wantCopy(t, records{record("siblings", "k", "old", "new")}, o, "changed:1 equal:0 left out:1 written:1")
+	wantHeld(t, o.Client, "brief", "k", "new")
+	o.Rename = nil
+	wantCopy(t, records{record("union", "unfit", "{}")}, o, "equal:0 left out:1 written:0")
+}
+
+func redisClientsFindTheirKeys(t *testing.T, c *cluster, o importer.Options) {
+	// It is the year 2000 here: five keys expire in more than ten years, and none has yet.
+	dump := source.Redis{Bucket: "redis", Path: filepath.Join(root, "tools/importer/source/testdata/redis/mixed.rdb")}
+	wantCopy(t, dump, o, "changed:13 equal:0 left out:4 written:35")
+	wantCopy(t, dump, o, "changed:13 equal:35 left out:4 written:0")
+	for command, want := range map[string]string{"INCR number:8": "13", "SISMEMBER set:words \xff": "1", "HINCRBY hash:small age 1": "37", "PERSIST user:2": "1", "TTL user:1": "-1"} {
+		if got := c.redis(2, strings.Fields(command)...); got != want {
+			t.Errorf("%q: %v, want %s", command, got, want)
+		}
+	}
+	wantCopy(t, dump, o, "changed:13 equal:32 left out:4 replaced:3 written:3")
+	wantHeld(t, o.Client, "redis", "number:8", "12")
+}
+
+func importsAreRunAgain(t *testing.T, c *cluster, o importer.Options) {
+	var from records
+	for i := range 600 {
+		from = append(from, record("counter", fmt.Sprint(i), "3"))
+	}
+	interrupted := o
+	interrupted.Concurrency, interrupted.Done = 1, func(source.Record) error { return errors.New("interrupted") }
+	wantCopy(t, from, interrupted, "interrupted")
+	wantCopy(t, from, o, "equal:500 written:100")
+	c.run("kill", "3") // it might be the only one to know of an increment
+	wantCopy(t, from[:1], o, "counters need all nodes")
+	wantCopy(t, records{record("lww", "late", "1")}, o, "equal:0 written:1")
+}

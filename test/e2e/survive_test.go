@@ -1,0 +1,164 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+// With any fault of a single node requests through the others succeed, and what was
+// acknowledged meanwhile comes to all owners, by hints alone. Unlike make bench-faults this
+// judges nothing by time: clients are patient, and have to succeed from the fault on.
+func TestSingleFaults(t *testing.T) {
+	t.Parallel()
+	var next atomic.Int64 // of the faults; the first cluster that is free makes it
+	for k := range 2 {
+		t.Run(fmt.Sprint(k), func(t *testing.T) {
+			t.Parallel()
+			c := up(t, 4, handoffOnly...)
+			site := &lab.Cluster{Script: filepath.Join(root, "deploy", "local", "cluster.sh"), Env: c.env}
+			for i := range c.n {
+				site.Endpoints = append(site.Endpoints, c.url(i+1, ""))
+			}
+			for i := next.Add(1); int(i) <= len(lab.Faults); i = next.Add(1) {
+				r, err := lab.Measure(t.Context(), site, lab.Faults[i-1], lab.FaultOptions{
+					Node: 3, Requests: 30, Load: load.ClientOptions{Clients: 8, KeysEach: 4, Rate: 100, Timeout: 10 * time.Second},
+				})
+				if errors.Is(err, exec.ErrNotFound) {
+					t.Logf("left out: %v", err)
+					continue
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, w := range r.Windows {
+					t.Logf("%s, %s: %+v", r.Fault.Name, w.Name, w.Summary)
+				}
+				for _, missed := range r.Missed {
+					t.Errorf("%s\n%s", missed, strings.Join(r.Failures, "\n"))
+				}
+			}
+		})
+	}
+}
+
+// Nobody waits for a replica that is slow while others are not.
+func TestSlowNode(t *testing.T) {
+	const slow, delay = 3, 300 * time.Millisecond
+	c := up(t, 5, handoffOnly...)
+	c.run("stop", fmt.Sprint(slow))
+	c.runWith([]string{"STARLING_TEST_REPLICA_DELAY=" + delay.String()}, "start", fmt.Sprint(slow))
+	clients := c.clients(load.ClientOptions{Clients: 10, KeysEach: 40})
+	stop := drive(t, clients)
+	awaitRequests(t, clients, 200)
+	from := time.Now()
+	awaitRequests(t, clients, 2000)
+	till := time.Now()
+	stop()
+	waited := 0
+	var endpoints [5]int
+	requests := clients.Trace().In(load.Window{From: from, Till: till})
+	for _, r := range requests {
+		endpoints[r.Endpoint]++
+		if r.Failed {
+			t.Errorf("failed at n%d with status %d after %v", r.Endpoint+1, r.Status, r.Took)
+		}
+		if r.Took >= delay {
+			waited++
+			t.Logf("a request at n%d took %v (put: %v), %v after the warm-up", r.Endpoint+1, r.Took, r.Put, clients.Trace().Epoch.Add(r.Start).Sub(from))
+		}
+	}
+	for i, n := range endpoints {
+		if n == 0 {
+			t.Errorf("n%d was not asked", i+1)
+		}
+	}
+	if waited*100 > len(requests) {
+		t.Errorf("%d of %d requests took as long as the slow node, want at most 1 %%", waited, len(requests))
+	}
+}
+
+// fault is a time in which a node was struck.
+type fault struct {
+	what             string
+	struck, repaired time.Time
+}
+
+// A node that is stopped, or leaves, finishes what it has begun. Clients who keep
+// their connections lose none of them with a request on it, and those of the other
+// nodes notice nothing.
+func TestGracefulEnds(t *testing.T) {
+	t.Parallel()
+	c := up(t, 4, handoffOnly...)
+	clients := c.clients(load.ClientOptions{Clients: 16, KeysEach: 16, Timeout: 10 * time.Second})
+	stop := drive(t, clients)
+	var stops []fault
+	for i := 1; i <= c.n; i++ {
+		clients.GoHome()
+		clients.FreshKeys()
+		awaitRequests(t, clients, 300)
+		before := strings.Count(c.logOf(i), "msg=stopped")
+		f := fault{what: fmt.Sprint("stop n", i), struck: time.Now()}
+		c.run("stop", fmt.Sprint(i))
+		if after := strings.Count(c.logOf(i), "msg=stopped"); after != before+1 {
+			t.Errorf("n%d ended without a word of having stopped", i)
+		}
+		awaitRequests(t, clients, 300)
+		c.run("start", fmt.Sprint(i))
+		awaitRequests(t, clients, 100)
+		f.repaired = time.Now()
+		stops = append(stops, f)
+	}
+	stop()
+	c.awaitNoHints()
+	c.wantAllAcknowledged(clients)
+
+	stop = drive(t, clients)
+	clients.GoHome()
+	awaitRequests(t, clients, 300)
+	c.run("leave", "4")
+	awaitRequests(t, clients, 100)
+	stop()
+	for _, f := range clients.Failures() {
+		for _, cut := range []string{"EOF", "reset", "broken pipe"} {
+			if strings.Contains(f, cut) {
+				t.Error("cut off: ", f)
+			}
+		}
+	}
+	c.settled(1)
+	c.n = 3
+	trace := clients.Trace()
+	for i, f := range stops {
+		// What was under way when the node was told to stop, and what came later.
+		while := load.Window{From: f.struck.Add(-3 * time.Second), Till: f.repaired}
+		at := func(here bool) load.Summary {
+			while.Only = func(r load.Request) bool {
+				return !trace.Epoch.Add(r.Start+r.Took).Before(f.struck) && (int(r.Endpoint) == i) == here
+			}
+			return trace.Summarize(while)
+		}
+		elsewhere, here := at(false), at(true)
+		t.Logf("%s: at other nodes %+v, at this one %d requests, %d failed", f.what, elsewhere, here.Requests, here.Failed)
+		if elsewhere.Failed > 0 || elsewhere.Requests < 300 {
+			t.Errorf("%s: %d of %d requests at other nodes failed", f.what, elsewhere.Failed, elsewhere.Requests)
+		}
+		// A connection that the node closes may carry a request that was on its
+		// way; the next one of that client goes elsewhere.
+		if here.Failed > 4 {
+			t.Errorf("%s: %d requests of its own 4 clients failed", f.what, here.Failed)
+		}
+	}
+	// Who was asked under the old ring refused, and is no replica to keep a hint for:
+	// anti-entropy brings that, which is switched off here.
+	c.starling(0, 1, "repair", "start", "--wait")
+	c.wantAllAcknowledged(clients)
+}

@@ -1,0 +1,164 @@
+package lint
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// layers lists the top-level folders from the top down. A package may import from its own layer and
+// from those below it. docs/architecture.md has the same list.
+var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator", "gossip", "config", "internal", "store", "ring client deploy"}
+
+// pure packages take events and the time as arguments, and return decisions. They import only each
+// other, the types of package client, and pureLibraries.
+var pure = strings.Fields(`
+	ring
+	store/bucket store/datatype store/datatype/crdt store/datatype/register store/merkle store/object store/version
+	internal/words
+	gossip/state gossip/topology
+	coordinator/breaker coordinator/quorum antientropy/purge
+	server/auth/registry server/health/diagnosis server/health/traffic
+	tools/check/oracle`)
+
+var pureLibraries = []string{"github.com/cespare/xxhash/v2", "google.golang.org/protobuf/encoding/protowire"}
+
+// impure are the parts of the standard library that pure packages must not import.
+var impure = []string{"context", "crypto/rand", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "testing", "unsafe"}
+
+// clock are the names in package time that depend on when they are called.
+var clock = []string{"After", "AfterFunc", "NewTicker", "NewTimer", "Now", "Since", "Sleep", "Tick", "Until"}
+
+// owners maps a library to the one package that may use it, tests aside.
+var owners = map[string]string{
+	"github.com/cockroachdb/pebble":   "store",
+	"github.com/hashicorp/memberlist": "gossip",
+	"github.com/spf13/viper":          "config",
+	"github.com/spf13/cobra":          "cmd/starling",
+	"github.com/go-chi/chi":           "server/httpapi",
+}
+
+// fileSystem is the part of Pebble that anyone may use, to give a store another disk.
+const fileSystem = "github.com/cockroachdb/pebble/v2/vfs"
+
+// under reports whether path is one of the roots or lies below one.
+func under(path string, roots ...string) bool {
+	return slices.ContainsFunc(roots, func(root string) bool { return path == root || strings.HasPrefix(path, root+"/") })
+}
+
+func folderOf(pkg string) string {
+	folder, _, _ := strings.Cut(pkg, "/")
+	return folder
+}
+
+func layerOf(pkg string) int {
+	return slices.IndexFunc(layers, func(l string) bool { return slices.Contains(strings.Fields(l), folderOf(pkg)) })
+}
+
+// checkImport returns the reason why a file of pkg must not import a path, or "" if it may.
+// Packages whose names end in "test" support tests, and the tests of any layer may use them.
+func checkImport(pkg string, inTest bool, path string) string {
+	own, isOwn := strings.CutPrefix(path, module+"/")
+	isStandard := !isOwn && !strings.Contains(folderOf(path), ".")
+	isPure := !inTest && slices.Contains(pure, pkg)
+	inTest = inTest || strings.HasSuffix(pkg, "test") || under(pkg, "test")
+	switch {
+	case isOwn && strings.HasSuffix(own, "test"):
+		if !inTest {
+			return "it is only for tests"
+		}
+	case isOwn && folderOf(own) != folderOf(pkg) && layerOf(own) <= layerOf(pkg):
+		return "it is not in a lower layer"
+	case isOwn && isPure && own != "client" && !slices.Contains(pure, own),
+		isStandard && isPure && under(path, impure...),
+		!isOwn && !isStandard && isPure && !slices.Contains(pureLibraries, path):
+		return "it is not pure"
+	case pkg == "client" && !inTest && !isStandard:
+		return "the client depends only on the standard library"
+	}
+	for library, owner := range owners {
+		if under(path, library) && !under(path, fileSystem) && pkg != owner && !inTest {
+			return "only " + owner + " may use it"
+		}
+	}
+	return ""
+}
+
+func TestImports(t *testing.T) {
+	var seen []string
+	for _, s := range sources(t) {
+		seen = append(seen, s.pkg)
+		if layerOf(s.pkg) < 0 {
+			t.Errorf("%s is in no layer", s.name)
+		}
+		for _, path := range s.imports() {
+			if why := checkImport(s.pkg, s.test, path); why != "" {
+				t.Errorf("%s imports %s: %s", s.name, path, why)
+			}
+		}
+		if !s.test && slices.Contains(pure, s.pkg) {
+			for _, problem := range checkPure(s) {
+				t.Error(problem)
+			}
+		}
+	}
+	for _, pkg := range pure {
+		if !slices.Contains(seen, pkg) {
+			t.Errorf("the pure package %s does not exist", pkg)
+		}
+	}
+}
+
+func TestForbiddenImportsAreReported(t *testing.T) {
+	for _, c := range [][2]string{
+		{"store", "starling/coordinator"},
+		{"antientropy", "starling/coordinator/quorum"},
+		{"coordinator", "starling/internal/rpc/rpctest"},
+		{"ring", "math/rand/v2"},
+		{"store/object", "starling/store"},
+		{"client", "github.com/cespare/xxhash/v2"},
+		{"server", "github.com/cockroachdb/pebble/v2"},
+	} {
+		if checkImport(c[0], false, c[1]) == "" {
+			t.Errorf("%s may import %s", c[0], c[1])
+		}
+	}
+	s, err := parse("ring/x.go", `package ring; import t "time"; func f() { go t.Now() }`)
+	if problems := checkPure(s); err != nil || len(problems) != 2 {
+		t.Errorf("a goroutine that reads the clock is reported as %q, %v", problems, err)
+	}
+}
+
+func TestTopLevel(t *testing.T) {
+	want := strings.Fields(strings.Join(layers, " ") + " docs findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md")
+	generated := []string{"bin", "dist", "coverage.out", "starling-data"}
+	entries, err := os.ReadDir(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), ".") && !slices.Contains(generated, e.Name()) {
+			got = append(got, e.Name())
+		}
+	}
+	if slices.SortFunc(want, cmp.Compare); !slices.Equal(got, want) {
+		t.Errorf("the top level has\n%v, want\n%v", got, want)
+	}
+}
+
+// The Makefile may exempt only pure packages, and this one, from the race detector.
+func TestOnlyPurePackagesSkipTheRaceDetector(t *testing.T) {
+	_, rest, found := strings.Cut(strings.ReplaceAll(read(t, "Makefile"), "\\\n", ""), "\nSEQUENTIAL :=")
+	if !found {
+		t.Fatal("the Makefile does not set SEQUENTIAL")
+	}
+	list, _, _ := strings.Cut(rest, "\n")
+	for pkg := range strings.FieldsSeq(list) {
+		if !slices.Contains(pure, pkg) && pkg != "test/lint" {
+			t.Errorf("%s is not pure: remove it from SEQUENTIAL in the Makefile", pkg)
+		}
+	}
+}

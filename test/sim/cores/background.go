@@ -1,0 +1,312 @@
+package cores
+
+import (
+	"slices"
+	"time"
+
+	"starling/antientropy/purge"
+	"starling/gossip/state"
+	"starling/ring"
+	"starling/store/object"
+	"starling/tools/check/scenario"
+)
+
+// tick does some of the work that a node does by itself, about twice a second.
+func (n *node) tick() {
+	n.after(n.w.upTo(time.Second), func() {
+		n.tick()
+		members := n.memberIDs()
+		n.gossip(members[n.w.rng.IntN(len(members))], ignore)
+		n.deliverHints()
+		n.announceFilling()
+		for p := range partitions {
+			if !n.moving[p] {
+				n.moving[p] = true
+				n.tend(n.view.Placement(p), func(bool) { n.moving[p] = false })
+			}
+		}
+		if !n.purging && n.w.oneIn(4) {
+			n.purge()
+		}
+		n.depart()
+	})
+}
+
+func (n *node) memberIDs() (ids []ring.NodeID) {
+	for _, r := range n.cluster.Members {
+		if r.State != state.Removed {
+			ids = append(ids, r.ID)
+		}
+	}
+	return ids
+}
+
+func (n *node) announceFilling() {
+	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Filling.List(), n.view.ToFill(n.id)) {
+		n.change(n.id, func(r *state.Member) { r.AnnounceFilling(n.view) })
+	}
+}
+
+func (n *node) deliverHints() {
+	for _, h := range n.hints {
+		if h.row.Absent() || h.sentIn == n.boot {
+			continue
+		}
+		h.sentIn = n.boot
+		pl, sent, to := n.view.Placement(int(h.key.ref.Partition)), h.row, []ring.NodeID{h.target}
+		if !pl.Keeps(h.target) {
+			to = pl.AppendWriters(nil)
+		}
+		all(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
+			if h.sentIn = 0; delivered == len(to) && h.row.Equal(sent) {
+				n.write(&h.row, object.Object{})
+				n.w.Count("hints delivered", 1)
+			}
+		})
+	}
+}
+
+// tend does what the node's role in a partition asks for; see "Requirements" in package ring.
+func (n *node) tend(pl ring.Placement, done func(bool)) {
+	switch p := pl.Partition; {
+	case n.owns(p) && n.w.oneIn(partitions):
+		n.pull(pl.Owners[n.w.rng.IntN(len(pl.Owners))], pl, done)
+	case n.view.Turn(n.id, p) && n.view.Filling(n.id, p):
+		n.settle(pl, done)
+	case slices.Contains(pl.Outgoing, n.id):
+		n.release(pl, done)
+	case !pl.Keeps(n.id) && pl.Extra() == 0 && len(n.copyOf(p)) > 0:
+		view := n.view
+		n.handOver(pl, func(ok bool) {
+			if ok && n.view == view {
+				n.drop(p)
+			}
+			done(ok)
+		})
+	default:
+		done(false)
+	}
+}
+
+// pull merges a member's copy of a partition.
+func (n *node) pull(id ring.NodeID, pl ring.Placement, done func(bool)) {
+	n.fetch(id, pl, func(entries []entry, ok bool) {
+		if ok = ok && n.goesBy(pl); ok {
+			for _, e := range entries {
+				n.merge(&e.key.rows[n.number], e.Object)
+			}
+		}
+		done(ok)
+	})
+}
+
+// confirm asks whether all of some members go by a placement.
+func (n *node) confirm(ids []ring.NodeID, pl ring.Placement, done func(bool)) {
+	all(ids, func(id ring.NodeID, done func(bool)) {
+		n.fetch(id, pl, func(_ []entry, ok bool) { done(ok) })
+	}, func(confirmed int) { done(confirmed == len(ids)) })
+}
+
+func (n *node) settle(pl ring.Placement, done func(bool)) {
+	var rivals []ring.NodeID
+	if n.view.Short(pl.Partition) {
+		rivals = pl.Pending
+	}
+	n.confirm(rivals, pl, func(ok bool) {
+		all(pl.Owners, func(id ring.NodeID, done func(bool)) { n.pull(id, pl, done) }, func(pulled int) {
+			if ok && pulled >= ring.Majority(len(pl.Owners)) && n.goesBy(pl) {
+				n.w.Notef("%v settles partition %d", n, pl.Partition)
+				n.w.Count("partitions moved", 1)
+				n.change(n.id, func(r *state.Member) { r.Settle(n.view, pl.Partition) })
+			}
+			done(ok)
+		})
+	})
+}
+
+func (n *node) release(pl ring.Placement, done func(bool)) {
+	finish := func(ok bool) {
+		if ok && n.goesBy(pl) {
+			n.unsettle(pl.Partition)
+		}
+		done(ok)
+	}
+	n.confirm(pl.Owners, pl, func(ok bool) {
+		if ok && n.view.Short(pl.Partition) {
+			n.handOver(pl, finish)
+		} else {
+			finish(ok)
+		}
+	})
+}
+
+func (n *node) unsettle(p int) {
+	n.w.Notef("%v gives up partition %d", n, p)
+	n.change(n.id, func(r *state.Member) { r.Settled = r.Settled.Without(p) })
+}
+
+// handOver gives every owner what it lacks. It reads its own copy after theirs, or it could undo a purge.
+func (n *node) handOver(pl ring.Placement, done func(bool)) {
+	all(pl.Owners, func(id ring.NodeID, done func(bool)) {
+		n.fetch(id, pl, func(theirs []entry, ok bool) {
+			if !ok {
+				done(false)
+				return
+			}
+			lacking := slices.DeleteFunc(n.copyOf(pl.Partition), func(mine entry) bool {
+				return slices.ContainsFunc(theirs, func(e entry) bool { return e.key == mine.key && e.Vector.Descends(mine.Vector) })
+			})
+			n.push(id, id, pl, lacking, done)
+		})
+	}, func(given int) { done(given == len(pl.Owners)) })
+}
+
+// depart ends a leaving node that has nothing left, and tells one member that stays.
+func (n *node) depart() {
+	if !n.view.Draining(n.id) || n.hasHints() {
+		return
+	}
+	for p := range partitions {
+		if n.view.Placement(p).Keeps(n.id) || len(n.copyOf(p)) > 0 {
+			return
+		}
+	}
+	n.w.Notef("%v has left", n)
+	n.up, n.gone = false, true
+	n.advance(n.id, state.Removed)
+	other := n.w.reliable()
+	other.adopt(must(state.Merge(other.cluster, n.cluster)))
+}
+
+// longVector is the length from which a vector is pruned.
+const longVector = 4
+
+// due reports whether all of an object has been dead for long enough.
+func (n *node) due(o object.Object) bool {
+	return o.EndsMS() < n.nowMS()-scenario.TombstoneAge.Milliseconds()
+}
+
+func hash(k *key, o object.Object) uint64 { return o.Hash(k.ref.Bucket, k.ref.Key) }
+
+func (n *node) purgeView() purge.View {
+	return purge.View{Epoch: n.view.Epoch(), Members: n.memberIDs(), Place: n.view.At}
+}
+
+// purge leads a round about all that the node owns, whoever else does so too.
+func (n *node) purge() {
+	var keys []purge.Key
+	for p := range partitions {
+		if !n.owns(p) {
+			continue
+		}
+		for _, k := range n.w.keys[p] {
+			switch o := k.rows[n.number]; {
+			case !o.Absent() && n.due(o):
+				keys = append(keys, purge.Key{Ref: k.ref, Hash: hash(k, o), Action: purge.Delete, Vector: o.Vector})
+			case len(o.Vector) >= longVector:
+				keys = append(keys, purge.Key{Ref: k.ref, Action: purge.Prune, Vector: o.Vector})
+			}
+		}
+	}
+	n.lead(purge.New(n.purgeView(), keys))
+}
+
+// lead carries out the present step of a round, and then the next.
+func (n *node) lead(r *purge.Round) {
+	if n.purging = r.Step() != purge.Done; !n.purging {
+		if res := r.Result(); res.Purged+res.Pruned > 0 {
+			n.w.Notef("%v purged %d keys and pruned %d", n, res.Purged, res.Pruned)
+			n.w.Count("keys purged", res.Purged)
+			n.w.Count("vectors pruned", res.Pruned)
+		}
+		return
+	}
+	for _, a := range r.Asks() {
+		report := func(ok bool, answer func()) {
+			switch {
+			case ok:
+				answer()
+			case a.Step == purge.Bumping:
+				r.NotBumped(nil)
+			default:
+				r.Failed(a.Step, a.To, "no answer")
+			}
+			if r.Step() != a.Step {
+				n.lead(r)
+			}
+		}
+		switch a.Step {
+		case purge.Bumping:
+			n.change(n.id, func(self *state.Member) { self.Epoch = max(a.Epoch, n.cluster.Epoch()) + 1 })
+			members := n.memberIDs()
+			all(members, n.gossip, func(told int) { report(told == len(members), func() { r.Bumped(n.purgeView()) }) })
+		case purge.Clearing, purge.Purging:
+			call(n, a.To, durably((*node).forget, a.Request), func(done int, ok bool) { report(ok, func() { r.Purged(a.Step, a.To, done) }) })
+		default:
+			call(n, a.To, durably((*node).verify, a.Request), func(v purge.Verification, ok bool) { report(ok, func() { r.Verified(a.Step, a.To, v) }) })
+		}
+	}
+}
+
+// durably answers a request once what the answer says is on disk.
+func durably[T any](handle func(*node, purge.Request) T, q purge.Request) func(*node, func(T, bool)) {
+	return func(n *node, reply func(T, bool)) {
+		answer := handle(n, q)
+		n.sync(func() { reply(answer, true) })
+	}
+}
+
+// agrees reports whether the node places a partition as a request does.
+func (n *node) agrees(q purge.Request, p uint32) bool {
+	return n.view.Epoch() >= q.Epoch && slices.ContainsFunc(q.Partitions, func(part purge.Partition) bool {
+		return part.Number == p && part.Layout == n.view.Placement(int(p)).Layout()
+	})
+}
+
+func (n *node) verify(q purge.Request) purge.Verification {
+	v := purge.Verification{Epoch: n.view.Epoch(), Boot: n.boot, Actors: slices.Clone(n.actors[:])}
+	for _, part := range q.Partitions {
+		p, has := int(part.Number), purge.Nothing
+		switch {
+		case !n.agrees(q, part.Number):
+			has = purge.Unknown
+		case n.owns(p), slices.ContainsFunc(n.w.keys[p], func(k *key) bool { return !k.rows[n.number].Absent() || !n.hinted(k).Absent() }):
+			has = purge.Something
+		}
+		v.Holdings, v.HintWrites = append(v.Holdings, has), append(v.HintWrites, n.hintWrites[p])
+	}
+	for _, asked := range q.Keys {
+		k, is := n.w.key(asked.Ref.Bucket, asked.Ref.Key), purge.Differs
+		switch o, owner := k.rows[n.number], n.owns(int(k.ref.Partition)); {
+		case !n.hinted(k).Absent():
+			is = purge.Hinted
+		case !owner && asked.Vector.Descends(o.Vector), owner && asked.Action == purge.Delete && hash(k, o) == asked.Hash && n.due(o):
+			is = purge.Agreed
+		case owner && asked.Action == purge.Prune && o.Vector.Descends(asked.Vector):
+			is = purge.Agreed
+			for _, s := range o.Siblings {
+				v.Actors = append(v.Actors, s.Dot.Actor)
+			}
+		}
+		v.States = append(v.States, is)
+	}
+	return v
+}
+
+func (n *node) forget(q purge.Request) (done int) {
+	for _, asked := range q.Keys {
+		k := n.w.key(asked.Ref.Bucket, asked.Ref.Key)
+		switch row, owner := &k.rows[n.number], n.owns(int(k.ref.Partition)); {
+		case !n.agrees(q, k.ref.Partition):
+			continue
+		case owner && asked.Action == purge.Prune:
+			n.write(row, row.Forget(asked.Vector))
+		case row.Absent(), owner && hash(k, *row) == asked.Hash, !owner && asked.Vector.Descends(row.Vector):
+			n.write(row, object.Object{})
+		default:
+			continue
+		}
+		done++
+	}
+	return done
+}

@@ -1,0 +1,39 @@
+package cores
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"starling/tools/check/scenario"
+)
+
+// make sim goes through thousands.
+func TestSomeSeeds(t *testing.T) {
+	counts := map[string]int{}
+	for seed := range uint64(30) {
+		r := Play(scenario.Draw(seed), io.Discard)
+		for _, v := range r.Violations {
+			t.Errorf("seed %d: %v", seed, v)
+		}
+		for what, n := range r.Counts {
+			counts[what] += n
+		}
+	}
+	for _, what := range []string{"calls answered", "calls failed", "hints delivered", "partitions moved", "keys purged", "vectors pruned"} {
+		if counts[what] == 0 {
+			t.Errorf("no %s", what)
+		}
+	}
+}
+
+func TestASeedReplaysOnTheOrdinaryRuntime(t *testing.T) {
+	for seed := range uint64(3) {
+		var first, second strings.Builder
+		Play(scenario.Draw(seed), &first)
+		Play(scenario.Draw(seed), &second)
+		if first.Len() == 0 || first.String() != second.String() {
+			t.Errorf("seed %d has two timelines, of %d and %d bytes", seed, first.Len(), second.Len())
+		}
+	}
+}

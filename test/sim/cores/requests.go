@@ -1,0 +1,227 @@
+package cores
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"starling/antientropy/purge"
+	"starling/coordinator/quorum"
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// answer is what a client is told.
+type answer struct {
+	outcome oracle.Outcome
+	text    string
+	context version.Vector
+	values  []int
+}
+
+func (w *world) key(bucket, name string) *key {
+	p := ring.Partition(bucket, name, partitions)
+	ref := object.Ref{Partition: uint32(p), Bucket: bucket, Key: name}
+	i, found := slices.BinarySearchFunc(w.keys[p], ref, func(k *key, ref object.Ref) int { return purge.CompareRefs(k.ref, ref) })
+	if !found {
+		w.keys[p] = slices.Insert(w.keys[p], i, &key{ref: ref})
+	}
+	return w.keys[p][i]
+}
+
+// use has a client make one call after another.
+func (w *world) use(u *scenario.User) {
+	w.after(2*u.Pause(), func() {
+		if w.now > w.s.For {
+			w.busy--
+			return
+		}
+		c := u.Next(w.history, w.now)
+		c.Plain = false
+		w.try(c, oracle.Refused, func() { w.use(u) })
+	})
+}
+
+// try makes one request for a call. sofar is the outcome of those before it.
+func (w *world) try(c *oracle.Call, sofar oracle.Outcome, done func()) {
+	k, n := w.key(c.Bucket, c.Key), w.nodes[1+w.rng.IntN(w.size)]
+	// Mostly a write is forwarded to an owner. Else the node takes all of them for dead.
+	if owners := n.view.Placement(int(k.ref.Partition)).Owners; c.Kind != oracle.Get && len(owners) > 0 && !w.oneIn(8) {
+		n = w.nodes[numberOf(owners[w.rng.IntN(len(owners))])]
+	}
+	answered := false
+	reply := func(a answer) {
+		if answered {
+			return
+		}
+		answered = true
+		c.Tries = append(c.Tries, oracle.Try{Node: n.number, Answer: a.text})
+		if a.outcome != oracle.Refused {
+			sofar = a.outcome
+		}
+		if sofar != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.Patience {
+			c.Repeated = sofar == oracle.Unknown
+			w.try(c, sofar, done)
+			return
+		}
+		c.Values, w.contexts[c.ID] = a.values, a.context
+		w.End(c, sofar)
+		done()
+	}
+	w.after(w.upTo(2*ms), func() {
+		switch {
+		case !n.up || n.pausedUntil > w.now:
+			reply(answer{outcome: oracle.Refused, text: "down"})
+		case c.Kind == oracle.Get:
+			n.get(c, k, reply)
+		default:
+			n.put(c, k, reply)
+		}
+	})
+	w.after(scenario.Timeout, func() { reply(answer{text: "no answer"}) })
+}
+
+func required(level oracle.Level, pl ring.Placement) int {
+	if level == oracle.One {
+		return 1
+	}
+	return ring.Majority(len(pl.Owners))
+}
+
+func (n *node) fallbacks(pl ring.Placement) []ring.NodeID {
+	return slices.DeleteFunc(slices.Collect(n.view.Fallbacks(pl.Partition)), pl.Keeps)
+}
+
+// mint makes a write into an object, under a dot of this node.
+func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, version.Dot) {
+	s := object.Sibling{Run: object.RunFirst, Tombstone: c.Kind == oracle.Delete, ModifiedMS: n.nowMS()}
+	binary.BigEndian.PutUint64(s.Op[:], uint64(c.ID))
+	row := n.rowFor(target, k)
+	if dot, known := row.Knows(s.Op); known {
+		return *row, dot
+	}
+	actor := &n.actors[k.ref.Partition]
+	if target != n.id {
+		actor = new(version.Actor) // a hint forgets what it has delivered
+	}
+	if *actor == 0 {
+		*actor = version.Actor(1 + n.w.rng.Uint32())
+	}
+	s.Dot = version.Dot{Actor: *actor, Seq: n.w.next() * version.SeqStep}
+	if !s.Tombstone {
+		s.Value = valueOf(c)
+	}
+	if c.Repeated {
+		s.Run = object.RunAgain
+	}
+	if c.TTL > 0 {
+		s.ExpiresMS = s.ModifiedMS + c.TTL.Milliseconds()
+	}
+	n.write(row, must(row.Update(n.w.contexts[c.Context], s, object.Limits{})))
+	return *row, s.Dot
+}
+
+func valueOf(c *oracle.Call) []byte { return strconv.AppendInt(nil, int64(c.ID), 10) }
+
+func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
+	pl := n.view.Placement(int(k.ref.Partition))
+	self := slices.Index(pl.Owners, n.id)
+	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.Extra(), W: required(c.Level, pl),
+		Hints: true, Sloppy: c.Level != oracle.Strict, Self: max(self, 0), Fallback: self < 0}
+	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.Keeps(n.id) || n.view.Draining(n.id)) {
+		reply(answer{outcome: oracle.Refused, text: "refused"})
+		return
+	}
+	core := quorum.NewPut(cfg)
+	o, dot := n.mint(c, k, pl.Owners[cfg.Self])
+	report := func(event func(int), replica int) {
+		before := core.Verdict()
+		switch event(replica); {
+		case core.Verdict() == before:
+		case core.Verdict() == quorum.Done:
+			seen := datatype.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
+			reply(answer{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
+		default:
+			reply(answer{text: fmt.Sprint("no quorum for dot ", dot)})
+		}
+	}
+	fallbacks := slices.DeleteFunc(n.fallbacks(pl), func(id ring.NodeID) bool { return id == n.id })
+	for i, id := range pl.AppendWriters(nil) {
+		if i == cfg.Self && cfg.Fallback {
+			n.sync(func() { report(core.Hint, i) })
+		}
+		n.push(id, id, pl, []entry{{k, o}}, func(ok bool) {
+			if ok {
+				report(core.Ack, i)
+				return
+			}
+			if report(core.Fail, i); i == cfg.Self {
+				return
+			}
+			holder, kept := n.id, core.Keep
+			if len(fallbacks) > 0 {
+				holder, kept, fallbacks = fallbacks[0], core.Hint, fallbacks[1:]
+			}
+			n.push(holder, id, pl, []entry{{k, o}}, func(ok bool) {
+				if !ok {
+					kept = core.NoHint
+				}
+				report(kept, i)
+			})
+		})
+	}
+}
+
+func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
+	pl := n.view.Placement(int(k.ref.Partition))
+	nodes := pl.Owners
+	if c.Level != oracle.Strict {
+		nodes = slices.Concat(nodes, n.fallbacks(pl))
+	}
+	core := quorum.NewGet(quorum.GetConfig{Owners: len(pl.Owners), Order: n.w.rng.Perm(len(nodes)), R: required(c.Level, pl), Session: n.w.contexts[c.Context]})
+	read := func(peer *node, reply func(object.Object, bool)) {
+		if pl.Keeps(peer.id) {
+			reply(k.rows[peer.number], true)
+		} else {
+			reply(peer.hinted(k), true)
+		}
+	}
+	var proceed func()
+	proceed = func() {
+		for i, ok := core.Ask(); ok; i, ok = core.Ask() {
+			placed(n, nodes[i], pl, read, func(o object.Object, ok bool) {
+				if ok {
+					core.Reply(i, o)
+				} else {
+					core.Fail(i)
+				}
+				proceed()
+			})
+		}
+		switch o := core.Merged(); core.Verdict() {
+		case quorum.Waiting:
+		case quorum.Done:
+			reply(answer{outcome: oracle.Acknowledged, text: "read", context: o.Vector, values: n.values(o)})
+			for _, i := range core.Stale() {
+				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignore)
+			}
+		default:
+			reply(answer{outcome: oracle.Refused, text: core.Verdict().String()})
+		}
+	}
+	proceed()
+}
+
+// values are the IDs of the writes that an object shows.
+func (n *node) values(o object.Object) (ids []int) {
+	for _, s := range o.Live(n.nowMS()) {
+		id, _ := strconv.Atoi(string(s.Value))
+		ids = append(ids, id)
+	}
+	return ids
+}

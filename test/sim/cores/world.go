@@ -1,0 +1,256 @@
+package cores
+
+import (
+	"container/heap"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"starling/gossip/state"
+	"starling/ring"
+	"starling/store/object"
+	"starling/store/version"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+const (
+	partitions = 4
+	replicas   = 3
+	ms         = time.Millisecond
+	// callTimeout is when a node gives up on another.
+	callTimeout = 600 * ms
+	// longestFault cuts faults short: no failure detector is here to outwait.
+	longestFault = 12 * time.Second
+	// patience is how long healing may take.
+	patience = 5 * time.Minute
+)
+
+// world is one run.
+type world struct {
+	*scenario.Recorder
+	s      scenario.Scenario
+	rng    *rand.Rand
+	now    time.Duration
+	events events
+	serial uint64 // numbers events, dots and versions
+
+	nodes [scenario.MaxNodes + 1]*node // by number
+	size  int
+	links [scenario.MaxNodes + 1][scenario.MaxNodes + 1]struct{ cut, lossy, slow int }
+	busy  int // clients and faults that have not ended
+
+	history  *oracle.History
+	contexts map[int]version.Vector // of the answers, by call
+	keys     [partitions][]*key     // sorted
+}
+
+// key is a key and all its copies, by the number of the node.
+type key struct {
+	ref  object.Ref
+	rows [scenario.MaxNodes + 1]object.Object
+}
+
+// Play plays a valid scenario, and writes what happens to timeline.
+func Play(s scenario.Scenario, timeline io.Writer) scenario.Result {
+	w := &world{s: s, rng: rand.New(rand.NewPCG(s.Seed, 1)), history: s.History(), contexts: map[int]version.Vector{}}
+	w.Recorder = scenario.NewRecorder(timeline, func() time.Duration { return w.now })
+	w.history.HintsOnly = false
+	w.found()
+	for _, u := range s.Users() {
+		w.busy++
+		w.use(u)
+	}
+	for _, f := range s.Faults {
+		w.busy++
+		w.after(f.At, func() { w.strike(f) })
+	}
+	for w.busy > 0 {
+		w.run(time.Second)
+	}
+	w.heal()
+	w.Notef("%d events", w.serial)
+	w.Report(w.history.Check()...)
+	return w.Result()
+}
+
+// found makes a cluster in which every member holds what it owns.
+func (w *world) found() {
+	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Partitions: partitions, Replicas: replicas, HashVersion: state.HashVersion}}
+	for w.size < w.s.Nodes {
+		w.size++
+		m = m.With(w.install(w.size).newRecord())
+	}
+	view := must(m.View())
+	for _, r := range m.Members {
+		r.Settled = r.Settled.With(view.PendingFor(r.ID)...)
+		m = m.With(r)
+	}
+	for _, n := range w.members() {
+		n.adopt(m)
+		n.start()
+	}
+}
+
+// members are the nodes that have not gone for good.
+func (w *world) members() []*node {
+	return slices.DeleteFunc(slices.Clone(w.nodes[1:w.size+1]), func(n *node) bool { return n.gone })
+}
+
+// heal waits until nothing is left to do, and then reads every owner's copy.
+func (w *world) heal() {
+	w.run(lateBy) // what is still on its way
+	for deadline := w.now + patience; w.unhealed() != ""; w.run(time.Second) {
+		if w.now > deadline {
+			w.Violatef(oracle.Stuck, "%v after the last fault %s", patience, w.unhealed())
+			break
+		}
+	}
+	for _, n := range w.members() {
+		for p, keys := range w.keys {
+			if !n.owns(p) {
+				continue
+			}
+			for _, k := range keys {
+				c := w.history.Begin(oracle.Call{Client: n.String(), Kind: oracle.Get, Level: oracle.Final, Bucket: k.ref.Bucket, Key: k.ref.Key}, w.now)
+				c.Values, c.Ended, c.Outcome = n.values(k.rows[n.number]), w.now, oracle.Acknowledged
+			}
+		}
+	}
+}
+
+// unhealed says what is left to do, if anything.
+func (w *world) unhealed() string {
+	members := w.members()
+	for _, n := range members {
+		switch {
+		case n.cluster.Hash() != members[0].cluster.Hash():
+			return fmt.Sprintf("%v and %v have different maps", members[0], n)
+		case n.view.Draining(n.id) || len(n.view.Ring().Members()) != len(members):
+			return fmt.Sprintf("%v knows a member that should be gone", n)
+		case n.hasHints():
+			return fmt.Sprintf("%v has hints", n)
+		}
+		for p, keys := range w.keys {
+			pl := n.view.Placement(p)
+			if pl.Extra() > 0 {
+				return fmt.Sprintf("partition %d moves", p)
+			}
+			for _, k := range keys {
+				switch row := k.rows[n.number]; {
+				case n.owns(p) && !row.Equal(k.rows[numberOf(pl.Owners[0])]):
+					return fmt.Sprintf("the owners of %s/%s differ", k.ref.Bucket, k.ref.Key)
+				case !row.Absent() && (!n.owns(p) || len(row.Live(n.nowMS())) == 0):
+					return fmt.Sprintf("%v still has %s/%s", n, k.ref.Bucket, k.ref.Key)
+				}
+			}
+		}
+	}
+	return ""
+}
+
+type event struct {
+	at     time.Duration
+	serial uint64
+	do     func()
+}
+
+// events implements [heap.Interface].
+type events []*event
+
+func (e events) Len() int      { return len(e) }
+func (e events) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
+func (e events) Less(i, j int) bool {
+	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].serial < e[j].serial
+}
+func (e *events) Push(x any) { *e = append(*e, x.(*event)) }
+func (e *events) Pop() (x any) {
+	*e, x = (*e)[:len(*e)-1], (*e)[len(*e)-1]
+	return x
+}
+
+func (w *world) next() uint64 {
+	w.serial++
+	return w.serial
+}
+
+func (w *world) after(d time.Duration, do func()) {
+	heap.Push(&w.events, &event{w.now + d, w.next(), do})
+}
+
+// run lets time pass.
+func (w *world) run(d time.Duration) {
+	end := w.now + d
+	for len(w.events) > 0 && w.events[0].at <= end {
+		e := heap.Pop(&w.events).(*event)
+		w.now = e.at
+		e.do()
+	}
+	w.now = end
+}
+
+func (w *world) upTo(d time.Duration) time.Duration { return scenario.Between(w.rng, d/10, d) }
+func (w *world) oneIn(n int) bool                   { return w.rng.IntN(n) == 0 }
+
+// lateBy is how late a message can be: later than a purge of its key.
+const lateBy = 2 * scenario.TombstoneAge
+
+// send has a message arrive, perhaps.
+func (w *world) send(from, to *node, arrive func()) {
+	link, delay := w.links[from.number][to.number], w.upTo(2*ms)
+	if link.slow > 0 {
+		delay = w.upTo(500 * ms)
+	}
+	if link.cut+link.lossy > 0 && w.oneIn(10) {
+		w.after(w.upTo(lateBy), func() { to.after(0, arrive) })
+	}
+	if link.cut == 0 && (link.lossy == 0 || !w.oneIn(4)) {
+		to.after(delay, arrive)
+	}
+}
+
+// call asks a member. done is called once, with false if there was a refusal or no answer
+// in time; not at all if the caller crashes.
+func call[T any](from *node, id ring.NodeID, serve func(n *node, reply func(T, bool)), done func(T, bool)) {
+	w, boot, answered := from.w, from.boot, false
+	answer := func(value T, ok bool) {
+		if !answered && from.boot == boot {
+			answered = true
+			done(value, ok)
+		}
+	}
+	from.after(callTimeout, func() { answer(*new(T), false) })
+	if to := w.nodes[numberOf(id)]; to.id == id {
+		w.send(from, to, func() {
+			serve(to, func(value T, ok bool) { w.send(to, from, func() { answer(value, ok) }) })
+		})
+	}
+}
+
+// all does something for each of some members at once, and says for how many it succeeded.
+func all(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done func(succeeded int)) {
+	left, succeeded := len(ids), 0
+	if left == 0 {
+		done(0)
+	}
+	for _, id := range ids {
+		do(id, func(ok bool) {
+			if ok {
+				succeeded++
+			}
+			if left--; left == 0 {
+				done(succeeded)
+			}
+		})
+	}
+}
+
+// must is for errors that valid maps and fresh dots cannot cause.
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}

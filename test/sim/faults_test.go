@@ -1,0 +1,378 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/client"
+	"starling/gossip"
+	"starling/ring"
+	"starling/store"
+	"starling/tools/check/linear"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// site is what the faults of a run know of a machine.
+type site struct {
+	// hands is held by the fault that stops and starts its node.
+	hands sync.Mutex
+	// gone: it is no member any more. hidden: clients are not to use it. flipped: its disk may have rotted.
+	gone, hidden, leaving, flipped atomic.Bool
+	// stalls counts what keeps the node from serving, and stalledUntil is when the last of that ended.
+	stalls, stalledUntil atomic.Int64
+}
+
+// strike makes a fault, and returns when it is over.
+func (r *run) strike(f scenario.Fault) {
+	r.Notef("%v", f)
+	defer r.Notef("over: %v", f)
+	change := func() { r.changed.Store(int64(r.now())) }
+	change()
+	defer change()
+	if len(f.Links()) > 0 {
+		r.Count(string(f.Kind), 1)
+		r.troubleLinks(f, +1)
+		time.Sleep(f.For)
+		r.troubleLinks(f, -1)
+		return
+	}
+	if f.Kind == scenario.Join {
+		f.Nodes = []int{r.grow()}
+	}
+	var all sync.WaitGroup
+	for _, i := range f.Nodes {
+		all.Go(func() {
+			if i <= r.size() && !r.sites[i].gone.Load() && (r.disturb(i, f) || r.interrupt(i, f)) {
+				r.Count(string(f.Kind), 1)
+			} else {
+				r.Notef("n%d is not there, or in the hands of another fault", i)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// stall excuses a node from its deadlines until over is called.
+func (r *run) stall(i int) (over func()) {
+	s := &r.sites[i]
+	s.stalls.Add(1)
+	return func() {
+		s.stalledUntil.Store(int64(r.now()))
+		s.stalls.Add(-1)
+	}
+}
+
+func (s *site) stalledSince(t time.Duration) bool {
+	return s.stalls.Load() > 0 || s.stalledUntil.Load() > int64(t)
+}
+
+func (r *run) troubleLinks(f scenario.Fault, by int) {
+	t := trouble{cut: by}
+	switch f.Kind {
+	case scenario.Lossy:
+		t = trouble{lossy: by}
+	case scenario.Slow:
+		t = trouble{slow: by}
+	}
+	var links []link
+	for _, l := range f.Links() {
+		links = append(links, link{ip(l[0]), ip(l[1])})
+	}
+	r.net.add(t, links...)
+}
+
+// disturb makes a fault during which the node goes on, and reports whether f is one.
+func (r *run) disturb(i int, f scenario.Fault) bool {
+	m := r.member(i)
+	raise := func(x *atomic.Int64, by int64) {
+		x.Add(by)
+		time.Sleep(f.For)
+		x.Add(-by)
+	}
+	if f.Kind == scenario.Pause || f.Kind == scenario.Starve {
+		defer r.stall(i)()
+	}
+	switch f.Kind {
+	case scenario.Pause:
+		m.process.Pause(true)
+		time.Sleep(f.For)
+		m.process.Pause(false)
+	case scenario.Starve:
+		oneIn := uint32(10) << rand.N(8) // often and briefly, or seldom and long
+		longest := time.Duration(oneIn) * 300 * time.Microsecond
+		m.process.Starve(oneIn, int64(longest))
+		time.Sleep(f.For)
+		m.process.Starve(0, 0)
+		time.Sleep(longest)
+	case scenario.Ahead:
+		raise(&m.clock, int64(r.s.Skew))
+	case scenario.Behind:
+		raise(&m.clock, -int64(r.s.Skew))
+	case scenario.SlowDisk:
+		raise(&m.slowDisk, 1)
+	case scenario.Drop:
+		r.dropScratch(i)
+	default:
+		return false
+	}
+	return true
+}
+
+// interrupt makes a fault that needs the node to itself, and reports whether it had it.
+func (r *run) interrupt(i int, f scenario.Fault) bool {
+	s := &r.sites[i]
+	if !s.hands.TryLock() {
+		return false
+	}
+	defer s.hands.Unlock()
+	m := r.member(i)
+	if s.leaving.Load() && f.Kind != scenario.Crash && f.Kind != scenario.Restart || m.ended() && f.Kind != scenario.Join {
+		return false
+	}
+	unheld := func(wait func()) { // so that it can crash meanwhile
+		s.hands.Unlock()
+		wait()
+		for !s.hands.TryLock() { // on the ordinary runtime Lock would stop the clock
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+	switch f.Kind {
+	case scenario.Join:
+		r.falter(i, m.disk)
+	case scenario.Full:
+		m.drive.full.Store(true)
+		unheld(func() { time.Sleep(f.For) })
+		m.drive.full.Store(false)
+	case scenario.Leave:
+		r.leave(i, unheld)
+	case scenario.Crash:
+		// Half of the time the disk falls behind first, so that there is something to lose.
+		m.slowDisk.Add(1)
+		time.Sleep(f.At%(2*slowSyncTime) - slowSyncTime) // the same for all that crash together
+		m.slowDisk.Add(-1)
+		disk := r.powerOff(i)
+		r.checkReceipts(i, disk)
+		time.Sleep(f.For)
+		r.falter(i, disk)
+	case scenario.Restart:
+		r.stop(i)
+		time.Sleep(f.For)
+		r.revive(i, m.disk)
+	case scenario.Flip:
+		r.stop(i) // writes its tables, and empties its cache
+		r.revive(i, m.disk)
+		r.sites[i].flipped.Store(true)
+		r.member(i).drive.flipIn.Store(1 + rand.Int64N(4))
+		time.Sleep(min(f.For, time.Second))
+		r.eachBallast(oracle.Get, oracle.One, func() int { return i })
+	case scenario.Rot:
+		r.rot(i)
+	case scenario.LoseLog, scenario.CutLog:
+		r.loseLog(i, f)
+	case scenario.Restore:
+		r.restore(i, f.For)
+	case scenario.Rollback:
+		r.rollBack(i, f.For)
+	default:
+		r.lose(i, f)
+	}
+	return true
+}
+
+// powerLoss draws how much a disk keeps of what was not synced.
+func powerLoss() vfs.CrashCloneCfg {
+	return vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[rand.N(4)], RNG: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+}
+
+func (r *run) powerOff(i int) *vfs.MemFS { return r.crash(i, powerLoss()) }
+
+// falter is revive, but where nodes crash it may first lose power while it opens its store.
+func (r *run) falter(i int, disk *vfs.MemFS) {
+	if seeded && r.s.Count(scenario.Crash) > 0 && rand.N(3) == 0 {
+		opening := &drive{MemFS: disk, machine: &machine{}}
+		go func() {
+			if s, err := store.Open(store.Options{Dir: dataDir, FS: opening, CacheBytes: 1 << 20}); err == nil {
+				time.Sleep(time.Second)
+				_ = s.Close() // too late for the copy
+			}
+		}()
+		time.Sleep(rand.N(12 * syncTime))
+		disk = disk.CrashClone(powerLoss())
+		r.Notef("n%d loses power while it starts", i)
+	}
+	r.revive(i, disk)
+}
+
+// stop stops a node as an operator does.
+func (r *run) stop(i int) {
+	m := r.member(i)
+	m.drive.mend()
+	m.stop()
+	select {
+	case <-m.done:
+		if m.err != nil && !r.sites[i].leaving.Load() {
+			r.Violatef(oracle.Failed, "n%d ended with: %v", i, m.err)
+		}
+	case <-time.After(healTime):
+		r.Violatef(oracle.Stuck, "n%d does not stop", i)
+	}
+}
+
+// revive starts a node. If a flipped bit keeps it from starting, it is replaced, as its error says.
+func (r *run) revive(i int, disk *vfs.MemFS, settings ...string) {
+	opened := r.stall(i) // it listens while it opens its store
+	err := r.boot(i, disk, settings...)
+	switch opened(); {
+	case errors.Is(err, store.ErrCorrupt) && r.sites[i].flipped.Load():
+		r.Notef("n%d does not start: %v", i, err)
+		r.replace(i)
+	case err != nil:
+		r.Violatef(oracle.Failed, "n%d does not start: %v", i, err)
+	}
+}
+
+// replace starts a node on an empty disk, in the place of the last one on its machine.
+func (r *run) replace(i int) {
+	r.revive(i, vfs.NewCrashableMem(), "STARLING_REPLACE="+r.member(i).node.ID().String())
+	r.eventually("all know the successor", func() error { return r.known(i) })
+}
+
+// lose takes a node's disk for good.
+func (r *run) lose(i int, f scenario.Fault) {
+	lost := r.member(i).node.ID()
+	r.powerOff(i)
+	switch f.Kind {
+	case scenario.Replace:
+		time.Sleep(f.For)
+		r.replace(i)
+	case scenario.Remove:
+		r.sites[i].gone.Store(true)
+		time.Sleep(f.For)
+		r.remove(lost)
+	case scenario.Wipe:
+		r.revive(i, vfs.NewCrashableMem())
+		time.Sleep(f.For)
+		r.eventually("the wiped node has its old place", r.succeeds("POST", "/v1/cluster/replace", fmt.Sprintf(`{"node":"%v","by":"%v"}`, lost, r.member(i).node.ID())))
+	}
+}
+
+func (r *run) remove(id ring.NodeID) {
+	r.eventually("a dead node is removed", r.succeeds("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
+}
+
+// leave has a node leave, and starts it again if it ends before it is through.
+func (r *run) leave(i int, unheld func(func())) {
+	s := &r.sites[i]
+	s.leaving.Store(true)
+	r.eventually("a node has left", func() (err error) {
+		tell := r.succeeds("POST", "/v1/cluster/leave", fmt.Sprintf(`{"node":"%v"}`, r.member(i).node.ID()))
+		unheld(func() {
+			err = tell() // again and again, for the node that was told may lose its disk
+			time.Sleep(3 * time.Second)
+		})
+		switch m := r.member(i); {
+		case !m.ended():
+			return errors.Join(err, fmt.Errorf("n%d runs: %v", i, m.node.Ready()))
+		case m.err == nil || errors.Is(m.err, gossip.ErrRemoved):
+			s.gone.Store(true)
+			return nil
+		default:
+			r.Notef("n%d ended with: %v", i, m.err)
+			r.revive(i, m.disk)
+			return m.err
+		}
+	})
+}
+
+// known is nil once all nodes know of the present start of node i.
+func (r *run) known(i int) error {
+	m := r.member(i)
+	if m.ended() {
+		return fmt.Errorf("n%d has ended: %w", i, m.err)
+	}
+	for _, other := range r.staying() {
+		var doc client.Cluster
+		if err := r.getJSON(other, "/v1/cluster", &doc); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(doc.Members, func(x client.Member) bool { return x.ID == m.node.ID().String() && x.Boot == m.node.Boot() }) {
+			return fmt.Errorf("n%d does not know this start of n%d", other, i)
+		}
+	}
+	return nil
+}
+
+// restore starts a node on a copy of its disk from before its last start, as often as a
+// service manager might. It must be refused each time.
+func (r *run) restore(i int, age time.Duration) {
+	r.stop(i)
+	disk := r.member(i).disk
+	outdated := disk.CrashClone(vfs.CrashCloneCfg{})
+	r.revive(i, disk)
+	if time.Sleep(age); r.member(i).disk != disk || r.known(i) != nil || !r.restoring.TryLock() {
+		return // somebody might take the copy for the latest, and rightly so
+	}
+	defer r.restoring.Unlock()
+	r.sites[i].hidden.Store(true)
+	defer r.sites[i].hidden.Store(false)
+	r.stop(i)
+	for start := 1; start <= 4 && r.boot(i, outdated) == nil; start++ {
+		select {
+		case <-r.member(i).done:
+		case <-time.After(healTime):
+			r.Violatef(oracle.Copy, "an outdated copy of n%d runs on at its start number %d", i, start)
+			return
+		}
+	}
+	r.revive(i, disk)
+}
+
+// rollBack has a node go on from a snapshot of its disk. That is accepted unless the cluster
+// has heard anything new of the node since; then it is replaced.
+func (r *run) rollBack(i int, age time.Duration) {
+	snapshot := r.member(i).disk.CrashClone(vfs.CrashCloneCfg{})
+	time.Sleep(age)
+	r.rolledBack.Store(true)
+	r.powerOff(i)
+	r.sites[i].hidden.Store(true)
+	r.revive(i, snapshot)
+	m := r.member(i)
+	r.eventually("a snapshot is accepted or refused", func() error {
+		if m.ended() {
+			return nil
+		}
+		return r.known(i)
+	})
+	if time.Sleep(time.Second); m.ended() && errors.Is(m.err, gossip.ErrLostTime) {
+		r.replace(i)
+	}
+	r.sites[i].hidden.Store(false)
+}
+
+func (r *run) dropScratch(i int) {
+	if r.sites[i].hidden.Load() {
+		return
+	}
+	c := r.ledger.Begin(oracle.Call{Client: "operator", Kind: oracle.Drop, Level: oracle.One, Bucket: scenario.Scratch})
+	a := r.request(i, "DELETE", "/v1/buckets/"+c.Bucket+"?confirm="+c.Bucket, "")
+	c.Tries = []oracle.Try{{Node: i, Answer: a.String()}}
+	outcome := oracle.Unknown
+	switch {
+	case a.Status == http.StatusNoContent:
+		outcome, c.Level = oracle.Acknowledged, oracle.Strict
+	case a.Status == http.StatusOK:
+		outcome = oracle.Acknowledged
+	case !linear.MaybeApplied(a):
+		outcome = oracle.Refused
+	}
+	r.Recorder.End(c, outcome)
+}

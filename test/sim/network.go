@@ -1,0 +1,307 @@
+package sim
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"starling/gossip"
+	"starling/tools/check/scenario"
+)
+
+const (
+	// maxDelay is the longest that bytes take from one host to another; the shortest
+	// is a quarter of it.
+	maxDelay = 2 * time.Millisecond
+	// slowDelay is the longest over a slow link, and for a packet over a lossy one.
+	slowDelay = 500 * time.Millisecond
+	// Over a lossy link one in lossEvery packets is lost, and as many come twice. TCP sends
+	// them again after retransmit, and one in resetEvery writes breaks its connection.
+	lossEvery  = 6
+	retransmit = 200 * time.Millisecond
+	resetEvery = 60
+)
+
+// network connects hosts. What is sent over a cut link arrives once it is healed,
+// as TCP sends it again; memberlist's packets are lost.
+type network struct {
+	mu    sync.Mutex
+	rng   *rand.Rand
+	ports map[string]*port // by host:port
+	links map[link]trouble
+	// changed is closed, and another made, when a link or a host changes.
+	changed chan struct{}
+	// sent counts the bytes that all hosts have sent, and writes the packets and writes they took.
+	sent, writes atomic.Int64
+	// digest is a hash of all those bytes, and of when they were sent.
+	digest atomic.Uint64
+}
+
+// link is the way from one address to another; the way back is another link.
+type link struct{ from, to string }
+
+// trouble counts the faults that a link suffers from.
+type trouble struct{ cut, lossy, slow int }
+
+func newNetwork(seed uint64) *network {
+	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]trouble{}, changed: make(chan struct{})}
+}
+
+// host is one life of a machine: it ends with a crash.
+type host struct {
+	net   *network
+	ip    string
+	dead  bool         // guarded by net.mu
+	conns atomic.Int64 // that are open
+}
+
+func (n *network) host(ip string) *host { return &host{net: n, ip: ip} }
+
+// change changes links or hosts, and wakes all who wait for that.
+func (n *network) change(f func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f()
+	close(n.changed)
+	n.changed = make(chan struct{})
+}
+
+// add adds to the trouble of some links; negative numbers take it back.
+func (n *network) add(more trouble, links ...link) {
+	n.change(func() {
+		for _, l := range links {
+			t := n.links[l]
+			n.links[l] = trouble{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow}
+		}
+	})
+}
+
+func (n *network) cut(links ...link) { n.add(trouble{cut: 1}, links...) }
+
+// heal makes every link whole.
+func (n *network) heal() { n.change(func() { clear(n.links) }) }
+
+// crash ends a host: its ports refuse, and its connections are reset.
+func (h *host) crash() {
+	h.net.change(func() {
+		h.dead = true
+		for addr, p := range h.net.ports {
+			if p.host == h {
+				delete(h.net.ports, addr)
+			}
+		}
+	})
+}
+
+// delay is how long the next bytes of a connection take. The caller holds mu.
+func (n *network) delay(t trouble) time.Duration {
+	d := scenario.Between(n.rng, maxDelay/4, maxDelay)
+	if t.slow > 0 {
+		d = scenario.Between(n.rng, d, slowDelay)
+	}
+	for wait := retransmit; n.happens(t, lossEvery); wait *= 2 {
+		d += wait
+	}
+	return d
+}
+
+// happens is true once in so many times, over a lossy link. The caller holds mu.
+func (n *network) happens(t trouble, onceIn int) bool { return t.lossy > 0 && n.rng.IntN(onceIn) == 0 }
+
+func (n *network) count(b []byte) {
+	n.digest.Add(xxhash.Sum64(b) * uint64(2*time.Now().UnixNano()+1))
+	n.sent.Add(int64(len(b)))
+	n.writes.Add(1)
+}
+
+// port is what a host listens on: for connections, and for packets where it is
+// memberlist's.
+type port struct {
+	host    *host
+	addr    string
+	conns   chan net.Conn
+	packets chan *gossip.Packet
+	closed  chan struct{}
+	once    sync.Once
+}
+
+// What waits at a port before it is taken from there.
+const (
+	waitingConns   = 1024
+	waitingPackets = 1024
+)
+
+func (h *host) open(addr string) (*port, error) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	if h.net.ports[addr] != nil {
+		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: address(addr), Err: syscall.EADDRINUSE}
+	}
+	p := &port{host: h, addr: addr, conns: make(chan net.Conn, waitingConns), packets: make(chan *gossip.Packet, waitingPackets), closed: make(chan struct{})}
+	h.net.ports[addr] = p
+	return p, nil
+}
+
+func (h *host) listen(addr string) (net.Listener, error) { return h.open(addr) }
+
+// Accept implements [net.Listener].
+func (p *port) Accept() (net.Conn, error) {
+	select {
+	case <-p.closed:
+		return nil, net.ErrClosed
+	default:
+	}
+	select {
+	case c := <-p.conns:
+		return c, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements [net.Listener]. Connections that nobody accepted are closed.
+func (p *port) Close() error {
+	err := net.ErrClosed
+	p.once.Do(func() {
+		err = nil
+		close(p.closed)
+		p.host.net.mu.Lock()
+		if p.host.net.ports[p.addr] == p {
+			delete(p.host.net.ports, p.addr)
+		}
+		p.host.net.mu.Unlock()
+		for {
+			select {
+			case c := <-p.conns:
+				_ = c.Close()
+			default:
+				return
+			}
+		}
+	})
+	return err
+}
+
+// Addr implements [net.Listener].
+func (p *port) Addr() net.Addr { return address(p.addr) }
+
+// address is a host:port.
+type address string
+
+// Network implements [net.Addr].
+func (address) Network() string { return "tcp" }
+
+// String implements [net.Addr].
+func (a address) String() string { return string(a) }
+
+// dial connects after a round trip; while a link is cut it waits.
+func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
+	ip, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	n := h.net
+	for {
+		n.mu.Lock()
+		there, back := n.links[link{h.ip, ip}], n.links[link{ip, h.ip}]
+		cut, changed, roundTrip := there.cut+back.cut > 0, n.changed, n.delay(there)+n.delay(back)
+		n.mu.Unlock()
+		var arrived <-chan time.Time
+		if !cut {
+			arrived = time.After(roundTrip)
+		}
+		select {
+		case <-arrived:
+			return h.connect(addr)
+		case <-changed:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func (h *host) connect(addr string) (net.Conn, error) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	p := h.net.ports[addr]
+	if p != nil && !h.dead && len(p.conns) < waitingConns {
+		mine, theirs := connect(h, p)
+		p.conns <- theirs
+		return mine, nil
+	}
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: address(addr), Err: syscall.ECONNREFUSED}
+}
+
+// gossiper is a port as memberlist's transport.
+type gossiper struct {
+	*port
+	from *net.UDPAddr
+}
+
+func (h *host) gossip(addr string) (gossip.Transport, error) {
+	p, err := h.open(addr)
+	return gossiper{p, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))}, err
+}
+
+// FinalAdvertiseAddr implements [gossip.Transport].
+func (g gossiper) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
+	return net.ParseIP(ip), port, nil
+}
+
+// WriteTo implements [gossip.Transport].
+func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
+	now := time.Now()
+	ip, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return now, err
+	}
+	n := g.host.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	t := n.links[link{g.host.ip, ip}]
+	if g.host.dead || t.cut > 0 || n.happens(t, lossEvery) {
+		return now, nil
+	}
+	n.count(b)
+	b = slices.Clone(b)
+	arrive := func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if to := n.ports[addr]; to != nil {
+			select {
+			case to.packets <- &gossip.Packet{Buf: slices.Clone(b), From: g.from, Timestamp: time.Now()}:
+			default: // lost, as packets are
+			}
+		}
+	}
+	time.AfterFunc(n.delay(t), arrive)
+	if n.happens(t, lossEvery) {
+		time.AfterFunc(scenario.Between(n.rng, 0, slowDelay), arrive)
+	}
+	return now, nil
+}
+
+// PacketCh implements [gossip.Transport].
+func (g gossiper) PacketCh() <-chan *gossip.Packet { return g.packets }
+
+// StreamCh implements [gossip.Transport].
+func (g gossiper) StreamCh() <-chan net.Conn { return g.conns }
+
+// DialTimeout implements [gossip.Transport].
+func (g gossiper) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeoutCause(context.Background(), timeout, os.ErrDeadlineExceeded)
+	defer cancel()
+	return g.host.dial(ctx, addr)
+}
+
+// Shutdown implements [gossip.Transport].
+func (g gossiper) Shutdown() error { return g.Close() }

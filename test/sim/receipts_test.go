@@ -1,0 +1,78 @@
+package sim
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/client"
+	"starling/ring"
+	"starling/store"
+	"starling/store/object"
+	"starling/store/version"
+	"starling/tools/check/clients"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// A replica that acknowledges too early is mostly covered by the others, and repaired before
+// a read can tell. So after a crash its disk is held against the receipts that name it.
+
+// receipt says that a node has a write on its disk.
+type receipt struct {
+	node string
+	call int
+	ref  object.Ref
+	dot  version.Dot
+	at   time.Time
+}
+
+type receipts struct {
+	mu  sync.Mutex
+	all []receipt
+}
+
+func (l *receipts) keep(c *oracle.Call, a clients.Answer) {
+	var doc client.Receipt
+	_ = json.Unmarshal(a.Body, &doc) // any other answer has no dot
+	x := receipt{call: c.ID, ref: object.Ref{Bucket: c.Bucket, Key: c.Key}, at: time.Now()}
+	if _, err := fmt.Sscanf(doc.Dot, "%x:%d", &x.dot.Actor, &x.dot.Seq); err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
+		return // nothing was written, or it is stored under another name
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, replica := range doc.Replicas {
+		if x.node = replica.Node; replica.Outcome == "acked" {
+			l.all = append(l.all, x)
+		}
+	}
+}
+
+// checkReceipts wants the disk of a node that has just crashed to hold what it acknowledged in its last second.
+func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
+	if r.s.Loses() || r.s.Count(scenario.Join, scenario.Leave, scenario.Behind) > 0 {
+		return // it may have given the write up since, or purged it
+	}
+	r.receipts.mu.Lock()
+	receipts := slices.DeleteFunc(slices.Clone(r.receipts.all), func(x receipt) bool {
+		return x.node != fmt.Sprint("n", i) || time.Since(x.at) > time.Second
+	})
+	r.receipts.mu.Unlock()
+	s, err := store.Open(store.Options{Dir: "/data", FS: disk.CrashClone(vfs.CrashCloneCfg{}), CacheBytes: 1 << 20})
+	if err != nil {
+		return // nor will the node start, which is reported then
+	}
+	defer s.Close()
+	r.Count("receipts checked", len(receipts))
+	for _, x := range receipts {
+		x.ref.Partition = uint32(ring.Partition(x.ref.Bucket, x.ref.Key, partitions))
+		if o, err := s.Get(x.ref); err != nil || !o.Vector.Covers(x.dot) {
+			r.Violatef(oracle.Unsynced, "n%d acknowledged #%d with the dot %v, and its disk has %v (error: %v)", i, x.call, x.dot, o.Vector, err)
+			return
+		}
+	}
+}

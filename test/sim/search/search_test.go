@@ -1,0 +1,54 @@
+package main
+
+import (
+	"go/parser"
+	"go/token"
+	"strings"
+	"testing"
+)
+
+// So whoever changes a line that a canary hangs on hears of it from make test.
+func TestCanariesFitTheProduct(t *testing.T) {
+	o := overlay{}
+	if err := o.plant("../../.."); err != nil {
+		t.Fatal(err)
+	}
+	for path, text := range o {
+		if _, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution); err != nil {
+			t.Error(err)
+		}
+		if strings.Contains(path, simDir) || strings.HasSuffix(path, "_test.go") {
+			t.Errorf("a canary is planted in %s, which is not the product", path)
+		}
+	}
+	for _, c := range canaries() {
+		if bounds[c.layer] == 0 || len(c.edits) == 0 || len(c.scenarios(1)) == 0 {
+			t.Errorf("%s needs a layer, an edit, and patterns that some seed matches", c.name)
+		}
+	}
+}
+
+func TestKeptScenariosAreValid(t *testing.T) {
+	t.Chdir("../../..")
+	if list, err := kept(); err != nil || len(list) == 0 {
+		t.Errorf("%d scenarios: %v", len(list), err)
+	}
+}
+
+func TestEdits(t *testing.T) {
+	for edits, want := range map[string]string{
+		"- b\n+ x$0":    "a\nxb\na",
+		"- a\n- b\n+ x": "x\na",
+		"* a\n+ x\n+ y": "x\ny\nb\nx\ny",
+		"- a\n+ x":      `f has "a" 2 times instead of once`,
+		"* c\n+ x":      `f has "c" 0 times instead of once`,
+	} {
+		o := overlay{"f": "a\nb\na"}
+		if err := o.apply("", parseEdits("@ f\n"+edits)); err != nil {
+			o["f"] = err.Error()
+		}
+		if o["f"] != want {
+			t.Errorf("%q makes %q, want %q", edits, o["f"], want)
+		}
+	}
+}

@@ -1,0 +1,285 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+)
+
+// backup takes a full and an incremental backup under load, and restores into another shape.
+func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
+	keys := f.Int("keys", 1_000_000, "keys of 1 KB")
+	length := f.Duration("turn", 2*time.Second, "length of a turn of updates or gets; 0: no backups under load")
+	pairs := f.Int("pairs", 21, "how often the clients are measured with a backup and without")
+	restore := f.Bool("restore", true, "restore and compare in the end")
+	return func(ctx context.Context) error {
+		r := &backupRun{bench: b, target: filepath.Join(b.home, "backups"), hot: *keys / 100, length: *length, pairs: *pairs}
+		if err := os.Mkdir(r.target, 0o700); err != nil {
+			return err
+		}
+		if err := r.prepare(ctx, *keys); err != nil {
+			return err
+		}
+		defer r.client.Close()
+		if err := r.measure(ctx); err != nil || !*restore {
+			return err
+		}
+		// One more, of the cluster at rest, to compare with.
+		if _, err := r.job(ctx, r.client, client.BackupRequest{Kind: client.JobCreate}); err != nil {
+			return err
+		}
+		return r.restoreElsewhere(ctx)
+	}
+}
+
+// backupRun is five nodes with data, and a target for their encrypted backups.
+type backupRun struct {
+	*bench
+	client   *client.Client
+	target   string
+	settings []string
+	hot      int // keys that the load is on
+	length   time.Duration
+	pairs    int
+}
+
+// specialKeys is how many keys have siblings, and how many are counters.
+const specialKeys = 1000
+
+func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
+	file, key := filepath.Join(r.home, "backup.key"), sha256.Sum256([]byte(rand.Text()))
+	if err := os.WriteFile(file, hex.AppendEncode(nil, key[:]), 0o600); err != nil {
+		return err
+	}
+	r.settings = append(r.settings, durability("sync"), "STARLING_BACKUP_TARGETS="+r.target, "STARLING_BACKUP_KEY_FILE="+file)
+	if err := r.up(ctx, 5, r.settings...); err != nil {
+		return err
+	}
+	r.access.AttemptTimeout, r.access.Attempts = time.Minute, 20 // a slow batch must not end the run
+	if r.client, err = r.dial(); err != nil {
+		return err
+	}
+	lab.Say("writing %d keys", keys)
+	if _, err := r.client.CreateBucket(ctx, "counters", client.BucketProperties{Conflicts: "counter"}); err != nil {
+		return err
+	}
+	err = each(ctx, specialKeys, 16, func(ctx context.Context, i int) error {
+		key := strconv.Itoa(i)
+		first, err := r.client.Put(ctx, "siblings", key, nil, nil)
+		for side := 0; side < 2 && err == nil; side++ {
+			if _, err = r.client.Put(ctx, "siblings", key, fmt.Append(nil, i, side), &client.PutOptions{Context: first.Context, TTL: 24 * time.Hour}); err == nil {
+				_, err = r.client.Add(ctx, "counters", key, int64(i+1), nil)
+			}
+		}
+		return err
+	})
+	all := standard(opUpdate)
+	all.keys = keys
+	return errors.Join(err, r.fill(ctx, all))
+}
+
+// job runs one to its end.
+func (r *backupRun) job(ctx context.Context, c *client.Client, q client.BackupRequest) (client.BackupJob, error) {
+	lab.Say("%s", q.Kind)
+	q.Target = r.target
+	begun, err := c.StartBackupJob(ctx, q)
+	if err != nil {
+		return client.BackupJob{}, err
+	}
+	return c.AwaitBackupJob(ctx, *begun, func(client.BackupJob) {})
+}
+
+// rounds sends updates and gets in turns, while more says so.
+func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[operation][]turn, error) {
+	turns := map[operation][]turn{}
+	for round := 0; more(round); round++ {
+		for _, op := range []operation{opUpdate, opGet} {
+			t := standard(op)
+			t.keys = r.hot
+			one, err := r.drive(ctx, t, r.length)
+			if err != nil {
+				return nil, err
+			}
+			turns[op] = append(turns[op], one)
+		}
+	}
+	return turns, nil
+}
+
+// interleave measures the clients alternately during the beginning of a full backup and without one. The
+// machine's speed drifts by more than a backup costs, over the minutes that a whole one takes.
+func (r *backupRun) interleave(ctx context.Context) error {
+	lab.Say("with a backup and without, in turns")
+	once := func(round int) bool { return round < 1 }
+	with, without := map[operation][]turn{}, map[operation][]turn{}
+	for range r.pairs {
+		calm, err := r.rounds(ctx, once)
+		if err != nil {
+			return err
+		}
+		job, err := r.client.StartBackupJob(ctx, client.BackupRequest{Kind: client.JobCreate, Target: r.target, Full: true})
+		if err != nil {
+			return err
+		}
+		busy, err := r.rounds(ctx, once)
+		if err != nil {
+			return err
+		}
+		if job, err = r.client.CancelBackupJob(ctx, job.ID); err != nil {
+			return err
+		}
+		if job.Keys == 0 || job.Done == job.Total {
+			return fmt.Errorf("the backup was not under way for the whole turn (%d keys): take more -keys", job.Keys)
+		}
+		for op := range busy {
+			with[op], without[op] = append(with[op], busy[op]...), append(without[op], calm[op]...)
+		}
+	}
+	for _, op := range slices.Sorted(maps.Keys(with)) {
+		ratio, text := speedup(with[op], without[op])
+		r.judged(ratio >= 0.8, string(op)+"s a second, in turns", "0.8 of before", "%s of %.0f", text, medianOf(without[op]).perSecond)
+	}
+	return nil
+}
+
+// createUnderLoad takes a backup while clients send as much as they can.
+func (r *backupRun) createUnderLoad(ctx context.Context, what string, full bool) (job client.BackupJob, turns map[operation][]turn, err error) {
+	ended, began := make(chan error, 1), time.Now()
+	var took time.Duration
+	go func() {
+		var err error
+		job, err = r.job(ctx, r.client, client.BackupRequest{Kind: client.JobCreate, Full: full})
+		took = time.Since(began)
+		ended <- err
+	}()
+	turns, err = r.rounds(ctx, func(int) bool { return len(ended) == 0 })
+	err = errors.Join(err, <-ended)
+	r.figure(what, "%d keys in %.0f s: read %.1f MB, sent %.1f MB, fetched %.1f MB", job.Keys, took.Seconds(),
+		float64(job.ReadBytes)/1e6, float64(job.SentBytes)/1e6, float64(job.FetchedBytes)/1e6)
+	return job, turns, err
+}
+
+func (r *backupRun) measure(ctx context.Context) error {
+	if r.length == 0 {
+		return nil
+	}
+	// The compactions that follow the filling would make "before" easy to match.
+	for busy := true; busy; {
+		s, err := r.during(ctx, 3*time.Second)
+		if err != nil {
+			return err
+		}
+		busy = s.rise("process_cpu_seconds_total") > 0.6
+	}
+	const warmUp, counted = 4, 7 // rounds
+	if _, err := r.rounds(ctx, func(round int) bool { return round < warmUp }); err != nil {
+		return err
+	}
+	if err := r.interleave(ctx); err != nil {
+		return err
+	}
+	before, err := r.rounds(ctx, func(round int) bool { return round < counted })
+	if err != nil {
+		return err
+	}
+	full, during, err := r.createUnderLoad(ctx, "full backup", true)
+	if err != nil {
+		return err
+	}
+	after, err := r.rounds(ctx, func(round int) bool { return round < counted }) // which changes the hot 1 % again
+	if err != nil {
+		return err
+	}
+	for _, op := range slices.Sorted(maps.Keys(before)) {
+		was, is := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
+		r.judged(is >= 0.8*was, string(op)+"s a second meanwhile", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
+	}
+	next, _, err := r.createUnderLoad(ctx, "the next, with 1 % changed", false)
+	if err != nil {
+		return err
+	}
+	read, sent := 100*float64(next.ReadBytes)/float64(full.ReadBytes), 100*float64(next.SentBytes)/float64(full.SentBytes)
+	r.judged(read < 3 && sent < 3, "that, of the first", "under 3 %", "read %.2f %%, sent %.2f %%", read, sent)
+	return nil
+}
+
+// restoreElsewhere restores the latest backup into a new cluster, and compares what prepare wrote.
+func (r *backupRun) restoreElsewhere(ctx context.Context) error {
+	r.another() // its ports are those of the nodes 4 to 6
+	other := r.another()
+	if err := other.up(ctx, 3, append(r.settings, "STARLING_PARTITIONS=256", "STARLING_REPLICAS=2", "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")...); err != nil {
+		return err
+	}
+	c, err := other.dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	began := time.Now()
+	job, err := r.job(ctx, c, client.BackupRequest{Kind: client.JobRestore})
+	if err != nil {
+		return err
+	}
+	r.figure("restore into 3 nodes, N=2, Q=256", "%d keys in %.0f s", job.Keys, time.Since(began).Seconds())
+	bulk := standard(opGet).bucket()
+	for _, bucket := range []string{bulk, "siblings", "counters"} {
+		lab.Say("comparing %s", bucket)
+		n := max(len(r.contexts[bucket]), specialKeys)
+		want, err := fingerprints(ctx, r.client, bucket, n)
+		if err != nil {
+			return err
+		}
+		got, err := fingerprints(ctx, c, bucket, n)
+		if err != nil {
+			return err
+		}
+		equal := 0
+		for i := range want {
+			if got[i] == want[i] {
+				equal++
+			}
+		}
+		r.judged(equal == n, "equal keys in "+bucket, "all", "%d of %d", equal, n)
+	}
+	return nil
+}
+
+// fingerprints stand for all that clients see of the keys 0 to n-1 but their versions.
+func fingerprints(ctx context.Context, c *client.Client, bucket string, n int) ([][sha256.Size]byte, error) {
+	sums := make([][sha256.Size]byte, n)
+	return sums, each(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {
+		first := batch * client.MaxBatch
+		ops := make([]client.Op, min(client.MaxBatch, n-first))
+		for i := range ops {
+			ops[i] = client.Op{Kind: client.OpGet, Key: strconv.Itoa(first + i)}
+		}
+		results, err := c.Batch(ctx, bucket, ops, &client.BatchOptions{Timeout: time.Minute})
+		for i, result := range results {
+			v := result.Value
+			if several, ok := errors.AsType[*client.SiblingsError](result.Err); ok {
+				v = several.Value
+			} else if result.Err != nil {
+				return result.Err
+			}
+			text := fmt.Append(v.Data, v.ContentType, v.Meta, v.Modified.UnixMilli(), v.Expires.UnixMilli())
+			for _, s := range v.Siblings {
+				text = fmt.Append(append(text, s.Data...), s.ContentType, s.Meta, s.Modified.UnixMilli(), s.Expires.UnixMilli())
+			}
+			sums[first+i] = sha256.Sum256(text)
+		}
+		return err
+	})
+}

@@ -1,0 +1,215 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	mathrand "math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"starling/client"
+	"starling/tools/lab"
+)
+
+// backupFaults kills something in the middle of each of three backups to a real S3 server.
+func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
+	keys := f.Int("keys", 100_000, "keys of 1 KB")
+	weed := f.String("weed", "weed", "the program of SeaweedFS")
+	return func(ctx context.Context) error {
+		s3 := &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()}
+		defer s3.kill()
+		settings, err := s3.setUp(ctx)
+		if err != nil {
+			return err
+		}
+		// Under load a backup then takes some 40 s, so that it has checkpoints to go on from.
+		settings = append(settings, fmt.Sprint("STARLING_BACKUP_BYTES_PER_SECOND=", *keys*200))
+		r := &faultyRun{backupRun{bench: b, target: "s3://" + s3Bucket + "/" + s3Prefix, settings: settings}, s3}
+		if err := r.prepare(ctx, *keys); err != nil {
+			return err
+		}
+		defer r.client.Close()
+		for _, victim := range []int{1, 3, 0} {
+			if err := r.survive(ctx, victim); err != nil {
+				return err
+			}
+		}
+		if err := r.starling(ctx, new(client.BackupJob), "backup", "prune", r.target, "--keep", "1", "--yes"); err != nil {
+			return err
+		}
+		return errors.Join(r.restoreElsewhere(ctx), r.flip(ctx, "parts"), r.flip(ctx, "backups"))
+	}
+}
+
+type faultyRun struct {
+	backupRun
+	s3 *s3Server
+}
+
+// starling runs a command that knows of n1 alone.
+func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ...string) error {
+	lab.Say("starling %s", strings.Join(args, " "))
+	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.endpoint(1), "-o", "json")...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	return errors.Join(err, json.Unmarshal(out, job))
+}
+
+// survive has n1 take a full backup under load, and kills a node, or the storage for 0, half way.
+func (r *faultyRun) survive(ctx context.Context, victim int) error {
+	what, bucket := map[int]string{0: "the storage server", 1: "the node that runs it", 3: "an owner"}[victim], fmt.Sprint("load", victim)
+	var job client.BackupJob
+	var createErr error
+	acknowledged := map[string]time.Time{}
+	var working sync.WaitGroup
+	running, stop := context.WithCancel(ctx)
+	working.Go(func() {
+		for i := 0; lab.Await(running, 5*time.Millisecond) == nil; i++ {
+			if _, err := r.client.Put(running, bucket, strconv.Itoa(i), []byte("v"), nil); err == nil {
+				acknowledged[strconv.Itoa(i)] = time.Now()
+			}
+		}
+	})
+	working.Go(func() {
+		defer stop()
+		createErr = errors.Join(lab.Await(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
+	})
+	err := r.halfWay(running)
+	if lab.Say("kill -9 of %s", what); victim == 0 {
+		r.s3.kill()
+		err = errors.Join(err, lab.Await(ctx, 10*time.Second), r.s3.start(ctx))
+		working.Wait()
+	} else {
+		err = errors.Join(err, r.Node(ctx, "kill", victim))
+		working.Wait()
+		err = errors.Join(err, r.Node(ctx, "start", victim))
+	}
+	if err := errors.Join(err, createErr); err != nil {
+		return err
+	}
+	backup, err := r.client.ShowBackup(ctx, r.target, job.Backup)
+	if err := errors.Join(err,
+		r.starling(ctx, new(client.BackupJob), "backup", "verify", r.target, "--backup", job.Backup),
+		r.starling(ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup, "--bucket", bucket+"="+bucket+"-restored", "--yes"),
+	); err != nil {
+		return err
+	}
+	maps.DeleteFunc(acknowledged, func(_ string, at time.Time) bool { return at.After(backup.Began.Time) })
+	due := len(acknowledged)
+	for key, err := range r.client.Keys(ctx, bucket+"-restored", nil) {
+		if err != nil {
+			return err
+		}
+		delete(acknowledged, key.Name)
+	}
+	r.judged(due > 0 && len(acknowledged) == 0, "kill -9 of "+what, "none lacking", "%s sent %d of %d keys, without %v; verified; lacks %d of %d earlier puts",
+		job.Node, job.Keys, backup.Keys, backup.Missed, len(acknowledged), due)
+	return nil
+}
+
+func (r *faultyRun) halfWay(ctx context.Context) error {
+	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
+		list, err := r.client.BackupJobs(ctx, "n1")
+		if err == nil && !slices.ContainsFunc(list.Jobs, func(j client.BackupJob) bool { return j.State == client.JobRunning && 2*j.Done > j.Total }) {
+			err = errors.New("the backup is not half done")
+		}
+		return err
+	})
+}
+
+// flip changes a random byte in the last file of a folder, and wants verify to name it.
+func (r *faultyRun) flip(ctx context.Context, folder string) error {
+	name := ""
+	for o := range r.s3.ListObjectsIter(ctx, s3Bucket, minio.ListObjectsOptions{Prefix: s3Prefix + "/" + folder + "/"}) {
+		name = max(name, o.Key)
+	}
+	object, err := r.s3.GetObject(ctx, s3Bucket, name, minio.GetObjectOptions{})
+	if err != nil {
+		return err
+	}
+	defer object.Close()
+	content, err := io.ReadAll(object)
+	if err != nil {
+		return err
+	}
+	content[mathrand.IntN(len(content))] ^= 1
+	if err := r.s3.put(ctx, name, content); err != nil {
+		return err
+	}
+	var job client.BackupJob
+	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
+	// Beside the one note about a file there may be advice.
+	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool { return strings.HasPrefix(note, "Backups from now on") })
+	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")
+	r.judged(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
+	return nil
+}
+
+const s3Bucket, s3Prefix, s3User = "backups", "bench", "bench"
+
+// s3Server is SeaweedFS in one process, on eight ports of loopback.
+type s3Server struct {
+	*minio.Client
+	program, dir, secret string
+	port                 int
+	process              *exec.Cmd
+}
+
+// setUp starts the server for the first time, and returns the settings for nodes to use it.
+func (s *s3Server) setUp(ctx context.Context) (settings []string, err error) {
+	address, file := fmt.Sprint("127.0.0.1:", s.port), filepath.Join(s.dir, "credentials")
+	s.Client, err = minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(s3User, s.secret, ""), MaxRetries: 1})
+	if err := errors.Join(err, os.Mkdir(s.dir, 0o700),
+		os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3User, s.secret), 0o600),
+	); err != nil {
+		return nil, err
+	}
+	return []string{"STARLING_BACKUP_S3_ENDPOINT=http://" + address, "STARLING_BACKUP_S3_CREDENTIALS_FILE=" + file}, s.start(ctx)
+}
+
+func (s *s3Server) start(ctx context.Context) error {
+	cmd := exec.Command(s.program, "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", "-s3.port.iceberg=0",
+		"-master.telemetry=false", "-master.volumeSizeLimitMB=1024", "-volume.max=100", "-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock")
+	for i, part := range []string{"s3", "master", "volume", "filer"} {
+		cmd.Args = append(cmd.Args, fmt.Sprintf("-%s.port=%d", part, s.port+2*i), fmt.Sprintf("-%s.port.grpc=%d", part, s.port+2*i+1))
+	}
+	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "AWS_ACCESS_KEY_ID="+s3User, "AWS_SECRET_ACCESS_KEY="+s.secret)
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("%w: install SeaweedFS 4, or name its program with -weed", err)
+	}
+	s.process = cmd
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
+		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{}) // it may be there; the put tells
+		return s.put(ctx, "ready", []byte("yes"))
+	})
+}
+
+func (s *s3Server) put(ctx context.Context, name string, content []byte) error {
+	_, err := s.PutObject(ctx, s3Bucket, name, bytes.NewReader(content), int64(len(content)), minio.PutObjectOptions{})
+	return err
+}
+
+func (s *s3Server) kill() {
+	if s.process != nil {
+		_ = s.process.Process.Kill() // it may have ended by itself
+		_ = s.process.Wait()
+	}
+}

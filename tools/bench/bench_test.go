@@ -1,0 +1,94 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/server/catalogue"
+)
+
+func TestReport(t *testing.T) {
+	var r report
+	r.figure("keys", "%d", 3)
+	r.judged(true, "reached", "< 3", "%d", 2)
+	var b strings.Builder
+	if err := r.print(&b, true); err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
+		t.Errorf("all goals reached: %v\n%s", err, b.String())
+	}
+	b.Reset()
+	if err := r.print(&b, false); err != nil || strings.Contains(b.String(), "every goal") {
+		t.Errorf("a measurement that did not end: %v\n%s", err, b.String())
+	}
+	r.judged(false, "not reached", "< 3", "%d", 4)
+	b.Reset()
+	if err := r.print(&b, true); !errors.Is(err, errGoals) || !strings.Contains(b.String(), "MISSED: not reached: 4, wanted < 3") {
+		t.Errorf("a goal was missed: %v\n%s", err, b.String())
+	}
+}
+
+// A node that was down before counts from its start.
+func TestRiseOfCounters(t *testing.T) {
+	const sent, received = `starling_rpc_bytes_total{direction="out"}`, `starling_rpc_bytes_total{direction="in"}`
+	s := span{before: reading{{sent: 100, received: 1}, nil}, after: reading{{sent: 150, received: 5}, {sent: 10}}}
+	if got := s.rise(sentBytes, out); got != 60 {
+		t.Errorf("%v, want 60", got)
+	}
+}
+
+func TestRequestsBeyondThoseOfAnIdleTime(t *testing.T) {
+	asked := func(keys, ping float64) reading {
+		return reading{{
+			`starling_rpc_requests_total{method="keys",result="ok",side="client"}`: keys,
+			`starling_rpc_requests_total{method="keys",result="ok",side="server"}`: 80,
+			`starling_rpc_requests_total{method="ping",result="ok",side="client"}`: ping,
+		}}
+	}
+	busy, idle := span{asked(0, 0), asked(12, 20), 10 * time.Second}, span{asked(12, 20), asked(12, 30), 5 * time.Second}
+	if got := requestsBeyond(busy, idle); got != "keys 12" {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestBenchmarkMetrics(t *testing.T) {
+	const text = `goos: linux
+BenchmarkExchangeCost-2   	      20	2105000000 ns/op	         0.9912 throughput-ratio	      8123 req/s
+PASS
+ok  	starling/server	60.1s
+`
+	got := benchmarkMetrics(text, "BenchmarkExchangeCost")
+	if len(got) != 3 || got["throughput-ratio"] != 0.9912 || got["req/s"] != 8123 {
+		t.Errorf("%v", got)
+	}
+}
+
+// A metric that nodes do not have counts as 0, and many a goal would be reached for ever.
+func TestMetricsThatAreReadExist(t *testing.T) {
+	quoted := regexp.MustCompile(`"((starling|process)_[a-z_]+)"`)
+	found := 0
+	for _, dir := range []string{".", "../lab"} {
+		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range quoted.FindAllStringSubmatch(string(text), -1) {
+				found++
+				if _, ok := catalogue.Lookup(m[1]); !ok {
+					t.Errorf("%s: there is no metric %s", file, m[1])
+				}
+			}
+		}
+	}
+	if found < 15 {
+		t.Errorf("only %d metrics were found", found)
+	}
+}

@@ -1,0 +1,178 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"starling/tools/lab"
+)
+
+// agreement measures a linearizable bucket in turns with strict quorums, and with etcd.
+func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
+	r := defineRounds(f, 9)
+	program := f.String("etcd", "etcd", "the `program` to compare with")
+	return func(ctx context.Context) error {
+		members, stop, err := b.upEtcd(ctx, *program)
+		defer stop()
+		if err != nil {
+			return err
+		}
+		strict, agreed := standard(opUpdate), standard(opUpdate)
+		strict.query, agreed.mode = "?sloppy=false", "linearizable"
+		if err := r.ready(ctx, strict, b); err != nil {
+			return err
+		}
+		if err := errors.Join(lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed)); err != nil {
+			return err
+		}
+		// After this an update mostly finds that its node wrote last.
+		if _, err := b.drive(ctx, agreed, r.warmUp); err != nil {
+			return err
+		}
+		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", turnHeadings)
+		for _, op := range operations {
+			lab.Say("measuring: %s", op)
+			strict.op, agreed.op = op, op
+			turns, err := r.inTurns(ctx, contender{b, agreed}, contender{b, strict})
+			if err != nil {
+				return err
+			}
+			ratio, text := speedup(turns[0], turns[1])
+			b.row("%s\tstrict\t%v\t", op, medianOf(turns[1]))
+			b.row("%s\tlinearizable\t%v%s\t", op, medianOf(turns[0]), text)
+			if ratio < 0.5 && op != opGet {
+				b.miss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
+			}
+		}
+		return errors.Join(b.besideEtcd(ctx, r, members, agreed, opUpdate), b.besideEtcd(ctx, r, members, agreed, opInsert))
+	}
+}
+
+// besideEtcd drives both stores with the client of net/http, since gRPC needs that. The clients are
+// spread over the three nodes of each. etcd is also measured at its best: with all puts sent to its
+// leader, which is the first of members.
+func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t traffic, op operation) error {
+	lab.Say("measuring beside etcd: %s", op)
+	var h2c http.Protocols
+	h2c.SetUnencryptedHTTP2(true)
+	http1, grpc := &http.Transport{MaxIdleConnsPerHost: t.connections}, &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
+	value, share := t.values(), t.keys/t.connections
+	ways := []func(ctx context.Context, client int, key string) error{
+		func(ctx context.Context, i int, key string) error {
+			_, err := exchange(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
+			return err
+		},
+		func(ctx context.Context, i int, key string) error {
+			return putEtcd(ctx, grpc, members[i%len(members)], key, value())
+		},
+		func(ctx context.Context, _ int, key string) error {
+			return putEtcd(ctx, grpc, members[0], key, value())
+		},
+	}
+	turns, err := r.alternate(len(ways), func(way int) (turn, error) {
+		var puts atomic.Int64
+		began := time.Now()
+		err := each(ctx, t.connections, t.connections, func(ctx context.Context, i int) (err error) {
+			for ; err == nil && time.Since(began) < r.length; puts.Add(1) {
+				key := fmt.Sprint(i*t.keys/t.connections + rand.N(share))
+				if op == opInsert {
+					key = fmt.Sprint(rand.Uint64())
+				}
+				err = ways[way](ctx, i, key)
+			}
+			return err
+		})
+		return turn{perSecond: float64(puts.Load()) / time.Since(began).Seconds()}, err
+	})
+	if err != nil {
+		return err
+	}
+	ratio, text := speedup(turns[0], turns[1])
+	leaderRatio, overLeader := speedup(turns[0], turns[2])
+	b.tell("%s, by net/http: %.0f a second; etcd %.0f, ratio %s; its leader alone %.0f, ratio %s", op,
+		medianOf(turns[0]).perSecond, medianOf(turns[1]).perSecond, text, medianOf(turns[2]).perSecond, overLeader)
+	if ratio = min(ratio, leaderRatio); ratio <= 1 {
+		b.miss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
+	}
+	return nil
+}
+
+// exchange sends a request that must succeed, and returns the trailer of its answer. A POST is a gRPC call.
+func exchange(ctx context.Context, via *http.Transport, method, url string, body []byte) (http.Header, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	if method == http.MethodPost {
+		req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
+	}
+	resp, err := via.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if _, err = io.Copy(io.Discard, resp.Body); err == nil && resp.StatusCode/100 != 2 {
+		err = fmt.Errorf("%s: %s", url, resp.Status)
+	}
+	return resp.Trailer, err
+}
+
+func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, value []byte) error {
+	const head = 5 // a flag for compression, and the length
+	message := make([]byte, head, 32+len(key)+len(value))
+	message = protowire.AppendString(protowire.AppendTag(message, 1, protowire.BytesType), key)
+	message = protowire.AppendBytes(protowire.AppendTag(message, 2, protowire.BytesType), value)
+	binary.BigEndian.PutUint32(message[1:], uint32(len(message)-head))
+	trailer, err := exchange(ctx, via, http.MethodPost, endpoint+"/etcdserverpb.KV/Put", message)
+	if err == nil && trailer.Get("Grpc-Status") != "0" {
+		err = fmt.Errorf("etcd refuses a put: %v", trailer)
+	}
+	return err
+}
+
+// upEtcd starts three members with their default settings, and returns their URLs, the leader's
+// first. stop ends them, after an error too.
+func (b *bench) upEtcd(ctx context.Context, program string) (urls []string, stop func(), err error) {
+	var members []*exec.Cmd
+	stop = func() {
+		for _, m := range members {
+			_, _ = m.Process.Kill(), m.Wait() // its data is thrown away
+		}
+	}
+	url := func(member, port int) string { return fmt.Sprint("http://127.0.0.1:", b.base+50+10*member+port) }
+	for i := range 3 {
+		name := fmt.Sprint("etcd", i)
+		m := exec.CommandContext(ctx, program, "--name", name, "--data-dir", filepath.Join(b.home, name),
+			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0), "--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
+			"--initial-cluster", fmt.Sprintf("etcd0=%s,etcd1=%s,etcd2=%s", url(0, 1), url(1, 1), url(2, 1)))
+		if err := m.Start(); err != nil {
+			return nil, stop, fmt.Errorf("%w: install etcd, or name it with -etcd", err)
+		}
+		members = append(members, m)
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	err = lab.Until(ctx, time.Second/4, func(ctx context.Context) error {
+		for i := range members {
+			if text, _ := lab.Do(ctx, http.MethodGet, url(i, 0)+"/metrics", ""); bytes.Contains(text, []byte("\netcd_server_is_leader 1")) {
+				urls = []string{url(i, 0), url((i+1)%3, 0), url((i+2)%3, 0)}
+				return nil
+			}
+		}
+		return errors.New("etcd has no leader")
+	})
+	return urls, stop, err
+}

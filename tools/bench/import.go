@@ -1,0 +1,143 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"starling/tools/lab"
+)
+
+// importer compares "starling import" with one put a request, at the same number of requests
+// under way. In each round the same lines are imported and put one by one, each time into a
+// bucket of their own, so that what else the machine does meets both alike. Then both buckets
+// are read back: every line must be there.
+type importer struct {
+	*bench
+	lines, rounds, atOnce, alone, valueBytes int
+	goal                                     float64
+	file                                     string
+}
+
+func importing(b *bench, f *flag.FlagSet) func(context.Context) error {
+	m := importer{bench: b}
+	f.IntVar(&m.lines, "lines", 200_000, "lines of the import")
+	f.IntVar(&m.rounds, "rounds", 3, "rounds; the median decides")
+	f.IntVar(&m.atOnce, "at-once", 8, "requests under way at once: batches, or single puts")
+	f.IntVar(&m.alone, "single-at-once", 0, "the same for the single puts; 0: as -at-once")
+	f.IntVar(&m.valueBytes, "value-bytes", 128, "bytes of a value")
+	f.Float64Var(&m.goal, "goal", 3, "least median of import by single puts, in lines a second")
+	return m.run
+}
+
+func (m *importer) run(ctx context.Context) error {
+	if m.alone == 0 {
+		m.alone = m.atOnce
+	}
+	if m.lines < 1 || m.rounds < 1 || m.atOnce < 1 || m.alone < 1 || m.valueBytes < 1 {
+		return errors.New("lines, rounds, at-once, single-at-once and value-bytes must be 1 or more")
+	}
+	if err := m.up(ctx, 5, durability("sync")); err != nil {
+		return err
+	}
+	if err := m.write(filepath.Join(m.home, "lines.ndjson")); err != nil {
+		return err
+	}
+	m.tell("%d lines with values of %d bytes, %d requests at once (single puts: %d), %d nodes; lines a second:",
+		m.lines, m.valueBytes, m.atOnce, m.alone, len(m.Endpoints))
+	var ratios []float64
+	for round := range m.rounds {
+		lab.Say("round %d of %d", round+1, m.rounds)
+		ratio, err := m.round(ctx, round+1)
+		if err != nil {
+			return err
+		}
+		ratios = append(ratios, ratio)
+	}
+	m.tell("median ratio %.2f, goal %.2f", median(ratios), m.goal)
+	if median(ratios) < m.goal {
+		m.miss("import is %.2f times as fast as single puts, wanted %.2f", median(ratios), m.goal)
+	}
+	return nil
+}
+
+func (m *importer) key(i int) string { return fmt.Sprintf("user/%08d", i) }
+
+func (m *importer) value(i int) string {
+	text := fmt.Sprintf(`{"name":"user %d","note":"`, i)
+	return text + strings.Repeat("x", max(0, m.valueBytes-len(text)-2)) + `"}`
+}
+
+// write makes the file that is imported.
+func (m *importer) write(file string) error {
+	m.file = file
+	var text bytes.Buffer
+	e := json.NewEncoder(&text)
+	for i := range m.lines {
+		if err := e.Encode(map[string]string{"key": m.key(i), "value": m.value(i), "content_type": "application/json"}); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(file, text.Bytes(), 0o600)
+}
+
+// round measures both once, each first in every other round.
+func (m *importer) round(ctx context.Context, round int) (float64, error) {
+	var rates [2]float64
+	for k := range rates {
+		part := (k + round) % 2
+		bucket := fmt.Sprintf("%s-%d", [2]string{"import", "single"}[part], round)
+		start := time.Now()
+		err := [2]func(context.Context, string) error{m.importAll, m.putAll}[part](ctx, bucket)
+		rates[part] = float64(m.lines) / time.Since(start).Seconds()
+		if err == nil {
+			err = m.check(ctx, bucket)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("round %d, %s: %w", round, bucket, err)
+		}
+	}
+	m.tell("round %d: import %.0f, single puts %.0f, ratio %.2f", round, rates[0], rates[1], rates[0]/rates[1])
+	return rates[0] / rates[1], nil
+}
+
+func (m *importer) importAll(ctx context.Context, bucket string) error {
+	cmd := exec.CommandContext(ctx, "bin/starling", "import", bucket, m.file, "--concurrency", strconv.Itoa(m.atOnce), "--endpoint", strings.Join(m.Endpoints, ","))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w\n%s", err, out)
+	}
+	return nil
+}
+
+// putAll puts every line in a request of its own, on connections that are kept.
+func (m *importer) putAll(ctx context.Context, bucket string) error {
+	return each(ctx, m.lines, m.alone, func(ctx context.Context, i int) error {
+		_, err := lab.Do(ctx, http.MethodPut, m.target(bucket, i), m.value(i))
+		return err
+	})
+}
+
+// check reads every line back.
+func (m *importer) check(ctx context.Context, bucket string) error {
+	return each(ctx, m.lines, 16, func(ctx context.Context, i int) error {
+		got, err := lab.Do(ctx, http.MethodGet, m.target(bucket, i), "")
+		if err == nil && string(got) != m.value(i) {
+			err = fmt.Errorf("%s is %.100q", m.key(i), got)
+		}
+		return err
+	})
+}
+
+func (m *importer) target(bucket string, i int) string {
+	return m.Endpoints[i%len(m.Endpoints)] + "/v1/buckets/" + bucket + "/keys/" + m.key(i)
+}

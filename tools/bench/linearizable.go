@@ -1,0 +1,210 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/tools/check/clients"
+	"starling/tools/check/linear"
+	simulated "starling/tools/check/scenario"
+	"starling/tools/lab"
+	"starling/tools/lab/rig"
+)
+
+// linearizable checks a linearizable bucket on real processes, each time in a new cluster.
+func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
+	runs := f.Int("runs", 20, "histories of ten clients to check")
+	names := f.Int("names", 20, "names that a hundred clients race to create")
+	return func(ctx context.Context) error {
+		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
+		for run := 1; run <= *runs; run++ {
+			lab.Say("run %d of %d", run, *runs)
+			if err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) }); err != nil {
+				return err
+			}
+		}
+		return withTrial(ctx, 0, func(t *trial) error { return t.races(ctx, *names, &b.report) })
+	}
+}
+
+// trial is four nodes with a linearizable bucket.
+type trial struct {
+	*lab.Cluster
+	seed  uint64
+	http  *http.Client
+	nodes atomic.Pointer[[]string] // the URLs that clients know
+}
+
+func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err error) {
+	binary, err := filepath.Abs("bin/starling")
+	if err != nil {
+		return err
+	}
+	c, err := lab.Start(ctx, lab.Options{Binary: binary, Nodes: 4, Settings: []string{fmt.Sprint("tombstones_min_age=", simulated.TombstoneAge)}})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	t := &trial{Cluster: c, seed: seed, http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: rivals}}}
+	defer t.http.CloseIdleConnections()
+	t.nodes.Store(&c.Endpoints)
+	if err := lab.Declare(ctx, c.Endpoints[0], linear.Bucket, "linearizable"); err != nil {
+		return err
+	}
+	return use(t)
+}
+
+func (t *trial) anyNode() string {
+	nodes := *t.nodes.Load()
+	return nodes[rand.N(len(nodes))]
+}
+
+// history has ten clients work while the members change and faults strike, and checks what they saw.
+func (t *trial) history(ctx context.Context, r *report) error {
+	began := time.Now()
+	recorder := simulated.NewRecorder(io.Discard, func() time.Duration { return time.Since(began) })
+	h := linear.New(linear.Options{Recorder: recorder, HTTP: t.http, AnyNode: t.anyNode, Keys: 500 * time.Millisecond})
+	working, stop := context.WithCancel(ctx)
+	var users sync.WaitGroup
+	users.Go(func() { h.Work(working, 10, t.seed) })
+	faults, err := t.disturb(ctx)
+	stop()
+	if users.Wait(); err != nil {
+		return err
+	}
+	h.Finish(ctx)
+	recorder.Report(h.Check()...)
+	result := recorder.Result()
+	n := result.Counts
+	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
+		n["calls done"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
+	for _, v := range result.Violations {
+		r.miss("run %d: %v", t.seed, v)
+	}
+	return nil
+}
+
+// disturb makes one fault after another, each kind at least once, for as long as the members change.
+func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
+	both, ctx := errgroup.WithContext(ctx)
+	var changed atomic.Bool
+	both.Go(func() error {
+		defer changed.Store(true)
+		return t.changeMembers(ctx)
+	})
+	rng := rand.New(rand.NewPCG(t.seed, 0))
+	awhile := func() error {
+		return lab.Await(ctx, simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond))
+	}
+	verbs := func(verb, undo string) error {
+		node := 1 + 3*rng.IntN(2) // the others are in the hands of changeMembers
+		return errors.Join(t.Node(ctx, verb, node), awhile(), t.Node(ctx, undo, node))
+	}
+	rigged := func(f ...rig.Fault) error { return errors.Join(t.Inject(f...), awhile(), t.Lift(f...)) }
+	kinds := []func() error{
+		func() error { return verbs("kill", "start") },
+		func() error { return verbs("pause", "resume") },
+		func() error { return rigged(rig.Fault{Kind: rig.Cut}.Between(1+rng.IntN(4), 1, 2, 3, 4, 5)...) },
+		func() error {
+			return rigged(rig.Fault{Kind: rig.Clock, Node: 1 + rng.IntN(4), By: simulated.Between(rng, -time.Minute, time.Minute)})
+		},
+	}
+	both.Go(func() (err error) {
+		for order := rng.Perm(len(kinds)); err == nil && (faults < len(kinds) || !changed.Load()); faults++ {
+			err = errors.Join(kinds[order[faults%len(kinds)]](), awhile())
+		}
+		return err
+	})
+	err := both.Wait()
+	return faults, err
+}
+
+// changeMembers has n5 join, n3 leave and n2 replaced, in any order.
+func (t *trial) changeMembers(ctx context.Context) error {
+	changes := [][]string{{"add"}, {"leave 3"}, {"kill 2", "wipe 2", "replace 2"}}
+	for _, i := range rand.New(rand.NewPCG(t.seed, 1)).Perm(len(changes)) {
+		for _, command := range changes[i] {
+			if _, err := t.Call(ctx, nil, strings.Fields(command)...); err != nil {
+				return err
+			}
+		}
+		endpoints, err := t.Call(ctx, nil, "endpoints")
+		if err != nil {
+			return err
+		}
+		t.nodes.Store(new(strings.Fields(endpoints)))
+	}
+	return nil
+}
+
+const rivals = 100
+
+// races has many clients create one name at once, again and again, and kills two nodes each time.
+func (t *trial) races(ctx context.Context, names int, r *report) error {
+	var unknown atomic.Int64
+	single := 0
+	for name := range names {
+		victims := rand.Perm(len(t.Endpoints))[:2]
+		// Slow disks make the race last long enough for the kills to land in it.
+		var slow []rig.Fault
+		for i := range t.Endpoints {
+			slow = append(slow, rig.Fault{Kind: rig.Sync, Node: i + 1, By: time.Duration(1+name%5) * 20 * time.Millisecond})
+		}
+		if err := t.Inject(slow...); err != nil {
+			return err
+		}
+		path := fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/name-", name)
+		winners := make(chan string, rivals)
+		err := each(ctx, len(victims)+rivals, len(victims)+rivals, func(ctx context.Context, i int) error {
+			if i < len(victims) {
+				return errors.Join(t.Node(ctx, "kill", victims[i]+1), t.Lift(slow[2*i:][:2]...), t.Node(ctx, "start", victims[i]+1))
+			}
+			me := fmt.Sprint("client ", i)
+			won, err := t.create(ctx, path, me, &unknown)
+			if won {
+				winners <- me
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		value, err := lab.Do(ctx, http.MethodGet, t.anyNode()+path, "")
+		if n := len(winners); n == 1 && <-winners == string(value) {
+			single++
+		} else {
+			r.miss("%s has %d winners, and the value %q (%v)", path, n, value, err)
+		}
+	}
+	r.tell("%d of %d names had exactly one 2xx among %d clients, that of its value; retries resolved %d unknown outcomes", single, names, rivals, unknown.Load())
+	return nil
+}
+
+// create retries until it knows whether it has created a key, and counts the tries that left that open.
+func (t *trial) create(ctx context.Context, path, me string, unknown *atomic.Int64) (won bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
+		a := clients.Send(ctx, t.http, clients.Request{Method: http.MethodPut, URL: t.anyNode() + path, Body: me, Header: []string{"If-None-Match", "*", "Idempotency-Key", me}})
+		if won = a.Status == http.StatusNoContent; won || a.Status == http.StatusPreconditionFailed {
+			return nil
+		}
+		if linear.MaybeApplied(a) {
+			unknown.Add(1)
+		}
+		return errors.New(a.String())
+	})
+	return won, err
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+)
+
+// lister is the measurement of pages of keys. It writes keys, deletes all but one in every so
+// many, and goes through the bucket page by page: with all nodes, then with one of them killed.
+// Each time the pages must give exactly the keys that are left, in order. What a page reads of
+// deleted keys is bounded in coordinator/list.go.
+type lister struct {
+	*bench
+	keys, every, limit int
+	mostRows           float64
+}
+
+const listBucket = "listing"
+
+func list(b *bench, f *flag.FlagSet) func(context.Context) error {
+	l := lister{bench: b}
+	f.IntVar(&l.keys, "keys", 100_000, "keys that are written")
+	f.IntVar(&l.every, "every", 10, "one in so many stays, the others are deleted")
+	f.IntVar(&l.limit, "limit", 100, "keys of a page")
+	f.Float64Var(&l.mostRows, "most-rows", 4*2*8192, "goal: the most rows that the nodes may read for a page, in the mean: 4 rounds, 2 copies, 8192 rows")
+	return l.run
+}
+
+func (l *lister) run(ctx context.Context) error {
+	if l.keys < 1 || l.every < 1 || l.limit < 1 {
+		return errors.New("keys, every and limit must be 1 or more")
+	}
+	if err := l.up(ctx, 5); err != nil {
+		return err
+	}
+	c, err := client.New(client.Options{Endpoints: l.Endpoints, Timeout: time.Minute})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	lab.Say("writing %d keys and deleting all but one in %d", l.keys, l.every)
+	key := func(i int) string { return fmt.Sprintf("user/%08d", i) }
+	err = inBatches(ctx, c, listBucket, l.keys, func(i int) client.Op {
+		return client.Op{Kind: client.OpPut, Key: key(i), Data: fmt.Append(nil, "value of ", i)}
+	})
+	if err != nil {
+		return err
+	}
+	var left []string
+	for i := 0; i < l.keys; i += l.every {
+		left = append(left, key(i))
+	}
+	err = inBatches(ctx, c, listBucket, l.keys, func(i int) client.Op {
+		if i%l.every == 0 {
+			return client.Op{}
+		}
+		return client.Op{Kind: client.OpDelete, Key: key(i)}
+	})
+	if err != nil {
+		return err
+	}
+	l.row("PAGES OF %d KEYS\tPAGES\tKEYS\tROWS READ A PAGE\tP50 MS\tP99 MS\tMAX MS\t", l.limit)
+	if err := l.list(ctx, "all nodes", left); err != nil {
+		return err
+	}
+	last := len(l.Endpoints)
+	if err := l.Node(ctx, "kill", last); err != nil {
+		return err
+	}
+	l.Endpoints = l.Endpoints[:last-1]
+	return l.list(ctx, "one node dead", left)
+}
+
+// list goes through the bucket once, a page at each node in turn.
+func (l *lister) list(ctx context.Context, when string, want []string) error {
+	before, err := l.read(ctx, 0)
+	if err != nil {
+		return err
+	}
+	var keys []string
+	var took []time.Duration
+	for after, complete := "", false; !complete; {
+		var page struct {
+			Keys     []struct{ Key string }
+			Next     string
+			Complete bool
+		}
+		start := time.Now()
+		target := l.Endpoints[len(took)%len(l.Endpoints)] + "/v1/buckets/" + listBucket + "/keys?limit=" + strconv.Itoa(l.limit) + "&after=" + url.QueryEscape(after)
+		if err := lab.GetJSON(ctx, target, &page); err != nil {
+			return err
+		}
+		took = append(took, time.Since(start))
+		for _, k := range page.Keys {
+			keys = append(keys, k.Key)
+		}
+		if complete = page.Complete; !complete && page.Next <= after {
+			return fmt.Errorf("%s: a page behind %q goes on at %q", when, after, page.Next)
+		}
+		after = page.Next
+	}
+	if !slices.Equal(keys, want) {
+		return fmt.Errorf("%s: %d keys were listed, or not in order; want %d", when, len(keys), len(want))
+	}
+	now, err := l.read(ctx, 0)
+	if err != nil {
+		return err
+	}
+	slices.Sort(took)
+	mean := span{before: before, after: now}.rise("starling_list_rows_read_total") / float64(len(took))
+	l.row("%s\t%d\t%d\t%.0f\t%s\t%s\t%s\t", when, len(took), len(keys), mean, ms(took[len(took)/2]), ms(took[len(took)*99/100]), ms(took[len(took)-1]))
+	if mean > l.mostRows {
+		l.miss("%s: a page reads %.0f rows, at most %.0f are wanted", when, mean, l.mostRows)
+	}
+	return nil
+}

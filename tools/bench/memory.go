@@ -1,0 +1,334 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+// memory overloads three nodes that each run in a control group with a memory limit. Meanwhile a
+// fourth node joins and a backup is taken.
+func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
+	r := &memoryRun{bench: b}
+	f.IntVar(&r.limitMiB, "limit", 256, "memory limit of each node, in MiB")
+	f.IntVar(&r.valueMiB, "value", 1, "largest value, in MiB")
+	clients := f.Int("clients", 600, "clients; half of them use HTTP and half Redis")
+	keys := f.Int("keys", 600, "keys, at least one for each client")
+	length := f.Duration("duration", 5*time.Minute, "length of the overload")
+	return func(ctx context.Context) (err error) {
+		r.keys = make([]ledgerKey, max(*keys, *clients))
+		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
+		if err := r.start(ctx); err != nil {
+			return err
+		}
+		maintained := r.overload(ctx, *clients, *length)
+		r.judged(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
+		r.judgeGroups()
+		return r.verify(ctx)
+	}
+}
+
+// memoryWindow is the interval in which some request of each protocol must succeed.
+const memoryWindow = 10 * time.Second
+
+type memoryRun struct {
+	*bench
+	limitMiB, valueMiB int
+	groups             []controlGroup
+	http               *http.Client
+	noise              []byte // incompressible bytes that values are cut from
+	keys               []ledgerKey
+}
+
+// A ledgerKey is written by one client only, with increasing sequence numbers.
+type ledgerKey struct {
+	sent, acknowledged uint64
+}
+
+func outcomeText(err error) string {
+	if err != nil {
+		return err.Error()
+	}
+	return "complete"
+}
+
+// A controlGroup is a directory of the memory controller, version 1 or 2.
+type controlGroup struct{ dir, limitFile, eventsFile string }
+
+func newControlGroup(name string, limit int) (controlGroup, error) {
+	own, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return controlGroup{}, err
+	}
+	var g controlGroup
+	for line := range strings.Lines(string(own)) {
+		if _, path, ok := strings.Cut(strings.TrimSpace(line), ":memory:"); ok {
+			g = controlGroup{filepath.Join("/sys/fs/cgroup/memory", path, name), "memory.limit_in_bytes", "memory.oom_control"}
+		} else if strings.HasPrefix(line, "0::") && g.dir == "" {
+			// Version 2 allows no controller below a group that has processes, so use the root.
+			g = controlGroup{filepath.Join("/sys/fs/cgroup", name), "memory.max", "memory.events"}
+		}
+	}
+	if err := os.Mkdir(g.dir, 0o755); err != nil {
+		return g, fmt.Errorf("create a control group, which needs root: %w", err)
+	}
+	return g, os.WriteFile(filepath.Join(g.dir, g.limitFile), fmt.Append(nil, limit), 0)
+}
+
+// startNode runs a verb of the cluster script inside a new control group, which the node inherits.
+func (r *memoryRun) startNode(ctx context.Context, verb string) error {
+	g, err := newControlGroup(fmt.Sprintf("starling-bench-%d-%d", os.Getpid(), len(r.groups)+1), r.limitMiB<<20)
+	if err != nil {
+		return err
+	}
+	r.groups = append(r.groups, g)
+	wrapper := filepath.Join(r.home, fmt.Sprint("in-group-", len(r.groups)))
+	text := fmt.Sprintf("echo $$ >'%s/cgroup.procs' && exec bash '%s' \"$@\"\n", g.dir, r.Script)
+	if err := os.WriteFile(wrapper, []byte(text), 0o600); err != nil {
+		return err
+	}
+	_, err = (&lab.Cluster{Script: wrapper, Env: r.Env}).Call(ctx, nil, strings.Fields(verb)...)
+	return err
+}
+
+func (r *memoryRun) removeGroups(ctx context.Context) error {
+	_, err := r.Call(ctx, nil, "down")
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	for _, g := range r.groups {
+		// A group is busy until the kernel has finished with the last thread of its processes.
+		err = errors.Join(err, lab.Until(ctx, 100*time.Millisecond, func(context.Context) error { return os.Remove(g.dir) }))
+	}
+	return err
+}
+
+func (r *memoryRun) start(ctx context.Context) error {
+	target := filepath.Join(r.home, "backups")
+	if err := os.Mkdir(target, 0o700); err != nil {
+		return err
+	}
+	r.Env = append(r.Env, "REDIS=1", durability("sync"), fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB), "STARLING_BACKUP_TARGETS="+target)
+	lab.Say("starting 3 nodes with %d MiB each", r.limitMiB)
+	for _, verb := range []string{"up 1", "add", "add"} {
+		if err := r.startNode(ctx, verb); err != nil {
+			return err
+		}
+	}
+	r.noise = make([]byte, r.valueMiB<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(r.noise) // it never fails
+	r.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: len(r.keys)}}
+	return errors.Join(lab.Declare(ctx, r.endpoint(1), "redis", "redis"), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
+}
+
+// value returns the value with a sequence number. Half of all values have the largest size.
+func (r *memoryRun) value(seq uint64) (header, rest []byte) {
+	size := len(r.noise)
+	if rand.N(2) == 0 {
+		size >>= rand.N(12)
+	}
+	return binary.BigEndian.AppendUint64(nil, seq), r.noise[8:size]
+}
+
+// Even keys are written over HTTP and odd keys over Redis.
+func (r *memoryRun) url(node, key int) string {
+	return fmt.Sprintf("%s/v1/buckets/%s/keys/%d", r.endpoint(node), []string{"http", "redis"}[key%2], key)
+}
+
+// overload runs the clients, and returns the error of the join and the backup.
+func (r *memoryRun) overload(ctx context.Context, clients int, length time.Duration) error {
+	lab.Say("overloading with %d clients for %v", clients, length)
+	clients -= clients % 2
+	began := time.Now()
+	succeeded := make([][2]atomic.Int64, length/memoryWindow)
+	var rejected atomic.Int64
+	loading, stop := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	for i := range clients {
+		all.Go(func() {
+			c := &memoryClient{run: r, node: 1 + i/2%3}
+			defer c.hangUp()
+			for key := i; loading.Err() == nil; {
+				if err := c.request(loading, key); err != nil {
+					rejected.Add(1)
+					_ = lab.Await(loading, rand.N(2*time.Second)) // or the load generator would take all the CPU
+				} else if window := int(time.Since(began) / memoryWindow); window < len(succeeded) {
+					succeeded[window][i%2].Add(1)
+				}
+				if key += clients; key >= len(r.keys) {
+					key = i
+				}
+			}
+		})
+	}
+	maintaining, cancel := context.WithTimeout(ctx, length)
+	defer cancel()
+	err := r.maintain(maintaining, length/10)
+	<-maintaining.Done()
+	stop()
+	all.Wait()
+	for p, protocol := range []string{"HTTP", "Redis"} {
+		var counts []float64
+		for w := range succeeded {
+			counts = append(counts, float64(succeeded[w][p].Load()))
+		}
+		r.judged(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), median(counts))
+	}
+	r.judged(rejected.Load() > 0, "requests that failed", "some, or it was no overload", "%d", rejected.Load())
+	return err
+}
+
+// maintain adds a node and takes a backup, both under load.
+func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
+	if err := lab.Await(ctx, after); err != nil {
+		return err
+	}
+	began := time.Now()
+	if err := r.startNode(ctx, "add"); err != nil {
+		return err
+	}
+	r.figure("join", "%v", time.Since(began).Round(time.Second))
+	c, err := client.New(client.Options{Endpoints: []string{r.endpoint(1)}, DisableRing: true, Attempts: 20, AttemptTimeout: time.Minute, Timeout: time.Hour})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	began = time.Now()
+	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).job(ctx, c, client.BackupRequest{Kind: client.JobCreate})
+	if err == nil && job.State != client.JobDone {
+		err = fmt.Errorf("the backup is %s", job.State)
+	}
+	r.figure("backup", "%v", time.Since(began).Round(time.Second))
+	return err
+}
+
+func (r *memoryRun) judgeGroups() {
+	for i, g := range r.groups {
+		events, _ := os.ReadFile(filepath.Join(g.dir, g.eventsFile))
+		pid, _ := os.ReadFile(filepath.Join(r.Dir(i+1), "pid"))
+		status, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
+		_, peak, running := strings.Cut(string(status), "VmHWM:")
+		kib, _ := strconv.Atoi(strings.Fields(peak + " 0")[0])
+		alive := running && strings.Contains(string(events), "oom_kill 0")
+		r.judged(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB", alive, kib>>10)
+	}
+}
+
+// verify checks that every key holds its last acknowledged write, or a later one that was sent.
+func (r *memoryRun) verify(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	var lost, written atomic.Int64
+	err := each(ctx, len(r.keys), 4, func(ctx context.Context, key int) error {
+		k := r.keys[key]
+		if k.acknowledged == 0 {
+			return nil
+		}
+		written.Add(1)
+		return lab.Until(ctx, time.Second, func(ctx context.Context) error {
+			value, err := lab.Do(ctx, http.MethodGet, r.url(1, key)+"?consistency=all&sloppy=false", "")
+			if err != nil && !strings.Contains(err.Error(), "status 404") {
+				return err
+			}
+			if err != nil || binary.BigEndian.Uint64(value) < k.acknowledged || binary.BigEndian.Uint64(value) > k.sent {
+				lost.Add(1)
+			}
+			return nil
+		})
+	})
+	r.judged(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d", lost.Load(), written.Load())
+	return err
+}
+
+// A memoryClient writes its own keys, and reads those of all clients.
+type memoryClient struct {
+	run   *memoryRun
+	node  int
+	redis *load.RedisConn
+}
+
+func (c *memoryClient) hangUp() {
+	if c.redis != nil {
+		_ = c.redis.Close()
+		c.redis = nil
+	}
+}
+
+func (c *memoryClient) request(ctx context.Context, key int) error {
+	send := c.sendHTTP
+	if key%2 == 1 {
+		send = c.sendRedis
+	}
+	if rand.N(2) == 0 {
+		return send(ctx, rand.N(len(c.run.keys)/2)*2+key%2, nil, nil)
+	}
+	k := &c.run.keys[key]
+	k.sent++
+	header, rest := c.run.value(k.sent)
+	err := send(ctx, key, header, rest)
+	if err == nil {
+		k.acknowledged = k.sent
+	}
+	return err
+}
+
+// sendHTTP writes a key, or reads it if header is empty. So does sendRedis.
+func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byte) error {
+	method, body := http.MethodGet, io.Reader(nil)
+	if header != nil {
+		method, body = http.MethodPut, io.MultiReader(bytes.NewReader(header), bytes.NewReader(rest))
+	}
+	req, err := http.NewRequestWithContext(ctx, method, c.run.url(c.node, key), body)
+	if err != nil {
+		return err
+	}
+	req.ContentLength = int64(len(header) + len(rest))
+	resp, err := c.run.http.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if _, err := io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode < 300 || resp.StatusCode == http.StatusNotFound {
+		return err
+	}
+	return errors.New(resp.Status)
+}
+
+func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []byte) error {
+	if c.redis == nil {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", c.run.base+10*c.node+3))
+		if err != nil {
+			return err
+		}
+		c.redis = load.NewRedisConn(conn)
+	}
+	_ = c.redis.SetDeadline(time.Now().Add(time.Minute)) // the command fails if the connection is closed
+	var err error
+	if header == nil {
+		_, err = c.redis.Do("GET", strconv.Itoa(key))
+	} else {
+		err = c.redis.Set(strconv.Itoa(key), header, rest)
+	}
+	if _, replied := errors.AsType[load.RedisError](err); err != nil && !replied {
+		c.hangUp()
+	}
+	return err
+}

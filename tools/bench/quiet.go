@@ -1,0 +1,155 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+)
+
+// quietDay runs the applications of the soak under a real Prometheus with the shipped rules,
+// while an operator restarts all nodes in turn, adds one and takes it away again. Nothing
+// fails, so nobody may be bothered: no alert, no fault among the findings, and no line that
+// a log repeats while the nodes are left alone.
+type quietDay struct {
+	soaker
+	looks, converged int
+}
+
+func quiet(b *bench, f *flag.FlagSet) func(context.Context) error {
+	q := quietDay{soaker: soaker{bench: b, counts: map[string]int{}}}
+	f.DurationVar(&q.lasts, "for", 2*time.Hour, "how long there is load")
+	f.DurationVar(&q.every, "every", 10*time.Minute, "pause between two things that the operator does")
+	f.IntVar(&q.rate, "rate", 50, "operations a second, about")
+	return q.run
+}
+
+func (q *quietDay) run(ctx context.Context) error {
+	if _, err := exec.LookPath("prometheus"); err != nil {
+		return err
+	}
+	if err := q.begin(ctx, "MONITORING=1"); err != nil {
+		return err
+	}
+	defer q.client.Close()
+	loaded, stop := context.WithTimeout(ctx, q.lasts)
+	defer stop()
+	var running sync.WaitGroup
+	err := q.startApplications(ctx, loaded, &running)
+	for turn := 0; err == nil && q.leaveAlone(loaded); turn++ {
+		err = q.operate(ctx, turn)
+	}
+	stop()
+	running.Wait()
+	q.tellCounts()
+	q.tell("converged at %d of %d looks while the nodes were left alone", q.converged, q.looks)
+	return errors.Join(err, q.askPrometheus(ctx))
+}
+
+// operate does the next of the things that an operator does.
+func (q *quietDay) operate(ctx context.Context, turn int) error {
+	const extra = 6
+	switch turn % 3 {
+	case 0:
+		lab.Say("a rolling restart")
+		return each(ctx, len(q.Endpoints), 1, q.restart)
+	case 1:
+		lab.Say("n%d joins", extra)
+		_, err := q.Call(ctx, nil, "add")
+		return err
+	default:
+		lab.Say("n%d leaves", extra)
+		return errors.Join(q.Node(ctx, "leave", extra), os.RemoveAll(q.Dir(extra)))
+	}
+}
+
+func (q *quietDay) restart(ctx context.Context, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
+		s, err := q.client.SafeToStop(ctx, fmt.Sprint("n", i+1))
+		if err == nil && !s.Safe {
+			err = fmt.Errorf("it is not safe to stop %s: %v", s.Node, s.Reasons)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(q.Node(ctx, "stop", i+1), lab.Await(ctx, deadFor), q.Node(ctx, "start", i+1))
+}
+
+var logMessage = regexp.MustCompile(`msg=("[^"]*"|\S+)`)
+
+// leaveAlone watches the nodes until the operator's next turn, and reports whether that has come.
+func (q *quietDay) leaveAlone(ctx context.Context) bool {
+	log := func(i int) []byte {
+		text, _ := os.ReadFile(filepath.Join(q.Dir(i+1), "log")) // a node that runs has one
+		return text
+	}
+	calm, cancel := context.WithTimeout(ctx, q.every)
+	defer cancel()
+	_ = lab.Await(calm, q.every/4) // for what the last turn has set going
+	read := make([]int, len(q.Endpoints))
+	for i := range read {
+		read[i] = len(log(i))
+	}
+	for lab.Await(calm, 7*time.Second) == nil {
+		if doc, err := q.client.Convergence(calm, client.NoPairs); err == nil {
+			if q.looks++; doc.Converged {
+				q.converged++
+			}
+		}
+	}
+	for i := range read {
+		times := map[string]int{}
+		for _, message := range logMessage.FindAll(log(i)[read[i]:], -1) {
+			times[string(message)]++
+		}
+		for _, message := range slices.Sorted(maps.Keys(times)) {
+			if times[message] > 1 {
+				q.isWrong("n%d logged %d times: %s", i+1, times[message], message)
+			}
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// askPrometheus looks for alerts and faults during the whole run, and the nodes' events for
+// faults that came and went between two scrapes.
+func (q *quietDay) askPrometheus(ctx context.Context) error {
+	for _, c := range []struct {
+		what, series string
+		wanted       bool
+	}{
+		{"scrapes of healthy nodes", `starling_findings{severity="warning"}`, true},
+		{"alerts that fired", `ALERTS{alertstate="firing"}`, false},
+		{"faults among the findings", `starling_finding{severity=~"warning|critical"}`, false},
+	} {
+		var doc struct{ Data struct{ Result []any } }
+		query := fmt.Sprintf("sum by (alertname, finding, subject) (count_over_time(%s[%.0fs]))", c.series, time.Since(q.began).Seconds())
+		if err := lab.GetJSON(ctx, fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc); err != nil {
+			return err
+		}
+		q.judged(len(doc.Data.Result) > 0 == c.wanted, c.what, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)
+	}
+	doc, err := q.client.Events(ctx)
+	if err != nil {
+		return err
+	}
+	faults := slices.DeleteFunc(doc.Events, func(e client.Event) bool { return e.Kind != client.EventFault })
+	q.judged(len(faults) == 0, "faults among the events", "none", "%v", faults)
+	return nil
+}

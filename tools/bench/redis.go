@@ -1,0 +1,143 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"starling/ring"
+	"starling/store"
+	"starling/store/object"
+	"starling/store/version"
+	"starling/tools/lab"
+)
+
+// redis measures redis-benchmark in turns with HTTP, and with the stores alone.
+func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
+	with := f.String("with", "HEAD", "commit, or absolute path of a built checkout, that is measured over HTTP")
+	r := defineRounds(f, 15)
+	return func(ctx context.Context) error {
+		other := b.another()
+		if err := other.install(ctx, *with); err != nil {
+			return fmt.Errorf("building %s: %w", *with, err)
+		}
+		b.Env = append(b.Env, "REDIS=1")
+		puts, gets := standard(opUpdate), standard(opGet)
+		if err := r.ready(ctx, puts, b, other); err != nil {
+			return err
+		}
+		var stores []*store.Store
+		for i := range 3 {
+			s, err := store.Open(store.Options{Dir: filepath.Join(b.home, fmt.Sprint("store", i)), Logger: slog.New(slog.DiscardHandler)})
+			if err != nil {
+				return err
+			}
+			defer s.Close()
+			stores = append(stores, s)
+		}
+		if _, err := b.fillRedis(ctx, puts); err != nil {
+			return err
+		}
+		if _, err := writeStores(ctx, stores, puts, 6*puts.keys); err != nil {
+			return err
+		}
+		b.row("\tPER SECOND\tCPU µs\tREDIS PROTOCOL OVER IT (QUARTILES)\t")
+		return errors.Join(b.compareWays(r, []way{
+			{"SET", func() (turn, error) { return b.redisBenchmark(ctx, "set", puts, puts.keys) }},
+			{"HTTP put of " + *with, func() (turn, error) { return other.drive(ctx, puts, r.length) }},
+			{"three stores alone", func() (turn, error) { return writeStores(ctx, stores, puts, puts.keys) }},
+		}), b.compareWays(r, []way{
+			{"GET", func() (turn, error) { return b.redisBenchmark(ctx, "get", gets, 3*gets.keys) }},
+			{"HTTP get of " + *with, func() (turn, error) { return other.drive(ctx, gets, r.length) }},
+		}))
+	}
+}
+
+// fillRedis declares the bucket of database 0, and writes the keys of t.
+func (b *bench) fillRedis(ctx context.Context, t traffic) (turn, error) {
+	if _, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/redis", `{"conflicts":"redis"}`); err != nil {
+		return turn{}, err
+	}
+	// Six random writes for each key leave one key in 400 absent.
+	return b.redisBenchmark(ctx, "set", t, 6*t.keys)
+}
+
+// way is one way to do the same work.
+type way struct {
+	name    string
+	measure func() (turn, error)
+}
+
+// compareWays measures in turns, and reports how the first compares with each.
+func (b *bench) compareWays(r *rounds, ways []way) error {
+	turns, err := r.alternate(len(ways), func(i int) (turn, error) { return ways[i].measure() })
+	if err != nil {
+		return err
+	}
+	for i, w := range ways {
+		m, cpu, ratio := medianOf(turns[i]), "", ""
+		if m.cpuMicros > 0 {
+			cpu = fmt.Sprintf("%.0f", m.cpuMicros)
+		}
+		if i > 0 {
+			_, ratio = speedup(turns[0], turns[i])
+		}
+		b.row("%s\t%.0f\t%s\t%s\t", w.name, m.perSecond, cpu, ratio)
+	}
+	return nil
+}
+
+// redisBenchmark sends n commands to the first node: the program takes only one address.
+func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n int) (result turn, err error) {
+	before, err := b.read(ctx, 0)
+	if err != nil {
+		return result, err
+	}
+	args := fmt.Sprintf("--csv -p %d -t %s -n %d -c %d -d %d -r %d", b.base+13, command, n, t.connections, t.valueBytes, t.keys)
+	csv, err := exec.CommandContext(ctx, "redis-benchmark", strings.Fields(args)...).Output()
+	if err == nil {
+		_, figures, _ := strings.Cut(string(csv), strings.ToUpper(command)+`","`)
+		_, err = fmt.Sscanf(figures, "%f", &result.perSecond)
+	}
+	if err != nil {
+		return result, fmt.Errorf("redis-benchmark %s: %w", args, err)
+	}
+	s, err := b.sinceThen(ctx, before, 0)
+	result.cpuMicros = s.rise("process_cpu_seconds_total") * 1e6 / float64(n)
+	result.allocations = s.rise("go_memstats_mallocs_total") / float64(n)
+	return result, err
+}
+
+// writeStores does what n puts do to the stores of their replicas, without any network, and
+// waits for all syncs. Like redis-benchmark it always writes the same value.
+func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (turn, error) {
+	const partitions = 1024
+	value := t.values()()
+	replace := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+		return o.Vector, object.Sibling{Value: value}, nil
+	}
+	start := time.Now()
+	err := each(ctx, n, t.connections, func(context.Context, int) (err error) {
+		ref := object.Ref{Bucket: "b", Key: strconv.Itoa(rand.IntN(t.keys))}
+		ref.Partition = uint32(ring.Partition(ref.Bucket, ref.Key, partitions))
+		written := make([]object.Written, len(stores))
+		written[0], err = stores[0].Update(ref, object.OpID{}, replace)
+		for i := 1; i < len(stores) && err == nil; i++ {
+			written[i], err = stores[i].Merge(ref, written[0].Object)
+		}
+		for i := 0; i < len(stores) && err == nil; i++ {
+			err = written[i].Wait()
+		}
+		return err
+	})
+	return turn{perSecond: float64(n) / time.Since(start).Seconds()}, err
+}

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"time"
+
+	"starling/tools/lab"
+)
+
+// manyKeysGoal is the least throughput of a large store, as a share of that of a small one.
+const manyKeysGoal = 0.7
+
+// scale varies one thing at a time: the number of keys, that of connections, the size of values.
+func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
+	keys := f.Int("keys", 5_000_000, "the most keys")
+	valueBytes := f.Int("value-bytes", 1024, "size of their values; the disk needs five times keys × value-bytes")
+	r := defineRounds(f, 5)
+	return func(ctx context.Context) error {
+		if *valueBytes < 1 {
+			return errors.New("-value-bytes must be at least 1")
+		}
+		t := standard(opUpdate)
+		t.valueBytes = *valueBytes
+		b.row("\t\t%sOF 10,000 KEYS (QUARTILES)\t", turnHeadings)
+		if err := b.scaleKeys(ctx, r, t, *keys); err != nil {
+			return err
+		}
+		var byConnections, bySize []traffic
+		for _, n := range []int{1, 4, 32, 256, 1024} {
+			byConnections = append(byConnections, traffic{keys: t.keys, connections: n, valueBytes: t.valueBytes})
+		}
+		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
+			bySize = append(bySize, traffic{keys: min(t.keys, 128<<20/n), connections: t.connections, valueBytes: n})
+		}
+		if err := b.vary(ctx, r, byConnections, func(t traffic) string { return fmt.Sprint("connections: ", t.connections) }); err != nil {
+			return err
+		}
+		return b.vary(ctx, r, bySize, func(t traffic) string { return fmt.Sprint("bytes: ", t.valueBytes) })
+	}
+}
+
+// scaleKeys fills a second cluster step by step, and measures it in turns with this one.
+func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int) error {
+	large, many := b.another(), few
+	if err := r.ready(ctx, few, b, large); err != nil {
+		return err
+	}
+	for many.keys < most {
+		many.keys = min(10*many.keys, most)
+		lab.Say("filling up to %d keys", many.keys)
+		if err := large.fill(ctx, many); err != nil {
+			return err
+		}
+		if err := large.awaitCompactions(ctx); err != nil {
+			return err
+		}
+		lab.Say("measuring %d keys", many.keys)
+		for _, op := range operations {
+			if op == opInsert && many.keys < most {
+				continue // the small cluster would not stay small
+			}
+			few.op, many.op = op, op
+			turns, err := r.inTurns(ctx, contender{b, few}, contender{large, many})
+			if err != nil {
+				return err
+			}
+			ratio, text := speedup(turns[1], turns[0])
+			b.row("%s\tkeys: %d\t%v\t", op, few.keys, medianOf(turns[0]))
+			b.row("%s\tkeys: %d\t%v%s\t", op, many.keys, medianOf(turns[1]), text)
+			if ratio < manyKeysGoal {
+				b.miss("%s with %d keys: %s, wanted %.1f", op, many.keys, text, manyKeysGoal)
+			}
+		}
+	}
+	_, err := large.Call(ctx, nil, "wipe")
+	return err
+}
+
+// awaitCompactions waits for those that filling has left. They would slow the small cluster
+// down as well, on the same processors, and so flatter the large one.
+func (b *bench) awaitCompactions(ctx context.Context) error {
+	began := time.Now()
+	for quiet := 0; quiet < 3; {
+		if err := lab.Await(ctx, time.Second); err != nil {
+			return err
+		}
+		r, err := b.read(ctx, 0)
+		if err != nil {
+			return err
+		}
+		if quiet++; r.sum("starling_store_compactions_running") > 0 {
+			quiet = 0
+		}
+	}
+	lab.Say("compactions went on for %.0f s", time.Since(began).Seconds())
+	return nil
+}
+
+// vary measures gets and updates under each kind of traffic. Not in turns: large values leave
+// compactions behind, which would count against small ones.
+func (b *bench) vary(ctx context.Context, r *rounds, kinds []traffic, name func(traffic) string) error {
+	for _, t := range kinds {
+		lab.Say("measuring %s", name(t))
+		if err := b.fill(ctx, t); err != nil {
+			return err
+		}
+		for _, t.op = range []operation{opGet, opUpdate} {
+			turns, err := r.inTurns(ctx, contender{b, t})
+			if err != nil {
+				return err
+			}
+			b.row("%s\t%s\t%v\t", t.op, name(t), medianOf(turns[0]))
+		}
+	}
+	return nil
+}

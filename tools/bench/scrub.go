@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os/exec"
+	"time"
+
+	"starling/tools/lab"
+)
+
+const (
+	goalScrubTime       = 5 * time.Minute
+	goalScrubThroughput = 0.8
+	// scrubTurn is the length of one measurement of the throughput.
+	scrubTurn = 5 * time.Second
+)
+
+// scrubber measures "starling scrub --wait" while clients send as many requests as the cluster can
+// serve. The throughput during each scrub is compared with that just before and after it.
+type scrubber struct {
+	*bench
+	megabytes int
+	rest      time.Duration
+}
+
+func scrub(b *bench, f *flag.FlagSet) func(context.Context) error {
+	s := scrubber{bench: b}
+	f.IntVar(&s.megabytes, "megabytes", 1000, "data that the scrub has to read on each node, in MB")
+	f.DurationVar(&s.rest, "rest", 30*time.Second, "time under load before and after each scrub")
+	return s.run
+}
+
+func (s *scrubber) run(ctx context.Context) error {
+	if err := s.up(ctx, 3, durability("sync")); err != nil {
+		return err
+	}
+	// The scrub skips what is in memtables or is compacted meanwhile, so a quarter more is written.
+	cold := traffic{keys: s.megabytes * 1e6 / 4096 * 5 / 4, valueBytes: 4096}
+	lab.Say("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
+	for _, t := range []traffic{cold, standard(opGet)} {
+		if err := s.fill(ctx, t); err != nil {
+			return err
+		}
+	}
+	for _, op := range []operation{opGet, opUpdate} {
+		if err := s.measure(ctx, standard(op)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measure runs one scrub under one kind of traffic.
+func (s *scrubber) measure(ctx context.Context, t traffic) error {
+	lab.Say("%s: warming up, then %v without a scrub, a scrub, and %v without", t.op, s.rest, s.rest)
+	if _, err := s.drive(ctx, t, s.rest); err != nil {
+		return err
+	}
+	before, err := s.drive(ctx, t, s.rest)
+	if err != nil {
+		return err
+	}
+	start, err := s.read(ctx, 0)
+	if err != nil {
+		return err
+	}
+	during, took, err := s.driveDuringScrub(ctx, t)
+	if err != nil {
+		return err
+	}
+	end, err := s.read(ctx, 0)
+	if err != nil {
+		return err
+	}
+	after, err := s.drive(ctx, t, s.rest)
+	if err != nil {
+		return err
+	}
+	for i := range end {
+		read := span{before: start[i : i+1], after: end[i : i+1]}.rise("starling_scrub_read_bytes_total") / 1e6
+		s.judged(read >= float64(s.megabytes), fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes), "%.0f", read)
+	}
+	s.judged(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op), fmt.Sprint("<= ", goalScrubTime.Seconds()), "%.0f", took.Seconds())
+	s.figure(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f", before.perSecond, during, after.perSecond)
+	ratio := during / ((before.perSecond + after.perSecond) / 2)
+	s.judged(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op), fmt.Sprint(">= ", goalScrubThroughput), "%.2f", ratio)
+	return nil
+}
+
+// driveDuringScrub sends traffic until "starling scrub --wait" ends, and returns the mean throughput
+// of the turns that lay entirely within the scrub.
+func (s *scrubber) driveDuringScrub(ctx context.Context, t traffic) (perSecond float64, took time.Duration, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		took time.Duration
+		err  error
+	}
+	ended := make(chan result, 1)
+	go func() {
+		began := time.Now()
+		out, err := exec.CommandContext(ctx, "bin/starling", "scrub", "--wait", "--endpoint", s.endpoint(1)).CombinedOutput()
+		if err != nil {
+			err = fmt.Errorf("starling scrub --wait: %w: %s", err, out)
+		}
+		ended <- result{time.Since(began), err}
+	}()
+	for sum, turns := 0.0, 0.0; ; turns++ {
+		one, err := s.drive(ctx, t, scrubTurn)
+		if err != nil {
+			return 0, 0, err
+		}
+		select {
+		case r := <-ended:
+			if turns == 0 {
+				return one.perSecond, r.took, r.err
+			}
+			return sum / turns, r.took, r.err
+		default:
+			sum += one.perSecond
+		}
+	}
+}

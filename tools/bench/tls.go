@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+)
+
+// tlsCost measures a secure cluster in turns with a plain one. The secure one has TLS to its clients
+// and between its nodes, and checks a token and its grants for every request.
+func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
+	r := defineRounds(f, 21)
+	return func(ctx context.Context) error {
+		secure, warm := b.another(), standard(opUpdate)
+		stop, err := secure.upSecure(ctx)
+		defer stop()
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(b.up(ctx, 3, "STARLING_DURABILITY=sync"), b.fill(ctx, warm), secure.fill(ctx, warm)); err != nil {
+			return err
+		}
+		warmUp := rounds{count: 1 + int(r.warmUp/time.Second), length: time.Second}
+		if _, err := warmUp.inTurns(ctx, contender{secure, warm}, contender{b, warm}); err != nil {
+			return err
+		}
+		b.row("\tCLUSTER\t%sSECURE OVER PLAIN (QUARTILES)\t", turnHeadings)
+		for _, op := range operations {
+			lab.Say("measuring: %s", op)
+			turns, err := r.inTurns(ctx, contender{secure, standard(op)}, contender{b, standard(op)})
+			if err != nil {
+				return err
+			}
+			ratio, text := speedup(turns[0], turns[1])
+			b.row("%s\tplain\t%v\t", op, medianOf(turns[1]))
+			b.row("%s\tsecure\t%v%s\t", op, medianOf(turns[0]), text)
+			if ratio < 0.85 {
+				b.miss("%s: %.2f of the plain throughput, wanted 0.85", op, ratio)
+			}
+		}
+		return nil
+	}
+}
+
+// upSecure starts three nodes with certificates, and gives b a token for them. stop ends them, after an error too.
+func (b *bench) upSecure(ctx context.Context) (stop func(), err error) {
+	var nodes []*exec.Cmd
+	stop = func() {
+		for _, n := range nodes {
+			_, _ = n.Process.Kill(), n.Wait() // its data is thrown away
+		}
+	}
+	binary, err := filepath.Abs("bin/starling")
+	if err := errors.Join(err, os.Mkdir(b.home, 0o700)); err != nil {
+		return stop, err
+	}
+	starling := func(format string, args ...any) *exec.Cmd {
+		cmd := exec.CommandContext(ctx, binary, strings.Fields(fmt.Sprintf(format, args...))...)
+		cmd.Dir = b.home
+		return cmd
+	}
+	if err := errors.Join(starling("cert ca").Run(), starling("cert node n1 n2 n3").Run()); err != nil {
+		return stop, fmt.Errorf("making certificates: %w", err)
+	}
+	addr := func(node, port int) string { return fmt.Sprint("127.0.0.1:", b.base+10*node+port) }
+	for i := 1; i <= 3; i++ {
+		n := starling("serve --certs-dir certs/n%d --data-dir n%[1]d --durability sync --log-level error --http %s --rpc %s --gossip %s --join %s",
+			i, addr(i, 0), addr(i, 1), addr(i, 2), addr(1, 1))
+		n.Stderr = os.Stderr
+		if err := n.Start(); err != nil {
+			return stop, err
+		}
+		nodes, b.Endpoints = append(nodes, n), append(b.Endpoints, "https://"+addr(i, 0))
+	}
+	if b.access.TLS, err = client.LoadTLS(filepath.Join(b.home, "certs", client.FirstAdmin)); err != nil {
+		return stop, err
+	}
+	return stop, b.getToken(ctx)
+}
+
+// getToken waits for the nodes, and makes a user that may do what a measurement does.
+func (b *bench) getToken(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	admin, err := b.dial()
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	for _, e := range b.Endpoints {
+		if err := lab.Until(ctx, time.Second/4, func(ctx context.Context) error { _, err := admin.Ready(ctx, e); return err }); err != nil {
+			return err
+		}
+	}
+	_, userErr := admin.CreateUser(ctx, "bench")
+	_, grantErr := admin.Grant(ctx, "bench", client.ParseGrant("operate"), client.ParseGrant("read bytes-*"), client.ParseGrant("write bytes-*"))
+	token, err := admin.CreateToken(ctx, "bench", 24*time.Hour, "")
+	if err := errors.Join(userErr, grantErr, err); err != nil {
+		return err
+	}
+	b.access.Token = token.Secret
+	return nil
+}
+
+// dial makes a client with the cluster's credentials, if it needs any.
+func (b *bench) dial() (*client.Client, error) {
+	o := b.access
+	o.Endpoints, o.Timeout = b.Endpoints, time.Minute
+	return client.New(o)
+}
+
+// scrape reads the metrics of a node.
+func (b *bench) scrape(ctx context.Context, endpoint string) (lab.Metrics, error) {
+	if b.access.TLS == nil {
+		return lab.Scrape(ctx, endpoint)
+	}
+	c, err := b.dial()
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	text, err := c.Fetch(ctx, endpoint, "/metrics")
+	if err != nil {
+		return nil, err
+	}
+	return lab.ParseMetrics(string(text))
+}

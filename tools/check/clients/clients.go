@@ -1,0 +1,231 @@
+package clients
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+const (
+	// prompt is how long a write may take that surely no node has repeated.
+	prompt = 15 * time.Millisecond
+	// The i-th increment of a counter is 4^i, so its sum tells how often each was counted.
+	maxAdds = 31
+)
+
+// Ballast is a bucket of large values that are written once, so that tables have several blocks.
+const Ballast = "ballast"
+
+var queries = map[oracle.Level]string{
+	oracle.Strict: "consistency=quorum&sloppy=false",
+	oracle.Sloppy: "consistency=quorum",
+	oracle.One:    "consistency=one",
+	oracle.Final:  "consistency=one", // an owner answers that from its own copy
+}
+
+// Options connect clients to a cluster, whose nodes are numbered from 1. Only the last two may be nil.
+type Options struct {
+	History  *oracle.History
+	Recorder *scenario.Recorder
+	HTTP     *http.Client
+	// URL is where a node serves.
+	URL func(node int) string
+	// Stalled reports whether a node was kept from running at any time since then.
+	Stalled func(node int, since time.Duration) bool
+	// Changed reports whether a fault has begun or ended since then, which can make a node repeat a write.
+	Changed func(since time.Duration) bool
+	// RolledBack reports whether a node has silently forgotten writes: strict reads may miss them.
+	RolledBack func() bool
+	// Acknowledged is given each answer that is a success.
+	Acknowledged func(*oracle.Call, Answer)
+}
+
+// A Ledger makes calls and keeps their history. It is safe for concurrent use; the history may be
+// read once all calls have ended.
+type Ledger struct {
+	Options
+
+	mu       sync.Mutex
+	keys     [][2]string
+	contexts map[int]string   // of the answers, by call
+	adds     map[string][]int // the calls, by key
+}
+
+// New returns a ledger that has made no calls.
+func New(o Options) *Ledger {
+	return &Ledger{Options: o, contexts: map[int]string{}, adds: map[string][]int{}}
+}
+
+// Keys returns the bucket and the key of all that was written.
+func (l *Ledger) Keys() [][2]string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.keys)
+}
+
+// Begin adds a call to the history.
+func (l *Ledger) Begin(c oracle.Call) *oracle.Call {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.History.Begin(c, l.Recorder.Now())
+}
+
+// value is what a put writes.
+func value(bucket string, id int) string {
+	padding := id % 3 * 100
+	if bucket == Ballast {
+		padding = 6000
+	}
+	return strconv.Itoa(id) + strings.Repeat(".", padding)
+}
+
+// encode makes the request for a call.
+func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.Kind == oracle.Add && len(l.adds[c.Key]) == maxAdds {
+		c.Kind = oracle.Get
+	}
+	method, path = strings.ToUpper(string(c.Kind)), "/v1/buckets/"+c.Bucket+"/keys/"+c.Key
+	switch c.Kind {
+	case oracle.Add:
+		method, path, body = "POST", path+"/add", fmt.Sprintf(`{"delta":%d}`, int64(1)<<(2*len(l.adds[c.Key])))
+		l.adds[c.Key] = append(l.adds[c.Key], c.ID)
+	case oracle.Put:
+		body = value(c.Bucket, c.ID)
+	}
+	if path += "?" + queries[c.Level] + "&timeout=" + scenario.Timeout.String(); c.TTL > 0 {
+		path += "&ttl=" + c.TTL.String()
+	}
+	if c.Context > 0 || c.Kind == oracle.Put && !c.Plain {
+		header = append(header, "X-Starling-Context", l.contexts[c.Context])
+	}
+	if c.Kind != oracle.Get {
+		header = append(header, "Idempotency-Key", fmt.Sprint(c.ID, "-", c.Began.Milliseconds()), "Prefer", "return=representation")
+		if key := [2]string{c.Bucket, c.Key}; !slices.Contains(l.keys, key) {
+			l.keys = append(l.keys, key)
+		}
+	}
+	return method, path, body, header
+}
+
+// decode takes in the answer to a call that succeeded.
+func (l *Ledger) decode(c *oracle.Call, a Answer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.contexts[c.ID] = a.Header.Get("X-Starling-Context")
+	show := func(text string) {
+		id, _ := strconv.Atoi(strings.TrimRight(text, "."))
+		if text != value(c.Bucket, id) {
+			id = 0
+		}
+		c.Values = append(c.Values, id)
+	}
+	switch {
+	case c.Kind != oracle.Get || a.Status == http.StatusNotFound:
+	case c.Bucket == scenario.Counters:
+		sum, err := strconv.ParseUint(strings.TrimSpace(string(a.Body)), 10, 64)
+		for _, id := range l.adds[c.Key] {
+			c.Values, sum = append(c.Values, slices.Repeat([]int{id}, int(sum%4))...), sum/4
+		}
+		if err != nil || sum > 0 {
+			c.Values = append(c.Values, 0)
+		}
+	case a.Status == http.StatusOK:
+		show(string(a.Body))
+	default:
+		for _, s := range a.reply().Siblings {
+			show(s.Value)
+		}
+	}
+}
+
+// Use has a client make one call after another, until a time or the end of ctx.
+func (l *Ledger) Use(ctx context.Context, u *scenario.User, until time.Duration, node func() int) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(u.Pause()):
+		}
+		if l.Recorder.Now() >= until {
+			return
+		}
+		l.mu.Lock()
+		c := u.Next(l.History, l.Recorder.Now())
+		l.mu.Unlock()
+		l.Call(ctx, c, node)
+	}
+}
+
+// Call tries a call at one node after another, and ends it.
+func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
+	method, path, body, header := l.encode(c)
+	outcome := oracle.Refused
+	for outcome != oracle.Acknowledged && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.Patience {
+		at, began, header := node(), l.Recorder.Now(), slices.Clip(header)
+		if c.Kind != oracle.Get {
+			var age int64 // any other age makes a first try pass for a repetition
+			if len(c.Tries) > 0 {
+				age = max((began - c.Began).Milliseconds(), int64(len(c.Tries)))
+			}
+			header = append(header, "Idempotency-Age", fmt.Sprint(age))
+		}
+		try, cancel := context.WithTimeout(ctx, scenario.Patience)
+		a := Send(try, l.HTTP, Request{method, l.URL(at) + path, body, header})
+		cancel()
+		c.Tries = append(c.Tries, oracle.Try{Node: at, Took: l.Recorder.Now() - began, Answer: a.String(), Stalled: l.Stalled(at, began)})
+		switch {
+		case a.Status/100 == 2, c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound):
+			outcome = oracle.Acknowledged
+			l.decode(c, a)
+			if l.Acknowledged != nil {
+				l.Acknowledged(c, a)
+			}
+		case a.Status == 0 && a.String() != "connection refused", a.reply().MaybeApplied:
+			outcome = oracle.Unknown
+		case !slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status) && (c.Bucket != scenario.Scratch || c.Context == 0):
+			l.Recorder.Violatef(oracle.Failed, "n%d answers #%d with %d: %s", at, c.ID, a.Status, a.Body)
+		}
+	}
+	c.Repeated = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > prompt || l.Changed(c.Began)
+	if c.Level == oracle.Strict && l.RolledBack != nil && l.RolledBack() {
+		c.Level = oracle.Sloppy
+	}
+	l.Recorder.End(c, outcome)
+}
+
+// ReadOwners makes the final reads of a key: one of each owner's copy. It fails while they do not
+// say that they agree, or are fewer than want.
+func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) error {
+	var doc client.Explanation
+	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + "/v1/explain/" + key[0] + "/" + key[1]})
+	if a.Status != http.StatusOK || json.Unmarshal(a.Body, &doc) != nil {
+		return fmt.Errorf("n%d does not explain %s/%s: %v", via, key[0], key[1], a)
+	}
+	if !doc.Agree && !l.History.HintsOnly {
+		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Verdict)
+	}
+	owners := slices.DeleteFunc(doc.Replicas, func(x client.ExplainedReplica) bool { return x.Role != "owner" })
+	if len(owners) < want {
+		return fmt.Errorf("%s/%s has %d owners", key[0], key[1], len(owners))
+	}
+	for _, owner := range owners {
+		c := l.Begin(oracle.Call{Client: "inspector", Kind: oracle.Get, Level: oracle.Final, Bucket: key[0], Key: key[1]})
+		if l.Call(ctx, c, func() int { return int(owner.Node[1] - '0') }); c.Outcome != oracle.Acknowledged {
+			return errors.New(c.String())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package linear
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/anishathalye/porcupine"
+
+	"starling/tools/check/oracle"
+)
+
+// The rules that a history can break.
+const (
+	Unordered oracle.Rule = "unordered" // no order of a key's calls explains their answers
+	Undecided oracle.Rule = "undecided" // the checker gave up
+)
+
+type outcome string
+
+const (
+	done    outcome = "done"
+	refused outcome = "refused" // by its condition
+	unknown outcome = "unknown"
+	failed  outcome = "failed" // and had no effect
+)
+
+// Values are named by the calls that wrote them. These two are the others that a call can mean.
+const absent, anything = 0, -1
+
+// call is one operation. Its times count the beginnings and ends of all calls, and its beginning is its name.
+type call struct {
+	began, ended int64
+	method       string
+	key          int
+	expects      int64
+	expires      bool
+
+	outcome outcome
+	found   int64 // by a GET, or left by a PUT
+	version uint64
+}
+
+func (c *call) String() string {
+	text := fmt.Sprintf("#%d until %d: %s k%d", c.began, c.ended, c.method, c.key)
+	if c.expects != anything {
+		text += fmt.Sprint(" if #", c.expects)
+	}
+	if c.expires {
+		text += " with a TTL"
+	}
+	if text += ": " + string(c.outcome); c.method == "GET" && c.outcome == done {
+		text += fmt.Sprint(", #", c.found)
+	}
+	return fmt.Sprintf("%s, version %x", text, c.version)
+}
+
+// register is the model of a key.
+type register struct {
+	value   int64
+	expires bool
+	version uint64 // the highest that a put was answered with
+}
+
+// step applies a call, and reports whether that explains its answer.
+func (r register) step(c *call) (bool, register) {
+	switch holds := c.expects == anything || c.expects == r.value; {
+	case c.method == "GET" && c.found == r.value, c.outcome == refused && !holds:
+		return true, r
+	case c.method == "PUT" && holds && c.outcome != refused:
+		return c.outcome == unknown || c.version > r.version, register{c.began, c.expires, max(c.version, r.version)}
+	case c.method == "DELETE" && holds && c.outcome != refused:
+		return true, register{version: r.version}
+	case r.expires:
+		return register{version: r.version}.step(c)
+	}
+	return c.outcome == unknown, r
+}
+
+// maxSteps bounds the search for one key. A timeout would never come in virtual time.
+const maxSteps = 20_000_000
+
+// Check judges each key. All calls must have ended.
+func (h *History) Check() (violations []oracle.Violation) {
+	for _, key := range slices.Sorted(maps.Keys(h.calls)) {
+		if rule := check(h.calls[key], maxSteps); rule != "" {
+			text := fmt.Sprintf("the calls for k%d, where #0 is no value", key)
+			for _, c := range h.calls[key] {
+				text += "\n  " + c.String()
+			}
+			violations = append(violations, oracle.Violation{Rule: rule, Text: text})
+		}
+	}
+	return violations
+}
+
+// check returns the rule that the calls for one key break, if any.
+func check(calls []*call, steps int) oracle.Rule {
+	ops := make([]porcupine.Operation, len(calls))
+	for i, c := range calls {
+		if ops[i] = (porcupine.Operation{Input: c, Call: c.began, Return: c.ended}); c.outcome == unknown {
+			ops[i].Return = math.MaxInt64
+		}
+	}
+	model := porcupine.Model{
+		Init: func() any { return register{} },
+		Step: func(state, c, _ any) (bool, any) {
+			ok, next := state.(register).step(c.(*call))
+			steps--
+			return ok && steps >= 0, next
+		},
+	}
+	switch {
+	case porcupine.CheckOperations(model, ops):
+		return ""
+	case steps < 0:
+		return Undecided
+	}
+	return Unordered
+}

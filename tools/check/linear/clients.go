@@ -1,0 +1,192 @@
+package linear
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"starling/client"
+	"starling/tools/check/clients"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// Bucket must have been declared with conflicts=linearizable.
+const Bucket = "registers"
+
+const (
+	// timeout is short, so that many writes are retried while their first try is still about.
+	timeout   = 400 * time.Millisecond
+	meanPause = 100 * time.Millisecond
+	racers    = 3
+	raceEvery = 200 * time.Millisecond
+)
+
+// Options connect clients to a cluster.
+type Options struct {
+	Recorder *scenario.Recorder
+	HTTP     *http.Client
+	// AnyNode picks the URL of a node, which may be down.
+	AnyNode func() string
+	// Keys is for how long the clients favour one key.
+	Keys time.Duration
+}
+
+// A History makes calls and remembers them. It is safe for concurrent use.
+type History struct {
+	Options
+	clock atomic.Int64
+
+	mu    sync.Mutex
+	calls map[int][]*call // by key
+}
+
+// New returns a history without calls.
+func New(o Options) *History { return &History{Options: o, calls: map[int][]*call{}} }
+
+// Work has n clients use the bucket until ctx ends, and three more race to create keys.
+func (h *History) Work(ctx context.Context, n int, seed uint64) {
+	var all sync.WaitGroup
+	for i := range n + racers {
+		client := h.use
+		if i >= n {
+			client = h.race
+		}
+		all.Go(func() { client(ctx, rand.New(rand.NewPCG(seed, uint64(200+i)))) })
+	}
+	all.Wait()
+}
+
+// use is one client, until ctx ends. It goes back to older keys too, in which a loss is not hidden by the next write.
+func (h *History) use(ctx context.Context, rng *rand.Rand) {
+	seen := map[int]*call{} // the last that showed a value
+	for ; ctx.Err() == nil; time.Sleep(scenario.Between(rng, 0, 2*meanPause)) {
+		c := &call{key: int(h.Recorder.Now() / h.Keys), expects: anything, method: []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)]}
+		if rng.IntN(4) == 0 {
+			c.key = rng.IntN(c.key + 1)
+		}
+		var condition []string
+		switch last, dice := seen[c.key], rng.IntN(4); {
+		case c.method == "GET" || dice == 0:
+		case last != nil && dice > 1:
+			c.expects, condition = last.found, []string{"If-Match", fmt.Sprintf(`"%d"`, last.version)}
+		case c.method == "PUT":
+			c.expects, condition = absent, []string{"If-None-Match", "*"}
+		}
+		c.expires = c.method == "PUT" && rng.IntN(5) == 0
+		if h.call(context.WithoutCancel(ctx), c, condition); c.found != absent {
+			seen[c.key] = c
+		}
+	}
+}
+
+// race is one client that creates keys, until ctx ends. All who race try the same new key at the
+// same instant, which the other clients hardly ever do. In between each reads a recent one.
+func (h *History) race(ctx context.Context, rng *rand.Rand) {
+	for ctx.Err() == nil {
+		tick := h.Recorder.Now()/raceEvery + 1
+		time.Sleep(tick*raceEvery - h.Recorder.Now())
+		key := -int(tick)
+		h.call(context.WithoutCancel(ctx), &call{key: key, method: "PUT", expects: absent}, []string{"If-None-Match", "*"})
+		h.call(context.WithoutCancel(ctx), &call{key: min(key+rng.IntN(4), -1), method: "GET", expects: anything}, nil)
+	}
+}
+
+// Finish reads and writes every key once more. The cluster must have healed, and the clients ended.
+func (h *History) Finish(ctx context.Context) {
+	for _, key := range slices.Sorted(maps.Keys(h.calls)) {
+		for _, method := range []string{"GET", "PUT"} {
+			c := &call{key: key, method: method, expects: anything}
+			if h.call(ctx, c, nil); c.outcome != done {
+				h.Recorder.Violatef(oracle.Stuck, "after all faults: %v", c)
+			}
+		}
+	}
+}
+
+// call tries one node after another until the outcome is known, or it is out of patience.
+func (h *History) call(ctx context.Context, c *call, condition []string) {
+	c.began, c.outcome = h.clock.Add(1), failed
+	var answers []string
+	for began := time.Now(); time.Since(began) < scenario.Patience; time.Sleep(meanPause / 2) {
+		r := clients.Request{Method: c.method, URL: fmt.Sprintf("%s/v1/buckets/%s/keys/k%d?conflicts=linearizable&timeout=%v", h.AnyNode(), Bucket, c.key, timeout)}
+		if c.method != "GET" {
+			r.Header = append(slices.Clip(condition), "Idempotency-Key", fmt.Sprint(c.began), "Idempotency-Age", fmt.Sprint(time.Since(began).Milliseconds()))
+		}
+		if c.method == "PUT" {
+			r.Body = fmt.Sprint(c.began)
+		}
+		if c.expires {
+			r.URL += "&ttl=250ms"
+		}
+		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
+		a := clients.Send(ctx, h.HTTP, r)
+		cancel()
+		if answers = append(answers, a.String()); h.take(c, a) {
+			break
+		}
+	}
+	c.ended = h.clock.Add(1)
+	h.Recorder.Notef("%v; %s", c, strings.Join(answers, "; "))
+	h.Recorder.Count("calls "+string(c.outcome), 1)
+	if c.outcome != failed {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.calls[c.key] = append(h.calls[c.key], c)
+	}
+}
+
+// take takes in an answer, and reports whether it ends the call.
+func (h *History) take(c *call, a clients.Answer) bool {
+	switch a.Status {
+	case http.StatusOK, http.StatusNoContent, http.StatusNotFound, http.StatusPreconditionFailed:
+	case 0, http.StatusConflict, http.StatusServiceUnavailable, http.StatusGatewayTimeout, http.StatusInsufficientStorage:
+		if c.method != "GET" && MaybeApplied(a) {
+			c.outcome = unknown
+		}
+		return a.Status == http.StatusConflict
+	default:
+		h.Recorder.Violatef(oracle.Failed, "%v is answered with %s", c, a.Body)
+		return true
+	}
+	if c.outcome == unknown {
+		h.Recorder.Count("calls settled by a retry", 1)
+	}
+	c.outcome = done
+	c.version = Version(a)
+	switch {
+	case a.Status == http.StatusPreconditionFailed:
+		c.outcome = refused
+	case c.method == "PUT":
+		c.found = c.began
+	case a.Status == http.StatusOK:
+		if c.found, _ = strconv.ParseInt(string(a.Body), 10, 64); c.found <= 0 {
+			h.Recorder.Violatef(oracle.Invented, "%v reads %q", c, a.Body)
+		}
+	}
+	return true
+}
+
+// Version is that of an answer's tag, or 0 if it has none.
+func Version(a clients.Answer) uint64 {
+	version, _ := strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64) // an error gives 0
+	return version
+}
+
+// MaybeApplied reports whether a write that did not succeed may have had an effect.
+func MaybeApplied(a clients.Answer) bool {
+	if a.Status == 0 {
+		return a.String() != "connection refused"
+	}
+	var p client.Problem
+	return json.Unmarshal(a.Body, &p) == nil && p.MaybeApplied != nil && *p.MaybeApplied
+}

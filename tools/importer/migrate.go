@@ -1,0 +1,231 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/client"
+	"starling/tools/importer/source"
+)
+
+// Options configure a [Copy]. Only Client is required.
+type Options struct {
+	Client *client.Client
+	Batch  client.BatchOptions
+	// Concurrency is how many batches are under way at once (default 1).
+	Concurrency int
+	// Rename maps the names that the source proposes for buckets to others.
+	Rename map[string]string
+	DryRun bool
+	// MaxValueBytes and MaxObjectBytes are the nodes' limits, by which a dry run foresees what they
+	// would refuse. It needs both. A real run leaves that to the nodes.
+	MaxValueBytes, MaxObjectBytes int
+	// Done is called, one call at a time, with each record when its notes are complete. Its
+	// error ends the copy.
+	Done func(source.Record) error
+}
+
+// Report is what became of the records or, in a dry run, what would.
+type Report struct {
+	// Buckets are sorted by name, and Notes by outcome and reason.
+	Buckets []*BucketReport `json:"buckets"`
+	Notes   []*NoteCount    `json:"notes"`
+}
+
+// BucketReport counts the keys that are in a bucket now.
+type BucketReport struct {
+	Name   string `json:"name"`
+	Origin string `json:"origin"`
+	Mode   string `json:"conflicts"`
+	// Written keys were absent or different, and Equal ones needed no write.
+	Written int64 `json:"written"`
+	Equal   int64 `json:"equal"`
+}
+
+// NoteCount counts the notes with one reason, and names the records of the first few.
+type NoteCount struct {
+	Outcome  source.Outcome `json:"outcome"`
+	Reason   string         `json:"reason"`
+	Count    int64          `json:"count"`
+	Examples []string       `json:"examples"`
+}
+
+const (
+	maxExamples = 5
+	// Bounds of the records that are gathered, and so of a batch.
+	batchRecords = 500
+	batchBytes   = 1 << 20
+)
+
+// copier is one call of Copy.
+type copier struct {
+	Options
+	writers *errgroup.Group
+
+	// These belong to the source's calls.
+	targets       map[string]*target
+	gathered      map[*target][]source.Record
+	records, size int
+	unmatched     map[string]string // of Rename
+
+	mu     sync.Mutex
+	report Report
+}
+
+// Copy writes the records of a source, and declares their buckets. With an error, the report says
+// how far it got; some more keys may have been written.
+func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
+	c := &copier{Options: o, targets: map[string]*target{}, gathered: map[*target][]source.Record{}, report: Report{[]*BucketReport{}, []*NoteCount{}}}
+	c.unmatched = maps.Clone(o.Rename)
+	c.writers, ctx = errgroup.WithContext(ctx)
+	c.writers.SetLimit(max(1, o.Concurrency))
+	err := from.Read(ctx, func(r source.Record) error { return c.take(ctx, r) })
+	if err == nil {
+		c.flush(ctx)
+	}
+	err = cmp.Or(c.writers.Wait(), err)
+	if err == nil && len(c.unmatched) > 0 {
+		err = fmt.Errorf("--rename did nothing for %s: the source has no keys for a bucket of that name", strings.Join(slices.Sorted(maps.Keys(c.unmatched)), ", "))
+	}
+	slices.SortFunc(c.report.Buckets, func(a, b *BucketReport) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(c.report.Notes, func(a, b *NoteCount) int {
+		return cmp.Or(cmp.Compare(a.Outcome, b.Outcome), strings.Compare(a.Reason, b.Reason))
+	})
+	return c.report, err
+}
+
+var validBucket = regexp.MustCompile(fmt.Sprintf(`^[A-Za-z0-9._-]{1,%d}$`, client.MaxBucketBytes))
+
+func (c *copier) take(ctx context.Context, r source.Record) error {
+	delete(c.unmatched, r.Bucket.Name)
+	r.Bucket.Name = cmp.Or(c.Rename[r.Bucket.Name], r.Bucket.Name)
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case r.Values == nil:
+	case !validBucket.MatchString(r.Bucket.Name):
+		r.Drop(source.LeftOut, "a bucket's name must be 1 to 64 of A-Z a-z 0-9 . _ -; use --rename", r.Bucket.Name)
+	case r.Key == "" || len(r.Key) > client.MaxKeyBytes:
+		r.Drop(source.LeftOut, source.BadKey, "")
+	default:
+		return c.gather(ctx, r)
+	}
+	return c.account(r, nil)
+}
+
+func (c *copier) gather(ctx context.Context, r source.Record) error {
+	t, err := c.target(ctx, r.Bucket)
+	if err != nil {
+		return err
+	}
+	c.gathered[t] = append(c.gathered[t], r)
+	for _, v := range r.Values {
+		c.size += len(v.Data)
+	}
+	if c.records++; c.records == batchRecords || c.size >= batchBytes {
+		c.flush(ctx)
+	}
+	return nil
+}
+
+// flush blocks while all writers are busy, and so holds the source back.
+func (c *copier) flush(ctx context.Context) {
+	for t, records := range c.gathered {
+		c.writers.Go(func() error { return c.write(ctx, t, records) })
+	}
+	clear(c.gathered)
+	c.records, c.size = 0, 0
+}
+
+// account enters a record into the report, and adds it to count unless that is nil.
+func (c *copier) account(r source.Record, count *int64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if count != nil {
+		*count++
+	}
+	for _, note := range r.Notes {
+		i := slices.IndexFunc(c.report.Notes, func(n *NoteCount) bool { return n.Outcome == note.Outcome && n.Reason == note.Reason })
+		if i < 0 {
+			i, c.report.Notes = len(c.report.Notes), append(c.report.Notes, &NoteCount{Outcome: note.Outcome, Reason: note.Reason})
+		}
+		n := c.report.Notes[i]
+		if n.Count++; n.Count <= maxExamples {
+			n.Examples = append(n.Examples, example(r, note))
+		}
+	}
+	if c.Done == nil {
+		return nil
+	}
+	return c.Done(r)
+}
+
+func example(r source.Record, note source.Note) string {
+	text := r.Bucket.Origin
+	if r.Key != "" || note.Reason == source.BadKey {
+		text += fmt.Sprintf(" %.80q", r.Key)
+	}
+	if note.Detail != "" {
+		text += ": " + note.Detail
+	}
+	return text
+}
+
+// target is a bucket that is ready for records.
+type target struct {
+	BucketReport
+	properties client.BucketProperties
+}
+
+func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error) {
+	if t := c.targets[want.Name]; t != nil {
+		if t.Origin != want.Origin {
+			return nil, fmt.Errorf("both %s and %s would go into the bucket %s: import one of them by itself, with --rename", t.Origin, want.Origin, want.Name)
+		}
+		return t, nil
+	}
+	b, err := c.Client.ShowBucket(ctx, want.Name)
+	if err != nil {
+		return nil, err
+	}
+	if !b.Declared && want.Mode != b.Properties.Conflicts {
+		if err := c.declare(ctx, b, want.Mode); err != nil {
+			return nil, fmt.Errorf("declaring the bucket %s with --conflicts %s: %w", b.Name, want.Mode, err)
+		}
+	}
+	mode := b.Properties.Conflicts
+	if mode != want.Mode && (!keepsValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
+		return nil, fmt.Errorf("the bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), or drop this one", b.Name, mode, want.Origin, want.Mode)
+	}
+	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
+	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)
+	return t, nil
+}
+
+// declare gives a bucket a mode, unless it holds keys.
+func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) error {
+	for _, err := range c.Client.Keys(ctx, b.Name, &client.KeysOptions{Limit: 1}) {
+		return err
+	}
+	if b.Properties.Conflicts = mode; c.DryRun {
+		return nil
+	}
+	declared, err := c.Client.CreateBucket(ctx, b.Name, client.BucketProperties{Conflicts: mode})
+	if err == nil && len(declared.Pending) > 0 { // they would store values in the wrong form
+		err = fmt.Errorf("%s did not confirm it: see starling status, and run the import again", strings.Join(declared.Pending, ", "))
+	}
+	return err
+}
+
+// keepsValues reports whether a mode takes any value, and returns it as it was written.
+func keepsValues(mode string) bool {
+	return mode == "siblings" || mode == "lww" || mode == "linearizable"
+}

@@ -1,0 +1,107 @@
+package chaos
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// families are the names by which faults are asked for.
+var families = map[string][]scenario.Kind{
+	"kill":  {scenario.Crash},
+	"pause": {scenario.Pause},
+	"cut":   {scenario.Split, scenario.Cut, scenario.Deaf},
+	"slow":  {scenario.Slow, scenario.Lossy},
+	"disk":  {scenario.Full, scenario.SlowDisk},
+	"clock": {scenario.Ahead, scenario.Behind},
+}
+
+// Faults returns the names that [Options.Faults] may have.
+func Faults() []string { return slices.Sorted(maps.Keys(families)) }
+
+// maxCalls bounds the history, which is kept in memory.
+const maxCalls = 2_000_000
+
+// Options describe a run.
+type Options struct {
+	Seed     uint64
+	Nodes    int
+	Duration time.Duration
+	// Rate is how many calls all clients together make in a second, if answers take no time.
+	Rate   int
+	Faults []string
+}
+
+func (o Options) check() error {
+	for _, name := range o.Faults {
+		if families[name] == nil {
+			return fmt.Errorf("there is no fault %q: choose from %s", name, strings.Join(Faults(), ", "))
+		}
+	}
+	switch {
+	case o.Nodes < 3 || o.Nodes > scenario.MaxNodes:
+		return fmt.Errorf("a run takes 3 to %d nodes, not %d", scenario.MaxNodes, o.Nodes)
+	case o.Duration < 5*time.Second:
+		return fmt.Errorf("a run takes at least 5s, not %v", o.Duration)
+	case o.Rate < 1 || o.Rate > 1000:
+		return fmt.Errorf("the rate is 1 to 1000 calls a second, not %d", o.Rate)
+	case o.Duration.Seconds()*float64(o.Rate) > maxCalls:
+		return fmt.Errorf("a history holds at most %d calls: lower the duration or the rate", maxCalls)
+	}
+	return nil
+}
+
+// Plan draws the scenario of a run. Every family of faults has its turn before any has another.
+// Faults overlap, but no two are aimed at one node at the same time.
+func Plan(o Options) (scenario.Scenario, error) {
+	if err := o.check(); err != nil {
+		return scenario.Scenario{}, err
+	}
+	s := scenario.Scenario{Seed: o.Seed, Nodes: o.Nodes, For: o.Duration, Keys: 2 * time.Second, Skew: skew}
+	add := func(bucket string, level oracle.Level, habits ...scenario.Habit) {
+		for _, h := range habits {
+			s.Clients = append(s.Clients, scenario.Client{Habit: h, Level: level, Bucket: bucket})
+		}
+	}
+	add("a", oracle.Strict, scenario.Own, scenario.Own, scenario.Careful, scenario.Audit)
+	add("b", oracle.Sloppy, scenario.Own, scenario.Session, scenario.Expire, scenario.Sweep)
+	add("c", oracle.Strict, scenario.Plain, scenario.Audit)
+	add(scenario.Counters, oracle.Strict, scenario.Count, scenario.Audit)
+	for i := range s.Clients {
+		s.Clients[i].Every = time.Duration(len(s.Clients)) * time.Second / time.Duration(o.Rate)
+	}
+
+	rng := rand.New(rand.NewPCG(o.Seed, 0))
+	upTo := func(most time.Duration) time.Duration {
+		return scenario.Between(rng, time.Second, most).Round(100 * time.Millisecond)
+	}
+	asked := slices.Sorted(slices.Values(o.Faults)) // their order must not change what a seed means
+	var turns []int
+	busyUntil := make([]time.Duration, o.Nodes)
+	for at := time.Second; at < s.For-time.Second && len(asked) > 0; at += upTo(7 * time.Second) {
+		free := slices.DeleteFunc(rng.Perm(o.Nodes), func(i int) bool { return busyUntil[i] > at })
+		if len(free) < 2 {
+			continue
+		}
+		if len(turns) == 0 {
+			turns = rng.Perm(len(asked))
+		}
+		kinds := families[asked[turns[0]]]
+		f := scenario.Fault{At: at, For: min(upTo(12*time.Second), s.For-at), Kind: kinds[rng.IntN(len(kinds))]}
+		victims := 1
+		if f.Kind == scenario.Cut || (f.Kind == scenario.Split || f.Kind == scenario.Crash) && rng.IntN(2) == 0 {
+			victims = 2
+		}
+		for _, i := range slices.Sorted(slices.Values(free[:victims])) {
+			f.Nodes, busyUntil[i] = append(f.Nodes, i+1), at+f.For+time.Second
+		}
+		s.Faults, turns = append(s.Faults, f), turns[1:]
+	}
+	return s, s.Validate()
+}

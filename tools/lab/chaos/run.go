@@ -1,0 +1,141 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/client"
+	"starling/tools/check/clients"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+	"starling/tools/lab"
+)
+
+// healTime is how long anything may take once the faults are over.
+const healTime = 5 * time.Minute
+
+type run struct {
+	*scenario.Recorder
+	cluster *lab.Cluster
+	ledger  *clients.Ledger
+
+	sites          [scenario.MaxNodes + 1]site // by number
+	changing, busy spell
+	lastPulse      atomic.Int64
+
+	mu       sync.Mutex
+	timeline io.Writer
+}
+
+// Run plays a scenario of [Plan] on a scratch cluster, and prints the timeline as it goes. An error
+// means that the run was not completed; if it had begun, there is a report of that part.
+func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Report, err error) {
+	c, err := lab.Start(ctx, lab.Options{Nodes: s.Nodes, Settings: []string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	if err := lab.Declare(ctx, c.Endpoints[0], scenario.Counters, "counter"); err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(timeline, "%d nodes, %d clients, %d faults in %v, seed %d. Watch at %s/\n\n%8s %9s %7s\n",
+		s.Nodes, len(s.Clients), len(s.Faults), s.For, s.Seed, c.Endpoints[0], "SECONDS", "ANSWERED", "FAILED")
+
+	report := &Report{Scenario: s.String(), Began: time.Now(), History: s.History()}
+	report.History.Skew = min(report.History.Skew, 2*skew) // the faults of one clock do not add up
+	r := &run{cluster: c, timeline: timeline, Recorder: scenario.NewRecorder(io.Discard, func() time.Duration { return time.Since(report.Began) })}
+	r.ledger = clients.New(clients.Options{
+		History: report.History, Recorder: r.Recorder, Stalled: r.stalled, Changed: r.changing.since,
+		HTTP: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: len(s.Clients)}},
+		URL:  func(node int) string { return c.Endpoints[node-1] },
+	})
+	defer r.ledger.HTTP.CloseIdleConnections()
+	err = r.play(ctx, s)
+	report.Observed = r.Result().Violations
+	for i := range s.Nodes {
+		log, unread := os.ReadFile(filepath.Join(c.Dir(i+1), "log"))
+		report.logs, err = append(report.logs, log), errors.Join(err, unread)
+	}
+	return report, err
+}
+
+func (r *run) play(ctx context.Context, s scenario.Scenario) error {
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	background.Go(func() { r.takePulse(ctx) })
+
+	anyNode := func() int { return 1 + rand.N(s.Nodes) }
+	all, working := errgroup.WithContext(ctx)
+	for _, u := range s.Users() {
+		all.Go(func() error {
+			r.ledger.Use(working, u, s.For, anyNode)
+			return context.Cause(working)
+		})
+	}
+	for _, f := range s.Faults {
+		if lab.Await(working, f.At-r.Now()) == nil {
+			all.Go(func() error { return r.strike(working, f) })
+		}
+	}
+	if err := all.Wait(); err != nil {
+		return err
+	}
+	r.tell("all faults are over; waiting for hints, repairs and purges")
+	// First for the requests whose clients have given up.
+	if lab.Await(ctx, 2*scenario.Timeout) == nil && r.eventually(ctx, "the cluster has healed", r.healed) {
+		r.tell("healed; reading every owner's copy of %d keys", len(r.ledger.Keys()))
+		for _, key := range r.ledger.Keys() {
+			read := func(ctx context.Context) error { return r.ledger.ReadOwners(ctx, key, anyNode(), 3) }
+			if !r.eventually(ctx, "the owners of a key agree and answer", read) {
+				break
+			}
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// tell adds a line to the timeline, with the calls so far.
+func (r *run) tell(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	counts := r.Result().Counts
+	fmt.Fprintf(r.timeline, "%8.1f %9d %7d  %s\n", r.Now().Seconds(), counts["calls answered"], counts["calls failed"], fmt.Sprintf(format, args...))
+}
+
+// eventually waits for a condition, and reports a violation if it does not come.
+func (r *run) eventually(ctx context.Context, what string, holds func(context.Context) error) bool {
+	waiting, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("waited %v until %s", healTime, what))
+	defer cancel()
+	err := lab.Until(waiting, 500*time.Millisecond, holds)
+	if err != nil && ctx.Err() == nil {
+		r.Violatef(oracle.Stuck, "%v", err)
+	}
+	return err == nil
+}
+
+func (r *run) healed(ctx context.Context) error {
+	if err := lab.Healthy(ctx, r.cluster.Endpoints); err != nil {
+		return err
+	}
+	var doc client.Convergence
+	if err := lab.GetJSON(ctx, r.cluster.Endpoints[0]+"/v1/convergence?pairs=false", &doc); err != nil {
+		return err
+	}
+	if !doc.Converged || doc.Tombstones > 0 {
+		return fmt.Errorf("converged %v, %d tombstones, the purge waits for %v", doc.Converged, doc.Tombstones, doc.PurgeBlockers)
+	}
+	return nil
+}

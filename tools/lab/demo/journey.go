@@ -1,0 +1,119 @@
+package demo
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/tools/lab"
+)
+
+// A journey is a request's way from node to node. The terminal and the console both draw it.
+type journey struct {
+	Request string `json:"request"`
+	Answer  string `json:"answer"`
+	Hops    []hop  `json:"hops"` // the client's first
+}
+
+// A hop is a call, until its answer is back, or without To, work at a node.
+type hop struct {
+	From    string  `json:"from"`
+	To      string  `json:"to"`
+	What    string  `json:"what"`
+	StartMS float64 `json:"start_ms"`
+	TookMS  float64 `json:"took_ms"`
+	Note    string  `json:"note"`
+	Failed  bool    `json:"failed"`
+}
+
+// awaitTrace returns what is known of a trace once it is complete, or after some seconds.
+func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
+	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
+	defer cancel()
+	for {
+		var now client.Trace
+		if c.ask(ctx, "/v1/trace/"+name, &now) != nil { // a request that is refused at the door has none
+			return t
+		}
+		if t = now; t.State == client.TraceComplete || lab.Await(ctx, 50*time.Millisecond) != nil {
+			return t
+		}
+	}
+}
+
+var notes = map[string]string{"": "still waiting", "down": "down, not tried", "unknown": "no answer", "canceled": "no longer needed"}
+
+func hopsOf(t client.Trace, who string) []hop {
+	if len(t.Spans) == 0 {
+		return nil
+	}
+	request := t.Spans[0]
+	hops := []hop{{From: who, To: request.Node, What: request.Name, TookMS: request.DurationMS, Failed: request.Failed}}
+	for _, s := range t.Spans[1:] {
+		h := hop{From: s.Node, To: s.Peer, What: s.Name, StartMS: s.StartMS, TookMS: s.DurationMS, Failed: s.Failed}
+		if h.To == h.From { // a node's own vote
+			h.To = ""
+		}
+		switch absent := s.Attributes["hint_for"]; {
+		case absent != "":
+			h.What = "hint for " + absent
+		case s.Name == "sync":
+			h.What = "write to disk"
+		case s.Name == "coordinate", s.Name == "write" && !s.Failed:
+			continue
+		}
+		if s.Outcome != "ok" {
+			h.Note = cmp.Or(notes[s.Outcome], strings.ReplaceAll(s.Outcome, "_", " "))
+		} else if h.StartMS+h.TookMS > request.DurationMS {
+			h.Note = "after the answer"
+		}
+		hops = append(hops, h)
+	}
+	slices.SortStableFunc(hops[1:], func(a, b hop) int { return cmp.Compare(a.StartMS, b.StartMS) })
+	return hops
+}
+
+// show prints a journey, with a bar for the time of each hop, and keeps it for the console.
+func (c *call) show(j *journey) {
+	c.mu.Lock()
+	c.last = j
+	c.mu.Unlock()
+	c.printf("%s", j.Answer)
+	total := 0.001
+	for _, h := range j.Hops {
+		total = max(total, h.StartMS+h.TookMS)
+	}
+	const width = 16
+	for _, h := range j.Hops {
+		way := h.From
+		if h.To != "" {
+			way += " → " + h.To
+		}
+		bar := strings.Repeat(" ", max(0, int(width*h.StartMS/total))) + strings.Repeat("━", max(1, int(width*h.TookMS/total)))
+		c.printf("  %s\t%s\t%s\t%6.1f ms\t%s", way, h.What, bar, h.TookMS, h.Note)
+	}
+}
+
+func (c *call) follow(ctx context.Context) error {
+	name := rand.Text()
+	if _, err := lab.Do(ctx, http.MethodPut, c.via.URL+"/v1/trace/"+name, ""); err != nil {
+		return err
+	}
+	t := c.awaitTrace(ctx, name)
+	if len(t.Spans) == 0 {
+		return errors.New(`no request came: start some with "load 20"`)
+	}
+	request := t.Spans[0]
+	c.show(&journey{
+		Request: fmt.Sprintf("a client's %s in %s", request.Name, request.Attributes["bucket"]),
+		Answer:  fmt.Sprintf("Caught a %s, with the answer %s.", request.Name, cmp.Or(request.Outcome, "still to come")), Hops: hopsOf(t, "client"),
+	})
+	return nil
+}

@@ -1,0 +1,188 @@
+package demo
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"starling/client"
+	"starling/store/object"
+	"starling/store/version"
+	"starling/tools/check/clients"
+	"starling/tools/lab"
+)
+
+// maxContexts bounds what the people of a demo remember. Beyond it they start afresh.
+const maxContexts = 10_000
+
+// escape returns the two parts of BUCKET/KEY as they stand in a path.
+func escape(name string) (bucket, key string) {
+	bucket, key, _ = strings.Cut(name, "/")
+	return url.PathEscape(bucket), client.EscapeKey(key)
+}
+
+func (n node) keyURL(name string) string {
+	bucket, key := escape(name)
+	return n.URL + "/v1/buckets/" + bucket + "/keys/" + key
+}
+
+func (c *call) get(ctx context.Context) error    { return c.request(ctx, http.MethodGet, "", "") }
+func (c *call) put(ctx context.Context) error    { return c.request(ctx, http.MethodPut, "", c.args[1]) }
+func (c *call) delete(ctx context.Context) error { return c.request(ctx, http.MethodDelete, "", "") }
+
+func (c *call) add(ctx context.Context) error {
+	delta, err := c.number(-1e9, 1e9)
+	if err != nil {
+		return err
+	}
+	return c.request(ctx, http.MethodPost, "/add", fmt.Sprintf(`{"delta":%d}`, delta))
+}
+
+func (c *call) bucket(ctx context.Context) error {
+	if err := lab.Declare(ctx, c.via.URL, c.args[0], c.args[1]); err != nil {
+		return err
+	}
+	c.printf("The bucket %s now has conflicts=%s.", c.args[0], c.args[1])
+	return nil
+}
+
+// request sends one request about a key, exactly once, and shows its answer and its way.
+func (c *call) request(ctx context.Context, method, suffix, body string) error {
+	trace, who := rand.Text(), c.take("as")
+	header, memory := []string{"X-Starling-Trace", trace}, [2]string{who, c.args[0]}
+	if id := c.take("id"); id != "" {
+		header = append(header, "Idempotency-Key", id)
+	}
+	switch condition := c.take("if"); condition {
+	case "":
+	case "absent":
+		header = append(header, "If-None-Match", "*")
+	default:
+		return fmt.Errorf("there is no condition %q: use if=absent", condition)
+	}
+	if method == http.MethodPut {
+		header = append(header, "Prefer", "return=representation", "Content-Type", "text/plain")
+	}
+	c.mu.Lock()
+	seen := c.contexts[memory]
+	c.mu.Unlock()
+	if who != "" && (method == http.MethodPut || method == http.MethodDelete) {
+		header = append(header, "X-Starling-Context", cmp.Or(seen, client.NoContext))
+	}
+	a := clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.via.keyURL(c.args[0]) + suffix + "?" + c.options.Encode(), Body: body, Header: header})
+	if seen := a.Header.Get("X-Starling-Context"); who != "" && seen != "" {
+		c.mu.Lock()
+		if len(c.contexts) >= maxContexts {
+			clear(c.contexts)
+		}
+		c.contexts[memory] = seen
+		c.mu.Unlock()
+	}
+	j := &journey{Request: c.line, Answer: c.describe(method, a)}
+	if a.Status != 0 {
+		j.Hops = hopsOf(c.awaitTrace(ctx, trace), cmp.Or(who, "client"))
+	}
+	c.show(j)
+	return nil
+}
+
+// describe puts an answer into words.
+func (c *call) describe(method string, a clients.Answer) string {
+	var problem client.Problem
+	var receipt client.Receipt
+	switch {
+	case a.Status == 0 && strings.Contains(string(a.Body), "Timeout"):
+		return fmt.Sprintf("No answer from %v within %v.", c.via, c.http.Timeout)
+	case a.Status == 0:
+		return fmt.Sprintf("No answer from %v: %v", c.via, a)
+	case a.Status >= 400 && json.Unmarshal(a.Body, &problem) == nil:
+		return describeProblem(method, problem)
+	case a.Status == http.StatusMultipleChoices:
+		return "300 Siblings: " + values(a)
+	case method == http.MethodGet:
+		return "200 OK: " + values(a)
+	case json.Unmarshal(a.Body, &receipt) == nil && receipt.Dot != "":
+		actor, event, _ := strings.Cut(receipt.Dot, ":")
+		if a.Header.Get("Starling-Fence") != "" { // the versions of a linearizable key belong to no node
+			return "200 OK: agreed on version " + event
+		}
+		seq, _ := strconv.ParseUint(event, 10, 64)
+		return "200 OK: stored as version " + c.versionName(actor, receipt.Coordinator, seq)
+	default:
+		return fmt.Sprint(a.Status, " OK")
+	}
+}
+
+func describeProblem(method string, p client.Problem) string {
+	text := fmt.Sprintf("%d %s.", p.Status, p.Title)
+	switch {
+	case p.QuorumFailure != nil:
+		text += fmt.Sprintf(" Needed %d, got %d.", p.Required, p.Received)
+	case p.Status != http.StatusNotFound && p.Status < 500:
+		return text + "\n" + p.Detail
+	}
+	switch {
+	case p.MaybeApplied == nil, method == http.MethodGet:
+		return text
+	case *p.MaybeApplied:
+		return text + "\nThe write may have been applied."
+	default:
+		return text + "\nNothing was written."
+	}
+}
+
+// values are those that a get has found, fit for a terminal.
+func values(a clients.Answer) string {
+	show := func(value string) string {
+		if value = strings.TrimSpace(value); len(value) <= 200 && json.Valid([]byte(value)) && strconv.CanBackquote(value) {
+			return value
+		}
+		return fmt.Sprintf("%.200q", value)
+	}
+	var doc client.SiblingsDocument
+	if a.Status != http.StatusMultipleChoices || json.Unmarshal(a.Body, &doc) != nil {
+		return show(string(a.Body))
+	}
+	var all []string
+	for _, s := range doc.Siblings {
+		all = append(all, show(s.Value))
+	}
+	slices.Sort(all)
+	return strings.Join(all, " and ")
+}
+
+// actor names an actor of the key after the node that it belongs to, once that is known. A node gets
+// a new one when it has crashed: n1, then n1'.
+func (c *call) actor(id, node string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	names := c.actors[c.args[0]]
+	if node != "" && names[id] == "" && len(c.actors) < maxContexts {
+		if names == nil {
+			names = map[string]string{}
+			c.actors[c.args[0]] = names
+		}
+		for slices.Contains(slices.Collect(maps.Values(names)), node) {
+			node += "'"
+		}
+		names[id] = node
+	}
+	return cmp.Or(names[id], fmt.Sprintf("%.4s", id))
+}
+
+// versionName formats a dot so that an actor's writes count 1, 2, 3. The ballots of a
+// linearizable key keep their numbers.
+func (c *call) versionName(actor, node string, seq uint64) string {
+	if actor != object.Accepted.String() && actor != object.Promised.String() {
+		seq /= version.SeqStep
+	}
+	return fmt.Sprint(c.actor(actor, node), ":", seq)
+}

@@ -1,0 +1,132 @@
+package monitoring
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"starling/server/catalogue"
+)
+
+// Files renders what the repository has of this package, by path below its root.
+func Files() (map[string][]byte, error) {
+	files := map[string][]byte{
+		"docs/metrics.md":                  reference(),
+		"docs/runbooks/README.md":          runbookIndex(),
+		"deploy/monitoring/rules.yml":      Rules(DefaultTiming()),
+		"deploy/monitoring/rules_test.yml": RuleTests("rules.yml", Alerts()),
+	}
+	for _, d := range Dashboards() {
+		text, err := d.JSON()
+		if err != nil {
+			return nil, fmt.Errorf("monitoring: dashboard %s: %w", d.UID, err)
+		}
+		files["deploy/monitoring/grafana/dashboards/"+d.UID+".json"] = text
+	}
+	return files, nil
+}
+
+const rendered = "Rendered by \"make monitoring\" from tools/monitoring: change it there."
+
+// runbookIndex lists the pages.
+func runbookIndex() []byte {
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", rendered)
+	b.WriteString("A critical alert means that clients notice, or that data may be lost: it should page somebody. A warning can wait for\nworking hours. " +
+		"When several fire at once, start with the first finding of `starling doctor`.\n\n| alert | severity | what it says |\n|---|---|---|\n")
+	for _, a := range Alerts() {
+		fmt.Fprintf(&b, "| [%s](%s.md) | %s | %s |\n", a.Name, a.Name, a.Severity, withoutLabels(a.Summary))
+	}
+	return b.Bytes()
+}
+
+var labelValue = regexp.MustCompile(`\{\{ \$labels\.([a-z]+) \}\}`)
+
+// withoutLabels is a summary that speaks of no particular node.
+func withoutLabels(summary string) string { return labelValue.ReplaceAllString(summary, "*$1*") }
+
+// reference is docs/metrics.md.
+func reference() []byte {
+	used := usage()
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", rendered)
+	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the text form of Prometheus or as OpenMetrics, whichever the scraper asks
+for. Names of keys and buckets are never labels. Histograms have classic buckets, and native ones for scrapers that ask
+for them; ` + "`starling_store_wal_fsync_seconds`" + ` has classic ones alone. The duration of a request that bears a W3C
+` + "`traceparent`" + ` header has the trace as its exemplar, where OpenMetrics is spoken.
+
+With ` + "`scrape_native_histograms: true`" + ` (Prometheus 3; in Prometheus 2 the feature flag ` + "`native-histograms`" + `) Prometheus stores
+each histogram as one native series and drops its classic ones: queries of the series that end in _bucket, _sum and _count
+then give nothing, and no error. The shipped rules and panels work either way. For queries of your own, ask for both kinds as they do, or set
+` + "`always_scrape_classic_histograms: true`" + `.
+
+Counters of failures are exposed at 0 before they first move, so that a short outage has a rate. The series of a peer go
+when it is removed.
+
+The names, labels and help texts are part of the interface. [deploy/monitoring](../deploy/monitoring/README.md) has rules, alerts and
+dashboards that use them; the last column says which.
+
+| name | type | unit | labels | what it is | used by |
+|---|---|---|---|---|---|
+`)
+	for _, m := range catalogue.All() {
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", m.Name, m.Type, m.Unit(), code(m.Labels), strings.ReplaceAll(m.Help, "|", "\\|"), strings.Join(used[m.Name], ", "))
+	}
+	b.WriteString("\n## The process\n\nBeside them stand the metrics of the Go runtime (`go_`) and of the process (`process_`, where the system tells them). Queries use these:\n\n| name | type | what it is | used by |\n|---|---|---|---|\n")
+	for _, m := range catalogue.Runtime() {
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Type, m.Help, strings.Join(used[m.Name], ", "))
+	}
+	return b.Bytes()
+}
+
+func code(names []string) string {
+	quoted := make([]string, len(names))
+	for i, n := range names {
+		quoted[i] = "`" + n + "`"
+	}
+	return strings.Join(quoted, ", ")
+}
+
+// usage says which alerts and dashboards use a metric, by themselves or through a
+// recording rule.
+func usage() map[string][]string {
+	used := make(map[string][]string)
+	add := func(who, expr string) {
+		for _, name := range namesIn(expr) {
+			if !slices.Contains(used[name], who) {
+				used[name] = append(used[name], who)
+			}
+		}
+	}
+	for _, a := range Alerts() {
+		add("["+a.Name+"](runbooks/"+a.Name+".md)", a.Expr)
+	}
+	for _, d := range Dashboards() {
+		for _, p := range d.Panels() {
+			for _, q := range p.Queries {
+				add(d.Name, q.Expr)
+			}
+		}
+	}
+	return used
+}
+
+var (
+	nameInQuery = regexp.MustCompile(`[a-zA-Z_:][a-zA-Z0-9_:]*`)
+	inQuotes    = regexp.MustCompile(`"[^"]*"`)
+)
+
+// namesIn finds the metrics that a query comes from: those in it, the parts of
+// histograms under their own names, and those behind recorded ones.
+func namesIn(expr string) (names []string) {
+	for _, word := range nameInQuery.FindAllString(inQuotes.ReplaceAllString(expr, ""), -1) {
+		if i := slices.IndexFunc(Records(), func(r Record) bool { return r.Name == word }); i >= 0 {
+			names = append(names, namesIn(Records()[i].Expr)...)
+		} else if m, ok := catalogue.Lookup(word); ok {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,243 @@
+package monitoring
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// root is the top of the repository.
+const root = "../.."
+
+var update = flag.Bool("update", false, "write the rendered files")
+
+// The repository has what this package renders, and nothing that it once did.
+func TestFilesAreRendered(t *testing.T) {
+	files, err := Files()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range files {
+		if *update {
+			write(t, filepath.Join(root, name), want)
+		}
+		got, err := os.ReadFile(filepath.Join(root, name))
+		if err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s is not what is rendered (%v): run make monitoring", name, err)
+		}
+	}
+	for _, dir := range []string{"deploy/monitoring", "docs"} {
+		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			text, err := os.ReadFile(path)
+			rel, relErr := filepath.Rel(root, path)
+			if files[filepath.ToSlash(rel)] == nil && bytes.Contains(text, []byte(rendered)) {
+				t.Errorf("%s is rendered no more: remove it", rel)
+			}
+			return errors.Join(err, relErr)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Each alert has a page, each page an alert, and what a page says of the rule is true. The steps
+// name panels that there are.
+func TestRunbooks(t *testing.T) {
+	pages, err := filepath.Glob(filepath.Join(root, "docs/runbooks/*.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var titles []string
+	for _, d := range Dashboards() {
+		for _, p := range d.Panels() {
+			titles = append(titles, p.Title)
+		}
+	}
+	alerts, named := Alerts(), 0
+	for _, page := range pages {
+		name := strings.TrimSuffix(filepath.Base(page), ".md")
+		i := slices.IndexFunc(alerts, func(a Alert) bool { return a.Name == name })
+		if i < 0 && name != "README" {
+			t.Errorf("%s is about no alert", page)
+		}
+	}
+	for _, a := range alerts {
+		text, err := os.ReadFile(filepath.Join(root, a.Runbook()))
+		if err != nil {
+			t.Errorf("%s has no runbook: %v", a.Name, err)
+			continue
+		}
+		wrong, panels := checkRunbook(a, string(text), titles)
+		for _, w := range wrong {
+			t.Errorf("%s %s", a.Runbook(), w)
+		}
+		named += panels
+	}
+	if named < 10 {
+		t.Errorf("only %d panels are named: has the mark changed?", named)
+	}
+}
+
+// checkRunbook says what is wrong with the page of an alert, and counts the panels that it names
+// between asterisks.
+func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels int) {
+	wait := "at once"
+	if a.For > 0 {
+		wait = "after " + seconds(a.For)
+	}
+	for _, part := range []string{
+		fmt.Sprintf("# %s\n\n%s. Severity: **%s**; it fires %s.\n", a.Name, withoutLabels(a.Summary), a.Severity, wait),
+		"\n## What it means\n\n", "\n## What to do\n\n1. ", "\n2. ",
+		"\n## The rule\n\n```promql\n" + a.Expr + "\n```\n",
+	} {
+		if !strings.Contains(text, part) {
+			wrong = append(wrong, "is stale. It must have:\n"+part)
+		}
+	}
+	_, steps, _ := strings.Cut(text, "\n## What to do\n")
+	steps, _, _ = strings.Cut(steps, "\n## The rule\n")
+	for i, part := range strings.Split(strings.Join(strings.Fields(steps), " "), "*") {
+		if i%2 == 0 {
+			continue
+		}
+		panels++
+		if !slices.Contains(titles, part) {
+			wrong = append(wrong, fmt.Sprintf("names a panel %q, which no dashboard has", part))
+		}
+	}
+	return wrong, panels
+}
+
+// The checker finds what it is there for.
+func TestCheckRunbook(t *testing.T) {
+	a := Alert{Name: "A", Severity: Warning, For: time.Minute, Expr: "up == 0", Summary: "{{ $labels.instance }} is down"}
+	const good = "# A\n\n*instance* is down. Severity: **warning**; it fires after 1m.\n\n## What it means\n\nIt is.\n\n" +
+		"## What to do\n\n1. Look at *Hints\n   kept*.\n2. Start it.\n\n## The rule\n\n```promql\nup == 0\n```\n"
+	for _, tt := range []struct{ old, new, want string }{
+		{"", "", ""},
+		{"warning", "critical", "Severity: **warning**"},
+		{"up == 0", "up == 1", "up == 0"},
+		{"kept", "lost", `a panel "Hints lost"`},
+		{"2. Start it.\n", "", "2. "},
+	} {
+		wrong, panels := checkRunbook(a, strings.Replace(good, tt.old, tt.new, 1), []string{"Hints kept"})
+		if got := strings.Join(wrong, "; "); panels != 1 || !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
+			t.Errorf("%q for %q: %q, %d panels", tt.new, tt.old, got, panels)
+		}
+	}
+}
+
+// A summary for every alert, words on every panel, and a unit.
+func TestEverythingIsExplained(t *testing.T) {
+	alerts := Alerts()
+	if len(alerts) < 14 {
+		t.Errorf("%d alerts", len(alerts))
+	}
+	names := make(map[string]bool)
+	for _, a := range alerts {
+		if names[a.Name] {
+			t.Errorf("two alerts are called %s", a.Name)
+		}
+		names[a.Name] = true
+		if a.Severity != Critical && a.Severity != Warning || a.Summary == "" {
+			t.Errorf("%s: severity %q, summary %q", a.Name, a.Severity, a.Summary)
+		}
+		if rest := labelValue.ReplaceAllString(a.Summary, ""); strings.Contains(rest, "{{") || strings.Contains(a.summaryOf(a.Fires.Labels), "{{") {
+			t.Errorf("%s: the summary uses something that the case's labels do not have: %s", a.Name, a.Summary)
+		}
+		for _, c := range []Case{a.Fires, a.Silent} {
+			if len(c.Series) == 0 || len(c.Series)%2 != 0 || c.At == 0 {
+				t.Errorf("%s: a case with %d texts at %v", a.Name, len(c.Series), c.At)
+			}
+		}
+	}
+	for _, d := range Dashboards() {
+		titles := make(map[string]bool)
+		for _, p := range d.Panels() {
+			if len(p.Description) < 15 || p.Unit == "" || len(p.Queries) == 0 || titles[p.Title] || p.Wide < 4 || p.Wide > 24 {
+				t.Errorf("%s, panel %q (twice: %v): description %q, unit %q, %d queries, %d wide", d.Name, p.Title, titles[p.Title], p.Description, p.Unit, len(p.Queries), p.Wide)
+			}
+			titles[p.Title] = true
+			for _, q := range p.Queries {
+				if q.Legend == "" && p.Kind != "table" {
+					t.Errorf("%s, panel %q: a line without a name", d.Name, p.Title)
+				}
+			}
+		}
+	}
+}
+
+// What nobody asks for is not recorded.
+func TestEveryRecordIsUsed(t *testing.T) {
+	var asked []string
+	for _, a := range Alerts() {
+		asked = append(asked, a.Expr)
+	}
+	for _, d := range Dashboards() {
+		for _, p := range d.Panels() {
+			for _, q := range p.Queries {
+				asked = append(asked, q.Expr)
+			}
+		}
+	}
+	for _, r := range Records() {
+		if !strings.Contains(strings.Join(asked, "\n"), r.Name) {
+			t.Errorf("no alert or panel uses %s", r.Name)
+		}
+	}
+}
+
+// Grafana's form, as far as it matters here.
+func TestDashboardJSON(t *testing.T) {
+	for _, d := range Dashboards() {
+		text, err := d.JSON()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var doc struct {
+			UID        string
+			Templating struct{ List []struct{ Name, Type string } }
+			Panels     []struct {
+				ID                       int
+				Type, Title, Description string
+				Datasource               struct{ UID string }
+				GridPos                  struct{ X, Y, W, H int }
+				Targets                  []struct{ Expr string }
+				FieldConfig              struct{ Defaults struct{ Unit string } }
+			}
+		}
+		if err := json.Unmarshal(text, &doc); err != nil {
+			t.Fatal(err)
+		}
+		if len(doc.Templating.List) < 2 || doc.Templating.List[0].Type != "datasource" {
+			t.Errorf("%s: variables %+v", d.UID, doc.Templating.List)
+		}
+		taken := make(map[[2]int]string)
+		for _, p := range doc.Panels {
+			for x := p.GridPos.X; x < p.GridPos.X+p.GridPos.W; x++ {
+				for y := p.GridPos.Y; y < p.GridPos.Y+p.GridPos.H; y++ {
+					if other := taken[[2]int{x, y}]; other != "" || x >= 24 {
+						t.Fatalf("%s: %q lies on %q, or beyond the edge", d.UID, p.Title, other)
+					}
+					taken[[2]int{x, y}] = p.Title
+				}
+			}
+			if p.Type != "row" && (p.Datasource.UID != "${datasource}" || len(p.Targets) == 0 || p.FieldConfig.Defaults.Unit == "") {
+				t.Errorf("%s, panel %q: %+v", d.UID, p.Title, p)
+			}
+		}
+	}
+}
