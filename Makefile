@@ -27,7 +27,7 @@ build: ## bin/starling, one static binary
 # These start no goroutine, so the race detector would only slow their tests down. It still
 # watches their code in the tests of the packages that use them.
 SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt store/datatype/register store/datatype store/merkle \
-	gossip/state gossip/topology coordinator/quorum coordinator/breaker server/health/traffic \
+	gossip/state gossip/topology coordinator/quorum coordinator/breaker internal/backoff server/health/traffic \
 	antientropy/purge server/auth/registry internal/words server/health/diagnosis test/lint \
 	tools/check/oracle
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/internal/rpc"
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/replica"
 )
@@ -24,7 +25,7 @@ type Bootstrapper struct {
 	opts    BootstrapperOptions
 	kick    chan struct{}
 	metrics *fillMetrics
-	pace    *limiter
+	pace    *throttle.Limiter
 	fill    fill
 	// settledAt is when bits were set last; it belongs to the settling side of
 	// a round.
@@ -37,7 +38,7 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), pace: newLimiter(o.Pace.Rate, o.Pressure)}
+	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), pace: throttle.NewLimiter(throttle.Repair, o.Pace.Rate, o.Pressure)}
 	if f.metrics, err = newFillMetrics(f); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)
 	}
@@ -68,7 +69,7 @@ func (f *Bootstrapper) Run(ctx context.Context) error {
 			f.opts.Logger.Debug("antientropy: filling", "pending", len(f.pending()), "err", err)
 		}
 		switch {
-		case more && !f.pace.held():
+		case more && !f.pace.Paused():
 			retry.Reset(0)
 		case len(f.pending()) > 0 || len(f.outgoing()) > 0:
 			retry.Reset(f.opts.RetryInterval)
@@ -212,7 +213,7 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Clai
 // transfer fills what is pending in a view.
 func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
 	p := newPlan(v, f.opts.Replica.Self(), f.opts.GivenUp != nil && f.opts.GivenUp())
-	if f.fill.look(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.pace.held() {
+	if f.fill.look(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.pace.Paused() {
 		return false, nil
 	}
 	err = f.confirm(ctx, p)

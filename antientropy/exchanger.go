@@ -13,6 +13,7 @@ import (
 
 	"starling/antientropy/purge"
 	"starling/internal/rpc"
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/replica"
 )
@@ -24,7 +25,7 @@ import (
 type Exchanger struct {
 	opts    ExchangerOptions
 	metrics *exchangeMetrics
-	pace    *limiter
+	pace    *throttle.Limiter
 	kick    chan struct{}
 	start   time.Time
 
@@ -41,7 +42,7 @@ func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
 	if err != nil {
 		return nil, err
 	}
-	x := &Exchanger{opts: o, pace: newLimiter(func() int64 { return o.BytesPerSecond }, o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
+	x := &Exchanger{opts: o, pace: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
 	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, always: o.Enabled}
 	if x.metrics, err = newExchangeMetrics(x); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -58,7 +59,7 @@ func (e exNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, r
 		}
 	})
 	defer c.change(func() { c.flying[e.n.id][to]-- })
-	if err := sleep(ctx, delay); err != nil {
+	if err := sleep.For(ctx, delay); err != nil {
 		return err
 	}
 	if loseRequest != nil {
@@ -77,7 +78,7 @@ func (e exNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, r
 		c.forge(answer)
 	}
 	c.change(func() { c.seen.bytes += exBytes(answer) })
-	if err := cmp.Or(loseAnswer, sleep(ctx, delay)); err != nil {
+	if err := cmp.Or(loseAnswer, sleep.For(ctx, delay)); err != nil {
 		return err
 	}
 	exShips(c, to, e.n.id, answer)

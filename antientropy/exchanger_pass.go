@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store"
 	"starling/store/merkle"
@@ -194,13 +195,13 @@ func (p *pass) settled(ctx context.Context, e ending, err error) error {
 func (p *pass) pay(ctx context.Context, bytes int) error {
 	start := time.Now()
 	defer func() { p.since = p.since.Add(time.Since(start)) }()
-	return p.x.pace.pay(ctx, bytes)
+	return p.x.pace.Wait(ctx, bytes)
 }
 
 // rest pauses for what was done since the last rest.
 func (p *pass) rest(ctx context.Context) error {
 	defer func() { p.since = time.Now() }()
-	return sleep(ctx, restAfter(time.Since(p.since), p.x.opts.Pressure()))
+	return sleep.For(ctx, exchangeClass.Rest(time.Since(p.since), p.x.opts.Pressure()))
 }
 
 // refresh exchanges cluster maps with the peer: one of the two goes by an older
@@ -409,7 +410,7 @@ func (e *exchange) pushPage(ctx context.Context, page []object.Entry, bytes int)
 	return nil
 }
 
-func (e *exchange) pageBytes() int { return e.x.pace.pageBytes(e.x.opts.PageBytes) }
+func (e *exchange) pageBytes() int { return pageBytes(e.x.pace, e.x.opts.PageBytes) }
 
 // count counts what was shipped for the repair that may have asked for it.
 func (e *exchange) count(keys, bytes int) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"starling/internal/backoff"
 	"starling/ring"
 )
 
@@ -45,7 +46,7 @@ const (
 
 // pauseAfter doubles retryPause with each try, up to a bound.
 func pauseAfter(tries int, most time.Duration) time.Duration {
-	return min(retryPause<<min(max(tries-1, 0), 20), max(most, retryPause))
+	return backoff.Exponential{First: retryPause, Max: max(most, retryPause)}.Delay(tries)
 }
 
 // nextTurn is when a partition's next regular comparison is: once in every

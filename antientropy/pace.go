@@ -2,12 +2,12 @@ package antientropy
 
 import (
 	"context"
-	"errors"
 	"math"
 	"runtime"
 	"sync"
 	"time"
 
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 )
 
@@ -59,88 +59,13 @@ func (l *Limit) Rate() int64 {
 	return rate
 }
 
-const (
-	// maxWait is how long bytes are waited for before the pressure is looked
-	// at again.
-	maxWait = 250 * time.Millisecond
-	// busyShare is the share of the time that an exchange may be at work while
-	// there are requests of clients, and leastShare that at the highest pressure.
-	busyShare, leastShare = 0.125, 0.01
-)
+// exchangeClass is the share of the time that an exchange may work.
+var exchangeClass = throttle.Class{Busy: 0.125, Floor: 0.01}
 
-// restAfter is how long an exchange pauses after work that took so long, so that
-// the work keeps to its share of the time.
-func restAfter(worked time.Duration, pressure float64) time.Duration {
-	return throttle.Rest(worked, pressure, busyShare, leastShare)
-}
-
-// errPaceZero: an administrator lets nothing through for now.
-var errPaceZero = errors.New("antientropy: transfers are held")
-
-// limiter limits the bytes per second of one kind of background work. Callers are served
-// in the order in which they arrive.
-type limiter struct {
-	most     func() int64 // bytes per second; 0: held
-	pressure func() float64
-	// under is how the rate falls under pressure.
-	under func(pressure float64, most int64) float64
-
-	turn   chan struct{} // held by the caller that is served next; guards bucket
-	bucket throttle.Bucket
-}
-
-func newLimiter(most func() int64, pressure func() float64) *limiter {
-	return &limiter{most: most, pressure: pressure, under: throttle.RateUnder, turn: make(chan struct{}, 1)}
-}
-
-func (l *limiter) rate() float64 { return l.under(l.pressure(), l.most()) }
-
-// held reports whether nothing is to be shipped for now.
-func (l *limiter) held() bool { return l.most() <= 0 }
-
-// pageBytes is the size of a page, up to most: what may be shipped in a second, so that
-// turns end in time.
-func (l *limiter) pageBytes(most int) int {
-	return max(min(most, int(l.rate())), MinPageBytes)
-}
-
-// pay waits until the rate allows that many more bytes. It fails with the error of ctx,
-// or with errPaceZero if the rate is or becomes 0.
-func (l *limiter) pay(ctx context.Context, bytes int) error {
-	select {
-	case l.turn <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-l.turn }()
-	for {
-		r := l.rate()
-		if r <= 0 {
-			return errPaceZero
-		}
-		wait := l.bucket.Take(time.Now(), int64(bytes), r)
-		if wait == 0 {
-			return ctx.Err()
-		}
-		if err := sleep(ctx, min(wait, maxWait)); err != nil {
-			return err
-		}
-	}
-}
-
-// sleep waits, at most until ctx ends; then it returns the error of ctx.
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// pageBytes returns the size of a page, up to limit. It is what l admits in a second, so that
+// rounds end in time.
+func pageBytes(l *throttle.Limiter, limit int) int {
+	return max(min(limit, int(l.Rate())), MinPageBytes)
 }
 
 const (
@@ -192,58 +117,41 @@ func streamShare(part float64, streams int) float64 {
 // transferRest is how long one of so many streams pauses after work that took so
 // long. A node without requests does not pause.
 func transferRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Rest(worked, pressure, streamShare(transferShare, streams), streamShare(leastTransferShare, streams))
+	return throttle.Class{Busy: streamShare(transferShare, streams), Floor: streamShare(leastTransferShare, streams)}.Rest(worked, pressure)
 }
 
 // reclaimRest is the same for one of so many old copies that are compared at once.
 func reclaimRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Rest(worked, pressure, streamShare(reclaimShare, streams), streamShare(leastReclaimShare, streams))
+	return throttle.Class{Busy: streamShare(reclaimShare, streams), Floor: streamShare(leastReclaimShare, streams)}.Rest(worked, pressure)
 }
 
-// sendLimiter is the pace of an owner that sends. What it takes to read a page is the
-// least of it: whoever gets the page does several times that work, and may
-// share a machine, or the disks, with the owner. So it is bytes and objects that are
-// counted, not the owner's own work.
-type sendLimiter struct{ *limiter }
+// sendClass is the share of its rate at which an owner sends pages. It limits bytes and objects
+// rather than the owner's own work, because the receiver does several times that work, and may
+// share a machine or disks with the owner.
+var sendClass = throttle.Class{Busy: sendShare, Floor: leastSendShare}
 
-func newSendLimiter(most func() int64, pressure func() float64) *sendLimiter {
-	l := newLimiter(most, pressure)
-	l.under = sendRate
-	return &sendLimiter{l}
-}
+// pageCost returns what a page counts for against an owner's rate.
+func pageCost(bytes, objects int) int { return bytes + objects*objectCost/runtime.GOMAXPROCS(0) }
 
-// of is what a page of some objects counts for.
-func (t *sendLimiter) of(bytes, objects int) int {
-	return bytes + objects*objectCost/runtime.GOMAXPROCS(0)
-}
-
-// limit is what a page may count for. An owner without requests has no limit;
-// one that is held gives an object at a time.
-func (t *sendLimiter) limit() int {
-	if t.most() > 0 && t.pressure() <= 0 {
+// maxPageCost returns the largest pageCost of the next page. An idle owner has no limit. While
+// transfers are paused, a page holds one object.
+func (s *Server) maxPageCost() int {
+	if !s.limiter.Paused() && s.pressure() <= 0 {
 		return math.MaxInt
 	}
-	return int(t.rate() / pagesPerSecond)
+	return int(s.limiter.Rate() / pagesPerSecond)
 }
 
-// pay waits until the rate allows what a page counts for, at most [maxSendWait].
-// An owner without requests does not wait, one that is held waits as long as
-// it may. Its error is that of ctx.
-func (t *sendLimiter) pay(ctx context.Context, amount int) error {
-	if t.held() {
-		return sleep(ctx, maxSendWait)
+// delayPage waits until the rate allows a page, but at most maxSendWait. An idle owner does not wait.
+// It returns the error of ctx.
+func (s *Server) delayPage(ctx context.Context, cost int) error {
+	if s.limiter.Paused() {
+		return sleep.For(ctx, maxSendWait)
 	}
-	if t.pressure() <= 0 {
-		return ctx.Err()
+	if s.pressure() > 0 {
+		bounded, cancel := context.WithTimeout(ctx, maxSendWait)
+		defer cancel()
+		_ = s.limiter.Wait(bounded, cost) // After maxSendWait the page is sent anyway.
 	}
-	bounded, cancel := context.WithTimeout(ctx, maxSendWait)
-	defer cancel()
-	_ = t.limiter.pay(bounded, amount) // after maxSendWait the page is sent anyway
 	return ctx.Err()
-}
-
-// sendRate is the rate of an owner that has requests, in bytes per second.
-func sendRate(pressure float64, most int64) float64 {
-	f := throttle.Yielding(pressure)
-	return float64(most) * max(sendShare*f*f, leastSendShare)
 }

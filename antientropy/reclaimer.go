@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/merkle"
@@ -26,7 +27,7 @@ import (
 type Reclaimer struct {
 	opts    ReclaimerOptions
 	metrics *reclaimMetrics
-	pace    *limiter
+	pace    *throttle.Limiter
 	// clear is the view under which there was nothing left to do.
 	clear *ring.View
 	given given
@@ -38,7 +39,7 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Reclaimer{opts: o, pace: newLimiter(o.Pace.Rate, o.Pressure)}
+	p := &Reclaimer{opts: o, pace: throttle.NewLimiter(throttle.Repair, o.Pace.Rate, o.Pressure)}
 	if p.metrics, err = newReclaimMetrics(o.Metrics); err != nil {
 		return nil, fmt.Errorf("antientropy: metrics: %w", err)
 	}
@@ -47,7 +48,7 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 
 // Run looks for old copies until ctx ends.
 func (p *Reclaimer) Run(ctx context.Context) error {
-	for sleep(ctx, p.interval()) == nil {
+	for sleep.For(ctx, p.interval()) == nil {
 		p.look(ctx)
 	}
 	return nil
@@ -180,7 +181,7 @@ func reasonFor(err error) waiting {
 		return waitPlacement
 	case errors.Is(err, errPeer):
 		return waitUnreachable
-	case errors.Is(err, errPaceZero):
+	case errors.Is(err, throttle.ErrPaused):
 		return waitHeld
 	}
 	return waitFailed
@@ -208,8 +209,8 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 		return replica.ErrStaleRing
 	case pl.Extra() > 0 || len(pl.Owners) == 0:
 		return errMoving
-	case p.pace.held():
-		return errPaceZero
+	case p.pace.Paused():
+		return throttle.ErrPaused
 	}
 	if slices.ContainsFunc(pl.Owners, l.isLost) {
 		return errPeer
@@ -252,8 +253,8 @@ func (p *Reclaimer) HandOver(ctx context.Context, claim ring.Claim, owners []rin
 	if held, err := p.opts.Replica.Holds(claim.Partition); err != nil || !held {
 		return err // nobody lacks what is not here either
 	}
-	if p.pace.held() {
-		return errPaceZero
+	if p.pace.Paused() {
+		return throttle.ErrPaused
 	}
 	_, err := p.handOver(ctx, claim, owners)
 	return err
@@ -311,14 +312,14 @@ func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.Claim) erro
 // that were news there.
 func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.Claim, refs []object.Ref) (news int, err error) {
 	for len(refs) > 0 {
-		page, bytes, err := s.readPage(refs, p.pace.pageBytes(p.opts.PageBytes))
+		page, bytes, err := s.readPage(refs, pageBytes(p.pace, p.opts.PageBytes))
 		if err != nil {
 			return news, err
 		}
 		if refs = refs[page.Done:]; len(page.Entries) == 0 {
 			continue
 		}
-		if err := p.pace.pay(ctx, bytes); err != nil {
+		if err := p.pace.Wait(ctx, bytes); err != nil {
 			return news, err
 		}
 		n, err := s.send(ctx, claim, page.Entries)
@@ -333,13 +334,13 @@ func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.Claim, refs
 
 // rest pauses after the work of comparing a page of keys.
 func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
-	return sleep(ctx, reclaimRest(worked, p.opts.Pressure(), p.opts.Streams))
+	return sleep.For(ctx, reclaimRest(worked, p.opts.Pressure(), p.opts.Streams))
 }
 
 // pause is between two drops. It ends with ctx.
 func (p *Reclaimer) pause(ctx context.Context) {
 	f := throttle.Yielding(p.opts.Pressure())
-	_ = sleep(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
+	_ = sleep.For(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
 }
 
 // Defaults of ReclaimerOptions.

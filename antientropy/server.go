@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -32,8 +33,9 @@ type ServerOptions struct {
 
 // Server is the owner's side of filling a partition.
 type Server struct {
-	opts    ServerOptions
-	limiter *sendLimiter
+	opts     ServerOptions
+	pressure func() float64
+	limiter  *throttle.Limiter
 }
 
 // NewServer checks the options.
@@ -42,7 +44,8 @@ func NewServer(o ServerOptions) (*Server, error) {
 		return nil, errors.New("antientropy: Replica must be set")
 	}
 	setDefaultPace(&o.Pace)
-	return &Server{opts: o, limiter: newSendLimiter(o.Pace.Rate, transferPressure(o.Pressure))}, nil
+	pressure := transferPressure(o.Pressure)
+	return &Server{opts: o, pressure: pressure, limiter: throttle.NewLimiter(sendClass, o.Pace.Rate, pressure)}, nil
 }
 
 // HandleConfirm answers the claims whose stamp is this node's own, of partitions
@@ -70,12 +73,12 @@ func (s *Server) HandlePull(ctx context.Context, req PullRequest) (PullPage, err
 	if err != nil {
 		return page, err
 	}
-	return page, s.limiter.pay(ctx, cost)
+	return page, s.delayPage(ctx, cost)
 }
 
 // pull reads a page, and says what it counts for.
 func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost int, err error) {
-	limit, most := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes)), s.limiter.limit()
+	limit, most := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes)), s.maxPageCost()
 	bytes := 0
 	after := req.After
 	for _, c := range req.Claims {
@@ -90,8 +93,8 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 				return PullPage{}, 0, fmt.Errorf("antientropy: partition %d: %w", c.Partition, err)
 			}
 			size := e.Object.Size()
-			if n := len(page.Entries); n > 0 && (bytes+size > limit || s.limiter.of(bytes+size, n+1) > most) {
-				return page, s.limiter.of(bytes, n), nil
+			if n := len(page.Entries); n > 0 && (bytes+size > limit || pageCost(bytes+size, n+1) > most) {
+				return page, pageCost(bytes, n), nil
 			}
 			bytes += size
 			page.Entries = append(page.Entries, e)
@@ -102,7 +105,7 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 			break
 		}
 	}
-	return page, s.limiter.of(bytes, len(page.Entries)), ctx.Err()
+	return page, pageCost(bytes, len(page.Entries)), ctx.Err()
 }
 
 // HandleSizes answers estimates of what this node holds, whoever owns it. It fails with

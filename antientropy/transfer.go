@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"starling/internal/sleep"
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/replica"
 )
@@ -136,7 +138,7 @@ func (c *round) take() (group, bool) {
 }
 
 // late: the time of the round is over, or transfers are held.
-func (c *round) late() bool { return c.f.pace.held() || !time.Now().Before(c.until) }
+func (c *round) late() bool { return c.f.pace.Paused() || !time.Now().Before(c.until) }
 
 // fill brings a group as far as it gets in this round.
 func (c *round) fill(ctx context.Context, g group) {
@@ -250,7 +252,7 @@ func (c *round) settle(ctx context.Context, last bool) {
 	if len(filled) == 0 || early > 0 && !last {
 		return
 	}
-	if early > 0 && sleep(ctx, early) != nil {
+	if early > 0 && sleep.For(ctx, early) != nil {
 		return
 	}
 	c.f.settledAt = time.Now()
@@ -273,7 +275,7 @@ func (c *round) session(owner ring.NodeID) *session {
 // rest pauses after a page: until the rate allows its bytes, and for the work
 // that it made.
 func (c *round) rest(ctx context.Context, bytes int, worked time.Duration) error {
-	if err := c.f.pace.pay(ctx, bytes); err != nil && !errors.Is(err, errPaceZero) { // late ends the round then
+	if err := c.f.pace.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) { // late ends the round then
 		return err
 	}
 	return c.restFor(ctx, worked)
@@ -281,7 +283,7 @@ func (c *round) rest(ctx context.Context, bytes int, worked time.Duration) error
 
 // restFor pauses for work that was done here.
 func (c *round) restFor(ctx context.Context, worked time.Duration) error {
-	return sleep(ctx, transferRest(worked, c.f.opts.Pressure(), c.f.opts.Streams))
+	return sleep.For(ctx, transferRest(worked, c.f.opts.Pressure(), c.f.opts.Streams))
 }
 
 // goOn has another round follow this one.

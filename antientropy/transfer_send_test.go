@@ -8,19 +8,24 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/version"
 )
+
+func sender(limit int64, pressure func() float64) *Server {
+	return &Server{pressure: pressure, limiter: throttle.NewLimiter(sendClass, throttle.Fixed(limit), pressure)}
+}
 
 // An owner with clients sends what its cost allows, however many ask; one
 // without sends at once.
 func TestOwnersWithClientsSendSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pressure := 0.0
-		cost := newSendLimiter(always(64<<20), func() float64 { return pressure })
+		s := sender(64<<20, func() float64 { return pressure })
 		began := time.Now()
 		for range 100 {
-			if err := cost.pay(t.Context(), 64<<20); err != nil {
+			if err := s.delayPage(t.Context(), 64<<20); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -30,17 +35,17 @@ func TestOwnersWithClientsSendSlowly(t *testing.T) {
 		pressure = 0.1
 		paid, began := 0, time.Now()
 		for time.Since(began) < 10*time.Second {
-			if err := cost.pay(t.Context(), cost.limit()); err != nil {
+			if err := s.delayPage(t.Context(), s.maxPageCost()); err != nil {
 				t.Fatal(err)
 			}
-			paid += cost.limit()
+			paid += s.maxPageCost()
 		}
 		if rate := float64(paid) / time.Since(began).Seconds(); rate > 1.05*sendShare*(64<<20) || rate < 0.9*sendShare*(64<<20) {
 			t.Errorf("%.0f a second, wanted about %.0f", rate, sendShare*(64<<20))
 		}
-		idle := cost.rate()
-		if pressure = 1; cost.rate() > idle || cost.rate() < leastSendShare*(64<<20) {
-			t.Errorf("%.0f a second on a node that is full, %.0f on one that is not", cost.rate(), idle)
+		idle := s.limiter.Rate()
+		if pressure = 1; s.limiter.Rate() > idle || s.limiter.Rate() < leastSendShare*(64<<20) {
+			t.Errorf("%.0f a second on a node that is full, %.0f on one that is not", s.limiter.Rate(), idle)
 		}
 	})
 }
@@ -48,10 +53,10 @@ func TestOwnersWithClientsSendSlowly(t *testing.T) {
 // Nobody waits longer than maxSendWait, and nobody whose request is over.
 func TestTheWaitForAPageIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cost := newSendLimiter(always(1000), func() float64 { return 1 })
+		s := sender(1000, func() float64 { return 1 })
 		began := time.Now()
 		for range 3 {
-			if err := cost.pay(t.Context(), 1<<30); err != nil {
+			if err := s.delayPage(t.Context(), 1<<30); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -60,7 +65,7 @@ func TestTheWaitForAPageIsBounded(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), maxSendWait/2)
 		defer cancel()
-		if err := cost.pay(ctx, 1); err == nil {
+		if err := s.delayPage(ctx, 1); err == nil {
 			t.Error("a request that is over was answered")
 		}
 	})
@@ -68,16 +73,15 @@ func TestTheWaitForAPageIsBounded(t *testing.T) {
 
 // Small objects count for more than their bytes.
 func TestObjectsCountForTheirWork(t *testing.T) {
-	cost := newSendLimiter(always(64<<20), func() float64 { return 1 })
-	if got, want := cost.of(1000, 10), 1000+10*objectCost/runtime.GOMAXPROCS(0); got != want {
+	if got, want := pageCost(1000, 10), 1000+10*objectCost/runtime.GOMAXPROCS(0); got != want {
 		t.Errorf("ten objects count for %d, want %d", got, want)
 	}
 }
 
 func TestBusyRateIsWhatTheSendLimiterLetsThrough(t *testing.T) {
 	const rate, objects, size = 64 << 20, 100, 1000
-	cost := newSendLimiter(always(rate), func() float64 { return 0.001 })
-	seconds := float64(cost.of(objects*size, objects)) / cost.rate()
+	s := sender(rate, func() float64 { return 0.001 })
+	seconds := float64(pageCost(objects*size, objects)) / s.limiter.Rate()
 	got, want := float64(BusyRate(rate, size)), objects*size/seconds
 	if got < want*0.99 || got > want*1.01 || got > rate/8 {
 		t.Errorf("%.0f bytes a second, want %.0f", got, want)

@@ -60,7 +60,7 @@ func runLength(parts []*part) int {
 
 // page asks for one page, which is the credit that the owner gets.
 func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
-	req := PullRequest{Claims: make([]ring.Claim, len(run)), After: run[0].after, MaxBytes: uint32(c.f.pace.pageBytes(int(c.f.opts.PageBytes)))}
+	req := PullRequest{Claims: make([]ring.Claim, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.pace, int(c.f.opts.PageBytes)))}
 	for i, p := range run {
 		req.Claims[i] = p.Claim
 	}
@@ -201,7 +201,7 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 // fetch gets objects and returns when they are durable here.
 func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, p.Claim, refs, c.f.pace.pageBytes(int(c.f.opts.PageBytes)))
+		page, err := s.fetchPage(ctx, p.Claim, refs, pageBytes(c.f.pace, int(c.f.opts.PageBytes)))
 		if err != nil {
 			return err
 		}

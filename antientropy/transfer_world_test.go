@@ -13,6 +13,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -210,7 +211,7 @@ func (w *world) call(ctx context.Context, to ring.NodeID, method string) error {
 		return ctx.Err()
 	}
 	if delay > 0 && err == nil {
-		err = sleep(ctx, delay)
+		err = sleep.For(ctx, delay)
 	}
 	if before != nil {
 		before(to, method)

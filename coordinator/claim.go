@@ -8,7 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"starling/internal/backoff"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype"
@@ -253,7 +255,7 @@ func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Pl
 	req := ClaimRequest{Ref: ref, Stamp: pl.Stamp, Op: y.id.op, Close: datatype.Remembered(o, closedAtOnce, c.nowMS())}
 	need := ring.Majority(len(pl.Owners)) + pl.Extra()
 	away := func(id [16]byte) bool { return !pl.Keeps(id) || !c.usable(id) }
-	for pause := claimPause; ; {
+	for waits := 0; ; {
 		req.Claim.By = c.tries.runner(y)
 		r, err := c.askOwners(ctx, pl, req, need)
 		if err != nil {
@@ -275,11 +277,9 @@ func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Pl
 		if step != datatype.Wait {
 			continue
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
-		pause = min(2*pause, maxClaimPause)
+		waits++
+		// If ctx ends, the next round reports the timeout.
+		_ = sleep.For(ctx, backoff.Exponential{First: claimPause, Max: maxClaimPause}.Delay(waits))
 	}
 }
 

@@ -10,7 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"starling/internal/backoff"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -93,10 +95,8 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 			lost = min(lost, 2) // it must learn its fate while the register remembers
 		}
 		// A rival needs about as long for an attempt as this node does.
-		longest := min(max(time.Since(began), leastBackoff)<<min(lost, 8), mostBackoff)
-		select {
-		case <-time.After(rand.N(longest)):
-		case <-ctx.Done():
+		longest := backoff.Exponential{First: max(time.Since(began), leastBackoff), Max: mostBackoff}.Delay(lost + 1)
+		if sleep.For(ctx, rand.N(longest)) != nil {
 			return chosen, err
 		}
 	}

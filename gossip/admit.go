@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -60,7 +61,7 @@ func (g *Gossip) seekAdmission(ctx context.Context) {
 		for _, r := range peers[:min(len(peers), admissionPeers)] {
 			_, _ = g.sync.request(r.ID) // The syncer calls noteAdmission.
 		}
-		if !pause(ctx, admissionRetry) {
+		if sleep.For(ctx, admissionRetry) != nil {
 			return
 		}
 	}

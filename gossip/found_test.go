@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -63,11 +64,11 @@ func (w *nursery) Exchange(ctx context.Context, addr string, _ state.Map) (state
 	if w.delay(4) == 0 {
 		there = time.Second
 	}
-	if !pause(ctx, w.delay(there)) {
+	if sleep.For(ctx, w.delay(there)) != nil {
 		return state.Map{}, ctx.Err()
 	}
 	m, err := w.answer(addr)
-	if !pause(ctx, w.delay(30*time.Millisecond)) {
+	if sleep.For(ctx, w.delay(30*time.Millisecond)) != nil {
 		return state.Map{}, ctx.Err()
 	}
 	return m, err

@@ -214,18 +214,6 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return err
 }
 
-// pause waits; it is false if ctx ended first.
-func pause(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
-}
-
 // between is a random duration.
 func between(low, high time.Duration) time.Duration { return low + rand.N(high-low) }
 

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/backoff"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -78,7 +80,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 		return state.Map{}, fmt.Errorf("%w: no join address", ErrOptions)
 	}
 	started, reported := time.Now(), time.Time{}
-	for wait := firstJoinPause; ; wait = min(2*wait, maxJoinPause) {
+	for failures := 1; ; failures++ {
 		targets := o.targets(ctx)
 		m, answers := askAll(ctx, o.Fetch, targets)
 		if !m.Settings.IsZero() {
@@ -106,7 +108,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 			o.Logger.Info("waiting for a join address to answer with a cluster map", "addresses", o.Addrs,
 				"waited", time.Since(started).Round(time.Second), "error", err)
 		}
-		if !pause(ctx, jitter(wait)) {
+		if sleep.For(ctx, jitter(backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures))) != nil {
 			return state.Map{}, fmt.Errorf("gossip: join: %w", errors.Join(context.Cause(ctx), err))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -59,7 +60,7 @@ func (g *Gossip) watch(ctx context.Context) {
 			}
 		}
 		if before = now; isLarge {
-			pause(ctx, batchPause)
+			_ = sleep.For(ctx, batchPause)
 		}
 	}
 }
@@ -108,7 +109,7 @@ func (g *Gossip) spread(ctx context.Context) {
 			g.sync.ask(p.ID, ifDifferent, pause)
 		}
 		if large(m) {
-			pause(ctx, batchPause)
+			_ = sleep.For(ctx, batchPause)
 		}
 	}
 }
@@ -140,7 +141,7 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 		if err := ml.UpdateNode(time.Millisecond); err != nil {
 			g.logger.Debug("announcing the map", "error", err)
 		}
-		if !pause(ctx, publishPause) {
+		if sleep.For(ctx, publishPause) != nil {
 			return
 		}
 	}
@@ -148,7 +149,7 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 
 // exchangeAtRandom is the net below: whatever was missed is caught here.
 func (g *Gossip) exchangeAtRandom(ctx context.Context) {
-	for pause(ctx, jitter(g.opt.ExchangeInterval)) {
+	for sleep.For(ctx, jitter(g.opt.ExchangeInterval)) == nil {
 		for _, p := range g.table.sample(1) {
 			g.sync.ask(p.ID, always, 0)
 		}
@@ -157,7 +158,7 @@ func (g *Gossip) exchangeAtRandom(ctx context.Context) {
 
 // keepRenewing publishes this node's record anew from time to time.
 func (g *Gossip) keepRenewing(ctx context.Context) {
-	for pause(ctx, jitter(g.opt.RenewInterval*time.Duration(len(g.Map().Members)))) {
+	for sleep.For(ctx, jitter(g.opt.RenewInterval*time.Duration(len(g.Map().Members)))) == nil {
 		if err := g.renew(); err != nil {
 			g.logger.Warn("this node's record was not renewed", "error", err)
 		}

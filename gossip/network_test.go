@@ -13,6 +13,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 )
 
 // network is the wire of a test: packets and streams for memberlist, and the exchange of maps that RPC would carry.
@@ -214,7 +215,7 @@ func carry[T any](n *network, e rpc.Encoding[T], message T) (T, error) {
 }
 
 func call[Q, A any](ctx context.Context, x exchanger, addr string, method *rpc.Method[Q, A], q Q, serve func(*Gossip, Q) (A, error)) (none A, _ error) {
-	if !pause(ctx, time.Millisecond) {
+	if sleep.For(ctx, time.Millisecond) != nil {
 		return none, context.Cause(ctx)
 	}
 	x.net.mu.Lock()

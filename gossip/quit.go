@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 )
 
 // quitPause is the pause between two attempts to tell a member that this node quits.
@@ -24,7 +25,7 @@ func (g *Gossip) Quit(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if !pause(ctx, quitPause) {
+		if sleep.For(ctx, quitPause) != nil {
 			return err
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"starling/gossip/state"
+	"starling/internal/backoff"
+	"starling/internal/sleep"
 )
 
 const (
@@ -25,7 +27,7 @@ const (
 // partition would never heal. A node without any live peer also asks for maps: the seeds, and the members themselves, whose
 // gossip may have moved or be cut off.
 func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
-	first := firstRejoinPause
+	lonelyRounds := 0
 	for round := 0; ; round++ {
 		missing := g.missing()
 		g.dialSome(ctx, ml, missing, round)
@@ -35,12 +37,10 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
 		next := jitter(g.opt.RejoinInterval)
 		if g.table.empty() {
 			g.askSomebody(ctx, missing, round)
-			if first < g.opt.RejoinInterval {
-				next = jitter(first)
-				first *= 2
-			}
+			lonelyRounds++
+			next = jitter(backoff.Exponential{First: firstRejoinPause, Max: g.opt.RejoinInterval}.Delay(lonelyRounds))
 		}
-		if !pause(ctx, next) {
+		if sleep.For(ctx, next) != nil {
 			return
 		}
 	}

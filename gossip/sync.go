@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/backoff"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -116,9 +118,8 @@ func (s *syncer) flight(id ring.NodeID, want urgency, delay time.Duration) *flig
 
 // fly exchanges with one peer until nothing more is wanted of it.
 func (s *syncer) fly(ctx context.Context, id ring.NodeID, f *flight, delay time.Duration) {
-	backoff := exchangePause
-	for {
-		wait(ctx, f.rush, delay)
+	for failures := 0; ; {
+		_ = sleep.OrWake(ctx, delay, f.rush) // take checks ctx.
 		want, waiting, goOn := s.take(ctx, id, f)
 		if !goOn {
 			return
@@ -132,25 +133,14 @@ func (s *syncer) fly(ctx context.Context, id ring.NodeID, f *flight, delay time.
 			s.g.logger.Debug("map exchange failed", "peer", s.g.name(id), "id", id, "error", err)
 		}
 		if delay = exchangePause; progress {
-			backoff = exchangePause
+			failures = 0
 		} else {
-			backoff = min(2*backoff, maxBackoff)
-			delay = jitter(backoff)
+			failures++
+			delay = jitter(backoff.Exponential{First: 2 * exchangePause, Max: maxBackoff}.Delay(failures))
 		}
 		if s.differs(id) {
 			s.again(f)
 		}
-	}
-}
-
-// wait is over after a delay, in a rush, or with ctx.
-func wait(ctx context.Context, rush <-chan struct{}, delay time.Duration) {
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-rush:
-	case <-timer.C:
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 )
 
@@ -176,16 +177,5 @@ func (s *sweeper) rest(ctx context.Context, worked time.Duration) error {
 // restAfter pauses after work that took so long, under a pressure as [throttle.Rest] has
 // it. It returns the error of ctx.
 func restAfter(ctx context.Context, worked time.Duration, pressure float64) error {
-	pause := throttle.Rest(worked, pressure, sweepShare, leastSweepShare)
-	if pause <= 0 {
-		return ctx.Err()
-	}
-	t := time.NewTimer(pause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return sleep.For(ctx, throttle.Class{Busy: sweepShare, Floor: leastSweepShare}.Rest(worked, pressure))
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"starling/internal/backoff"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
@@ -21,10 +22,9 @@ import (
 // replicas, which serve whatever they can read even if they are damaged themselves. So a key is
 // recovered if any replica has a good copy, however many replicas of its partition are damaged.
 
+var healBackoff = backoff.Exponential{First: time.Second, Max: 30 * time.Second}
+
 const (
-	// healPause and maxHealPause bound the pause between two attempts at a repair.
-	healPause    = time.Second
-	maxHealPause = 30 * time.Second
 	// salvageTimeout bounds one request to another replica, which may have to search damaged tables.
 	salvageTimeout = 30 * time.Second
 	// namesPerPage is the most keys in a namesPage.
@@ -66,7 +66,7 @@ func (n *Node) damaged() {
 // runHealer repairs what the store reports as damaged, until ctx ends.
 func (n *Node) runHealer(ctx context.Context) error {
 	var retry <-chan time.Time
-	pause, lastFailure, logged := healPause, "", map[object.Ref]bool{}
+	failures, lastFailure, logged := 0, "", map[object.Ref]bool{}
 	for {
 		for _, ref := range n.lostData().keys {
 			if !logged[ref] {
@@ -85,13 +85,14 @@ func (n *Node) runHealer(ctx context.Context) error {
 			failure = errors.Join(failure, n.heal(ctx, group))
 		}
 		if failure == nil {
-			retry, pause, lastFailure = nil, healPause, ""
+			retry, failures, lastFailure = nil, 0, ""
 			continue
 		}
 		if ctx.Err() == nil && failure.Error() != lastFailure {
 			n.log.Error("damaged partitions are not repaired yet", "err", failure)
 		}
-		retry, pause, lastFailure = time.After(pause), min(2*pause, maxHealPause), failure.Error()
+		failures++
+		retry, lastFailure = time.After(healBackoff.Delay(failures)), failure.Error()
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
 	"starling/server/httpapi"
@@ -94,8 +95,8 @@ type scrubber struct {
 	bytes, passes prometheus.Counter
 	kick          chan struct{}
 	// saved is the state that was found at startup, with the cluster's times.
-	saved  scrubState
-	bucket throttle.Bucket
+	saved   scrubState
+	limiter *throttle.Limiter
 
 	mu sync.Mutex
 	// state has monotonic times. Only the goroutine of Run changes it, and may read it without mu.
@@ -112,6 +113,7 @@ func (s *scrubber) open(r prometheus.Registerer) error {
 	}
 	s.restore()
 	s.kick = make(chan struct{}, 1)
+	s.limiter = throttle.NewLimiter(throttle.Constant, s.rate, s.pressure)
 	s.bytes = prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_scrub_read_bytes_total", Help: "Bytes of table files that the scrub has read."})
 	s.passes = prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_scrub_passes_total", Help: "Passes of the scrub that verified all table files."})
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_scrub_age_seconds",
@@ -165,7 +167,7 @@ func (s *scrubber) Run(ctx context.Context) error {
 		s.save()
 	}
 	for _, number := range s.state.Unrepaired {
-		if _, err := s.store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n, maxScrubRate) }); ctx.Err() != nil {
+		if _, err := s.store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) }); ctx.Err() != nil {
 			return nil
 		} else if err != nil {
 			s.log.Error("failed to verify a table that was damaged before the restart", "err", err)
@@ -198,11 +200,7 @@ func (s *scrubber) awaitPass(ctx context.Context) bool {
 		if s.state.Running {
 			return true
 		}
-		select {
-		case <-ctx.Done():
-		case <-s.kick:
-		case <-time.After(wait):
-		}
+		_ = sleep.OrWake(ctx, wait, s.kick) // The loop checks ctx.
 	}
 	return false
 }
@@ -257,7 +255,7 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 		if wanted {
 			return errScrubRestarts
 		}
-		return s.throttle(ctx, n, s.rate())
+		return s.throttle(ctx, n)
 	})
 	if err != nil && ctx.Err() != nil || errors.Is(err, errScrubRestarts) {
 		return false
@@ -284,30 +282,20 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 }
 
 // rate returns how many bytes per second the current pass may read now.
-func (s *scrubber) rate() float64 {
-	least := float64(minScrubRate)
-	if s.state.Requested || time.Since(s.state.Since) > s.interval {
+func (s *scrubber) rate() int64 {
+	least := int64(minScrubRate)
+	if !s.state.Running || s.state.Requested || time.Since(s.state.Since) > s.interval {
 		if least = maxScrubRate; s.pressure() > 0 {
 			least = busyScrubRate
 		}
 	}
-	return min(max(float64(s.state.BytesTotal)/(s.window()/2).Seconds(), least), maxScrubRate)
+	return min(max(int64(float64(s.state.BytesTotal)/(s.window()/2).Seconds()), least), maxScrubRate)
 }
 
 // throttle accounts for a read of n bytes, and waits as long as the rate requires.
-func (s *scrubber) throttle(ctx context.Context, n int, rate float64) error {
+func (s *scrubber) throttle(ctx context.Context, n int) error {
 	s.bytes.Add(float64(n))
-	for ctx.Err() == nil {
-		wait := s.bucket.Take(time.Now(), int64(n), rate)
-		if wait == 0 {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
-	}
-	return ctx.Err()
+	return s.limiter.Wait(ctx, n)
 }
 
 // request asks for a new pass, which replaces a scheduled one. It does nothing while a requested

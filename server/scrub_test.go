@@ -147,9 +147,9 @@ func TestScrubRates(t *testing.T) {
 		r.request()
 		want("under load a requested", 64*time.Second)
 	})
-	large := scrubber{interval: scrubWeek, state: scrubState{Since: time.Now(), BytesTotal: 1 << 40}}
+	large := scrubber{interval: scrubWeek, state: scrubState{Running: true, Since: time.Now(), BytesTotal: 1 << 40}}
 	if took := (1 << 40) / large.rate(); took != 12*3600 {
-		t.Errorf("a scheduled pass over 1 TiB takes %.0f s, want 12 hours", took)
+		t.Errorf("a scheduled pass over 1 TiB takes %d s, want 12 hours", took)
 	}
 }
 

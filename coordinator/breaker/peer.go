@@ -2,6 +2,8 @@ package breaker
 
 import (
 	"time"
+
+	"starling/internal/backoff"
 )
 
 // Reads that begin within burstTime can share their system calls if they go to one peer, so up to
@@ -244,10 +246,11 @@ type breaker struct {
 	// became half open; both zero for one that has never opened. Only calls
 	// begun after halfOpened can open it.
 	since, halfOpened time.Time
-	// backoff is the pause of the last opening or failed probe, probeAt its end.
-	backoff time.Duration
-	probeAt time.Time
-	probing bool
+	// openings counts the openings and failed probes since the peer was last steady. probeAt is the
+	// end of the pause that they call for.
+	openings int
+	probeAt  time.Time
+	probing  bool
 	// gone: the failure detector did not see the peer when probeDue was asked
 	// last.
 	gone bool
@@ -345,15 +348,15 @@ func (b *breaker) probed(now, sent time.Time, ok bool) {
 
 func (b *breaker) open(now time.Time) {
 	if b.state == Closed && now.Sub(b.since) >= b.cfg.Steady {
-		b.backoff = 0
+		b.openings = 0
 	}
 	b.enter(now, Open)
 	b.postpone(now)
 }
 
 func (b *breaker) postpone(now time.Time) {
-	b.backoff = min(max(2*b.backoff, b.cfg.FirstProbe), b.cfg.MaxBackoff)
-	b.probeAt = now.Add(b.backoff)
+	b.openings++
+	b.probeAt = now.Add(backoff.Exponential{First: b.cfg.FirstProbe, Max: b.cfg.MaxBackoff}.Delay(b.openings))
 }
 
 func (b *breaker) enter(now time.Time, s State) {

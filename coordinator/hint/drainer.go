@@ -21,10 +21,7 @@ type Drainer struct {
 	opts    Options
 	metrics *metrics
 	kick    chan struct{}
-	// turn is held by the pass whose bytes are metered next; those behind it
-	// wait in line, so that none is passed over. It guards bucket.
-	turn   chan struct{}
-	bucket throttle.Bucket
+	limiter *throttle.Limiter // of all passes together
 
 	mu      sync.Mutex
 	running bool
@@ -41,7 +38,7 @@ func New(o Options) (*Drainer, error) {
 		return nil, err
 	}
 	d := &Drainer{
-		opts: o, kick: make(chan struct{}, 1), turn: make(chan struct{}, 1),
+		opts: o, kick: make(chan struct{}, 1), limiter: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure),
 		targets: make(map[ring.NodeID]*target),
 	}
 	if d.metrics, err = newMetrics(d); err != nil {
@@ -257,59 +254,13 @@ func (p *pass) width() int {
 	return min(p.t.window.size, widthUnder(p.d.opts.Pressure(), p.d.opts.MaxWindow))
 }
 
-// maxWait is how long a pass waits for its bytes before it looks at the
-// pressure again.
-const maxWait = 250 * time.Millisecond
-
-// meter waits until the rate allows so many bytes more, in turn with the other
-// passes. It reports whether they may be sent.
+// meter waits until the rate allows so many more bytes, and reports whether they may be sent. A
+// failed delivery ends the wait, so that the target's pause begins when it fails.
 func (p *pass) meter(ctx context.Context, bytes int64) bool {
-	if !p.takeTurn(ctx) {
-		return false
-	}
-	defer func() { <-p.d.turn }()
-	for p.err == nil && ctx.Err() == nil {
-		wait := p.d.bucket.Take(time.Now(), bytes, p.d.rate())
-		if wait == 0 {
-			return true
-		}
-		p.waitOrLearn(ctx, min(wait, maxWait))
-	}
-	return false
-}
-
-// takeTurn waits until this pass is the one whose bytes are metered next, and
-// reports whether it is. A failure ends the wait: the target's pause begins
-// when it fails, not when the others have sent their share.
-func (p *pass) takeTurn(ctx context.Context) bool {
-	for p.err == nil {
-		select {
-		case p.d.turn <- struct{}{}:
-			return true
-		case r := <-p.results:
-			p.learn(r)
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return false
-}
-
-// waitOrLearn waits for the time, the next result or the end.
-func (p *pass) waitOrLearn(ctx context.Context, wait time.Duration) {
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case r := <-p.results:
+	return p.err == nil && throttle.WaitHandling(ctx, p.d.limiter, int(bytes), p.results, func(r result) error {
 		p.learn(r)
-	case <-ctx.Done():
-	}
-}
-
-// rate is the present rate of all passes together, bytes per second.
-func (d *Drainer) rate() float64 {
-	return throttle.RateUnder(d.opts.Pressure(), d.opts.BytesPerSecond)
+		return p.err
+	}) == nil
 }
 
 // sizeOf is about what a hint takes on the wire.

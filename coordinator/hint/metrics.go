@@ -37,7 +37,7 @@ func newMetrics(d *Drainer) (*metrics, error) {
 		return m, nil
 	}
 	rate := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_hint_rate_bytes_per_second",
-		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy."}, d.rate)
+		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy."}, d.limiter.Rate)
 	for _, c := range []prometheus.Collector{m.bytes, m.damaged, rate, pending{d}} {
 		if err := d.opts.Metrics.Register(c); err != nil {
 			return nil, err

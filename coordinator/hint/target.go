@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"starling/internal/backoff"
 	"starling/ring"
 	"starling/store/object"
 )
@@ -33,7 +34,7 @@ type target struct {
 	draining  bool
 	delivered int64
 	lastError string
-	pause     time.Duration
+	failures  int
 	notBefore time.Time
 }
 
@@ -62,8 +63,8 @@ func (t *target) finish(now time.Time, err error) {
 	t.draining = false
 	if err != nil {
 		t.lastError = err.Error()
-		t.pause = min(max(2*t.pause, firstPause), lastPause)
-		t.notBefore = now.Add(t.pause)
+		t.failures++
+		t.notBefore = now.Add(backoff.Exponential{First: firstPause, Max: lastPause}.Delay(t.failures))
 	}
 }
 
@@ -74,14 +75,14 @@ func (t *target) succeeded(dropped bool) {
 	if dropped {
 		t.delivered++
 	}
-	t.lastError, t.pause, t.notBefore = "", 0, time.Time{}
+	t.lastError, t.failures, t.notBefore = "", 0, time.Time{}
 }
 
 // forgive forgets the pause.
 func (t *target) forgive() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.pause, t.notBefore = 0, time.Time{}
+	t.failures, t.notBefore = 0, time.Time{}
 }
 
 func (t *target) report(total object.HintTotals) Target {

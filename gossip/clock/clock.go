@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"starling/internal/backoff"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -107,7 +109,7 @@ func (c *Clock) Await(ctx context.Context) error {
 		return nil
 	}
 	c.Kick()
-	sleep(ctx, awaitTimeout, c.everKnown)
+	_ = sleep.OrWake(ctx, awaitTimeout, c.everKnown) // Check reports the outcome.
 	return c.Check()
 }
 
@@ -140,7 +142,7 @@ func (c *Clock) Kick() {
 
 // Run polls the other members until ctx ends. It always returns nil.
 func (c *Clock) Run(ctx context.Context) error {
-	for pause := minInterval; ; {
+	for polls := 1; ; polls++ {
 		peers := c.opts.Peers()
 		before := c.status()
 		c.poll(ctx, peers)
@@ -152,34 +154,22 @@ func (c *Clock) Run(ctx context.Context) error {
 			c.logStatus(before, after)
 		}
 		longest := intervalPerTen * time.Duration(1+len(peers)/10)
-		if pause = min(2*pause, longest); after == usingWall && c.estimate.Load().basis == agreed || len(peers) == 0 {
+		pause := backoff.Exponential{First: 2 * minInterval, Max: longest}.Delay(polls)
+		if after == usingWall && c.estimate.Load().basis == agreed || len(peers) == 0 {
 			pause = longest
 		}
 		// The fixed part of the pause limits the rate of polls that requests can trigger.
-		if !sleep(ctx, minInterval, nil) {
+		if sleep.For(ctx, minInterval) != nil {
 			return nil
 		}
 		began := time.Now()
-		if !sleep(ctx, pause, c.kick) {
+		if sleep.OrWake(ctx, pause, c.kick) != nil {
 			return nil
 		}
 		if time.Since(began) < pause {
-			pause = minInterval // other clocks may be about to change too
+			polls = 0 // other clocks may be about to change too
 		}
 	}
-}
-
-// sleep waits for d or for wake, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-	case <-wake:
-	}
-	return true
 }
 
 // poll requests the time from all peers, and updates the estimate as each response arrives so that

@@ -1,76 +1,56 @@
-// Package throttle is how fast the work in the background of a node may go: hints
-// and exchanges have a rate of bytes of their own and give way to the requests
-// of clients. It is a pure core: pressure, bytes and the time go in.
-//
-// # Invariants
-//
-//  1. A rate under pressure is at most the one that was set, and never below
-//     [MinBytesPerSecond] or that one, whichever is less: what is paced comes to
-//     an end on a node that is always busy, too.
-//  2. Within any time T a [Bucket] lets through at most rate × (T + [Burst])
-//     bytes and one message.
-//
-// A Bucket and a Demand are for one goroutine at a time.
 package throttle
 
 import "time"
 
-// MinBytesPerSecond is the rate at the highest pressure: a trickle.
-const MinBytesPerSecond = 64 << 10
+const (
+	// EasyPressure is the pressure above which the share of background work begins to fall.
+	EasyPressure = 0.5
+	// MinBytesPerSecond is the rate of the class [Repair] on a saturated node.
+	MinBytesPerSecond = 64 << 10
+	// MaxRest bounds the result of [Class.Rest].
+	MaxRest = time.Second
+)
 
-// EasyPressure is the pressure up to which requests of clients do not lower a
-// rate.
-const EasyPressure = 0.5
-
-// Burst is how much of a rate may be saved up while nothing is sent.
-const Burst = 100 * time.Millisecond
-
-// Yielding is the share of its pace that work in the background keeps under a
-// pressure from 0, idle, to 1, as busy as may be: 1 up to [EasyPressure], from
-// there falling to 0.
+// Yielding maps a pressure to a factor that is 1 up to [EasyPressure], and then falls linearly to 0.
 func Yielding(pressure float64) float64 {
 	return min(max((1-pressure)/(1-EasyPressure), 0), 1)
 }
 
-// RateUnder is the rate under a pressure, bytes per second. It falls with the
-// square: requests begin to suffer long before a node is as busy as it may be.
-func RateUnder(pressure float64, most int64) float64 {
-	f := Yielding(pressure)
-	return max(float64(most)*f*f, float64(min(most, MinBytesPerSecond)))
+// A Class says how one kind of background work yields. On an idle node no class yields anything.
+type Class struct {
+	// Busy is the share, from 0 to 1, that the work keeps once the node serves requests. Above
+	// [EasyPressure] it falls with the square of [Yielding], because requests suffer long before a
+	// node is saturated.
+	Busy float64
+	// Floor is the share that the work always keeps.
+	Floor float64
+	// FloorBytes is a rate in bytes per second that the work always keeps, if its limit allows.
+	FloorBytes int64
 }
 
-// MaxRest bounds one rest.
-const MaxRest = time.Second
+var (
+	// Repair is the class of work that restores replicas. It yields only under high pressure.
+	Repair = Class{Busy: 1, FloorBytes: MinBytesPerSecond}
+	// Constant is the class of work that does not yield.
+	Constant = Class{Busy: 1, Floor: 1}
+)
 
-// Rest is the pause after work that took so long, for the work to keep to a share of the
-// time while there are requests of clients, down to the least share at the highest
-// pressure. A node without requests does not pause.
-func Rest(worked time.Duration, pressure, share, least float64) time.Duration {
+// Share returns the share, from 0 to 1, that the work keeps under a pressure.
+func (c Class) Share(pressure float64) float64 {
 	if pressure <= 0 {
-		return 0
+		return 1
 	}
 	f := Yielding(pressure)
-	share = max(share*f*f, least)
-	return min(time.Duration(float64(worked)*(1/share-1)), MaxRest)
+	return max(c.Busy*f*f, c.Floor)
 }
 
-// Bucket meters bytes. It may be overdrawn by one message, whatever its size,
-// so that each can pass. The zero Bucket is full once time has passed.
-type Bucket struct {
-	bytes float64
-	at    time.Time
+// Rate returns what remains of a limit under a pressure. Both are in bytes per second.
+func (c Class) Rate(pressure float64, limit int64) float64 {
+	return max(float64(limit)*c.Share(pressure), float64(min(limit, c.FloorBytes)))
 }
 
-// Take takes bytes out at a rate per second, and returns 0; or it takes nothing
-// and returns how long to wait before it is worth another try.
-func (b *Bucket) Take(now time.Time, bytes int64, rate float64) time.Duration {
-	if passed := now.Sub(b.at); passed > 0 {
-		b.bytes = min(b.bytes+passed.Seconds()*rate, Burst.Seconds()*rate)
-		b.at = now
-	}
-	if b.bytes < 0 {
-		return time.Duration(-b.bytes/rate*float64(time.Second)) + time.Nanosecond
-	}
-	b.bytes -= float64(bytes)
-	return 0
+// Rest returns how long to pause after working for some time, so that the work keeps to its share
+// of the time. The result is at most [MaxRest]. The class must have a Floor.
+func (c Class) Rest(worked time.Duration, pressure float64) time.Duration {
+	return min(time.Duration(float64(worked)*(1/c.Share(pressure)-1)), MaxRest)
 }

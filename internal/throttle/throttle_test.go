@@ -1,8 +1,10 @@
 package throttle
 
 import (
+	"context"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -11,11 +13,11 @@ func TestRateUnderPressure(t *testing.T) {
 	for _, c := range []struct{ pressure, want float64 }{
 		{-1, most}, {0, most}, {EasyPressure, most}, {0.75, most / 4}, {0.95, most / 100}, {1, MinBytesPerSecond}, {7, MinBytesPerSecond},
 	} {
-		if got := RateUnder(c.pressure, most); got < c.want*0.999 || got > c.want*1.001 {
+		if got := Repair.Rate(c.pressure, most); got < c.want*0.999 || got > c.want*1.001 {
 			t.Errorf("pressure %v: %v bytes a second, want %v", c.pressure, got, c.want)
 		}
 	}
-	if got := RateUnder(1, 1000); got != 1000 {
+	if got := Repair.Rate(1, 1000); got != 1000 {
 		t.Errorf("a small rate became %v under pressure", got)
 	}
 }
@@ -30,19 +32,19 @@ func TestBucketHoldsTheRate(t *testing.T) {
 	const rate, largest = 10_000.0, 5_000
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 50 {
-		var b Bucket
+		var b bucket
 		var all []sent
 		now := time.Unix(1_700_000_000, 0)
 		for range 200 {
 			now = now.Add(time.Duration(rng.Int64N(int64(200 * time.Millisecond))))
 			bytes := rng.Int64N(largest) + 1
-			wait := b.Take(now, bytes, rate)
+			wait := b.take(now, bytes, rate)
 			for tries := 1; wait > 0; tries++ {
 				if tries > 2 || tries == 2 && wait > time.Microsecond { // of rounding
 					t.Fatalf("try %d has to wait for %v more", tries, wait)
 				}
 				now = now.Add(wait)
-				wait = b.Take(now, bytes, rate)
+				wait = b.take(now, bytes, rate)
 			}
 			all = append(all, sent{now, bytes})
 		}
@@ -55,5 +57,46 @@ func TestBucketHoldsTheRate(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Whatever the sizes, in any time T at most rate × (T + Burst) bytes and one
+// message pass.
+func TestTheLimiterKeepsItsRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rate = 1 << 20
+		p := NewLimiter(Repair, Fixed(rate), func() float64 { return 0 })
+		start, sent := time.Now(), 0
+		for n := range 200 {
+			size := []int{100, 300_000, 0, 20_000}[n%4]
+			if err := p.Wait(t.Context(), size); err != nil {
+				t.Fatal(err)
+			}
+			sent += size
+			if most := rate*(time.Since(start)+Burst).Seconds() + 300_000; float64(sent) > most {
+				t.Fatalf("%d bytes after %v, at most %.0f", sent, time.Since(start), most)
+			}
+		}
+		if took, want := time.Since(start).Seconds(), float64(sent)/rate; took > want*1.01 {
+			t.Errorf("%d bytes took %.1f s, want %.1f", sent, took, want)
+		}
+		_ = p.Wait(t.Context(), 100*rate)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := p.Wait(ctx, 1); err != context.DeadlineExceeded {
+			t.Errorf("waiting ends with %v", err)
+		}
+	})
+}
+
+func TestWorkRestsOnlyUnderPressure(t *testing.T) {
+	c := Class{Busy: 0.125, Floor: 0.02}
+	for pressure, want := range map[float64]time.Duration{0: 0, 0.001: 70 * time.Millisecond, 1: 490 * time.Millisecond} {
+		if got := c.Rest(10*time.Millisecond, pressure); got != want {
+			t.Errorf("at a pressure of %v, 10 ms of work are followed by a rest of %v, want %v", pressure, got, want)
+		}
+	}
+	if got := c.Rest(time.Hour, 1); got != MaxRest {
+		t.Errorf("an hour of work is followed by a rest of %v", got)
 	}
 }

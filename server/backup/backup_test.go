@@ -236,7 +236,7 @@ func TestWorthKeeping(t *testing.T) {
 func TestPace(t *testing.T) {
 	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.1, 0, 166}, {64, 0.1, 0, 50}, {4, 0, 0.1, 83}, {4, 0.1, 1, 200}} {
 		synctest.Test(t, func(t *testing.T) {
-			p, began := pacer{most: 1000, cores: int(c.cores), pressure: func() float64 { return c.own }}, time.Now()
+			p, began := newPacer(1000, int(c.cores), func() float64 { return c.own }), time.Now()
 			for range 1000 {
 				p.heard(c.heard)
 				_ = p.pay(t.Context(), 10)

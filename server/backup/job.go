@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/client"
+	"starling/internal/backoff"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/server/backup/archive"
 	"starling/store/bucket"
@@ -145,7 +147,8 @@ func (j *job) note(format string, args ...any) {
 // retry repeats a call while the storage or the members make it fail, within the job's patience.
 func (j *job) retry(ctx context.Context, call func() error) error {
 	began := time.Now()
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+	for failures := 1; ; failures++ {
+		pause := backoff.Exponential{First: firstPause, Max: lastPause}.Delay(failures)
 		err := call()
 		passing := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
 		if pause == lastPause { // what passes sooner is not worth showing
@@ -158,8 +161,8 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 		if !passing || time.Since(began) > patience {
 			return err
 		}
-		if err := sleep(ctx, pause); err != nil {
-			return err
+		if sleep.For(ctx, pause) != nil {
+			return context.Cause(ctx)
 		}
 	}
 }

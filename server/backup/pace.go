@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -23,16 +24,22 @@ const (
 	bulkFrom, bulkDivisor = 64 << 10, 4
 )
 
-// pacer limits the bytes per second of all jobs of a node.
+// pacer limits the bytes per second of all jobs of a node. It yields to the clients of every member
+// that the jobs read from.
 type pacer struct {
-	most     int64
-	cores    int
-	pressure func() float64 // this node's
+	limiter     *throttle.Limiter
+	ownPressure func() float64
 
 	mu     sync.Mutex // guards what follows
-	bucket throttle.Bucket
-	peak   float64 // the highest pressure that a member has reported lately
+	peak   float64    // the highest pressure that a member has reported lately
 	peakAt time.Time
+}
+
+func newPacer(bytesPerSecond int64, cores int, pressure func() float64) *pacer {
+	p := &pacer{ownPressure: pressure}
+	class := throttle.Class{Busy: min(sharePerCore*float64(cores), busyShare), Floor: leastShare}
+	p.limiter = throttle.NewLimiter(class, throttle.Fixed(bytesPerSecond), p.pressure)
+	return p
 }
 
 // peakFor is how long a member's pressure counts.
@@ -52,34 +59,20 @@ func (p *pacer) pay(ctx context.Context, bytes int) error { return p.payBulk(ctx
 
 // payBulk is pay for bytes of which bulk lie beyond bulkFrom in their objects.
 func (p *pacer) payBulk(ctx context.Context, bytes, bulk int) error {
-	for wait := p.take(bytes, bulk); wait > 0; wait = p.take(bytes, bulk) {
-		if err := sleep(ctx, min(wait, throttle.MaxRest)); err != nil {
-			return err
-		}
-	}
-	return context.Cause(ctx)
-}
-
-func (p *pacer) take(bytes, bulk int) time.Duration {
-	pressure, rate := p.pressure(), float64(p.most)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.peakAt) <= peakFor {
-		pressure = max(pressure, p.peak)
-	}
-	if f := throttle.Yielding(pressure); pressure > 0 {
-		share := min(sharePerCore*float64(p.cores), busyShare)
-		rate *= max(share*f*f, leastShare)
+	if p.pressure() > 0 {
 		bytes -= bulk - bulk/bulkDivisor
 	}
-	return p.bucket.Take(time.Now(), int64(bytes), rate)
+	err := p.limiter.Wait(ctx, bytes)
+	return cmp.Or(context.Cause(ctx), err)
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
+// pressure returns the highest pressure of this node and the members.
+func (p *pacer) pressure() float64 {
+	own := p.ownPressure()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.peakAt) > peakFor {
+		return own
 	}
+	return max(own, p.peak)
 }

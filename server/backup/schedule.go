@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/server/backup/archive"
@@ -69,7 +70,7 @@ func (s *Service) keepSchedule(ctx context.Context) {
 	for k := (scheduler{Service: s}); ; {
 		err := k.turn(ctx)
 		s.health.Store(&Health{Last: k.seen.last, Err: cmp.Or(err, k.failure)})
-		if sleep(ctx, min(s.opts.Schedule.Every/looksPerPeriod, longestLook)) != nil {
+		if sleep.For(ctx, min(s.opts.Schedule.Every/looksPerPeriod, longestLook)) != nil {
 			return
 		}
 	}

@@ -74,7 +74,7 @@ const (
 type Service struct {
 	opts      Options
 	handlers  []rpc.Handler
-	pacer     pacer
+	pacer     *pacer
 	pageBytes int // less in tests
 	health    atomic.Pointer[Health]
 
@@ -85,7 +85,7 @@ type Service struct {
 
 // New makes a service, which takes jobs while Run runs.
 func New(o Options) *Service {
-	s := &Service{opts: o, pageBytes: pageBytes, pacer: pacer{most: o.BytesPerSecond, cores: runtime.GOMAXPROCS(0), pressure: o.Pressure}}
+	s := &Service{opts: o, pageBytes: pageBytes, pacer: newPacer(o.BytesPerSecond, runtime.GOMAXPROCS(0), o.Pressure)}
 	s.handlers = s.Handlers()
 	s.health.Store(new(Health))
 	return s

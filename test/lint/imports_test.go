@@ -17,7 +17,7 @@ var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator
 var pure = strings.Fields(`
 	ring
 	store/bucket store/datatype store/datatype/crdt store/datatype/register store/merkle store/object store/version
-	internal/words
+	internal/backoff internal/words
 	gossip/state gossip/topology
 	coordinator/breaker coordinator/quorum antientropy/purge
 	server/auth/registry server/health/diagnosis server/health/traffic

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"starling/internal/backoff"
 )
 
 const (
@@ -221,8 +223,8 @@ func (pr *peer) isNew(node [16]byte) bool {
 func (pr *peer) failed(err error, took time.Duration) {
 	pr.lastErr = err
 	pr.slow = took > slowDial
-	pr.retryAt = time.Now().Add(min(minBackoff<<min(pr.failures, 16), maxBackoff))
 	pr.failures++
+	pr.retryAt = time.Now().Add(backoff.Exponential{First: minBackoff, Max: maxBackoff}.Delay(pr.failures))
 }
 
 // connect opens a connection for the sake of a node and exchanges prefaces.

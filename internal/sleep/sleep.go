@@ -1,0 +1,25 @@
+// Package sleep waits in a way that a context can interrupt.
+package sleep
+
+import (
+	"context"
+	"time"
+)
+
+// For waits for d, or until ctx ends. It returns ctx.Err().
+func For(ctx context.Context, d time.Duration) error { return OrWake(ctx, d, nil) }
+
+// OrWake is like [For], but also returns when it can receive from wake, which may be nil.
+func OrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
+	if d <= 0 {
+		return ctx.Err()
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-wake:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}

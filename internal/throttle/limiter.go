@@ -1,0 +1,101 @@
+package throttle
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+const (
+	// Burst is how much of its rate a [Limiter] can save up while it is not used.
+	Burst = 100 * time.Millisecond
+	// RecheckEvery is how often a caller that waits looks at the limit and the pressure again.
+	RecheckEvery = 250 * time.Millisecond
+)
+
+// ErrPaused is returned while the limit is zero.
+var ErrPaused = errors.New("paused by an administrator")
+
+// A Limiter limits the bytes per second of one job. It is safe for concurrent use.
+type Limiter struct {
+	class    Class
+	limit    func() int64
+	pressure func() float64
+
+	lock   chan struct{} // a mutex that serves waiters in order; it guards bucket
+	bucket bucket
+}
+
+// NewLimiter returns a limiter for work of the given class. limit returns the rate on an idle node
+// in bytes per second, or 0 to pause the work. limit and pressure are called on every use.
+func NewLimiter(class Class, limit func() int64, pressure func() float64) *Limiter {
+	return &Limiter{class: class, limit: limit, pressure: pressure, lock: make(chan struct{}, 1)}
+}
+
+// Fixed returns a limit for [NewLimiter] that never changes.
+func Fixed(bytesPerSecond int64) func() int64 { return func() int64 { return bytesPerSecond } }
+
+// Rate returns the current rate in bytes per second.
+func (l *Limiter) Rate() float64 { return l.class.Rate(l.pressure(), l.limit()) }
+
+// Paused reports whether the limit is zero.
+func (l *Limiter) Paused() bool { return l.limit() <= 0 }
+
+// Wait blocks until the rate allows one more message, and then charges its size in bytes. A message
+// of any size is admitted. Wait returns the error of ctx, or [ErrPaused] if the limit is or becomes zero.
+func (l *Limiter) Wait(ctx context.Context, bytes int) error {
+	return WaitHandling[struct{}](ctx, l, bytes, nil, nil)
+}
+
+// WaitHandling is like [Limiter.Wait] for a caller that must keep handling events. It passes each
+// event to handle, and returns handle's error if there is one.
+func WaitHandling[E any](ctx context.Context, l *Limiter, bytes int, events <-chan E, handle func(E) error) error {
+	lock, due := l.lock, (<-chan time.Time)(nil)
+	defer func() {
+		if lock == nil {
+			<-l.lock
+		}
+	}()
+	for {
+		select {
+		case lock <- struct{}{}:
+			lock = nil
+		case <-due:
+		case e := <-events:
+			if err := handle(e); err != nil {
+				return err
+			}
+			continue
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		rate := l.Rate()
+		if rate <= 0 {
+			return ErrPaused
+		}
+		wait := l.bucket.take(time.Now(), int64(bytes), rate)
+		if wait == 0 {
+			return ctx.Err()
+		}
+		due = time.After(min(wait, RecheckEvery))
+	}
+}
+
+// bucket is a token bucket that one message of any size may overdraw.
+type bucket struct {
+	bytes float64
+	at    time.Time
+}
+
+// take charges bytes and returns 0, or charges nothing and returns the time until the debt is paid.
+func (b *bucket) take(now time.Time, bytes int64, rate float64) time.Duration {
+	if passed := now.Sub(b.at); passed > 0 {
+		b.bytes = min(b.bytes+passed.Seconds()*rate, Burst.Seconds()*rate)
+		b.at = now
+	}
+	if b.bytes < 0 {
+		return time.Duration(-b.bytes/rate*float64(time.Second)) + time.Nanosecond
+	}
+	b.bytes -= float64(bytes)
+	return 0
+}
