@@ -6,6 +6,10 @@
 // last proven equal: [Exchanger] at the owner that begins, [ReplicaServer] at
 // the other, which also answers the first two.
 //
+// The package also keeps each store in order. A [Healer] repairs damaged tables from the other
+// replicas, a [Collector] purges tombstones, an [Expirer] drops expired values, a [Sweeper] deletes
+// the keys of dropped buckets, and a [Forgetter] removes those buckets from the cluster map.
+//
 // # How a partition settles
 //
 // A node that the ring makes a target of a partition is pending there: writes

@@ -174,6 +174,7 @@ func fullComparisons() []Comparison {
 func messages() []rpctest.Message {
 	return []rpctest.Message{
 		rpctest.Of("confirm", fullClaims, ConfirmMethod.Request),
+		rpctest.Of("buckets", []string{"birds", "run-1"}, bucketsMethod.Reply),
 		rpctest.Of("pull-request", fullPull(), pullMethod.Request),
 		rpctest.Of("pull-page", fullPage(), pullMethod.Reply),
 		rpctest.Of("sizes-request", fullSizes, SizesMethod.Request),

@@ -45,7 +45,7 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 	// A change that is made of an old map would lose to those which that map lacks.
 	silent := b.exchange(ctx, nil)
 	next, started, err := b.tryChange(ctx, change, silent)
-	for errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) || errors.Is(err, bucket.ErrFull) && b.n.forgetter.mayMakeRoom(g.Map().Buckets) {
+	for errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) || errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.Unused) {
 		select {
 		case <-time.After(changePause):
 		case <-ctx.Done():
@@ -99,13 +99,10 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	}
 	lostKeys := func(accept bool) (missing []ring.NodeID) {
 		answers, missing := ask(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]uint32, error) {
-			switch {
-			case id == b.n.id:
-				return b.n.handleLostKeys(ctx, accept)
-			case slices.Contains(pending, id):
+			if slices.Contains(pending, id) {
 				return nil, rpc.ErrUnreachable
 			}
-			return lostKeysMethod.Call(ctx, b.n.transport, id, accept)
+			return b.n.healer.LostPartitions(ctx, id, accept)
 		})
 		for _, partitions := range answers {
 			for _, p := range partitions {

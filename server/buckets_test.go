@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/testutil"
-
 	"starling/store/bucket"
 )
 
@@ -60,7 +58,10 @@ func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
 	}
 	for _, p := range nodes {
 		eventually(t, "the old keys are deleted", func() bool { return slices.Equal(p.bucketNames(), []string{"b~1", "other"}) })
-		eventually(t, "they are counted", func() bool { return testutil.ToFloat64(p.sweeper.dropped) == keys })
+		eventually(t, "they are counted", func() bool {
+			_, metrics := p.request("GET", "/metrics", "")
+			return strings.Contains(metrics, fmt.Sprintf("\nstarling_bucket_rows_dropped_total %d\n", keys))
+		})
 	}
 	eventually(t, "the copies are equal", func() bool {
 		for part := range uint32(16) {

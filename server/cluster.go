@@ -104,10 +104,10 @@ func (n *Node) firstHandlers() []rpc.Handler {
 // handlers are all that a member does for others.
 func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
-		n.firstHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), bucketsMethod.Handle(n.forgetter.held), hintedBucketsMethod.Handle(n.hintedBuckets)},
+		n.firstHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
 		rpc.Delayed(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.Diagnosis(), n.lister.Handlers(), n.census.Handlers(),
 		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(),
-		n.healHandlers(),
+		n.healer.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub)},
 	)
 }
 
@@ -409,11 +409,11 @@ func (n *Node) applyLocked() error {
 	if !slices.Equal(n.copies.Buckets(), m.Buckets) {
 		n.copies.SetBuckets(m.Buckets)
 		n.sweeper.Kick()
-		n.forgetter.changed(m.Buckets)
+		n.forgetter.Changed(m.Buckets)
 	}
 	n.copies.SetPrepared(m.Prepared()) // after the buckets, so that writes do not resume just before a commit
 	if self, _ := m.Member(n.id); len(self.Prepared) > 0 && len(n.preparing) == 0 {
-		n.forgetter.kick() // to withdraw them
+		signal(n.abandoned)
 	}
 	if len(m.Members) != n.memberRecords {
 		n.memberRecords = len(m.Members)

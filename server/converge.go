@@ -3,10 +3,9 @@ package server
 import (
 	"context"
 	"errors"
-	"sync"
 
 	"starling/antientropy"
-	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/ring"
 )
 
@@ -62,30 +61,8 @@ type everybody struct{ n *Node }
 
 // ask calls one for every member, all at once. missing are those that failed.
 func ask[T any](ctx context.Context, n *Node, one func(ctx context.Context, id ring.NodeID) (T, error)) (answers map[ring.NodeID]T, missing []ring.NodeID) {
-	answers = map[ring.NodeID]T{}
-	g := n.gossip.Load()
-	if g == nil {
-		return answers, nil
-	}
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, m := range g.Map().Members {
-		if m.State == state.Removed {
-			continue
-		}
-		asking.Go(func() {
-			a, err := one(ctx, m.ID)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				missing = append(missing, m.ID)
-				return
-			}
-			answers[m.ID] = a
-		})
-	}
-	asking.Wait()
-	return answers, missing
+	all, _ := roster{n}.Members()
+	return rpc.Gather(ctx, all, one)
 }
 
 func (e everybody) Reports(ctx context.Context) (reports map[ring.NodeID]antientropy.Report, missing []ring.NodeID) {

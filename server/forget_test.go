@@ -57,7 +57,7 @@ func TestDroppedBucketsAreForgotten(t *testing.T) {
 	}
 	do(leader, 200, "DELETE", "/v1/buckets/hits?confirm=hits", "")
 	dropped := cluster.Map(cluster{leader.Node})
-	if err := leader.forgetter.round(t.Context(), 0); err == nil {
+	if err := leader.forgetter.Round(t.Context(), 0); err == nil {
 		t.Fatal("buckets were forgotten while a member was down")
 	}
 	known := func(p *proc) bucket.Registry { return cluster.Map(cluster{p.Node}).Buckets }
@@ -67,7 +67,7 @@ func TestDroppedBucketsAreForgotten(t *testing.T) {
 
 	nodes[2] = launch(t, away.cfg.DataDir, away.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_JOIN="+leader.RPCAddr())
 	eventually(t, "the buckets are forgotten everywhere", func() bool {
-		_ = leader.forgetter.round(t.Context(), 0) // it says why not yet
+		_ = leader.forgetter.Round(t.Context(), 0) // it says why not yet
 		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Named()) > 0 })
 	})
 	each(func(_, path string, i int) { do(nodes[i%3], 404, "GET", path+"?consistency=all", "") })
@@ -106,7 +106,7 @@ func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
 			case <-stop:
 				return
 			default:
-				_ = leader.forgetter.round(context.Background(), 0) // it says why not yet
+				_ = leader.forgetter.Round(context.Background(), 0) // it says why not yet
 				rounds++
 			}
 		}
@@ -159,7 +159,7 @@ func TestAClosedBucketIsOpenedAgain(t *testing.T) {
 	eventually(t, "it is ready", p.ready)
 	for _, name := range []string{"own", "abandoned"} {
 		eventually(t, "the bucket can be written to: "+name, func() bool {
-			_ = p.forgetter.round(t.Context(), forgetAfter) // the next one is a while away
+			_ = p.forgetter.Round(t.Context(), time.Hour) // the next one is a while away
 			status, _ := p.request("PUT", "/v1/buckets/"+name+"/keys/k", "v")
 			return status == 204
 		})

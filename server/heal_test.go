@@ -167,7 +167,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 					}
 					return err == nil
 				})
-				if named := p.lostData().keys; len(named) != 1 || named[0].Key != "k09" {
+				if named := p.healer.Lost().Keys; len(named) != 1 || named[0].Key != "k09" {
 					t.Errorf("%s has lost %v", p.cfg.Name, named)
 				}
 			}
@@ -184,7 +184,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			n.eventuallyReads("/v1/health", 200, "b/k09")
 			eventually(t, "the loss to be accepted", func() bool {
 				n.request("POST", "/v1/cluster/accept-loss", "")
-				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.lostData().keys) > 0 })
+				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.healer.Lost().Keys) > 0 })
 			})
 			n.eventuallyReads(path(lost), 404, "")
 		})
@@ -195,7 +195,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
 	t.Parallel()
 	n := form(t, 1, "STARLING_PARTITIONS=16")[0]
-	if err := n.heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
+	if err := n.healer.Heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
 		t.Errorf("got %v, want the store to be asked, and to say that it has no such damage", err)
 	}
 }

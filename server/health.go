@@ -11,6 +11,7 @@ import (
 	"starling/ring"
 	"starling/server/health/diagnosis"
 	"starling/server/health/observer"
+	"starling/store/bucket"
 )
 
 // ownSettings are those that differ from node to node, or that matter only when a cluster is
@@ -106,13 +107,14 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 // sampleLostKeys reports the keys that no replica could restore. Their names are left out if
 // security is on, because a user who may read the health need not be allowed to see keys.
 func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
-	lost := n.lostData()
-	s.LostKeys, s.UnnamedLosses = len(lost.keys), len(lost.unnamed)
+	lost := n.healer.Lost()
+	s.LostKeys, s.UnnamedLosses = len(lost.Keys), len(lost.Unnamed)
 	if n.cfg.Security != certs.Off {
 		return
 	}
-	for _, ref := range lost.keys {
-		name := fmt.Sprintf(" %q", bucketName(ref)+"/"+ref.Key)
+	for _, ref := range lost.Keys {
+		bucketName, _, _ := bucket.Split(ref.Bucket)
+		name := fmt.Sprintf(" %q", bucketName+"/"+ref.Key)
 		if len(s.LostKeyNames)+len(name) > diagnosis.MaxLostKeyNamesBytes {
 			break
 		}

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
@@ -50,7 +52,7 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	defer func() {
 		<-b.n.preparing
 		if err := b.withdraw(); err != nil {
-			b.n.forgetter.kick() // which retries
+			signal(b.n.abandoned)
 		}
 	}()
 
@@ -134,6 +136,20 @@ func (b bucketChanges) withdraw() error {
 	return b.n.apply()
 }
 
+// withdrawAbandoned withdraws the incarnations that a crash or a failed withdrawal has left prepared.
+// It runs until ctx ends.
+func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
+	const recheckEvery, retryAfter = 30 * time.Second, 200 * time.Millisecond
+	for wait := recheckEvery; sleep.OrWake(ctx, wait, b.n.abandoned) == nil; {
+		wait = recheckEvery
+		if err := b.withdraw(); err != nil {
+			b.n.log.Debug("failed to withdraw an unfinished change of buckets", "err", err)
+			wait = retryAfter
+		}
+	}
+	return nil
+}
+
 // checkQuorum returns [bucket.ErrNoQuorum] unless the incarnations can start without the missing members.
 func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeID) error {
 	if len(missing) > 0 && slices.ContainsFunc(started, isLinearizable) {
@@ -200,7 +216,8 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 }
 
 // hintedBucketsMethod asks a member for the stored names of the buckets for which it holds hints.
-var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None, rpc.Message(codeBuckets))
+var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None,
+	rpc.Message(func(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }))
 
 func (n *Node) hintedBuckets(context.Context, struct{}) ([]string, error) {
 	stored, err := n.store.HintedBuckets()

@@ -92,10 +92,13 @@ type Node struct {
 	replica      *antientropy.ReplicaServer
 	collector    *antientropy.Collector
 	purges       *antientropy.PurgeServer
-	sweeper      *sweeper
-	expirer      *expirer
+	sweeper      *antientropy.Sweeper
+	expirer      *antientropy.Expirer
 	scrubber     *scrubber
-	forgetter    *forgetter
+	forgetter    *antientropy.Forgetter
+	healer       *antientropy.Healer
+	damage       chan struct{} // signals that the store has found damage
+	abandoned    chan struct{} // signals that this node has prepared incarnations to withdraw
 	preparing    chan struct{} // holds an element while this node changes its prepared incarnations
 	backups      *backup.Service
 	observer     *observer.Observer
@@ -123,7 +126,6 @@ type Node struct {
 	draining  atomic.Bool
 	demandMu  sync.Mutex // guards demand
 	demand    throttle.Demand
-	healer    healer
 	// waits is why the node has no cluster yet. committed: it has one, or is about to
 	// create it, and is no newcomer to others any more. created is when it did, in
 	// this start. gaveUp: it serves its cluster no more. See found.go.
@@ -158,7 +160,7 @@ func New(o Options) (*Node, error) {
 	}
 	n := &Node{cfg: o.Config, machine: o.Machine, version: o.Version, started: time.Now(), log: o.Logger, listeners: map[string]net.Listener{},
 		quietTime: quietTime, placed: make(chan struct{})}
-	n.healer.kick = make(chan struct{}, 1)
+	n.damage, n.abandoned, n.preparing = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close())
 	}
@@ -247,16 +249,9 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 	n.scrubber = &scrubber{store: n.store, interval: n.cfg.ScrubInterval, now: n.clock.Now, awaitClock: n.clock.Await, pressure: n.pressure, log: n.log}
-	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleObserver()); err != nil {
+	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleUpkeep(), n.assembleObserver()); err != nil {
 		return err
 	}
-	n.forgetter, n.preparing = newForgetter(n), make(chan struct{}, 1)
-	n.sweeper = &sweeper{rows: n.store, gone: n.copies.Gone, partitions: n.partitions, log: n.log,
-		pressure: n.pressure}
-	if err = n.sweeper.register(n.registry); err != nil {
-		return err
-	}
-	n.expirer = &expirer{rows: n.store, now: n.clock.Verified, pressure: n.pressure, log: n.log}
 	n.backups = n.newBackups()
 	connections := n.clientConnections()
 	n.api, err = httpapi.New(httpapi.Options{
@@ -419,12 +414,13 @@ func (n *Node) Run(ctx context.Context) error {
 		start(back, n.guard.Run)
 		start(back, n.oncePlaced(n.watchRecovery))
 		start(back, n.oncePlaced(n.bootstrapper.Run))
-		start(back, n.oncePlaced(n.runHealer))
+		start(back, n.oncePlaced(n.healer.Run))
 		start(front, n.scrubber.Run)
 		start(back, n.oncePlaced(n.reclaimer.Run))
 		start(back, n.oncePlaced(n.sweeper.Run))
 		start(back, n.expirer.Run)
 		start(back, n.oncePlaced(n.forgetter.Run))
+		start(back, bucketChanges{n}.withdrawAbandoned)
 		start(back, n.oncePlaced(n.keepActors))
 		start(front, n.oncePlaced(n.exchanger.Run))
 		start(front, n.oncePlaced(n.backups.Run))

@@ -32,7 +32,7 @@ func (n *Node) openStore() (*store.Store, error) {
 		},
 		HintsMaxBytes: cfg.HintsMaxBytes, HintsMaxTargetBytes: cfg.HintsMaxTargetBytes, IndexHashes: len(cfg.BackupTargets) > 0,
 		Logger: n.log, Metrics: n.registry,
-		OnDamage: n.damaged, HasReplicas: hasReplicas,
+		OnDamage: func() { signal(n.damage) }, HasReplicas: hasReplicas,
 	})
 	if errors.Is(err, store.ErrCorrupt) {
 		// Which of its actors' dots and which starts others have seen is lost with these

@@ -365,7 +365,7 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 	// in the same order ensures that damage shows in at least one of the three.
 	status := n.scrubber.status()
 	status.Repairing = len(n.store.Damaged()) > 0
-	status.KeysLost = len(n.lostData().partitions()) > 0
+	status.KeysLost = len(n.healer.Lost().Partitions()) > 0
 	return status, nil
 }
 

@@ -67,10 +67,6 @@ func TestEveryMethodIsAnswered(t *testing.T) {
 	}
 }
 
-func TestBucketsMessage(t *testing.T) {
-	rpctest.Check(t, []rpctest.Message{rpctest.Of("buckets", []string{"birds", "run-1"}, bucketsMethod.Reply)})
-}
-
 // Every error that a handler may wrap is found on the far side, under its own code, with
 // what it says of the outcome; and no other is.
 func TestErrorsTravel(t *testing.T) {

@@ -1,4 +1,4 @@
-package server
+package antientropy
 
 import (
 	"context"
@@ -67,18 +67,20 @@ func (f *fakeRows) left(partition uint32, stored string) int {
 	return f.keys[partition][stored]
 }
 
-func newSweeper(t *testing.T, rows *fakeRows, pressure *float64) *sweeper {
+func newSweeper(t *testing.T, rows *fakeRows, pressure *float64) *Sweeper {
 	t.Helper()
-	s := &sweeper{rows: rows, gone: func(name string) bool { return strings.HasPrefix(name, "gone") },
-		partitions: func() int { return 4 }, pressure: func() float64 { return *pressure }, log: slog.New(slog.DiscardHandler)}
-	if err := s.register(prometheus.NewRegistry()); err != nil {
+	s, err := NewSweeper(SweeperOptions{
+		Store: rows, Gone: func(name string) bool { return strings.HasPrefix(name, "gone") }, Partitions: func() int { return 4 },
+		Pressure: func() float64 { return *pressure }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
 // run runs a sweeper until the test ends.
-func (s *sweeper) running(t *testing.T) {
+func (s *Sweeper) running(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()

@@ -1,17 +1,20 @@
-package server
+package antientropy
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 )
 
@@ -29,7 +32,32 @@ const (
 	forgetTime = 5 * time.Second
 )
 
-// forgetter has the cluster forget buckets that were dropped and are not used any
+// Buckets is the registry of buckets in the cluster map.
+type Buckets interface {
+	// Known returns the registry, and the incarnations that members have prepared.
+	Known() (bucket.Registry, bucket.Prepared)
+	// Update saves and publishes a change of the registry, and returns the result once this node
+	// routes by it.
+	Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error)
+}
+
+// ForgetterOptions configures a [Forgetter]. All fields are required.
+type ForgetterOptions struct {
+	Self     ring.NodeID
+	Store    *store.Store
+	Sweeper  *Sweeper
+	Peers    rpc.Caller
+	Roster   Roster
+	Liveness Liveness
+	Epoch    Epoch
+	Buckets  Buckets
+	// TakesPart reports whether the node has reached its cluster since it started.
+	TakesPart func() bool
+	PeerName  func(ring.NodeID) string
+	Logger    *slog.Logger
+}
+
+// A Forgetter has the cluster forget buckets that were dropped and are not used any
 // more. The member that leads the purge does it, and all must answer:
 //
 //  1. Every member names the dropped buckets of which it holds anything: keys,
@@ -44,8 +72,8 @@ const (
 // Nobody but the member that closed a bucket opens or forgets it, so no two decide
 // differently. If it stops in between it opens the bucket when it is back; if it is
 // removed instead, the next leader does.
-type forgetter struct {
-	n     *Node
+type Forgetter struct {
+	opts  ForgetterOptions
 	kicks chan struct{}
 
 	mu sync.Mutex // a round at a time
@@ -53,31 +81,37 @@ type forgetter struct {
 	seen map[bucket.Record]time.Time
 }
 
-func newForgetter(n *Node) *forgetter { return &forgetter{n: n, kicks: make(chan struct{}, 1)} }
+// NewForgetter returns a forgetter. Register its [Forgetter.Handler], and keep [Forgetter.Run] running.
+func NewForgetter(o ForgetterOptions) *Forgetter {
+	return &Forgetter{opts: o, kicks: make(chan struct{}, 1)}
+}
 
-// changed is told what is known of buckets whenever that changes.
-func (f *forgetter) changed(g bucket.Registry) {
+// Handler returns the handler for the requests of the member that leads a round.
+func (f *Forgetter) Handler() rpc.Handler { return bucketsMethod.Handle(f.held) }
+
+func (f *Forgetter) registry() bucket.Registry {
+	known, _ := f.opts.Buckets.Known()
+	return known
+}
+
+// Changed must be called with the registry whenever that changes. It does not block.
+func (f *Forgetter) Changed(g bucket.Registry) {
 	if len(g) > crowded || slices.ContainsFunc(g, f.closedHere) {
 		f.kick()
 	}
 }
 
-func (f *forgetter) kick() {
+func (f *Forgetter) kick() {
 	select {
 	case f.kicks <- struct{}{}:
 	default:
 	}
 }
 
-func (f *forgetter) closedHere(r bucket.Record) bool { return r.Closing == f.n.id }
-
-// mayMakeRoom says whether there are buckets that could be forgotten.
-func (f *forgetter) mayMakeRoom(g bucket.Registry) bool {
-	return slices.ContainsFunc(g, bucket.Record.Unused)
-}
+func (f *Forgetter) closedHere(r bucket.Record) bool { return r.Closing == f.opts.Self }
 
 // Run forgets buckets until ctx ends.
-func (f *forgetter) Run(ctx context.Context) error {
+func (f *Forgetter) Run(ctx context.Context) error {
 	tick := time.NewTicker(forgetEvery)
 	defer tick.Stop()
 	for {
@@ -88,38 +122,31 @@ func (f *forgetter) Run(ctx context.Context) error {
 		case <-f.kicks:
 		}
 		begun := time.Now()
-		if err := (bucketChanges{f.n}).withdraw(); err != nil {
-			f.n.log.Debug("failed to withdraw an unfinished change of buckets", "err", err)
-			f.kick()
-		}
-		if err := f.round(ctx, forgetAfter); err != nil && ctx.Err() == nil {
-			f.n.log.Debug("dropped buckets are not forgotten yet", "err", err)
-			if slices.ContainsFunc(f.n.gossip.Load().Map().Buckets, f.closedHere) {
+		if err := f.Round(ctx, forgetAfter); err != nil && ctx.Err() == nil {
+			f.opts.Logger.Debug("dropped buckets are not forgotten yet", "err", err)
+			if slices.ContainsFunc(f.registry(), f.closedHere) {
 				f.kick()
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(max(forgetPause, 4*time.Since(begun))):
-		}
+		_ = sleep.For(ctx, max(forgetPause, 4*time.Since(begun))) // The loop checks ctx.
 	}
 }
 
-// round forgets what can be forgotten of the buckets that were dropped so long ago.
-func (f *forgetter) round(ctx context.Context, after time.Duration) error {
+// Round forgets the unused buckets that were dropped at least the given time ago. It does nothing
+// unless this node leads the purge. The error says why they cannot be forgotten yet.
+func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	n, g := f.n, f.n.gossip.Load()
-	if !n.takesPart.Load() {
+	if !f.opts.TakesPart() {
 		return errors.New("this node does not take part yet")
 	}
-	if slices.ContainsFunc(g.Map().Buckets, f.closedHere) { // by a round that was broken off
-		if err := f.open(n.id); err != nil {
+	if slices.ContainsFunc(f.registry(), f.closedHere) { // by a round that was broken off
+		if err := f.open(f.opts.Self); err != nil {
 			return err
 		}
 	}
-	members, leader := (roster{n}).Members()
-	if leader != n.id {
+	members, leader := f.opts.Roster.Members()
+	if leader != f.opts.Self {
 		f.seen = nil
 		return nil
 	}
@@ -128,7 +155,7 @@ func (f *forgetter) round(ctx context.Context, after time.Duration) error {
 	if err := f.openAbandoned(ctx, members); err != nil {
 		return err
 	}
-	due := f.due(g.Map().Buckets, after)
+	due := f.due(f.registry(), after)
 	if len(due) == 0 {
 		return nil
 	}
@@ -145,39 +172,36 @@ func (f *forgetter) round(ctx context.Context, after time.Duration) error {
 	if len(due) == 0 {
 		return nil
 	}
-	closed, err := g.UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return r.Close(due, n.id), nil })
+	closed, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
 	if err != nil {
 		return err
 	}
-	if _, err = (epoch{n}).Bump(ctx); err == nil {
+	if _, err = f.opts.Epoch.Bump(ctx); err == nil {
 		held, err = f.heldAnywhere(ctx)
 	}
-	if now, _ := (roster{n}).Members(); err == nil && !slices.Equal(now, members) {
+	if now, _ := f.opts.Roster.Members(); err == nil && !slices.Equal(now, members) {
 		err = errors.New("a member joined or was removed")
 	}
 	// A record that is committed later must not have a number that counts as forgotten by then.
-	if err == nil && slices.ContainsFunc(g.Map().Prepared(), func(r bucket.Record) bool { return r.Incarnation <= closed.Last() }) {
+	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= closed.Last() }) {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
 	if err != nil {
-		return errors.Join(err, f.open(n.id))
+		return errors.Join(err, f.open(f.opts.Self))
 	}
-	_, err = g.UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) {
-		return r.Forget(n.id, closed.Last(), func(name string) bool { return held[name] }), nil
+	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
+		return r.Forget(f.opts.Self, closed.Last(), func(name string) bool { return held[name] })
 	})
-	if err == nil {
-		err = n.apply()
-	}
 	if err != nil {
 		return err
 	}
-	n.log.Info("forgot dropped buckets", "buckets", len(due))
+	f.opts.Logger.Info("forgot dropped buckets", "buckets", len(due))
 	return f.spread(ctx)
 }
 
 // due are the buckets that were dropped and not used since, as far as the cluster map
 // tells, and that this node has known for so long, or for any time if there is little room.
-func (f *forgetter) due(g bucket.Registry, after time.Duration) map[string]bool {
+func (f *Forgetter) due(g bucket.Registry, after time.Duration) map[string]bool {
 	seen, due := map[bucket.Record]time.Time{}, map[string]bool{}
 	for _, r := range g {
 		if !r.Unused() {
@@ -202,20 +226,20 @@ var bucketsMethod = rpc.NewMethod(26, "buckets", rpc.Bulk, rpc.None, rpc.Message
 func codeBuckets(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }
 
 // held names the dropped buckets of which this node holds anything.
-func (f *forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
-	deleting := f.n.sweeper.Deleting() // keys of that name that came now would be deleted too
-	stored, err := f.n.store.BucketNames()
+func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
+	deleting := f.opts.Sweeper.Deleting() // keys of that name that came now would be deleted too
+	stored, err := f.opts.Store.BucketNames()
 	if err != nil {
 		return nil, err
 	}
 	// Once the bucket is forgotten, keys that came back with the loss of a log would stay.
-	if err := f.n.store.Persist(ctx, nil); err != nil {
+	if err := f.opts.Store.Persist(ctx, nil); err != nil {
 		return nil, err
 	}
 	for _, s := range deleting {
 		stored[s] = true
 	}
-	known, names := f.n.gossip.Load().Map().Buckets, map[string]bool{}
+	known, names := f.registry(), map[string]bool{}
 	for s := range stored {
 		if name, _, ok := bucket.Split(s); ok && known.Find(name).Incarnation > 0 {
 			names[name] = true
@@ -225,15 +249,16 @@ func (f *forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
 }
 
 // heldAnywhere names the dropped buckets of which any member holds anything.
-func (f *forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
-	answers, missing := ask(ctx, f.n, func(ctx context.Context, id ring.NodeID) ([]string, error) {
-		if id == f.n.id {
+func (f *Forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
+	members, _ := f.opts.Roster.Members()
+	answers, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) ([]string, error) {
+		if id == f.opts.Self {
 			return f.held(ctx, struct{}{})
 		}
-		return bucketsMethod.Call(ctx, f.n.transport, id, struct{}{})
+		return bucketsMethod.Call(ctx, f.opts.Peers, id, struct{}{})
 	})
 	if len(missing) > 0 {
-		return nil, fmt.Errorf("%s not answer, %s among them", words.Count(len(missing), "member")+words.Form(len(missing), " does", " do"), f.n.peerName(missing[0]))
+		return nil, fmt.Errorf("%s did not respond, including %s", words.Count(len(missing), "member"), f.opts.PeerName(missing[0]))
 	}
 	held := map[string]bool{}
 	for _, names := range answers {
@@ -245,12 +270,13 @@ func (f *forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
 }
 
 // spread exchanges maps with every member that can be reached.
-func (f *forgetter) spread(ctx context.Context) error {
-	_, missing := ask(ctx, f.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
-		if id == f.n.id {
+func (f *Forgetter) spread(ctx context.Context) error {
+	members, _ := f.opts.Roster.Members()
+	_, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
+		if id == f.opts.Self {
 			return struct{}{}, nil
 		}
-		return struct{}{}, members{f.n}.Refresh(ctx, id)
+		return struct{}{}, f.opts.Liveness.Refresh(ctx, id)
 	})
 	if len(missing) > 0 {
 		return fmt.Errorf("maps could not be exchanged with %s", words.Count(len(missing), "member"))
@@ -259,28 +285,24 @@ func (f *forgetter) spread(ctx context.Context) error {
 }
 
 // open opens the buckets that a member closed.
-func (f *forgetter) open(by ring.NodeID) error {
-	_, err := f.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return r.Open(by, f.n.id), nil })
-	if err == nil {
-		err = f.n.apply()
-	}
+func (f *Forgetter) open(by ring.NodeID) error {
+	_, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Open(by, f.opts.Self) })
 	return err
 }
 
 // openAbandoned opens what members closed that were removed since, once everybody
 // has said what they made of it.
-func (f *forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) error {
+func (f *Forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) error {
 	abandoned := func(r bucket.Record) bool {
 		return r.Closing != [16]byte{} && !slices.Contains(members, ring.NodeID(r.Closing))
 	}
-	g := f.n.gossip.Load()
-	if !slices.ContainsFunc(g.Map().Buckets, abandoned) {
+	if !slices.ContainsFunc(f.registry(), abandoned) {
 		return nil
 	}
 	if err := f.spread(ctx); err != nil {
 		return err
 	}
-	for _, r := range g.Map().Buckets {
+	for _, r := range f.registry() {
 		if abandoned(r) {
 			if err := f.open(r.Closing); err != nil {
 				return err

@@ -1,4 +1,4 @@
-package server
+package antientropy
 
 import (
 	"bytes"
@@ -32,7 +32,7 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 					t.Fatal(err)
 				}
 				begun := time.Now()
-				e := &expirer{rows: s, now: tt.now, pressure: func() float64 { return 0 }, log: slog.New(slog.DiscardHandler)}
+				e := &Expirer{Store: s, Now: tt.now, Pressure: func() float64 { return 0 }, Logger: slog.New(slog.DiscardHandler)}
 				put := func(key string, ttl time.Duration) object.Ref {
 					ref := object.Ref{Bucket: "b", Key: key}
 					sib := object.Sibling{Value: bytes.Repeat([]byte(key), 1000), ExpiresMS: begun.Add(ttl).UnixMilli()}

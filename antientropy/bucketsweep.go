@@ -1,4 +1,4 @@
-package server
+package antientropy
 
 import (
 	"context"
@@ -14,18 +14,14 @@ import (
 	"starling/internal/throttle"
 )
 
-// Pace of the deletion of dropped buckets. Between two batches it rests, while
-// there are requests of clients, so that it works for sweepShare of the time and
-// no less than leastSweepShare at the highest pressure.
-const (
-	sweepShare, leastSweepShare = 0.25, 0.02
-	// sweepAgain is the pause before keys that could not be deleted are tried
-	// again.
-	sweepAgain = 10 * time.Second
-)
+// deletionClass is the share of the time that the deletion of dropped buckets and expired values may take.
+var deletionClass = throttle.Class{Busy: 0.25, Floor: 0.02}
 
-// bucketRows is what a sweeper needs of the store.
-type bucketRows interface {
+// sweepAgain is the pause before keys that could not be deleted are tried again.
+const sweepAgain = 10 * time.Second
+
+// BucketRows is the part of [store.Store] that a [Sweeper] uses.
+type BucketRows interface {
 	// Buckets ranges over the stored names of the buckets with keys in a partition.
 	Buckets(partition uint32) iter.Seq2[string, error]
 	// DropBucket deletes the keys of one, batch by batch, and calls each after
@@ -33,16 +29,24 @@ type bucketRows interface {
 	DropBucket(partition uint32, stored string, each func(keys int) error) error
 }
 
-// sweeper deletes the keys of buckets that were dropped. None of them comes to be
-// any more once gone says so of their bucket: the coordinator's gate sees to
-// that. So a look through all partitions after each change of the buckets, and
-// one at the start, for a node that stopped in the middle, finds all.
-type sweeper struct {
-	rows       bucketRows
-	gone       func(stored string) bool
-	partitions func() int
-	pressure   func() float64
-	log        *slog.Logger
+// SweeperOptions configures a [Sweeper]. All fields are required.
+type SweeperOptions struct {
+	Store BucketRows
+	// Gone reports whether a stored bucket name belongs to a dropped bucket.
+	Gone func(stored string) bool
+	// Partitions returns the number of partitions, or 0 while it is unknown.
+	Partitions func() int
+	// Pressure returns the node's load from 0 to 1; see package throttle.
+	Pressure func() float64
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+}
+
+// A Sweeper deletes the keys of dropped buckets. The replica rejects writes to such buckets, so one
+// scan after each change of the buckets finds all their keys. Another scan at startup finishes a
+// sweep that was interrupted.
+type Sweeper struct {
+	opts SweeperOptions
 
 	kicks   chan struct{}
 	dropped prometheus.Counter
@@ -52,20 +56,20 @@ type sweeper struct {
 	deleting []string // the buckets of which keys are being deleted
 }
 
-// register makes the metrics of a sweeper whose other fields are set.
-func (s *sweeper) register(reg prometheus.Registerer) error {
-	s.kicks = make(chan struct{}, 1)
+// NewSweeper returns a sweeper. It fails only if the metrics cannot be registered.
+func NewSweeper(o SweeperOptions) (*Sweeper, error) {
+	s := &Sweeper{opts: o, kicks: make(chan struct{}, 1)}
 	s.dropped = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "starling_bucket_rows_dropped_total", Help: "Keys of dropped buckets that were deleted from the store.",
 	})
 	s.left = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "starling_bucket_drop_partitions", Help: "Partitions that still have keys of dropped buckets.",
 	})
-	return errors.Join(reg.Register(s.dropped), reg.Register(s.left))
+	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.left))
 }
 
 // Kick has the partitions looked through, again if that is under way.
-func (s *sweeper) Kick() {
+func (s *Sweeper) Kick() {
 	select {
 	case s.kicks <- struct{}{}:
 	default:
@@ -73,7 +77,7 @@ func (s *sweeper) Kick() {
 }
 
 // Run deletes what is to be deleted until ctx ends.
-func (s *sweeper) Run(ctx context.Context) error {
+func (s *Sweeper) Run(ctx context.Context) error {
 	var again <-chan time.Time
 	for {
 		select {
@@ -84,17 +88,17 @@ func (s *sweeper) Run(ctx context.Context) error {
 		}
 		again = nil
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
-			s.log.Warn("keys of dropped buckets are not deleted yet", "err", err)
+			s.opts.Logger.Warn("keys of dropped buckets are not deleted yet", "err", err)
 			again = time.After(sweepAgain)
 		}
 	}
 }
 
 // sweep looks through all partitions, then deletes what it found.
-func (s *sweeper) sweep(ctx context.Context) error {
+func (s *Sweeper) sweep(ctx context.Context) error {
 	var found []uint32
 	var errs []error
-	for p := range uint32(s.partitions()) {
+	for p := range uint32(s.opts.Partitions()) {
 		start := time.Now()
 		names, err := s.goneIn(p)
 		if errs = append(errs, err); len(names) > 0 {
@@ -114,18 +118,18 @@ func (s *sweeper) sweep(ctx context.Context) error {
 		}
 	}
 	if keys > 0 {
-		s.log.Info("deleted the keys of dropped buckets", "keys", keys, "partitions", len(found), "took", time.Since(start))
+		s.opts.Logger.Info("deleted the keys of dropped buckets", "keys", keys, "partitions", len(found), "took", time.Since(start))
 	}
 	return errors.Join(errs...)
 }
 
 // goneIn lists the buckets that are gone and have keys in a partition.
-func (s *sweeper) goneIn(partition uint32) (names []string, err error) {
-	for name, err := range s.rows.Buckets(partition) {
+func (s *Sweeper) goneIn(partition uint32) (names []string, err error) {
+	for name, err := range s.opts.Store.Buckets(partition) {
 		if err != nil {
 			return names, err
 		}
-		if s.gone(name) {
+		if s.opts.Gone(name) {
 			names = append(names, name)
 		}
 	}
@@ -133,7 +137,7 @@ func (s *sweeper) goneIn(partition uint32) (names []string, err error) {
 }
 
 // drop deletes the keys of the buckets that are gone in a partition.
-func (s *sweeper) drop(ctx context.Context, partition uint32) (keys int, err error) {
+func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err error) {
 	s.mu.Lock() // a bucket that is not gone any more is seen here or there
 	names, err := s.goneIn(partition)
 	s.deleting = names
@@ -148,7 +152,7 @@ func (s *sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 	}()
 	for _, name := range names {
 		start := time.Now()
-		err := s.rows.DropBucket(partition, name, func(n int) error {
+		err := s.opts.Store.DropBucket(partition, name, func(n int) error {
 			keys += n
 			s.dropped.Add(float64(n))
 			err := s.rest(ctx, time.Since(start))
@@ -164,18 +168,12 @@ func (s *sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 
 // Deleting lists the stored names of the buckets of which keys are being deleted, or
 // will be, whatever becomes of the buckets.
-func (s *sweeper) Deleting() []string {
+func (s *Sweeper) Deleting() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.deleting
 }
 
-func (s *sweeper) rest(ctx context.Context, worked time.Duration) error {
-	return restAfter(ctx, worked, s.pressure())
-}
-
-// restAfter pauses after work that took so long, under a pressure as [throttle.Rest] has
-// it. It returns the error of ctx.
-func restAfter(ctx context.Context, worked time.Duration, pressure float64) error {
-	return sleep.For(ctx, throttle.Class{Busy: sweepShare, Floor: leastSweepShare}.Rest(worked, pressure))
+func (s *Sweeper) rest(ctx context.Context, worked time.Duration) error {
+	return sleep.For(ctx, deletionClass.Rest(worked, s.opts.Pressure()))
 }

@@ -1,9 +1,10 @@
-package server
+package antientropy
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -17,89 +18,97 @@ import (
 	"starling/store/replica"
 )
 
-// A node repairs damaged tables in place, and keeps its votes while it does: a key that it cannot
-// read answers with an error, which counts in no quorum. It fetches only those keys, from all other
-// replicas, which serve whatever they can read even if they are damaged themselves. So a key is
-// recovered if any replica has a good copy, however many replicas of its partition are damaged.
-
 var healBackoff = backoff.Exponential{First: time.Second, Max: 30 * time.Second}
 
 const (
 	// salvageTimeout bounds one request to another replica, which may have to search damaged tables.
 	salvageTimeout = 30 * time.Second
+	// fenceTimeout bounds the exchange of maps with one replica.
+	fenceTimeout = 2 * time.Second
 	// namesPerPage is the most keys in a namesPage.
 	namesPerPage = 4096
 )
 
-// healer is the state of a node's repairs.
-type healer struct {
-	kick chan struct{}
+// HealerOptions configures a [Healer]. All fields are required.
+type HealerOptions struct {
+	Store    *store.Store
+	Replica  *replica.Replica
+	Peers    rpc.Caller
+	Liveness Liveness
+	// Damage receives a value whenever the store finds new damage; see [store.Options.OnDamage].
+	Damage <-chan struct{}
+	// TakesPart reports whether the node has reached its cluster since it started.
+	TakesPart func() bool
+	// NextEpoch publishes an epoch above the given one, and routes by it.
+	NextEpoch func(above uint64) error
+	// ReadOperations returns another replica's idempotency records of a partition.
+	ReadOperations func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Operation, error)
+	PeerName       func(ring.NodeID) string
+	Logger         *slog.Logger
+}
+
+// A Healer repairs damaged tables in place. The node keeps its votes meanwhile, because a key that it
+// cannot read returns an error, which counts in no quorum. The Healer fetches only those keys, from all
+// other replicas, which serve whatever they can read even if they are damaged themselves. So a key is
+// recovered if any replica has a good copy, however many replicas of its partition are damaged.
+type Healer struct {
+	opts HealerOptions
 	// repairing keeps a repair and the acceptance of lost keys apart.
 	repairing sync.Mutex
 }
 
-// lostData is what could not be recovered from any replica.
-type lostData struct {
-	keys []object.Ref
-	// unnamed are partitions that may have lost keys whose names are unknown.
-	unnamed []uint32
+// NewHealer returns a healer. Register its [Healer.Handlers], and keep [Healer.Run] running.
+func NewHealer(o HealerOptions) *Healer { return &Healer{opts: o} }
+
+// LostData is what could not be recovered from any replica.
+type LostData struct {
+	Keys []object.Ref
+	// Unnamed are partitions that may have lost keys whose names are unknown.
+	Unnamed []uint32
 }
 
-// partitions lists the affected partitions in ascending order.
-func (l lostData) partitions() []uint32 {
-	partitions := slices.Clone(l.unnamed)
-	for _, ref := range l.keys {
+// Partitions lists the affected partitions in ascending order.
+func (l LostData) Partitions() []uint32 {
+	partitions := slices.Clone(l.Unnamed)
+	for _, ref := range l.Keys {
 		partitions = append(partitions, ref.Partition)
 	}
 	slices.Sort(partitions)
 	return slices.Compact(partitions)
 }
 
-// damaged wakes the healer. The store calls it when it finds damage.
-func (n *Node) damaged() {
-	select {
-	case n.healer.kick <- struct{}{}:
-	default:
-	}
-}
-
-// runHealer repairs what the store reports as damaged, until ctx ends.
-func (n *Node) runHealer(ctx context.Context) error {
+// Run repairs what the store reports as damaged, until ctx ends.
+func (h *Healer) Run(ctx context.Context) error {
 	var retry <-chan time.Time
 	failures, lastFailure, logged := 0, "", map[object.Ref]bool{}
 	for {
-		for _, ref := range n.lostData().keys {
+		for _, ref := range h.Lost().Keys {
 			if !logged[ref] {
 				logged[ref] = true
-				n.log.Error("a key was damaged on disk, and no replica has a copy that is known to be current", "bucket", bucketName(ref), "key", ref.Key)
+				name, _, _ := bucket.Split(ref.Bucket)
+				h.opts.Logger.Error("a key was damaged on disk, and no replica has a copy that is known to be current", "bucket", name, "key", ref.Key)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-n.healer.kick:
+		case <-h.opts.Damage:
 		case <-retry:
 		}
 		var failure error
-		for _, group := range n.store.Damaged() {
-			failure = errors.Join(failure, n.heal(ctx, group))
+		for _, group := range h.opts.Store.Damaged() {
+			failure = errors.Join(failure, h.Heal(ctx, group))
 		}
 		if failure == nil {
 			retry, failures, lastFailure = nil, 0, ""
 			continue
 		}
 		if ctx.Err() == nil && failure.Error() != lastFailure {
-			n.log.Error("damaged partitions are not repaired yet", "err", failure)
+			h.opts.Logger.Error("damaged partitions are not repaired yet", "err", failure)
 		}
 		failures++
 		retry, lastFailure = time.After(healBackoff.Delay(failures)), failure.Error()
 	}
-}
-
-// bucketName returns the name by which clients know the bucket of a key.
-func bucketName(ref object.Ref) string {
-	name, _, _ := bucket.Split(ref.Bucket)
-	return name
 }
 
 // damagedPartition is one partition on its way through a repair.
@@ -111,10 +120,10 @@ type damagedPartition struct {
 	recovery   store.Recovery
 }
 
-// heal repairs a group of partitions that share damage.
-func (n *Node) heal(ctx context.Context, group []uint32) error {
-	v := n.copies.View()
-	if v == nil || !n.takesPart.Load() {
+// Heal repairs a group of partitions that share damage; see [store.Store.Damaged].
+func (h *Healer) Heal(ctx context.Context, group []uint32) error {
+	v := h.opts.Replica.View()
+	if v == nil || !h.opts.TakesPart() {
 		return errors.New("the node has not reached its cluster yet")
 	}
 	var parts []*damagedPartition
@@ -123,50 +132,50 @@ func (n *Node) heal(ctx context.Context, group []uint32) error {
 		if !exists {
 			break // a store that cannot read which partitions it has names all there could be
 		}
-		part, err := n.surveyDamage(ctx, pl)
+		part, err := h.surveyDamage(ctx, pl)
 		if err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
 		parts = append(parts, part)
 	}
-	reached, err := n.fenceOldRequests(ctx, parts)
+	reached, err := h.fenceOldRequests(ctx, parts)
 	if err != nil {
 		return err
 	}
 	recoveries := make(map[uint32]store.Recovery)
 	for _, part := range parts {
 		p := uint32(part.Partition)
-		if err := n.fetchCopies(ctx, part, reached); err != nil {
+		if err := h.fetchCopies(ctx, part, reached); err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
-		if n.copies.View().Placement(part.Partition).Layout() != part.Layout() {
+		if h.opts.Replica.View().Placement(part.Partition).Layout() != part.Layout() {
 			return fmt.Errorf("partition %d: its replicas changed during the repair", p)
 		}
 		recoveries[p] = part.recovery
 	}
-	n.healer.repairing.Lock()
-	defer n.healer.repairing.Unlock()
-	return n.store.Repair(ctx, group, recoveries)
+	h.repairing.Lock()
+	defer h.repairing.Unlock()
+	return h.opts.Store.Repair(ctx, group, recoveries)
 }
 
 // surveyDamage finds the keys of a partition that this node cannot read. If the damage hides some
 // of their names, it takes the names from the other replicas.
-func (n *Node) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedPartition, error) {
+func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
-	part := &damagedPartition{Placement: pl, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.Keeps(n.id)}}
-	if pl.Keeps(n.id) {
-		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == n.id })
+	part := &damagedPartition{Placement: pl, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.Keeps(h.opts.Replica.Self())}}
+	if pl.Keeps(h.opts.Replica.Self()) {
+		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == h.opts.Replica.Self() })
 	}
 	var complete bool
 	var err error
-	if part.unreadable, complete, err = n.store.Survey(ctx, p, nil); err != nil || complete {
+	if part.unreadable, complete, err = h.opts.Store.Survey(ctx, p, nil); err != nil || complete {
 		return part, err
 	}
 	var names []object.Ref
 	var silent error
 	completeOwners := 0
 	for _, id := range part.peers {
-		theirs, complete, err := n.fetchNames(ctx, id, p)
+		theirs, complete, err := h.fetchNames(ctx, id, p)
 		if names, silent = append(names, theirs...), errors.Join(silent, err); complete && slices.Contains(pl.Owners, id) {
 			completeOwners++
 		}
@@ -175,7 +184,7 @@ func (n *Node) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedPar
 		return nil, silent
 	}
 	part.recovery.Unnamed = completeOwners == 0
-	part.unreadable, _, err = n.store.Survey(ctx, p, names)
+	part.unreadable, _, err = h.opts.Store.Survey(ctx, p, names)
 	return part, err
 }
 
@@ -187,29 +196,29 @@ func readQuorum(pl ring.Placement) int {
 // fenceOldRequests raises the epoch and exchanges maps with the replicas that a repair needs. It
 // returns those that it reached. They reject all requests that began earlier, so a Paxos round in
 // which this node made a promise that it can no longer read has either reached them or failed.
-func (n *Node) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
+func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
 	var peers []ring.NodeID
 	for _, part := range parts {
-		if len(part.unreadable) > 0 || n.store.LostOperations(uint32(part.Partition)) {
+		if len(part.unreadable) > 0 || h.opts.Store.LostOperations(uint32(part.Partition)) {
 			peers = append(peers, part.peers...)
 		}
 	}
 	slices.SortFunc(peers, ring.NodeID.Compare)
-	if peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !(members{n}).Alive(id) }); len(peers) == 0 {
+	if peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !h.opts.Liveness.Alive(id) }); len(peers) == 0 {
 		return nil, nil
 	}
-	if err := n.nextEpoch(n.copies.View().Epoch()); err != nil {
+	if err := h.opts.NextEpoch(h.opts.Replica.View().Epoch()); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(peers, func(id ring.NodeID) bool {
-		ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
+		ctx, cancel := context.WithTimeout(ctx, fenceTimeout)
 		defer cancel()
-		return members{n}.Refresh(ctx, id) != nil
+		return h.opts.Liveness.Refresh(ctx, id) != nil
 	}), nil
 }
 
 // fetchCopies gets the unreadable keys and the lost operation records of a partition from its other replicas.
-func (n *Node) fetchCopies(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
+func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
 	// askPeers reports whether a read quorum of owners answered without damage. If not, and some
 	// replica did not answer at all, it returns an error, because that replica may have a good copy.
 	failed := make(map[ring.NodeID]error)
@@ -228,7 +237,7 @@ func (n *Node) fetchCopies(ctx context.Context, part *damagedPartition, reached 
 			if err == nil && slices.Contains(part.Owners, id) {
 				good++
 			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
-				failed[id], silent = err, fmt.Errorf("waiting for %s: %w", n.peerName(id), err)
+				failed[id], silent = err, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 			}
 		}
 		if good >= readQuorum(part.Placement) {
@@ -238,10 +247,10 @@ func (n *Node) fetchCopies(ctx context.Context, part *damagedPartition, reached 
 	}
 	for _, ref := range part.unreadable {
 		c := store.Copy{Confirmed: true}
-		if !n.copies.Gone(ref.Bucket) {
+		if !h.opts.Replica.Gone(ref.Bucket) {
 			var err error
 			c.Confirmed, err = askPeers(func(ctx context.Context, id ring.NodeID) error {
-				o, err := salvageMethod.Call(ctx, n.transport, id, ref)
+				o, err := salvageMethod.Call(ctx, h.opts.Peers, id, ref)
 				if err == nil {
 					c.Object = object.Merge(c.Object, o)
 				}
@@ -253,11 +262,11 @@ func (n *Node) fetchCopies(ctx context.Context, part *damagedPartition, reached 
 		}
 		part.recovery.Copies[ref] = c
 	}
-	if !n.store.LostOperations(uint32(part.Partition)) {
+	if !h.opts.Store.LostOperations(uint32(part.Partition)) {
 		return nil
 	}
 	_, err := askPeers(func(ctx context.Context, id ring.NodeID) error {
-		ops, err := n.coord.ReadOperations(ctx, id, uint32(part.Partition))
+		ops, err := h.opts.ReadOperations(ctx, id, uint32(part.Partition))
 		part.recovery.Operations = append(part.recovery.Operations, ops...)
 		return err
 	})
@@ -266,14 +275,14 @@ func (n *Node) fetchCopies(ctx context.Context, part *damagedPartition, reached 
 
 // fetchNames lists the keys that another replica has in a partition, and reports whether the
 // replica could name them all.
-func (n *Node) fetchNames(ctx context.Context, id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
+func (h *Healer) fetchNames(ctx context.Context, id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
 	complete = true
 	for after := (object.Ref{Partition: partition}); ; after = names[len(names)-1] {
 		callCtx, cancel := context.WithTimeout(ctx, salvageTimeout)
-		page, err := namesMethod.Call(callCtx, n.transport, id, after)
+		page, err := namesMethod.Call(callCtx, h.opts.Peers, id, after)
 		cancel()
 		if err != nil {
-			return nil, false, fmt.Errorf("waiting for %s: %w", n.peerName(id), err)
+			return nil, false, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 		}
 		names, complete = append(names, page.Refs...), complete && page.Complete
 		if !page.More || len(page.Refs) == 0 {
@@ -307,32 +316,41 @@ func codeNamesPage(c *rpc.Codec, page *namesPage) {
 	c.Flag(3, &page.More)
 }
 
-func (n *Node) healHandlers() []rpc.Handler {
-	return []rpc.Handler{salvageMethod.Handle(n.handleSalvage), namesMethod.Handle(n.handleNames), lostKeysMethod.Handle(n.handleLostKeys),
-		scrubMethod.Handle(n.handleScrub)}
+// Handlers returns the handlers for the requests of other members' healers.
+func (h *Healer) Handlers() []rpc.Handler {
+	return []rpc.Handler{salvageMethod.Handle(h.handleSalvage), namesMethod.Handle(h.handleNames), lostKeysMethod.Handle(h.handleLostKeys)}
+}
+
+// LostPartitions returns the partitions in which a member, which may be this node, has lost keys. If
+// accept is true, the member also accepts the loss, and the keys read as absent from then on.
+func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept bool) ([]uint32, error) {
+	if member == h.opts.Replica.Self() {
+		return h.handleLostKeys(ctx, accept)
+	}
+	return lostKeysMethod.Call(ctx, h.opts.Peers, member, accept)
 }
 
 // whileKeeping runs read, and fails unless this node keeps the partition throughout.
-func (n *Node) whileKeeping(partition uint32, read func() error) error {
-	return n.copies.Undisturbed(func() error {
-		if pl, ok := n.copies.View().At(partition); !ok || !pl.Keeps(n.id) {
+func (h *Healer) whileKeeping(partition uint32, read func() error) error {
+	return h.opts.Replica.Undisturbed(func() error {
+		if pl, ok := h.opts.Replica.View().At(partition); !ok || !pl.Keeps(h.opts.Replica.Self()) {
 			return replica.StaleRing(partition)
 		}
 		return read()
 	})
 }
 
-func (n *Node) handleSalvage(_ context.Context, ref object.Ref) (o object.Object, err error) {
-	err = n.whileKeeping(ref.Partition, func() error {
-		o, err = n.store.Salvage(ref)
+func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Object, err error) {
+	err = h.whileKeeping(ref.Partition, func() error {
+		o, err = h.opts.Store.Salvage(ref)
 		return err
 	})
 	return o, err
 }
 
-func (n *Node) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
-	err = n.whileKeeping(after.Partition, func() error {
-		page.Refs, page.Complete, err = n.store.Names(ctx, after.Partition)
+func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
+	err = h.whileKeeping(after.Partition, func() error {
+		page.Refs, page.Complete, err = h.opts.Store.Names(ctx, after.Partition)
 		return err
 	})
 	first, found := slices.BinarySearchFunc(page.Refs, after, store.CompareRefs)
@@ -344,19 +362,19 @@ func (n *Node) handleNames(ctx context.Context, after object.Ref) (page namesPag
 	return page, err
 }
 
-func (n *Node) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) {
+func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) {
 	if !accept {
-		return n.lostData().partitions(), nil
+		return h.Lost().Partitions(), nil
 	}
-	n.healer.repairing.Lock()
-	defer n.healer.repairing.Unlock()
-	partitions := n.lostData().partitions()
-	return partitions, n.store.AcceptLostKeys()
+	h.repairing.Lock()
+	defer h.repairing.Unlock()
+	partitions := h.Lost().Partitions()
+	return partitions, h.opts.Store.AcceptLostKeys()
 }
 
-// lostData returns what this node could not recover, except for the keys of dropped buckets.
-func (n *Node) lostData() (lost lostData) {
-	lost.keys, lost.unnamed = n.store.LostKeys()
-	lost.keys = slices.DeleteFunc(lost.keys, func(ref object.Ref) bool { return n.copies.Gone(ref.Bucket) })
+// Lost returns what this node could not recover, except for the keys of dropped buckets.
+func (h *Healer) Lost() (lost LostData) {
+	lost.Keys, lost.Unnamed = h.opts.Store.LostKeys()
+	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return h.opts.Replica.Gone(ref.Bucket) })
 	return lost
 }

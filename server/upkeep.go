@@ -1,0 +1,48 @@
+package server
+
+import (
+	"starling/antientropy"
+	"starling/store/bucket"
+)
+
+// assembleUpkeep makes the components that repair damaged tables, and that remove expired values
+// and dropped buckets.
+func (n *Node) assembleUpkeep() (err error) {
+	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
+		Store: n.store, Replica: n.copies, Peers: n.transport, Liveness: members{n}, Damage: n.damage, TakesPart: n.takesPart.Load,
+		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
+	})
+	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.Verified, Pressure: n.pressure, Logger: n.log}
+	n.sweeper, err = antientropy.NewSweeper(antientropy.SweeperOptions{
+		Store: n.store, Gone: n.copies.Gone, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
+	})
+	n.forgetter = antientropy.NewForgetter(antientropy.ForgetterOptions{
+		Self: n.id, Store: n.store, Sweeper: n.sweeper, Peers: n.transport, Roster: roster{n}, Liveness: members{n}, Epoch: epoch{n},
+		Buckets: bucketRegistry{n}, TakesPart: n.takesPart.Load, PeerName: n.peerName, Logger: n.log,
+	})
+	return err
+}
+
+// signal makes a value available in a channel of capacity 1, without blocking.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// bucketRegistry implements [antientropy.Buckets] with the node's cluster map.
+type bucketRegistry struct{ n *Node }
+
+func (b bucketRegistry) Known() (bucket.Registry, bucket.Prepared) {
+	m := b.n.gossip.Load().Map()
+	return m.Buckets, m.Prepared()
+}
+
+func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error) {
+	next, err := b.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return change(r), nil })
+	if err != nil {
+		return nil, err
+	}
+	return next, b.n.apply()
+}
