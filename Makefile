@@ -202,7 +202,7 @@ test-reproducible: release ## release the commit again, in another directory and
 		TZ=Asia/Tokyo GOCACHE="$$again/cache" '$(CURDIR)'/bin/$(RELEASE) && diff '$(CURDIR)/dist/SHA256SUMS' dist/SHA256SUMS
 
 # The release that this one must serve beside. A shallow clone fetches just that commit.
-PREVIOUS := cd4911a9789e2e5ec21afc044bb271fd265c2e05
+PREVIOUS := 8c3a1ea4ad47b04cb25ed52ad7b1e78a3c62fc73
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
