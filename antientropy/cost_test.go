@@ -13,6 +13,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -119,9 +120,9 @@ func (c *costCluster) catchUp(away *costNode) spent {
 // await waits until all pairs of the nodes that are up are as wanted.
 func (c *costCluster) await(wanted func(Pair) bool) {
 	c.t.Helper()
-	for range 1000 {
-		time.Sleep(20 * time.Millisecond)
-		open := 0
+	const interval = 20 * time.Millisecond
+	time.Sleep(interval)
+	waittest.NoError(c.t, "the replicas converge", func() error {
 		for _, n := range c.nodes {
 			if !n.Alive(n.id) {
 				continue
@@ -132,15 +133,12 @@ func (c *costCluster) await(wanted func(Pair) bool) {
 			}
 			for _, p := range r.Pairs {
 				if !wanted(p) {
-					open++
+					return fmt.Errorf("%s reports %+v", n.id, p)
 				}
 			}
 		}
-		if open == 0 {
-			return
-		}
-	}
-	c.t.Fatal("not converged in 20 s")
+		return nil
+	}, waittest.Within(20*time.Second), waittest.Every(interval))
 }
 
 func (n *costNode) assemble(t *testing.T) {

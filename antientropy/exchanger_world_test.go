@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -242,12 +243,7 @@ func (c *exCluster) converged() bool {
 func (c *exCluster) await(within time.Duration) time.Duration {
 	c.t.Helper()
 	start := time.Now()
-	for !c.converged() {
-		if time.Since(start) > within {
-			c.t.Fatalf("not converged after %v", within)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+	waittest.Eventually(c.t, "the replicas converge", c.converged, waittest.Within(within), waittest.Every(50*time.Millisecond))
 	return time.Since(start)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -427,11 +429,7 @@ func (w *world) run(f *Bootstrapper) (stop func()) {
 func (w *world) await(within time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()
-	for w.pending() > 0 {
-		if time.Since(start) > within {
-			w.t.Fatalf("%d partitions are pending after %v", w.pending(), within)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
+	waittest.Eventually(w.t, "no partition is pending", func() bool { return w.pending() == 0 },
+		waittest.Within(within), waittest.Every(10*time.Millisecond), waittest.Reason(func() string { return fmt.Sprint(w.pending(), " are pending") }))
 	return time.Since(start)
 }

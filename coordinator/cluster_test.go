@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -228,21 +229,21 @@ func (c *cluster) untilUsable(at ring.NodeID) { c.t.Helper(); c.untilUsableBut(a
 // untilUsableBut waits until it sends requests to all others but some.
 func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 	c.t.Helper()
-	for range 100 {
+	waittest.NoError(c.t, "the healthy nodes are usable", func() error {
 		synctest.Wait()
-		if !slices.ContainsFunc(c.nodes[at].Peers(), func(p PeerStatus) bool { return !p.Usable && !slices.Contains(but, p.Node) }) {
-			return
+		for _, p := range c.nodes[at].Peers() {
+			if !p.Usable && !slices.Contains(but, p.Node) {
+				return fmt.Errorf("%s reports %+v", at, p)
+			}
 		}
-		time.Sleep(pulseEvery) // of the bubble's clock
-	}
-	c.t.Fatalf("%s still keeps requests from a healthy node: %+v", at, c.nodes[at].Peers())
+		return nil
+	}, waittest.Within(100*pulseEvery), waittest.Every(pulseEvery))
 }
 
 // untilGivenUp waits until a node sends another no more requests.
 func (c *cluster) untilGivenUp(at, other ring.NodeID) {
-	for c.nodes[at].usable(other) {
-		time.Sleep(pulseEvery)
-	}
+	c.t.Helper()
+	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].usable(other) }, waittest.Every(pulseEvery))
 }
 
 // placement is where a key of bucket "b" lies.

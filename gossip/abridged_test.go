@@ -12,6 +12,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/internal/waittest"
 )
 
 // grown boots the n members of a cluster in three zones that has been up for a while: all partitions are in their places,
@@ -132,36 +133,36 @@ func TestRumours(t *testing.T) {
 			d.g.opt.ExchangeInterval = time.Hour // rumours alone must do it
 			d.run()
 		}
-		eventually(t, 15*time.Second, "all alive", alive(nodes))
+		waittest.Eventually(t, "all alive", alive(nodes), waittest.Within(15*time.Second))
 		time.Sleep(3 * time.Second)
 
 		last, older, sent := nodes[n-1], nodes[0].saved(), net.sent.Load()
 		last.mustRenew()
-		eventually(t, 2*time.Second, "one map", agree(nodes, n))
+		waittest.Eventually(t, "one map", agree(nodes, n), waittest.Within(2*time.Second))
 		time.Sleep(time.Second)
 		if each, whole := int(net.sent.Load()-sent)/n, len(older.Append(nil)); each > whole {
 			t.Errorf("a change cost each node %d bytes, and the whole map has %d", each, whole)
 		}
 
 		net.split(last.ip)
-		eventually(t, time.Minute, "nobody takes it for alive", func() bool {
+		waittest.Eventually(t, "nobody takes it for alive", func() bool {
 			return !slices.ContainsFunc(nodes[:n-1], func(d *node) bool { return d.g.Alive(last.self.ID) })
 		})
 		nodes[0].mustRenew()
 		time.Sleep(2 * time.Second)
 		net.split()
-		eventually(t, 20*time.Second, "one map after the partition", agree(nodes, n))
+		waittest.Eventually(t, "one map after the partition", agree(nodes, n), waittest.Within(20*time.Second))
 
 		newcomer := newNode(t, net, n+1)
 		newcomer.join(nodes[0].self.RPC)
-		eventually(t, 2*time.Second, "all know the newcomer", agree(append(nodes, newcomer), n+1))
+		waittest.Eventually(t, "all know the newcomer", agree(append(nodes, newcomer), n+1), waittest.Within(2*time.Second))
 
 		last.crash()
 		last.start()
-		eventually(t, 2*time.Second, "the restart is vouched for", last.g.isVouched)
+		waittest.Eventually(t, "the restart is vouched for", last.g.isVouched, waittest.Within(2*time.Second))
 		last.crash()
 		last.disk = older
 		last.start()
-		eventually(t, 2*time.Second, "the older copy stops", func() bool { return errors.Is(last.g.stopped(), ErrLostTime) })
+		waittest.Eventually(t, "the older copy stops", func() bool { return errors.Is(last.g.stopped(), ErrLostTime) }, waittest.Within(2*time.Second))
 	})
 }

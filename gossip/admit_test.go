@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // Two newcomers copy the map and are then cut off from the founder. They learn of each other, but a purge by the founder
@@ -26,7 +28,7 @@ func TestANewcomerIsAdmittedByAnEstablishedMember(t *testing.T) {
 		if _, err := a.g.Merge(b.g.Map()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Minute, "the newcomers know each other", agree([]*node{a, b}, 3))
+		waittest.Eventually(t, "the newcomers know each other", agree([]*node{a, b}, 3))
 		if err := a.g.Refresh(t.Context(), b.self.ID); err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +36,7 @@ func TestANewcomerIsAdmittedByAnEstablishedMember(t *testing.T) {
 			t.Fatal("a newcomer is admitted although no established member knows of it")
 		}
 		net.split()
-		eventually(t, 5*time.Second, "both are admitted", func() bool { return a.g.Admitted() && b.g.Admitted() })
+		waittest.Eventually(t, "both are admitted", func() bool { return a.g.Admitted() && b.g.Admitted() }, waittest.Within(5*time.Second))
 		if saved := founder.saved(); len(saved.Members) != 3 {
 			t.Fatalf("the founder has saved %d members, want 3", len(saved.Members))
 		}

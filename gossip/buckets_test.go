@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -107,7 +108,7 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 func TestBucketsReachAllAndTheirDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		time.Sleep(time.Second) // nothing is on its way any more
 		for _, d := range nodes {
 			drain(d.g.Changes())
@@ -116,14 +117,14 @@ func TestBucketsReachAllAndTheirDisks(t *testing.T) {
 			t.Fatal(err)
 		}
 		// Before any announcement could make them ask: they are told.
-		eventually(t, 20*time.Millisecond, "the bucket is known everywhere", func() bool {
+		waittest.Eventually(t, "the bucket is known everywhere", func() bool {
 			for _, d := range nodes {
 				if d.saved().Buckets.Find("b").Properties.Mode != datatype.Counter {
 					return false
 				}
 			}
 			return agree(nodes, 5)()
-		})
+		}, waittest.Within(20*time.Millisecond))
 		for _, d := range nodes {
 			select {
 			case <-d.g.Changes():
@@ -145,7 +146,7 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		net.split(nodes[2].ip)
 		var wg sync.WaitGroup
 		for n, d := range nodes {
@@ -163,7 +164,7 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 			t.Fatal(err)
 		}
 		net.split()
-		eventually(t, 30*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(30*time.Second))
 		g := nodes[0].g.Map().Buckets
 		if len(g) != 32 || !g.Find("shared").Declared {
 			t.Errorf("%d buckets: %+v", len(g), g)
@@ -180,11 +181,11 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		if err := nodes[0].declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(time.Second))
 		back := nodes[2]
 		// A joining node would begin an exchange of its own, to be admitted.
 		if err := back.g.Update(func(r *state.Member) { r.State = state.Active }); err != nil {
@@ -194,9 +195,9 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Union)); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 30*time.Second, "the others agree and hold it for dead", func() bool {
+		waittest.Eventually(t, "the others agree and hold it for dead", func() bool {
 			return agree(nodes[:2], 3)() && !nodes[0].g.Alive(back.self.ID) && !nodes[1].g.Alive(back.self.ID)
-		})
+		}, waittest.Within(30*time.Second))
 		net.setMute(true) // nobody tells it, so the exchange below is its first
 		exchanges := 0
 		net.mu.Lock()
@@ -222,7 +223,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 			}
 		}
 		net.setMute(false)
-		eventually(t, 30*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(30*time.Second))
 		if g := nodes[0].g.Map().Buckets; !g.Gone("b") {
 			t.Errorf("what it had on its disk undid the drop: %+v", g)
 		}
@@ -260,13 +261,13 @@ func TestBucketsStay(t *testing.T) {
 			t.Fatal(err)
 		}
 		check("Update", a.g.Map())
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		b.crash()
 		if err := a.g.Replace(b.self.ID, c.self.ID, false); err != nil {
 			t.Fatal(err)
 		}
 		check("Replace", a.g.Map())
-		eventually(t, 5*time.Second, "one map", agree([]*node{a, c}, 3))
+		waittest.Eventually(t, "one map", agree([]*node{a, c}, 3), waittest.Within(5*time.Second))
 		if err := a.g.Advance(c.self.ID, state.Leaving); err != nil {
 			t.Fatal(err)
 		}

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 )
 
 func TestNodesConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			if got := len(d.g.Peers()); got != 4 {
 				t.Errorf("%s lists %d peers", d.self.Name, got)
@@ -26,14 +27,14 @@ func TestNodesConverge(t *testing.T) {
 func TestUpdateReachesAllAndTheirDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 5))
+		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			drain(d.g.Changes())
 		}
 		if err := nodes[3].g.Update(func(m *state.Member) { m.Settled = m.Settled.With(7) }); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 500*time.Millisecond, "the bit is known everywhere", func() bool {
+		waittest.Eventually(t, "the bit is known everywhere", func() bool {
 			for _, d := range nodes {
 				r, _ := d.saved().Member(nodes[3].self.ID)
 				if !r.Settled.Get(7) {
@@ -41,7 +42,7 @@ func TestUpdateReachesAllAndTheirDisks(t *testing.T) {
 				}
 			}
 			return agree(nodes, 5)()
-		})
+		}, waittest.Within(500*time.Millisecond))
 		for _, d := range nodes {
 			select {
 			case <-d.g.Changes():
@@ -58,18 +59,18 @@ func TestHashIsAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			net.serve(d.self.RPC, nil)
 		}
 		if err := nodes[0].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Second, "both know its hash", func() bool {
+		waittest.Eventually(t, "both know its hash", func() bool {
 			a, _ := nodes[1].g.table.peer(nodes[0].self.ID)
 			b, _ := nodes[2].g.table.peer(nodes[0].self.ID)
 			return a.MapHash == nodes[0].g.MapHash() && b.MapHash == nodes[0].g.MapHash()
-		})
+		}, waittest.Within(time.Second))
 		leaveAll(nodes)
 	})
 }
@@ -79,7 +80,7 @@ func TestUpdateCostsFewExchanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		time.Sleep(10 * time.Second)
 		before := net.served()
 		for p := range 20 {
@@ -135,7 +136,7 @@ func TestConcurrentUpdatesConverge(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
 		settleAll(t, nodes)
-		eventually(t, time.Second, "one map", agree(nodes, 5))
+		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(time.Second))
 		if !allSettled(nodes)() {
 			t.Fatalf("lost updates: %+v", nodes[0].g.Map())
 		}
@@ -147,13 +148,13 @@ func TestConvergenceSurvivesPacketLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
-		eventually(t, 2*time.Second, "all alive", alive(nodes))
+		waittest.Eventually(t, "all alive", alive(nodes), waittest.Within(2*time.Second))
 		net.setLoss(0.3)
 		time.Sleep(time.Minute)
 		settleAll(t, nodes)
-		eventually(t, 15*time.Second, "one map", func() bool { return agree(nodes, 5)() && allSettled(nodes)() })
+		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 5)() && allSettled(nodes)() }, waittest.Within(15*time.Second))
 		net.setLoss(0)
-		eventually(t, time.Minute, "all alive", alive(nodes))
+		waittest.Eventually(t, "all alive", alive(nodes))
 		leaveAll(nodes)
 	})
 }
@@ -163,7 +164,7 @@ func TestIdleClusterIsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 5))
+		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
 		time.Sleep(10 * time.Second)
 		before := net.served()
 		time.Sleep(100 * time.Second)
@@ -189,14 +190,14 @@ func TestLongPartitionHeals(t *testing.T) {
 func partitionHeals(t *testing.T, n, cut int, lasts time.Duration) {
 	net := newNetwork(t)
 	nodes := cluster(t, net, n)
-	eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, n)() && alive(nodes)() })
+	waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, n)() && alive(nodes)() }, waittest.Within(2*time.Second))
 	var hosts []string
 	for _, d := range nodes[:cut] {
 		hosts = append(hosts, d.ip)
 	}
 	net.split(hosts...)
 	left, right := nodes[0], nodes[n-1]
-	eventually(t, time.Minute, "the sides believe each other dead", func() bool {
+	waittest.Eventually(t, "the sides believe each other dead", func() bool {
 		return !left.g.Alive(right.self.ID) && !right.g.Alive(left.self.ID)
 	})
 	time.Sleep(lasts)
@@ -213,7 +214,7 @@ func partitionHeals(t *testing.T, n, cut int, lasts time.Duration) {
 		t.Fatal("the partition leaks")
 	}
 	net.split()
-	eventually(t, 30*time.Second, "one map, all alive", func() bool { return agree(nodes, n)() && alive(nodes)() })
+	waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, n)() && alive(nodes)() }, waittest.Within(30*time.Second))
 	a, _ := right.g.Map().Member(left.self.ID)
 	b, _ := left.g.Map().Member(right.self.ID)
 	if a.Zone != "changed" || a.State != state.Leaving || b.Zone != "changed" {
@@ -225,16 +226,16 @@ func partitionHeals(t *testing.T, n, cut int, lasts time.Duration) {
 func TestLiveness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		before := nodes[0].g.MapHash()
 		if err := nodes[4].leave(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Second, "a node that said goodbye is not alive", func() bool {
+		waittest.Eventually(t, "a node that said goodbye is not alive", func() bool {
 			return !nodes[0].g.Alive(nodes[4].self.ID) && !nodes[1].g.Alive(nodes[4].self.ID)
-		})
+		}, waittest.Within(time.Second))
 		nodes[3].crash()
-		eventually(t, 20*time.Second, "a crashed node is not alive", func() bool { return !nodes[0].g.Alive(nodes[3].self.ID) })
+		waittest.Eventually(t, "a crashed node is not alive", func() bool { return !nodes[0].g.Alive(nodes[3].self.ID) }, waittest.Within(20*time.Second))
 		if nodes[0].g.MapHash() != before {
 			t.Fatal("a death changed the cluster map")
 		}
@@ -246,22 +247,22 @@ func TestLiveness(t *testing.T) {
 func TestDownOnlyAfterALook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 4)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 4)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		back, gone := nodes[0], nodes[3]
 		gone.crash()
-		eventually(t, 20*time.Second, "a crashed node is not alive", func() bool { return !nodes[1].g.Alive(gone.self.ID) })
+		waittest.Eventually(t, "a crashed node is not alive", func() bool { return !nodes[1].g.Alive(gone.self.ID) }, waittest.Within(20*time.Second))
 		if err := back.leave(); err != nil {
 			t.Fatal(err)
 		}
 		back.start()
-		eventually(t, time.Second, "who is not found is down", func() bool {
+		waittest.Eventually(t, "who is not found is down", func() bool {
 			for _, d := range nodes[:3] {
 				if back.g.Down(d.self.ID) {
 					t.Fatalf("%s is down, and it runs", d.self.Name)
 				}
 			}
 			return back.g.Down(gone.self.ID)
-		})
+		}, waittest.Within(time.Second))
 		leaveAll(nodes[:3])
 	})
 }
@@ -269,14 +270,14 @@ func TestDownOnlyAfterALook(t *testing.T) {
 func TestRestartUnderANewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[1].crash()
 		nodes[1].move(77)
 		nodes[1].start()
-		eventually(t, 3*time.Second, "one map with the new address", func() bool {
+		waittest.Eventually(t, "one map with the new address", func() bool {
 			r, _ := nodes[0].g.Map().Member(nodes[1].self.ID)
 			return r.RPC == "10.0.0.77:4701" && r.Boot == 2 && agree(nodes, 3)() && alive(nodes)()
-		})
+		}, waittest.Within(3*time.Second))
 		// The old start of the node dies, the node does not.
 		for range 30 {
 			time.Sleep(time.Second)
@@ -293,7 +294,7 @@ func TestAllMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			d.crash()
 		}
@@ -302,7 +303,7 @@ func TestAllMove(t *testing.T) {
 			d.seeds = []string{"10.0.0.99", "10.0.0.50:4702"}
 			d.start()
 		}
-		eventually(t, 20*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(20*time.Second))
 		leaveAll(nodes)
 	})
 }
@@ -310,14 +311,14 @@ func TestAllMove(t *testing.T) {
 func TestWholeClusterRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 5))
+		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			d.crash()
 		}
 		for _, d := range nodes {
 			d.start()
 		}
-		eventually(t, 3*time.Second, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(3*time.Second))
 		leaveAll(nodes)
 	})
 }

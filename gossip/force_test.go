@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 )
 
 // A removal by force is marked, in the same change, where nobody holds what is gone; all learn of it.
 func TestRemoveByForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 4))
+		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
 		g, idle, holder := nodes[1].g, nodes[3], nodes[0] // the first created the cluster and holds all
 		if err := g.Remove(nodeID(9), true); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
@@ -31,7 +32,7 @@ func TestRemoveByForce(t *testing.T) {
 			t.Errorf("saved %+v", r)
 		}
 		_ = holder.wait()
-		eventually(t, 2*time.Second, "the others know", nodes[2].g.Map().GivenUp)
+		waittest.Eventually(t, "the others know", nodes[2].g.Map().GivenUp, waittest.Within(2*time.Second))
 		if err := g.Remove(holder.self.ID, true); err != nil || nodes[1].saves != saves+1 {
 			t.Errorf("again: %v, %d changes", err, nodes[1].saves-saves)
 		}
@@ -46,7 +47,7 @@ func TestRemoveByForce(t *testing.T) {
 func TestForceAfterwards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		g, holder := nodes[1].g, nodes[0]
 		if err := g.Remove(holder.self.ID, false); err != nil || g.Map().GivenUp() || len(g.Map().Lost()) == 0 {
 			t.Errorf("without force: %v, given up %v, lost %v", err, g.Map().GivenUp(), g.Map().Lost())
@@ -65,7 +66,7 @@ func TestReplaceByForce(t *testing.T) {
 	for _, force := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := cluster(t, newNetwork(t), 3)
-			eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+			waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 			g := nodes[1].g
 			nodes[0].crash()
 			if err := g.Replace(nodes[0].self.ID, nodes[2].self.ID, force); err != nil || g.Map().GivenUp() != force {

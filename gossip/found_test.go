@@ -13,6 +13,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/sleep"
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -193,7 +194,7 @@ func TestOneJoinListMakesOneCluster(t *testing.T) {
 				})
 			}
 			starts.Wait()
-			eventually(t, time.Minute, fmt.Sprintf("seed %d: all have a cluster", seed), func() bool {
+			waittest.Eventually(t, fmt.Sprintf("seed %d: all have a cluster", seed), func() bool {
 				_, without := w.clusters()
 				return without == 0
 			})

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -27,7 +28,7 @@ func (d *node) breakDisk(err error) {
 func TestUpdateRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 2)
-		eventually(t, time.Second, "one map", agree(nodes, 2))
+		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(time.Second))
 		g := nodes[0].g
 		for _, tc := range []struct {
 			what   string
@@ -68,7 +69,7 @@ func TestUpdateRules(t *testing.T) {
 func TestAdvanceRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 2)
-		eventually(t, time.Second, "one map", agree(nodes, 2))
+		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(time.Second))
 		g, id := nodes[0].g, nodes[1].self.ID
 		if err := g.Advance(nodeID(9), state.Leaving); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
@@ -86,14 +87,14 @@ func TestAdvanceRules(t *testing.T) {
 			t.Errorf("got %+v", r)
 		}
 		// The owner goes on writing its record.
-		eventually(t, time.Second, "one map", agree(nodes, 2))
+		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(time.Second))
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Second, "both changes", func() bool {
+		waittest.Eventually(t, "both changes", func() bool {
 			r, _ := g.Map().Member(id)
 			return r.State == state.Leaving && r.Zone == "z"
-		})
+		}, waittest.Within(time.Second))
 	})
 }
 
@@ -130,7 +131,7 @@ func TestFailedSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[1].breakDisk(errDisk)
 		before := nodes[1].g.MapHash()
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); !errors.Is(err, errDisk) {
@@ -150,11 +151,11 @@ func TestFailedSave(t *testing.T) {
 			t.Errorf("%d exchanges in 100 s", got)
 		}
 		nodes[1].breakDisk(nil)
-		eventually(t, 15*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(15*time.Second))
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(time.Second))
 		if r, _ := nodes[0].g.Map().Member(nodes[1].self.ID); r.Zone != "z" {
 			t.Fatalf("got %+v", r)
 		}
@@ -165,7 +166,7 @@ func TestRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		time.Sleep(30 * time.Second)
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
@@ -219,7 +220,7 @@ func TestRefreshIsFresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 2)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 2)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		began, answer := make(chan struct{}, 1), make(chan struct{})
 		net.mu.Lock()
 		net.hold = map[string]func(){nodes[0].ip: func() {
@@ -268,7 +269,7 @@ func TestVouched(t *testing.T) {
 		a, b := newNode(t, net, 1), newNode(t, net, 2)
 		a.found()
 		b.join(a.self.RPC)
-		eventually(t, time.Second, "an old member vouches for a new one", func() bool { return vouched(b) })
+		waittest.Eventually(t, "an old member vouches for a new one", func() bool { return vouched(b) }, waittest.Within(time.Second))
 		time.Sleep(time.Minute)
 		if vouched(a) {
 			t.Fatal("the echo of a node that knows all it knows from the founder vouched for the founder")
@@ -288,8 +289,8 @@ func TestVouched(t *testing.T) {
 			t.Fatal("vouched for by somebody who asked, or the maps differ")
 		}
 		net.setMute(false)
-		eventually(t, 10*time.Second, "a peer is alive", func() bool { return a.g.Alive(b.self.ID) })
-		eventually(t, time.Second, "a member vouches for the restarted founder", func() bool { return vouched(a) })
+		waittest.Eventually(t, "a peer is alive", func() bool { return a.g.Alive(b.self.ID) }, waittest.Within(10*time.Second))
+		waittest.Eventually(t, "a member vouches for the restarted founder", func() bool { return vouched(a) }, waittest.Within(time.Second))
 	})
 }
 
@@ -358,9 +359,9 @@ func TestStartKeepsStateAndBits(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		nodes[2].crash()
-		eventually(t, 20*time.Second, "one is down", func() bool { return !nodes[0].g.Alive(nodes[2].self.ID) })
+		waittest.Eventually(t, "one is down", func() bool { return !nodes[0].g.Alive(nodes[2].self.ID) }, waittest.Within(20*time.Second))
 		time.Sleep(time.Minute)
 		m := nodes[0].g.metrics
 		reg := prometheus.NewPedanticRegistry()

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -40,7 +41,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 			if err := g.Update(func(m *state.Member) { m.Epoch = 1 }); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+			waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 			if err := g.Witness(1, []ring.NodeID{nodes[1].self.ID}); err != nil {
 				t.Fatal(err)
 			}
@@ -49,10 +50,10 @@ func TestRestoredDirectoryStops(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := cluster(t, newNetwork(t), 3)
-				eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+				waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 				nodes[1].backUp()
 				later(t, nodes)
-				eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+				waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 				original, last := nodes[1].saved(), nodes[1].self.Boot
 				nodes[1].crash()
 
@@ -71,7 +72,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 
 				nodes[1].disk, nodes[1].self.Boot = original, last
 				nodes[1].start()
-				eventually(t, 10*time.Second, "the directory itself is taken in", known(nodes, 1))
+				waittest.Eventually(t, "the directory itself is taken in", known(nodes, 1), waittest.Within(10*time.Second))
 				leaveAll(nodes)
 			})
 		})
@@ -88,7 +89,7 @@ func restart(t *testing.T, nodes []*node, i int) {
 	t.Helper()
 	nodes[i].crash()
 	nodes[i].start()
-	eventually(t, 5*time.Second, "a start that all know", known(nodes, i))
+	waittest.Eventually(t, "a start that all know", known(nodes, i), waittest.Within(5*time.Second))
 }
 
 // known says whether all have one map with the present start of a node.
@@ -123,7 +124,7 @@ func TestRestoredDirectoryAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[1].backUp()
 		nodes[2].backUp()
 		restart(t, nodes, 1)
@@ -143,7 +144,7 @@ func TestRestoredDirectoryAlone(t *testing.T) {
 		nodes[1].start()
 		nodes[2].restore() // it has published nothing since, so it is taken in rightly
 		nodes[2].start()
-		eventually(t, 10*time.Second, "both are taken in by each other", known(nodes[1:], 0))
+		waittest.Eventually(t, "both are taken in by each other", known(nodes[1:], 0), waittest.Within(10*time.Second))
 		nodes[0].start()
 		wantLostTime(t, nodes[1].wait())
 		leaveAll([]*node{nodes[0], nodes[2]})
@@ -158,7 +159,7 @@ func TestCopyOfAFounder(t *testing.T) {
 		a.found()
 		copied := a.saved()
 		b.join(a.self.RPC)
-		eventually(t, 2*time.Second, "one map", agree([]*node{a, b}, 2))
+		waittest.Eventually(t, "one map", agree([]*node{a, b}, 2), waittest.Within(2*time.Second))
 		a.crash()
 		b.crash()
 		a.disk = copied
@@ -177,7 +178,7 @@ func TestCopyOfAFounder(t *testing.T) {
 func TestStartsThatNobodyHearsOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		for i := range 50 {
 			nodes[1].crash()
 			nodes[1].start()
@@ -188,7 +189,7 @@ func TestStartsThatNobodyHearsOf(t *testing.T) {
 			default:
 			}
 		}
-		eventually(t, 10*time.Second, "the node is a member like before", known(nodes, 1))
+		waittest.Eventually(t, "the node is a member like before", known(nodes, 1), waittest.Within(10*time.Second))
 		leaveAll(nodes)
 	})
 }
@@ -197,7 +198,7 @@ func TestStartsThatNobodyHearsOf(t *testing.T) {
 func TestCrashAroundPublishing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		node := nodes[1]
 		for try := range 2 * state.MaxStarts {
 			onDisk := try%2 > 0
@@ -218,7 +219,7 @@ func TestCrashAroundPublishing(t *testing.T) {
 			node.saving = nil
 			node.net.split()
 			node.start()
-			eventually(t, 10*time.Second, "the node is taken in again", known(nodes, 1))
+			waittest.Eventually(t, "the node is taken in again", known(nodes, 1), waittest.Within(10*time.Second))
 		}
 		leaveAll(nodes)
 	})
@@ -229,7 +230,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[2].crash()
 		twin := newNode(t, net, 3)
 		twin.disk, twin.self.Boot = nodes[2].saved(), nodes[2].self.Boot
@@ -237,7 +238,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 		net.split(nodes[0].ip, twin.ip)
 		twin.start()
 		nodes[2].start()
-		eventually(t, 10*time.Second, "each is taken in by one member", func() bool { return twin.g.Introduced() && nodes[2].g.Introduced() })
+		waittest.Eventually(t, "each is taken in by one member", func() bool { return twin.g.Introduced() && nodes[2].g.Introduced() }, waittest.Within(10*time.Second))
 		time.Sleep(time.Minute)
 		if vouched(twin) || vouched(nodes[2]) {
 			t.Error("the word of one member was enough to go on as before")
@@ -267,14 +268,14 @@ func TestCopyOfARunningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		twin := newNode(t, net, 2)
 		twin.disk, twin.self.Boot = nodes[1].saved(), nodes[1].self.Boot
 		twin.move(30)
 		twin.start()
 		wantLostTime(t, nodes[1].wait())
 		nodes[1] = twin
-		eventually(t, 10*time.Second, "the copy has the place", known(nodes, 1))
+		waittest.Eventually(t, "the copy has the place", known(nodes, 1), waittest.Within(10*time.Second))
 		leaveAll(nodes)
 	})
 }
@@ -284,7 +285,7 @@ func TestRefusedCopyHarmsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		twin := newNode(t, net, 2)
 		twin.disk, twin.self.Boot = nodes[1].saved(), nodes[1].self.Boot+20
 		twin.move(30)
@@ -305,7 +306,7 @@ func TestRefusedCopyHarmsNobody(t *testing.T) {
 func TestRemovedNodeStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		if err := nodes[0].g.Advance(nodes[2].self.ID, state.Removed); err != nil {
 			t.Fatal(err)
 		}
@@ -316,7 +317,7 @@ func TestRemovedNodeStops(t *testing.T) {
 		if err := nodes[2].tryStart(); !errors.Is(err, ErrRemoved) {
 			t.Fatalf("started again: %v", err)
 		}
-		eventually(t, time.Second, "one map", agree(nodes[:2], 3))
+		waittest.Eventually(t, "one map", agree(nodes[:2], 3), waittest.Within(time.Second))
 		if r, _ := nodes[1].g.Map().Member(nodes[2].self.ID); r.State != state.Removed {
 			t.Fatalf("got %+v", r)
 		}
@@ -327,7 +328,7 @@ func TestRemovedNodeStops(t *testing.T) {
 func TestNodeRemovesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		if err := nodes[2].g.Quit(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -351,7 +352,7 @@ func TestANodeQuitsOnlyOnceAMemberThatStaysKnows(t *testing.T) {
 		if err := other.g.Advance(other.self.ID, state.Leaving); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 2*time.Second, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() })
+		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		removedAt := func(d *node) bool {
 			r, _ := d.saved().Member(leaver.self.ID)
 			return r.State == state.Removed
@@ -380,7 +381,7 @@ func TestForeignClusterIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 2))
+		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(2*time.Second))
 		nodes[1].crash()
 		stranger := newNode(t, net, 9)
 		stranger.move(2)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -32,12 +33,12 @@ func TestLargeCluster(t *testing.T) {
 			start, cpu, sent := time.Now(), cpuTime(), net.sent.Load()
 			do()
 			waiting := slices.Clone(nodes)
-			eventually(t, 10*time.Minute, what, func() bool {
+			waittest.Eventually(t, what, func() bool {
 				for len(waiting) > 0 && knows(waiting[0]) {
 					waiting = waiting[1:]
 				}
 				return len(waiting) == 0
-			})
+			}, waittest.Within(10*time.Minute))
 			took := time.Since(start)
 			time.Sleep(2 * time.Second)
 			bytes = int(net.sent.Load()-sent) / len(nodes)
@@ -75,11 +76,11 @@ func TestLargeCluster(t *testing.T) {
 			}
 		}, seesSurvivors)
 		// memberlist goes on telling everybody about everybody for a while.
-		eventually(t, 10*time.Minute, "quiet", func() bool {
+		waittest.Eventually(t, "quiet", func() bool {
 			sent := net.sent.Load()
 			time.Sleep(5 * time.Second)
 			return net.sent.Load()-sent < int64(n)*10e3
-		})
+		}, waittest.Within(10*time.Minute))
 
 		// Some node renews its record once a minute.
 		if bytes := measure("an idle minute", func() { first.mustRenew(); time.Sleep(58 * time.Second) }, hasMapOf(first)); bytes > 60*20e3 {

@@ -213,17 +213,6 @@ func leaveAll(nodes []*node) {
 	wg.Wait()
 }
 
-// eventually waits, in the virtual time of a bubble, until ok holds.
-func eventually(t *testing.T, within time.Duration, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(within); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("after %v still not: %s", within, what)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-}
-
 // agree says whether all nodes have one map of so many records.
 func agree(nodes []*node, records int) func() bool {
 	return func() bool {

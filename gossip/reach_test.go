@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"starling/internal/waittest"
 )
 
 // Where packets do not pass, a member is alive all the same, for streams reach
@@ -15,7 +17,7 @@ func TestReachWithoutPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "all alive", alive(nodes))
+		waittest.Eventually(t, "all alive", alive(nodes), waittest.Within(2*time.Second))
 		a, b := nodes[0].g, nodes[1].self.ID
 		if took, err := a.Reach(t.Context(), b); err != nil || took > time.Second {
 			t.Errorf("with packets: %v, %v", took, err)
@@ -26,7 +28,7 @@ func TestReachWithoutPackets(t *testing.T) {
 			t.Errorf("without packets: %v, alive %v", err, a.Alive(b))
 		}
 		net.setLoss(0)
-		eventually(t, time.Minute, "all alive", alive(nodes))
+		waittest.Eventually(t, "all alive", alive(nodes))
 		leaveAll(nodes)
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -34,12 +35,12 @@ func TestReplace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 4)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 4))
+		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
 		dead, successor, g := nodes[3], newNode(t, net, 5), nodes[0].g
 		before := targets(t, g.Map(), dead.self.ID)
 		successor.join(nodes[0].self.RPC) // on a slot of its own, at first
 		nodes = append(nodes, successor)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 5))
+		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
 		dead.crash()
 		saves := nodes[0].saves
 		if err := g.Replace(dead.self.ID, successor.self.ID, false); err != nil {
@@ -59,7 +60,7 @@ func TestReplace(t *testing.T) {
 			t.Errorf("again: %v, %d saved changes", err, nodes[0].saves-saves)
 		}
 		live := []*node{nodes[0], nodes[1], nodes[2], successor}
-		eventually(t, 2*time.Second, "one map", agree(live, 5))
+		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		checkReplaceRefuses(t, nodes, dead, successor)
 
 		// The dead node's disk comes back.
@@ -105,7 +106,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 4)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 4))
+		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
 		dead := nodes[3]
 		dead.crash()
 		before := targets(t, nodes[0].g.Map(), dead.self.ID)
@@ -131,7 +132,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		fresh.crash()
 		fresh.start()
 		live := append(nodes[:3:3], fresh)
-		eventually(t, 2*time.Second, "one map", agree(live, 5))
+		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		m = nodes[0].g.Map()
 		r, _ := m.Member(dead.self.ID)
 		if successor, _ := m.Member(fresh.self.ID); r.State != state.Removed || r.Successor != fresh.self.ID || successor.State != state.Joining || successor.Name != "n4" {
@@ -144,7 +145,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		fresh.crash()
 		fresh.replace = nodes[2].self.ID
 		fresh.start()
-		eventually(t, 2*time.Second, "one map", agree(live, 5))
+		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		if r, _ := nodes[0].g.Map().Member(nodes[2].self.ID); r.State == state.Removed {
 			t.Error("the second start replaced a member")
 		}
@@ -156,7 +157,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 func TestReplacedByAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[2].crash()
 		if err := nodes[0].g.Replace(nodes[2].self.ID, nodes[1].self.ID, false); err != nil {
 			t.Fatal(err)
@@ -193,7 +194,7 @@ func TestLostDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[2].crash()
 		lose := func(n int) (*node, *journal) {
 			d, log := newNode(t, net, n), &journal{}
@@ -212,7 +213,7 @@ func TestLostDisk(t *testing.T) {
 			}
 		}
 		live := []*node{nodes[0], nodes[1], fresh}
-		eventually(t, 2*time.Second, "one map", agree(live, 4))
+		waittest.Eventually(t, "one map", agree(live, 4), waittest.Within(2*time.Second))
 		if r, _ := nodes[0].g.Map().Member(nodeID(3)); r.State == state.Removed || r.Name != "n3" {
 			t.Errorf("the member of the lost store: %+v", r)
 		}
@@ -221,7 +222,7 @@ func TestLostDisk(t *testing.T) {
 		// It keeps that name as long as the other is taken.
 		fresh.crash()
 		fresh.start()
-		eventually(t, 2*time.Second, "one map", agree(live, 4))
+		waittest.Eventually(t, "one map", agree(live, 4), waittest.Within(2*time.Second))
 		wantName(t, nodes[0], fresh, "n3-2")
 		if !strings.Contains(log.String(), "is the member n3-2") {
 			t.Errorf("the next start says %s", log)
@@ -232,13 +233,13 @@ func TestLostDisk(t *testing.T) {
 		third, _ := lose(5)
 		third.join(nodes[0].self.RPC)
 		live[2] = third
-		eventually(t, 2*time.Second, "one map", agree(live, 5))
+		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		wantName(t, nodes[0], third, "n3-3")
 
 		if err := nodes[0].g.Replace(nodeID(3), third.self.ID, false); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 2*time.Second, "one map", agree(live, 5))
+		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		restart(t, live, 2)
 		wantName(t, nodes[0], third, "n3")
 		leaveAll(live)
@@ -292,7 +293,7 @@ func TestChangesOfTheRingBumpTheEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		eventually(t, 2*time.Second, "one map", agree(nodes, 3))
+		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		g, other := nodes[0].g, nodes[1]
 		for _, step := range []struct {
 			what string

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 )
 
 // TestRealSockets is the one test of the real network, on loopback. RPC is a function call.
@@ -65,14 +66,14 @@ func TestRealSockets(t *testing.T) {
 		}
 		return true
 	}
-	eventually(t, 10*time.Second, "one map, all alive", converged)
+	waittest.Eventually(t, "one map, all alive", converged, waittest.Within(10*time.Second))
 	if err := nodes[2].Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 10*time.Second, "the update is known", func() bool {
+	waittest.Eventually(t, "the update is known", func() bool {
 		r, _ := nodes[0].Map().Member(nodeID(3))
 		return r.Zone == "z" && converged()
-	})
+	}, waittest.Within(10*time.Second))
 	if took, err := nodes[0].Reach(ctx, nodeID(2)); err != nil || took <= 0 || took > 500*time.Millisecond {
 		t.Errorf("a packet to a live member: %v, %v", took, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/store/bucket"
 )
 
@@ -57,13 +58,13 @@ func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
 		}
 	}
 	for _, p := range nodes {
-		eventually(t, "the old keys are deleted", func() bool { return slices.Equal(p.bucketNames(), []string{"b~1", "other"}) })
-		eventually(t, "they are counted", func() bool {
+		waittest.Eventually(t, "the old keys are deleted", func() bool { return slices.Equal(p.bucketNames(), []string{"b~1", "other"}) })
+		waittest.Eventually(t, "they are counted", func() bool {
 			_, metrics := p.request("GET", "/metrics", "")
 			return strings.Contains(metrics, fmt.Sprintf("\nstarling_bucket_rows_dropped_total %d\n", keys))
 		})
 	}
-	eventually(t, "the copies are equal", func() bool {
+	waittest.Eventually(t, "the copies are equal", func() bool {
 		for part := range uint32(16) {
 			root, err := nodes[0].store.Root(part)
 			for _, p := range nodes[1:] {
@@ -137,7 +138,7 @@ func TestRequestsGoOnOverDrops(t *testing.T) {
 	close(stop)
 	busy.Wait()
 	for _, p := range nodes {
-		eventually(t, "the old keys are deleted", func() bool {
+		waittest.Eventually(t, "the old keys are deleted", func() bool {
 			names := p.bucketNames()
 			return len(names) == 0 || slices.Equal(names, []string{bucket.Stored("b", drops)})
 		})

@@ -16,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	dto "github.com/prometheus/client_model/go"
+
+	"starling/internal/waittest"
 )
 
 var update = flag.Bool("update", false, "write the catalogue of metrics anew")
@@ -30,7 +32,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
 	nodes[1].shut()
-	eventually(t, "a hint", func() bool {
+	waittest.Eventually(t, "a hint", func() bool {
 		code, _ := n.request("PUT", "/v1/buckets/b/keys/k?consistency=any", "v")
 		return code == 204 && len(n.store.HintTotals()) > 0
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 	"starling/store/bucket"
 )
 
@@ -17,7 +18,7 @@ import (
 // it says so, or comes at the deadline.
 func (p *proc) insist(method, path, body string) (status int, text string) {
 	p.t.Helper()
-	eventually(p.t, method+" "+path, func() bool {
+	waittest.Eventually(p.t, method+" "+path, func() bool {
 		begun := time.Now()
 		status, text = p.request(method, path, body)
 		return status != 503 || strings.Contains(text, "forgotten") || time.Since(begun) > 4*time.Second
@@ -66,7 +67,7 @@ func TestDroppedBucketsAreForgotten(t *testing.T) {
 	}
 
 	nodes[2] = launch(t, away.cfg.DataDir, away.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_JOIN="+leader.RPCAddr())
-	eventually(t, "the buckets are forgotten everywhere", func() bool {
+	waittest.Eventually(t, "the buckets are forgotten everywhere", func() bool {
 		_ = leader.forgetter.Round(t.Context(), 0) // it says why not yet
 		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Named()) > 0 })
 	})
@@ -118,7 +119,7 @@ func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
 			t.Fatalf("drop %d: %d %s", i, status, text)
 		}
 		if i%3 == 0 {
-			eventually(t, "the bucket is forgotten", func() bool { return cluster.Map(cluster{at.Node}).Buckets.Find("b").Version == 0 })
+			waittest.Eventually(t, "the bucket is forgotten", func() bool { return cluster.Map(cluster{at.Node}).Buckets.Find("b").Version == 0 })
 			forgotten++
 		}
 		value := fmt.Sprint(i)
@@ -142,7 +143,7 @@ func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
 // then, are opened again.
 func TestAClosedBucketIsOpenedAgain(t *testing.T) {
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "it is ready", p.ready)
 	for name, by := range map[string][16]byte{"own": p.id, "abandoned": {1}} {
 		if status, text := p.request("DELETE", "/v1/buckets/"+name+"?confirm="+name, ""); status != 204 {
 			t.Fatal(status, text)
@@ -156,9 +157,9 @@ func TestAClosedBucketIsOpenedAgain(t *testing.T) {
 	}
 	p.shut()
 	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "it is ready", p.ready)
 	for _, name := range []string{"own", "abandoned"} {
-		eventually(t, "the bucket can be written to: "+name, func() bool {
+		waittest.Eventually(t, "the bucket can be written to: "+name, func() bool {
 			_ = p.forgetter.Round(t.Context(), time.Hour) // the next one is a while away
 			status, _ := p.request("PUT", "/v1/buckets/"+name+"/keys/k", "v")
 			return status == 204

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -75,7 +76,7 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 
 	dir := t.TempDir()
 	empty := launch(t, dir, "n1", addr)
-	eventually(t, "the others to be heard", empty.says("is the address of member", nodes[0].id.String(), "mount it", "--join", dir))
+	waittest.Eventually(t, "the others to be heard", empty.says("is the address of member", nodes[0].id.String(), "mount it", "--join", dir))
 	for method, path := range map[string]string{"GET": key, "PUT": key, "POST": "/v1/buckets/b/batch"} {
 		if code, body := empty.request(method, path, "x"); code != 503 || !strings.Contains(body, "/problems/not-ready") || !strings.Contains(body, nodes[0].id.String()) {
 			t.Errorf("%s: %d %s", method, code, body)
@@ -88,12 +89,12 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 	// A member that starts now, and joined through that address, belongs to the old cluster still.
 	empty.shut()
 	again := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, addr)
-	eventually(t, "the next start to hear them, too", again.says("is the address of member"))
+	waittest.Eventually(t, "the next start to hear them, too", again.says("is the address of member"))
 	if again.gossip.Load() != nil {
 		t.Error("the next start serves")
 	}
 	n4 := launch(t, t.TempDir(), "n4", "STARLING_JOIN="+again.RPCAddr()+","+nodes[1].RPCAddr())
-	eventually(t, "a new node to find the old cluster", func() bool { return n4.gossip.Load() != nil })
+	waittest.Eventually(t, "a new node to find the old cluster", func() bool { return n4.gossip.Load() != nil })
 	if got := n4.gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Errorf("it joined %x, want %x", got, cluster)
 	}
@@ -101,7 +102,7 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 	// With a join list the node becomes a new member, as any that has lost its disk.
 	again.shut()
 	back := launch(t, t.TempDir(), "n1", addr, "STARLING_JOIN="+nodes[1].RPCAddr())
-	eventually(t, "the value to be read there", func() bool {
+	waittest.Eventually(t, "the value to be read there", func() bool {
 		code, body := back.request("GET", key, "")
 		return code == 200 && body == "precious"
 	})
@@ -113,7 +114,7 @@ func TestAClusterThatIsUsedIsKept(t *testing.T) {
 	dir := t.TempDir()
 	mistake := rpc.Mistake{Cluster: [16]byte{1}, Member: ring.NodeID{2}, Caller: ring.NodeID{3}, From: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9}}
 	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "ready", n.ready)
+	waittest.Eventually(t, "ready", n.ready)
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
@@ -123,7 +124,7 @@ func TestAClusterThatIsUsedIsKept(t *testing.T) {
 	}
 	n.shut()
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond })
-	eventually(t, "ready again, as nobody comes", n.ready)
+	waittest.Eventually(t, "ready again, as nobody comes", n.ready)
 	if code, body := n.request("GET", "/v1/buckets/b/keys/k", ""); code != 200 || body != "v" {
 		t.Errorf("GET: %d %s", code, body)
 	}
@@ -138,21 +139,21 @@ func TestBeyondLoopbackAClusterIsCreatedOnlyOnRequest(t *testing.T) {
 	dir := t.TempDir()
 	env := []string{"STARLING_PARTITIONS=16", "STARLING_ADVERTISE_RPC=192.0.2.1:0", "STARLING_ADVERTISE_GOSSIP=192.0.2.1:0"}
 	n := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 0 }, env...)
-	eventually(t, "it to say what it waits for", n.says(dir, "--join", "--bootstrap"))
+	waittest.Eventually(t, "it to say what it waits for", n.says(dir, "--join", "--bootstrap"))
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 503 || !strings.Contains(body, "--bootstrap") {
 		t.Errorf("PUT: %d %s", code, body)
 	}
 	n.shut()
 	env = append(env, "STARLING_BOOTSTRAP=true")
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, env...)
-	eventually(t, "it to listen for an older cluster", n.says("listens for members of an older cluster"))
+	waittest.Eventually(t, "it to listen for an older cluster", n.says("listens for members of an older cluster"))
 	n.shut()
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond }, env...)
-	eventually(t, "ready", n.ready)
+	waittest.Eventually(t, "ready", n.ready)
 	cluster := n.gossip.Load().Map().Settings.Cluster
 	n.shut()
 	n = launch(t, dir, "n1", env...) // which says so still
-	eventually(t, "ready", n.ready)
+	waittest.Eventually(t, "ready", n.ready)
 	if got := n.gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Errorf("cluster %x became %x", cluster, got)
 	}
@@ -166,7 +167,7 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 	}
 	dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	nodes := []*proc{start(0, dirs[0]), start(1, dirs[1])}
-	eventually(t, "two of them to wait for the third", func() bool {
+	waittest.Eventually(t, "two of them to wait for the third", func() bool {
 		return nodes[0].says(addrs[2])() && nodes[1].says(addrs[2])()
 	})
 	nodes = append(nodes, start(2, dirs[2]))
@@ -178,16 +179,16 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 		}
 		return true
 	}
-	eventually(t, "one cluster of three", one)
+	waittest.Eventually(t, "one cluster of three", one)
 	cluster := nodes[0].gossip.Load().Map().Settings.Cluster
 	for _, n := range nodes {
 		n.shut()
 	}
 	// The first one's disk is lost while nobody runs: it waits for the others.
 	nodes[0] = start(0, t.TempDir())
-	eventually(t, "it to wait", nodes[0].says(addrs[1], addrs[2]))
+	waittest.Eventually(t, "it to wait", nodes[0].says(addrs[1], addrs[2]))
 	nodes[1], nodes[2] = start(1, dirs[1]), start(2, dirs[2])
-	eventually(t, "it to join them", func() bool { return nodes[0].gossip.Load() != nil && nodes[0].ready() })
+	waittest.Eventually(t, "it to join them", func() bool { return nodes[0].gossip.Load() != nil && nodes[0].ready() })
 	if got := nodes[0].gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Errorf("cluster %x, want %x", got, cluster)
 	}

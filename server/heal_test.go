@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/antientropy"
+	"starling/internal/waittest"
 	"starling/store"
 	"starling/store/object"
 )
@@ -73,7 +74,7 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 	value := func(i int) string { return fmt.Sprintf("%d %s", i, strings.Repeat(fmt.Sprint(i*i), 300)) }
 	const keys = 300
 	for i := range keys {
-		eventually(t, "a put is taken", func() bool {
+		waittest.Eventually(t, "a put is taken", func() bool {
 			code, _ := nodes[0].request("PUT", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), value(i))
 			return code == 204
 		})
@@ -82,7 +83,7 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 	nodes[2].shut()
 	damageLargestTable(t, dir)
 	hurt := launch(t, dir, "n3", append(env, "STARLING_JOIN="+nodes[0].RPCAddr())...)
-	eventually(t, "n3 to be ready", hurt.ready)
+	waittest.Eventually(t, "n3 to be ready", hurt.ready)
 	read := func() (bad int) {
 		for i := range keys {
 			code, body := hurt.request("GET", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), "")
@@ -92,16 +93,16 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 		}
 		return bad
 	}
-	eventually(t, "the damage is met, and healed", func() bool {
+	waittest.Eventually(t, "the damage is met, and healed", func() bool {
 		return read() == 0 && hurt.metric("starling_store_damage_healed_total") == 1
 	})
-	eventually(t, "nothing is filled any more", func() bool { return hurt.Pending() == 0 })
+	waittest.Eventually(t, "nothing is filled any more", func() bool { return hurt.Pending() == 0 })
 	met := hurt.metric("starling_store_corruption_events_total")
 	if met == 0 {
 		t.Fatal("there was no damage")
 	}
 	since := time.Now()
-	eventually(t, "every partition is compared again", func() bool {
+	waittest.Eventually(t, "every partition is compared again", func() bool {
 		r, err := hurt.exchanger.HandleReport(t.Context())
 		return err == nil && len(r.Pairs) > 0 &&
 			!slices.ContainsFunc(r.Pairs, func(p antientropy.Pair) bool { return !p.Proven || p.Age > time.Since(since) })
@@ -135,7 +136,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			for k := range keys {
 				nodes[0].mustPut(path(k), string(value(k)))
 			}
-			eventually(t, "all replicas to be equal", func() bool {
+			waittest.Eventually(t, "all replicas to be equal", func() bool {
 				first, _ := nodes[0].store.Root(0)
 				return !slices.ContainsFunc(nodes, func(p *proc) bool {
 					root, _ := p.store.Root(0)
@@ -161,7 +162,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 				nodes[i] = nodes[i].again(nodes[i].cfg.DataDir)
 			}
 			for _, p := range nodes {
-				eventually(t, "the damage to be repaired", func() bool {
+				waittest.Eventually(t, "the damage to be repaired", func() bool {
 					var err error
 					for _, err = range p.store.Scan(0, object.Ref{}) {
 					}
@@ -182,7 +183,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			}
 			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
 			n.eventuallyReads("/v1/health", 200, "b/k09")
-			eventually(t, "the loss to be accepted", func() bool {
+			waittest.Eventually(t, "the loss to be accepted", func() bool {
 				n.request("POST", "/v1/cluster/accept-loss", "")
 				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.healer.Lost().Keys) > 0 })
 			})
@@ -204,7 +205,7 @@ func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
 func TestDamagedRecordsOfTheStoreItself(t *testing.T) {
 	dir := t.TempDir()
 	p := launch(t, dir, "n1")
-	eventually(t, "the node to be ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	p.shut()
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil || len(tables) == 0 {

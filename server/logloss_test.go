@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 )
 
@@ -15,7 +16,7 @@ import (
 func (p *proc) loseLog(t *testing.T) (dir string) {
 	t.Helper()
 	// A clean stop flushes, so the copy is made while the node runs. It is idle by then.
-	eventually(t, "a copy of the directory", func() bool {
+	waittest.Eventually(t, "a copy of the directory", func() bool {
 		dir = filepath.Join(t.TempDir(), "copy")
 		return os.CopyFS(dir, os.DirFS(p.cfg.DataDir)) == nil
 	})
@@ -37,7 +38,7 @@ func (p *proc) loseLog(t *testing.T) (dir string) {
 
 func (p *proc) mustPut(path, value string) {
 	p.t.Helper()
-	eventually(p.t, "a put of "+path, func() bool {
+	waittest.Eventually(p.t, "a put of "+path, func() bool {
 		code, _ := p.request("PUT", path, value)
 		return code/100 == 2
 	})
@@ -45,7 +46,7 @@ func (p *proc) mustPut(path, value string) {
 
 func (p *proc) eventuallyReads(path string, code int, part string) {
 	p.t.Helper()
-	eventually(p.t, fmt.Sprint(path, " to be ", code, " with ", part), func() bool {
+	waittest.Eventually(p.t, fmt.Sprint(path, " to be ", code, " with ", part), func() bool {
 		got, body := p.request("GET", path, "")
 		if got == 404 && code != 404 {
 			p.t.Fatalf("%s is not found", path)
@@ -93,12 +94,12 @@ func TestLostLogs(t *testing.T) {
 				n = n.again(n.cfg.DataDir)
 				nodes[0] = n
 				n.eventuallyReads(logged, 503, "in-doubt")
-				eventually(t, "the loss to be accepted", func() bool {
+				waittest.Eventually(t, "the loss to be accepted", func() bool {
 					n.request("POST", "/v1/cluster/accept-loss", "")
 					return n.Pending() == 0
 				})
 			}
-			eventually(t, "all nodes to vote again", func() bool {
+			waittest.Eventually(t, "all nodes to vote again", func() bool {
 				return !slices.ContainsFunc(nodes, func(p *proc) bool { return !p.ready() || p.Pending() > 0 || !samePlacement(p, n) })
 			})
 			n.eventuallyReads(kept, 200, "flushed")
@@ -143,12 +144,12 @@ func TestTwoOfFiveLoseTheirLogs(t *testing.T) {
 		}
 		return failed
 	}
-	eventually(t, "health to report the partitions that lost a majority", func() bool {
+	waittest.Eventually(t, "health to report the partitions that lost a majority", func() bool {
 		failed := readAll()
 		_, health := nodes[2].request("GET", "/v1/health", "")
 		return strings.Contains(health, "WritesLost") && 0 < failed && failed < keys
 	})
-	eventually(t, "all nodes to vote again, and all keys to be read", func() bool {
+	waittest.Eventually(t, "all nodes to vote again, and all keys to be read", func() bool {
 		nodes[2].request("POST", "/v1/cluster/accept-loss", "")
 		return readAll() == 0 && !slices.ContainsFunc(nodes, func(p *proc) bool { return p.Pending() > 0 || !samePlacement(p, nodes[2]) })
 	})
@@ -191,7 +192,7 @@ func TestMemberWithoutManifestsIsFilledAgain(t *testing.T) {
 	n := nodes[2].again(nodes[2].cfg.DataDir)
 	n.eventuallyReads(key, 200, "kept")
 	n.eventuallyReads(lock, 200, "ada")
-	eventually(t, "the node to hold its data and vote again", func() bool {
+	waittest.Eventually(t, "the node to hold its data and vote again", func() bool {
 		for partition := range uint32(4) {
 			own, _ := n.store.Root(partition)
 			if theirs, _ := nodes[0].store.Root(partition); own != theirs {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/config"
+	"starling/internal/waittest"
 )
 
 // BenchmarkMetricsShare says how much of the CPU time of a request is for its
@@ -108,20 +110,12 @@ func benchNodes(b *testing.B, n int) (nodes []*Node) {
 			}
 		}
 	})
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		ready := 0
-		for _, node := range nodes {
-			if node.Ready() == nil && node.Pending() == 0 && len(node.gossip.Load().Map().Members) == n {
-				ready++
-			}
-		}
-		if ready == n {
-			return nodes
-		}
-		if time.Now().After(deadline) {
-			b.Fatalf("%d of %d nodes are ready", ready, n)
-		}
-	}
+	waittest.Eventually(b, "every node is ready", func() bool {
+		return !slices.ContainsFunc(nodes, func(node *Node) bool {
+			return node.Ready() != nil || node.Pending() > 0 || len(node.gossip.Load().Map().Members) != n
+		})
+	})
+	return nodes
 }
 
 // countAll is how often requests have counted something: every count of one, and

@@ -17,6 +17,7 @@ import (
 	"starling/antientropy"
 	"starling/config"
 	"starling/gossip/state"
+	"starling/internal/waittest"
 	"starling/ring"
 )
 
@@ -90,15 +91,6 @@ func (p *proc) ended() string {
 	}
 }
 
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("gave up waiting for: %s", what)
-		}
-	}
-}
-
 func (p *proc) ready() bool { return p.Ready() == nil }
 
 func wantAll(t *testing.T, text string, parts ...string) {
@@ -133,7 +125,7 @@ func form(t testing.TB, n int, env ...string) []*proc {
 	for i := 2; i <= n; i++ {
 		nodes = append(nodes, launch(t, t.TempDir(), fmt.Sprint("n", i), append(env, "STARLING_JOIN="+nodes[0].RPCAddr())...))
 	}
-	eventually(t, "all active and nothing pending in one map", func() bool {
+	waittest.Eventually(t, "all active and nothing pending in one map", func() bool {
 		for _, p := range nodes {
 			if !p.ready() || p.Pending() > 0 || cluster.Map(cluster{p.Node}).Hash() != cluster.Map(cluster{nodes[0].Node}).Hash() {
 				return false
@@ -141,7 +133,7 @@ func form(t testing.TB, n int, env ...string) []*proc {
 		}
 		return len(cluster.Map(cluster{nodes[0].Node}).Members) == n
 	})
-	eventually(t, "all place every partition alike, and none moves", func() bool {
+	waittest.Eventually(t, "all place every partition alike, and none moves", func() bool {
 		_, moving := survey(nodes[0].copies.View(), func(ring.NodeID) bool { return true })
 		return moving == 0 && !slices.ContainsFunc(nodes[1:], func(p *proc) bool { return !samePlacement(p, nodes[0]) })
 	})
@@ -184,25 +176,25 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	dir := t.TempDir()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	moved := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
-	eventually(t, "n4 to be active", moved.ready)
+	waittest.Eventually(t, "n4 to be active", moved.ready)
 	id, owned := moved.id, moved.copies.View().OwnedBy(moved.id)
 	// Those who gave partitions to it part with them one after the other, and a put
 	// that meets each of these changes may be refused, to be repeated.
-	eventually(t, "a put at all through n4", func() bool {
+	waittest.Eventually(t, "a put at all through n4", func() bool {
 		code, _ := moved.request("PUT", "/v1/buckets/b/keys/k?consistency=all", "v")
 		return code == 204
 	})
 	moved.shut()
 	back := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
-	eventually(t, "n4 to be ready again", back.ready)
+	waittest.Eventually(t, "n4 to be ready again", back.ready)
 	if back.id != id || back.copies.View().OwnedBy(id) != owned {
 		t.Fatalf("identity %v with %d partitions became %v with %d", id, owned, back.id, back.copies.View().OwnedBy(back.id))
 	}
-	eventually(t, "n1 to know the new address", func() bool {
+	waittest.Eventually(t, "n1 to know the new address", func() bool {
 		m, _ := nodes[0].gossip.Load().Map().Member(id)
 		return m.RPC == back.RPCAddr() && members.Alive(members{nodes[0].Node}, id)
 	})
-	eventually(t, "a put at all through n1", func() bool {
+	waittest.Eventually(t, "a put at all through n1", func() bool {
 		code, _ := nodes[0].request("PUT", "/v1/buckets/b/keys/k2?consistency=all", "v")
 		return code == 204
 	})
@@ -214,14 +206,14 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 func TestASingleNodeServesAndRestartsAlone(t *testing.T) {
 	dir := t.TempDir()
 	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "ready", n.ready)
+	waittest.Eventually(t, "ready", n.ready)
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
 	cluster := n.gossip.Load().Map().Settings.Cluster
 	n.shut()
 	n = launch(t, dir, "n1")
-	eventually(t, "ready", n.ready)
+	waittest.Eventually(t, "ready", n.ready)
 	if got := n.gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Fatalf("cluster %x became %x", cluster, got)
 	}
@@ -233,13 +225,13 @@ func TestASingleNodeServesAndRestartsAlone(t *testing.T) {
 // A node told to join waits for its peer and creates nothing meanwhile.
 func TestAJoinerWaitsForAPeer(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "n1 ready", first.ready)
+	waittest.Eventually(t, "n1 ready", first.ready)
 	addr := first.RPCAddr()
 	dir := first.cfg.DataDir
 	first.shut()
 
 	joiner := launch(t, t.TempDir(), "n2", "STARLING_JOIN="+addr)
-	eventually(t, "the joiner to answer HTTP", func() bool {
+	waittest.Eventually(t, "the joiner to answer HTTP", func() bool {
 		code, _ := joiner.request("GET", "/healthz", "")
 		return code == 200
 	})
@@ -250,7 +242,7 @@ func TestAJoinerWaitsForAPeer(t *testing.T) {
 		t.Fatalf("PUT at a node without a cluster: %d %s", code, body)
 	}
 	first = launch(t, dir, "n1", "STARLING_RPC="+addr)
-	eventually(t, "the joiner to be ready", joiner.ready)
+	waittest.Eventually(t, "the joiner to be ready", joiner.ready)
 	if a, b := first.gossip.Load().Map().Settings.Cluster, joiner.gossip.Load().Map().Settings.Cluster; a != b {
 		t.Fatalf("two clusters: %x and %x", a, b)
 	}
@@ -259,10 +251,10 @@ func TestAJoinerWaitsForAPeer(t *testing.T) {
 func TestWrongStartsAreRefusedWithAWayOut(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	other := launch(t, t.TempDir(), "m1", "STARLING_PARTITIONS=16")
-	eventually(t, "both ready", func() bool { return first.ready() && other.ready() })
+	waittest.Eventually(t, "both ready", func() bool { return first.ready() && other.ready() })
 	dir := t.TempDir()
 	second := launch(t, dir, "n2", "STARLING_JOIN="+first.RPCAddr())
-	eventually(t, "n2 ready", second.ready)
+	waittest.Eventually(t, "n2 ready", second.ready)
 	second.shut()
 
 	t.Run("changed N", func(t *testing.T) {
@@ -313,7 +305,7 @@ func (p *proc) again(dir string) *proc {
 // knownBy waits until another node knows of this start.
 func (p *proc) knownBy(other *proc) {
 	p.t.Helper()
-	eventually(p.t, p.cfg.Name+" ready, and "+other.cfg.Name+" aware of this start", func() bool {
+	waittest.Eventually(p.t, p.cfg.Name+" ready, and "+other.cfg.Name+" aware of this start", func() bool {
 		m, _ := other.gossip.Load().Map().Member(p.id)
 		return p.ready() && m.Boot == p.store.Identity().Boot && m.State == state.Active
 	})
@@ -327,7 +319,7 @@ func (p *proc) knownBy(other *proc) {
 func TestADirectoryThatLostTimeIsRefused(t *testing.T) {
 	t.Parallel()
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "n1 ready", first.ready)
+	waittest.Eventually(t, "n1 ready", first.ready)
 	dir, join := t.TempDir(), "STARLING_JOIN="+first.RPCAddr()
 	var backups []string
 	for range 3 {
@@ -369,7 +361,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 	for range 4 { // each start raises the boot counter
 		alone.shut()
 		alone = alone.again(copied)
-		eventually(t, "the copy to serve", alone.ready)
+		waittest.Eventually(t, "the copy to serve", alone.ready)
 	}
 	if code, body := alone.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
@@ -382,7 +374,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 	}
 	first, third := nodes[0].again(nodes[0].cfg.DataDir), nodes[2].again(nodes[2].cfg.DataDir)
 	if stops {
-		eventually(t, "the others to serve each other", func() bool {
+		waittest.Eventually(t, "the others to serve each other", func() bool {
 			return first.ready() && third.ready() && first.gossip.Load().Introduced() && third.gossip.Load().Introduced()
 		})
 		alone = alone.again(copied)
@@ -398,11 +390,11 @@ func testCopyAlone(t *testing.T, stops bool) {
 func TestACopyOfARunningNodeIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	first := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "n1 ready", first.ready)
+	waittest.Eventually(t, "n1 ready", first.ready)
 	first.shut()
 	copied := copyOf(t, dir)
 	first = first.again(dir)
-	eventually(t, "n1 ready", first.ready)
+	waittest.Eventually(t, "n1 ready", first.ready)
 	for range 3 {
 		wantAll(t, launch(t, copied, "n1").ended(), "runs already", first.RPCAddr(), copied)
 	}
@@ -412,14 +404,14 @@ func TestACopyOfARunningNodeIsRefused(t *testing.T) {
 	first.shut()
 	_, port, _ := net.SplitHostPort(first.RPCAddr())
 	first = launch(t, dir, "n1", "STARLING_RPC="+first.RPCAddr(), "STARLING_ADVERTISE_RPC=localhost:"+port)
-	eventually(t, "n1 ready, though it reaches itself at its former address", first.ready)
+	waittest.Eventually(t, "n1 ready, though it reaches itself at its former address", first.ready)
 }
 
 // The image of a machine may have a data directory that was made and has joined
 // nothing yet. Only one of the machines that are made of it can be a member.
 func TestCopiesOfADirectoryThatHasNotJoined(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	eventually(t, "n1 ready", first.ready)
+	waittest.Eventually(t, "n1 ready", first.ready)
 	join := "STARLING_JOIN=" + first.RPCAddr()
 	image, err := New(Options{Config: configure(t, t.TempDir(), "n2", join)})
 	if err != nil {
@@ -466,7 +458,7 @@ func TestActorsAreKeptOnlyWhenAllMembersAnswered(t *testing.T) {
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
 	dir, join := t.TempDir(), "STARLING_JOIN="+nodes[0].RPCAddr()
 	third := launch(t, dir, "n3", join)
-	eventually(t, "n3 ready and nothing pending", func() bool { return third.ready() && third.Pending() == 0 })
+	waittest.Eventually(t, "n3 ready and nothing pending", func() bool { return third.ready() && third.Pending() == 0 })
 	minted := func(p *proc) int {
 		for k := range 200 { // some for every partition
 			if code, body := p.request("PUT", fmt.Sprint("/v1/buckets/b/keys/k", k, "?consistency=one"), "v"); code != 204 {
@@ -491,7 +483,7 @@ func TestActorsAreKeptOnlyWhenAllMembersAnswered(t *testing.T) {
 	third.shut()
 
 	third = launch(t, dir, "n3", join)
-	eventually(t, "n3 to be vouched for", func() bool { return third.ready() && third.actorsKept.Load() })
+	waittest.Eventually(t, "n3 to be vouched for", func() bool { return third.ready() && third.actorsKept.Load() })
 	if n := minted(third); n != 0 {
 		t.Fatalf("a witnessed restart minted %d actors", n)
 	}
@@ -499,7 +491,7 @@ func TestActorsAreKeptOnlyWhenAllMembersAnswered(t *testing.T) {
 
 	nodes[1].shut()
 	third = launch(t, dir, "n3", join)
-	eventually(t, "n3 ready", third.ready)
+	waittest.Eventually(t, "n3 ready", third.ready)
 	if n := minted(third); n != 16 {
 		t.Fatalf("a restart that one member missed minted %d actors, want 16", n)
 	}

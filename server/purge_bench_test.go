@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -32,7 +33,7 @@ func BenchmarkPurge(b *testing.B) {
 	for _, p := range nodes {
 		purging.Go(func() { _ = p.collector.Run(ctx) }) // it always ends well
 	}
-	eventually(b, "all keys to be purged", func() bool {
+	waittest.Eventually(b, "all keys to be purged", func() bool {
 		left := 0
 		for _, p := range nodes {
 			left += rowsLeft(b, p)

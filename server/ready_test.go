@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"starling/gossip/state"
+	"starling/internal/waittest"
 )
 
 func TestReadinessForRollouts(t *testing.T) {
@@ -13,11 +14,11 @@ func TestReadinessForRollouts(t *testing.T) {
 	nodes[0].shut()
 	nodes[1].shut()
 	p := launch(t, nodes[0].cfg.DataDir, "n1", "STARLING_READINESS=rollout")
-	eventually(t, "it has loaded its map", func() bool { return p.copies.View() != nil })
+	waittest.Eventually(t, "it has loaded its map", func() bool { return p.copies.View() != nil })
 	wantAll(t, fmt.Sprint(p.Ready()), "has not reached another member")
 
 	peer := launch(t, nodes[1].cfg.DataDir, "n2", "STARLING_JOIN="+p.RPCAddr())
-	eventually(t, "both are ready", func() bool { return p.ready() && peer.ready() })
+	waittest.Eventually(t, "both are ready", func() bool { return p.ready() && peer.ready() })
 	if status, text := p.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); status != 204 {
 		t.Fatal(status, text)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -83,11 +84,11 @@ func TestDamagedStoreRecallsNothing(t *testing.T) {
 	wantError(t, err, ErrCorrupt)
 	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.Bare())
 	wantError(t, err, ErrCorrupt)
-	eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	if s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) {
 		t.Error("a lost row is recalled")
 	}
-	eventually(t, "it recalls again once it has repaired the damage", func() bool {
+	waittest.Eventually(t, "it recalls again once it has repaired the damage", func() bool {
 		for _, partitions := range s.Damaged() {
 			if err := repair(t, s, partitions, noCopy, nil); err != nil {
 				t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -98,7 +99,7 @@ func TestHealASmallTable(t *testing.T) {
 	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
-	eventually(t, "the damage is looked into", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is looked into", func() bool { return len(s.Damaged()) > 0 })
 	if err := repair(t, s, []uint32{1}, noCopy, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +133,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 		if round == 8 {
 			t.Fatal("damage is met again and again")
 		}
-		eventually(t, "the damage is looked into", func() bool {
+		waittest.Eventually(t, "the damage is looked into", func() bool {
 			s.losses.mu.Lock()
 			defer s.losses.mu.Unlock()
 			return len(s.losses.suspects) == 0
@@ -156,7 +157,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 
 	// No read and no compaction meets the damage again, before a restart and after,
 	// but those that had begun.
-	eventually(t, "compactions end", func() bool { return s.db.Metrics().Compact.NumInProgress == 0 })
+	waittest.Eventually(t, "compactions end", func() bool { return s.db.Metrics().Compact.NumInProgress == 0 })
 	for again := range 2 {
 		before := s.counts.corruptions.Load()
 		if left := touchAll(s); len(left) > 0 {

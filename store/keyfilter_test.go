@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/internal/waittest"
 )
 
 func excluded(s *Store, i int) bool {
@@ -21,7 +23,7 @@ func TestKeyFilterIsBuiltWhenLookupsAreFutile(t *testing.T) {
 	for range firstFilterAfter {
 		mustGet(t, s, testRef(1, key(1)))
 	}
-	eventually(t, "an absent key is excluded", func() bool { return excluded(s, 1) })
+	waittest.Eventually(t, "an absent key is excluded", func() bool { return excluded(s, 1) })
 	mustPut(t, s, testRef(1, key(1)), nil, "after the build")
 	wantValues(t, mustGet(t, s, testRef(1, key(0))), "before the restart")
 	wantValues(t, mustGet(t, s, testRef(1, key(1))), "after the build")
@@ -29,7 +31,7 @@ func TestKeyFilterIsBuiltWhenLookupsAreFutile(t *testing.T) {
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a worn filter forgets a deleted key", func() bool {
+	waittest.Eventually(t, "a worn filter forgets a deleted key", func() bool {
 		s.filter.credit.CompareAndSwap(int64(s.filter.words), 1)
 		mustGet(t, s, testRef(1, key(0)))
 		return excluded(s, 0)

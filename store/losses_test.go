@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/waittest"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
@@ -75,7 +76,7 @@ func noCopy(object.Ref) Copy { return Copy{} }
 // healAll repairs the groups that the store names until it names no more, and checks their partitions.
 func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) Copy) {
 	t.Helper()
-	eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	var repaired []uint32
 	for groups := s.Damaged(); len(groups) > 0; groups = s.Damaged() {
 		for _, group := range groups {
@@ -244,7 +245,7 @@ func TestActorAfterLoss(t *testing.T) {
 	if lost := readAll(t, s); lost[0] == 0 || len(lost) != 1 {
 		t.Fatalf("lost %v", lost)
 	}
-	eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	if actor(5) != kept(5) {
 		t.Error("a whole partition changed its actor")
 	}

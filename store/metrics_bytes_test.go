@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/internal/waittest"
 )
 
 // meteredFS counts the bytes that are written to files, by the category that Pebble gives them.
@@ -82,7 +84,7 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 			t.Log(mismatches...)
 		}
 	}()
-	eventually(t, "the metrics to match, once obsolete files are deleted", func() bool {
+	waittest.Eventually(t, "the metrics to match, once obsolete files are deleted", func() bool {
 		got := scrape(t, r)
 		tables, logs, all := sizeOf(".sst"), sizeOf(".log"), sizeOf("")
 		fs.mu.Lock()

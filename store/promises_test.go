@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -130,7 +131,7 @@ func TestCloseGivesUpOnWhatAStallHoldsUp(t *testing.T) {
 			_, err = s.Put(testRef(1, key(i)), nil, object.Sibling{Value: make([]byte, 2000)})
 		}
 	}()
-	eventually(t, "the engine stalls", s.counts.stalling)
+	waittest.Eventually(t, "the engine stalls", s.counts.stalling)
 	s.writers.Go(func() { s.listPromise(testRef(2, "r")) })
 	synced := make(chan error, 1)
 	s.syncer.after(func(err error) { synced <- err })

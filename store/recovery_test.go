@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 )
 
@@ -35,7 +36,7 @@ func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Ide
 	if err := s.SaveMeta("map", []byte("latest")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the positions are on disk", func() bool {
+	waittest.Eventually(t, "the positions are on disk", func() bool {
 		fs = crash(live, 0, 1)
 		saved, _, _ := readSlots(fs, testDir, positionsName)
 		return slices.Equal(saved, s.positions.encode())

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 )
 
@@ -60,7 +61,7 @@ func repairFrom(t *testing.T, s, intact *Store) {
 	t.Helper()
 	source := func(ref object.Ref) Copy { return Copy{Object: mustGet(t, intact, ref), Confirmed: true} }
 	names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
-	eventually(t, "the damage to be repaired", func() bool {
+	waittest.Eventually(t, "the damage to be repaired", func() bool {
 		for _, group := range s.Damaged() {
 			if err := repair(t, s, group, source, names); err != nil {
 				t.Log(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 )
 
@@ -58,7 +59,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		return m.Compact.NumInProgress == 0 && m.Table.ObsoleteCount == 0
 	}
 	keys := 0
-	eventually(t, "the disk is full of values", func() bool {
+	waittest.Eventually(t, "the disk is full of values", func() bool {
 		quiet := settled()
 		err := put(keys)
 		if err == nil {
@@ -82,7 +83,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	defer other.Close()
 	const little = 14 << 20
 	var taken int64
-	eventually(t, "deletes are refused too", func() bool {
+	waittest.Eventually(t, "deletes are refused too", func() bool {
 		quiet := settled()
 		n, err := io.Copy(other, endless{}) // also what the store gives back
 		if !errors.Is(err, syscall.ENOSPC) {
@@ -100,7 +101,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	if err := other.Truncate(taken - little); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "deletes are taken", func() bool { return remove(0) == nil })
+	waittest.Eventually(t, "deletes are taken", func() bool { return remove(0) == nil })
 	wantError(t, put(keys), ErrDiskFull)
 	for i := range keys {
 		if i%4 == 0 {
@@ -110,7 +111,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 			t.Fatalf("delete %d of %d: %v", i, keys, err)
 		}
 	}
-	eventually(t, "values are taken", func() bool { return put(keys) == nil })
+	waittest.Eventually(t, "values are taken", func() bool { return put(keys) == nil })
 
 	mustClose(t, s)
 	s = mustOpen(t, o)

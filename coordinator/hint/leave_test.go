@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
 )
@@ -78,11 +79,8 @@ func inLeavingWorld(t *testing.T, f func(w *world, m *mover)) {
 // emptied waits until no hint is left here.
 func (w *world) emptied(within time.Duration) {
 	w.t.Helper()
-	for start := time.Now(); w.store.left() > 0; time.Sleep(time.Millisecond) {
-		if time.Since(start) > within {
-			w.t.Fatalf("%d hints are left after %v: %+v", w.store.left(), within, w.drainer.Targets())
-		}
-	}
+	waittest.Eventually(w.t, "no hint is left", func() bool { return w.store.left() == 0 }, waittest.Within(within), waittest.Every(time.Millisecond),
+		waittest.Reason(func() string { return fmt.Sprintf("%d hints are left: %+v", w.store.left(), w.drainer.Targets()) }))
 }
 
 func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {

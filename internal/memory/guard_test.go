@@ -1,11 +1,13 @@
 package memory
 
 import (
+	"fmt"
 	"math"
 	"runtime"
 	"runtime/debug"
 	"testing"
-	"time"
+
+	"starling/internal/waittest"
 )
 
 func TestLimitSetsTheRuntimeLimit(t *testing.T) {
@@ -23,11 +25,7 @@ func TestLowEndsWhenMemoryIsReleased(t *testing.T) {
 	g := newGuard(64<<20, 64<<20)
 	awaitLow := func(want bool) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); g.Low() != want; time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("Low is still %v", !want)
-			}
-		}
+		waittest.Eventually(t, fmt.Sprint("Low is ", want), func() bool { return g.Low() == want })
 	}
 	awaitLow(false)
 	held := make([]byte, 60<<20)

@@ -20,6 +20,7 @@ import (
 
 	"starling/coordinator"
 	"starling/internal/rpc"
+	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -192,18 +193,8 @@ func TestLargeAnswersCount(t *testing.T) {
 	if _, err := io.CopyN(io.Discard, r, 16<<20); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool { return f.server.admission.bytes.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.bytes.Load() == 0 })
 	f.do("GET", testKey, "").want(200)
-}
-
-// waitFor waits until a condition holds.
-func waitFor(t *testing.T, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("it does not come true")
-		}
-	}
 }
 
 // TestRefusedBodies: a refusal does not wait for the body, and keeps the

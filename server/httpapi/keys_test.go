@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/coordinator"
+	"starling/internal/waittest"
 )
 
 // TestDeadlineIsKept: a KV that neither looks at its context nor returns does
@@ -33,7 +34,7 @@ func TestDeadlineIsKept(t *testing.T) {
 	}
 	f.do("GET", testKey, "").wantProblem(503, "overloaded")
 	close(kv.leave)
-	waitFor(t, func() bool { return f.server.admission.requests.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 })
 	f.do("GET", testKey, "").want(404)
 	<-kv.entered
 	if n := testutil.ToFloat64(f.server.metrics.overdue); n != 3 {
@@ -59,7 +60,7 @@ func TestOneAnswerAtTheDeadline(t *testing.T) {
 			t.Fatalf("%d: %s", a.status, a.body)
 		}
 	}
-	waitFor(t, func() bool { return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0 })
 }
 
 // lateKV answers a millisecond after the deadline, when its grace ends.
@@ -76,8 +77,8 @@ func TestPanicAfterTheDeadline(t *testing.T) {
 	f := serve(t, func(o *Options) { o.KV = panicKV{kv} })
 	f.do("GET", testKey+"?timeout=1ms", "").wantProblem(504, "deadline-exceeded")
 	close(kv.leave)
-	waitFor(t, func() bool { return testutil.ToFloat64(f.server.metrics.panics) == 1 })
-	waitFor(t, func() bool { return f.server.admission.requests.Load() == 0 })
+	waittest.Eventually(t, "the panic is counted", func() bool { return testutil.ToFloat64(f.server.metrics.panics) == 1 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 })
 	if h := f.server.metrics.handles[opGet][labelQuorum][500-minStatus].Load(); h != nil {
 		t.Error("counted as 500 too")
 	}

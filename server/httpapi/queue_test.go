@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/coordinator/admit"
+	"starling/internal/waittest"
 )
 
 func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
@@ -20,7 +21,7 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	put(60_000)
 	<-kv.entered
 	put(50_000)
-	waitFor(t, func() bool { return queue.Stats().Waiters == 1 })
+	waittest.Eventually(t, "a request is queued", func() bool { return queue.Stats().Waiters == 1 })
 	if got := f.server.admission.bytes.Load(); got != 60_000 {
 		t.Errorf("%d bytes of bodies are counted, want only those of the first request", got)
 	}
@@ -34,5 +35,5 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	for range 3 {
 		(<-answers).want(204)
 	}
-	waitFor(t, func() bool { return queue.Stats().UsedBytes == 0 && f.server.admission.requests.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return queue.Stats().UsedBytes == 0 && f.server.admission.requests.Load() == 0 })
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/internal/waittest"
 	"starling/store/object"
 )
 
@@ -258,7 +259,7 @@ func TestInputIsSeenBeforeItIsRead(t *testing.T) {
 	if _, err := io.WriteString(mine, "x"); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool { return hasInput(theirs) })
+	waittest.Eventually(t, "the input arrives", func() bool { return hasInput(theirs) })
 	if c.quiet(now.Add(quietTime)) {
 		t.Error("a byte that waits to be read was overlooked")
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/coordinator"
+	"starling/internal/waittest"
 )
 
 const labelQuorum = int(coordinator.LevelQuorum)
@@ -46,20 +47,20 @@ func TestMaxConnections(t *testing.T) {
 		defer c.Close()
 		ask(c)
 		kept = append(kept, c)
-		waitFor(t, func() bool { return f.server.open.idleNow() == i+1 }) // in this order
+		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == i+1 }) // in this order
 	}
 	ask(kept[0])
-	waitFor(t, func() bool { return f.server.open.idleNow() == 3 })
+	waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == 3 })
 	for i, first := range []int{1, 2, 0} {
 		f.do("PUT", testKey, "v").want(204)
 		if n, err := kept[first].Read(make([]byte, 1)); n != 0 || err != io.EOF {
 			t.Fatalf("%d: the longest idle connection is not closed: %d, %v", i, n, err)
 		}
-		waitFor(t, func() bool { return f.server.open.count.Load() == 2 })
+		waittest.Eventually(t, "a connection is closed", func() bool { return f.server.open.count.Load() == 2 })
 		c := f.dial()
 		defer c.Close()
 		ask(c)
-		waitFor(t, func() bool { return f.server.open.idleNow() == 3 })
+		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == 3 })
 	}
 	if n := testutil.ToFloat64(f.server.metrics.idleClosed); n != 3 {
 		t.Errorf("%v idle connections were counted as closed", n)
@@ -107,7 +108,7 @@ func TestTooManyBusyConnections(t *testing.T) {
 			t.Errorf("a request that was let in was answered %d", status)
 		}
 	}
-	waitFor(t, func() bool { return f.server.open.count.Load() < 2 })
+	waittest.Eventually(t, "a connection is closed", func() bool { return f.server.open.count.Load() < 2 })
 	f.do("GET", testKey, "").want(404)
 }
 

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 const (
@@ -83,15 +85,12 @@ func refused(t *testing.T, reason string, argv ...string) {
 // await repeats a command until it succeeds and its output matches a regular expression.
 func await(t *testing.T, pattern string, argv ...string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(500 * time.Millisecond) {
-		out, err := try(argv...)
-		if err == nil && regexp.MustCompile(pattern).MatchString(out) {
-			return
+	waittest.NoError(t, fmt.Sprintf("%s prints %s", argv, pattern), func() error {
+		if out, err := try(argv...); err != nil || !regexp.MustCompile(pattern).MatchString(out) {
+			return fmt.Errorf("error: %v, output:\n%s", err, out)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("gave up waiting for %q from %s: %v\n%s", pattern, argv, err, out)
-		}
-	}
+		return nil
+	}, waittest.Within(patience), waittest.Every(500*time.Millisecond))
 }
 
 func wantMatch(t *testing.T, pattern, text string) {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/waittest"
 	"starling/test/sim"
 )
 
@@ -322,9 +323,9 @@ func TestBackupWhileNodesDie(t *testing.T) {
 				time.Sleep(50 * time.Millisecond)
 			}
 		})
-		eventually(t, "every key is written", func() bool { return acknowledged[0].Load() > 0 })
+		waittest.Eventually(t, "every key is written", func() bool { return acknowledged[0].Load() > 0 })
 		c.sim.Kill(4)
-		eventually(t, "and again", func() bool { return acknowledged[0].Load() > int64(len(acknowledged)) })
+		waittest.Eventually(t, "and again", func() bool { return acknowledged[0].Load() > int64(len(acknowledged)) })
 
 		var before [len(acknowledged)]int64
 		faults := 0
@@ -373,7 +374,7 @@ func TestBackupSchedule(t *testing.T) {
 		byHand := o.job(client.JobCreate, client.BackupRequest{}).Backup
 		next := func() (b client.Backup) {
 			since := time.Now()
-			eventually(t, "a scheduled backup", func() bool {
+			waittest.Eventually(t, "a scheduled backup", func() bool {
 				all := o.complete()
 				b = all[len(all)-1]
 				return b.Scheduled && b.Began.After(since)
@@ -387,17 +388,17 @@ func TestBackupSchedule(t *testing.T) {
 		c.sim.Kill(runner)
 		next()
 		next()
-		eventually(t, "two are kept, and the one made by hand", func() bool {
+		waittest.Eventually(t, "two are kept, and the one made by hand", func() bool {
 			all := o.complete()
 			return len(all) == 3 && all[0].ID == byHand
 		})
 
 		c.sim.Start(runner, "STARLING_BACKUP_TARGETS="+apart)
-		eventually(t, "the directory is found not to be shared", func() bool { return o.finds("BackupFailing") })
+		waittest.Eventually(t, "the directory is found not to be shared", func() bool { return o.finds("BackupFailing") })
 		o.ok(nil, os.Rename(dir, dir+".away"))
-		eventually(t, "the backup is overdue", func() bool { return o.finds("BackupOverdue") })
+		waittest.Eventually(t, "the backup is overdue", func() bool { return o.finds("BackupOverdue") })
 		o.ok(nil, os.Rename(dir+".away", dir))
-		eventually(t, "another takes the turn of the node that is apart", func() bool { return !o.finds("BackupOverdue") })
+		waittest.Eventually(t, "another takes the turn of the node that is apart", func() bool { return !o.finds("BackupOverdue") })
 		if taken, _ := filepath.Glob(filepath.Join(apart, "backups", "*")); len(taken) > 0 {
 			t.Errorf("backups in a directory that is not shared: %v", taken)
 		}

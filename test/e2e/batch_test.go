@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // batch sends operations on bucket b to node i and gives the results.
@@ -69,7 +71,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "line 1000 to be there", func() bool {
+	waittest.Eventually(t, "line 1000 to be there", func() bool {
 		a, err := c.try("GET", 2, keys+lineKey(1000), "")
 		return err == nil && a.StatusCode == 200
 	})
@@ -102,11 +104,11 @@ func TestImportKilledAndResumed(t *testing.T) {
 	}
 	c.run("start", fmt.Sprint(down))
 	var wrongAt string
-	c.eventually("every line at all replicas", func() bool {
+	waittest.Eventually(c.t, "every line at all replicas", func() bool {
 		wrong, first := c.wrongLines(down, lines, "?consistency=all&sloppy=false")
 		wrongAt = first
 		return wrong == 0
-	}, func() string { return wrongAt })
+	}, waittest.Reason(func() string { return wrongAt }))
 
 	c.starling(0, 2, "import", "b", file) // once more: the same values, each once
 	exported := c.starling(0, 5, "export", "b")

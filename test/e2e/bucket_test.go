@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // bucketSettings: a copy comes to who missed it by hints and by exchanges.
@@ -33,7 +35,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 			c.patiently(204, "PUT", live[n%len(live)], key, "", "old and new")
 		}
 		c.deleteAll(live, all[len(all)-20:])
-		eventually(t, "somebody keeps hints", func() bool { return c.keptHints(live) > 0 })
+		waittest.Eventually(t, "somebody keeps hints", func() bool { return c.keptHints(live) > 0 })
 		var pending struct{ Pending []string }
 		a := c.do(200, "DELETE", live[0], "/v1/buckets/b?confirm=b", "")
 		if err := json.Unmarshal(a.body, &pending); err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", away)}) {
@@ -74,7 +76,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		}
 		c.awaitConvergence(1, func(v convergence) bool { return v.Hints == 0 })
 		for i := range c.n {
-			eventually(t, "the old keys are deleted", func() bool { return c.metric(i+1, "starling_bucket_drop_partitions") == 0 })
+			waittest.Eventually(t, "the old keys are deleted", func() bool { return c.metric(i+1, "starling_bucket_drop_partitions") == 0 })
 		}
 		if c.metric(away, "starling_bucket_rows_dropped_total") == 0 {
 			t.Errorf("n%d deleted nothing", away)
@@ -124,7 +126,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 func (c *cluster) patiently(want int, method string, i int, key, query, body string) (a answer) {
 	c.t.Helper()
 	var err error
-	eventually(c.t, method+" "+key+" to be answered", func() bool {
+	waittest.Eventually(c.t, method+" "+key+" to be answered", func() bool {
 		a, err = c.try(method, i, keys+key+query, body)
 		return err != nil || a.StatusCode != 503 || strings.Contains(string(a.body), `"maybe_applied":true`)
 	})

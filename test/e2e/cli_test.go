@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/internal/waittest"
 )
 
 // starling runs the command line against a node, and wants this exit code.
@@ -67,7 +69,7 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 
 	var e explanation
 	holder := 0
-	c.eventually("explain shows who holds the hint", func() bool {
+	waittest.Eventually(c.t, "explain shows who holds the hint", func() bool {
 		e = c.explained(0, live[0], key)
 		for _, r := range e.Replicas {
 			if r.Hints > 0 {
@@ -76,7 +78,7 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 			}
 		}
 		return false
-	}, func() string { return fmt.Sprintf("%+v", e) })
+	}, waittest.Reason(func() string { return fmt.Sprintf("%+v", e) }))
 	hashes := map[string]bool{}
 	for _, r := range e.Replicas {
 		switch {
@@ -98,10 +100,10 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 		t.Errorf("explain leaves a node out:\n%s", table)
 	}
 
-	c.eventually("status says that the node is down, and who holds hints", func() bool {
+	waittest.Eventually(c.t, "status says that the node is down, and who holds hints", func() bool {
 		out := c.statusMembers(holder)
 		return !out[name].Alive && out[fmt.Sprint("n", holder)].Hints > 0
-	}, func() string { return c.starling(4, holder, "status") })
+	}, waittest.Reason(func() string { return c.starling(4, holder, "status") }))
 	if ls := c.starling(0, holder, "hints", "ls"); !strings.Contains(ls, name) {
 		t.Errorf("hints ls at n%d does not name %s:\n%s", holder, name, ls)
 	}
@@ -117,14 +119,14 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	if e := c.explained(0, live[0], key); !e.Agree {
 		t.Errorf("when all is over: %+v", e)
 	}
-	c.eventually("status says that all is well", func() bool {
+	waittest.Eventually(c.t, "status says that all is well", func() bool {
 		for _, m := range c.statusMembers(live[0]) {
 			if !m.Alive || m.Hints > 0 {
 				return false
 			}
 		}
 		return true
-	}, func() string { return c.starling(0, live[0], "status") })
+	}, waittest.Reason(func() string { return c.starling(0, live[0], "status") }))
 }
 
 type statusMember struct {

@@ -292,16 +292,3 @@ func (c *cluster) owners(at int, bucket, key string) []int {
 	}
 	return nodes
 }
-
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for begun := time.Now(); !holds(); {
-		waited := time.Since(begun)
-		if waited > time.Minute {
-			t.Fatalf("gave up waiting for: %s", what)
-		}
-		// The condition is another process's: it can only be asked, which costs that one's time.
-		time.Sleep(min(max(waited/8, 25*time.Millisecond), 500*time.Millisecond))
-	}
-}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/tools/lab"
 	"starling/tools/load"
 	"starling/tools/monitoring"
@@ -51,7 +52,7 @@ func (c *cluster) wantNamed(p *prometheus, finding string, node int) {
 			c.t.Errorf("%s does not name %s:\n%s", command, finding, out)
 		}
 	}
-	eventually(c.t, "one alert "+finding, func() bool {
+	waittest.Eventually(c.t, "one alert "+finding, func() bool {
 		n, _ := p.sum(fmt.Sprintf(`ALERTS{alertstate="firing",alertname=%q,subject=~"n%d.*"}`, finding, node))
 		return n == 1
 	})

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // exchangeOnly are settings under which a copy comes to an owner that missed
@@ -53,14 +55,14 @@ func (c *cluster) awaitConvergence(i int, also func(convergence) bool) convergen
 	c.t.Helper()
 	var v convergence
 	var err error
-	c.eventually("convergence", func() bool {
+	waittest.Eventually(c.t, "convergence", func() bool {
 		v, err = c.convergence(i)
 		return err == nil && v.Converged && (also == nil || also(v))
-	}, func() string {
+	}, waittest.Reason(func() string {
 		v.Pairs = slices.DeleteFunc(v.Pairs, func(p pair) bool { return p.Holds })
 		v.Pairs = v.Pairs[:min(len(v.Pairs), 5)]
 		return fmt.Sprintf("%+v, %v", v, err)
-	})
+	}))
 	return v
 }
 
@@ -147,10 +149,10 @@ func TestExchangeShipsWhatIsMissing(t *testing.T) {
 			seen := c.doAbout(200, "GET", at, key, "", "")
 			c.doAbout(204, "PUT", at, key, "", "new", "X-Starling-Context", seen.context())
 		}
-		c.eventually("status names who is away", func() bool {
+		waittest.Eventually(c.t, "status names who is away", func() bool {
 			v, err := c.convergence(1)
 			return err == nil && !v.Converged && slices.Contains(v.Unreachable, fmt.Sprint("n", away))
-		}, func() string { v, err := c.convergence(1); return fmt.Sprintf("%+v %v", v.Unreachable, err) })
+		}, waittest.Reason(func() string { v, err := c.convergence(1); return fmt.Sprintf("%+v %v", v.Unreachable, err) }))
 		var before float64
 		for _, i := range c.others([]int{away}) {
 			before += c.metric(i, "starling_antientropy_shipped_keys_total")
@@ -197,12 +199,12 @@ func TestDeletesStayDeleted(t *testing.T) {
 				}
 				var v convergence
 				var err error
-				c.eventually("the purge is blocked, and by whom", func() bool {
+				waittest.Eventually(c.t, "the purge is blocked, and by whom", func() bool {
 					v, err = c.convergence(live[0])
 					return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool {
 						return b.Node == fmt.Sprint("n", away) && b.Reason != ""
 					})
-				}, func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) })
+				}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
 				c.run("start", fmt.Sprint(away))
 				c.awaitConvergence(live[0], func(v convergence) bool { return v.Tombstones == 0 })
 				for n, key := range some {
@@ -276,12 +278,12 @@ func TestDamagedFileHeals(t *testing.T) {
 	}
 	damage(t, tables)
 	c.run("start", "2")
-	c.eventually("the damage is repaired", func() bool {
+	waittest.Eventually(c.t, "the damage is repaired", func() bool {
 		for _, key := range all[:50] {
 			_, _ = c.try("GET", 2, keys+key+"?consistency=one", "")
 		}
 		return strings.Contains(c.logOf(2), "repaired damaged tables")
-	}, func() string { return tailOf(c.logOf(2)) })
+	}, waittest.Reason(func() string { return tailOf(c.logOf(2)) }))
 	c.awaitConvergence(1, nil)
 	c.wantEach(all, "?consistency=one", func(key string) string { return strings.Repeat(key, 20) }, 1, 2, 3)
 }

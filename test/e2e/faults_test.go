@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/tools/load"
 )
 
@@ -103,7 +104,7 @@ func (c *cluster) hintsAt(i int) hints {
 func (c *cluster) awaitNoHints() {
 	c.t.Helper()
 	last := make([]string, c.n)
-	c.eventually("no node holds a hint", func() bool {
+	waittest.Eventually(c.t, "no node holds a hint", func() bool {
 		none := true
 		for i := range last {
 			h, err := c.hints(i + 1)
@@ -111,25 +112,14 @@ func (c *cluster) awaitNoHints() {
 			none = none && err == nil && h.Hints == 0 && h.Bytes == 0
 		}
 		return none
-	}, func() string { return strings.Join(last, "\n") })
-}
-
-// eventually is the other eventually, and says why where it gives up.
-func (c *cluster) eventually(what string, holds func() bool, why func() string) {
-	c.t.Helper()
-	defer func() {
-		if c.t.Failed() {
-			c.t.Log(why())
-		}
-	}()
-	eventually(c.t, what, holds)
+	}, waittest.Reason(func() string { return strings.Join(last, "\n") }))
 }
 
 // wantAtOwners waits until each owner's own copy of a key is this one value.
 func (c *cluster) wantAtOwners(key, value string, owners ...int) {
 	c.t.Helper()
 	var last string
-	c.eventually(fmt.Sprintf("the value of %s at its owners %v", key, owners), func() bool {
+	waittest.Eventually(c.t, fmt.Sprintf("the value of %s at its owners %v", key, owners), func() bool {
 		for _, o := range owners {
 			a, err := c.try("GET", o, keys+key+"?consistency=one", "")
 			if err != nil || a.StatusCode != 200 || string(a.body) != value {
@@ -138,7 +128,7 @@ func (c *cluster) wantAtOwners(key, value string, owners ...int) {
 			}
 		}
 		return true
-	}, func() string { return last + "\n" + c.explain("b", key) })
+	}, waittest.Reason(func() string { return last + "\n" + c.explain("b", key) }))
 }
 
 // text is the answer for a message.
@@ -248,7 +238,7 @@ func drive(t *testing.T, clients *load.Clients) (stop func()) {
 func awaitRequests(t *testing.T, clients *load.Clients, n int64) {
 	t.Helper()
 	target := clients.Done() + n
-	eventually(t, fmt.Sprintf("%d more requests", n), func() bool { return clients.Done() >= target })
+	waittest.Eventually(t, fmt.Sprintf("%d more requests", n), func() bool { return clients.Done() >= target })
 }
 
 // wantAllAcknowledged checks every acknowledged put at all owners. What a
@@ -257,17 +247,17 @@ func (c *cluster) wantAllAcknowledged(clients *load.Clients) {
 	c.t.Helper()
 	var check load.Check
 	var err error
-	c.eventually("every acknowledged write at all its owners", func() bool {
+	waittest.Eventually(c.t, "every acknowledged write at all its owners", func() bool {
 		check, err = clients.Verify(c.t.Context())
 		return err == nil && len(check.Findings) == 0
-	}, func() string {
+	}, waittest.Reason(func() string {
 		var b strings.Builder
 		fmt.Fprintf(&b, "%d findings in %d copies of %d keys, %v\n", len(check.Findings), check.Copies, check.Keys, err)
 		for _, f := range check.Findings[:min(len(check.Findings), 3)] {
 			fmt.Fprintf(&b, "%s\n%s\n", f, c.explain("faults", f.Key))
 		}
 		return b.String()
-	})
+	}))
 	if check.Keys == 0 {
 		c.t.Error("no write was acknowledged")
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/internal/waittest"
 )
 
 // With two owners of a key down, and then with all three, the other nodes
@@ -180,13 +182,13 @@ func TestHintBound(t *testing.T) {
 		}
 		c.onEach("start", owners[:2]...)
 		for _, i := range live {
-			c.eventually(fmt.Sprintf("n%d takes writes again", i), func() bool {
+			waittest.Eventually(c.t, fmt.Sprintf("n%d takes writes again", i), func() bool {
 				a, err := c.try("PUT", i, keys+some[0]+"?consistency=all", "again", "Idempotency-Key", "again")
 				return err == nil && a.StatusCode == 204
-			}, func() string { return c.explain("b", some[0]) })
+			}, waittest.Reason(func() string { return c.explain("b", some[0]) }))
 		}
 		c.awaitNoHints()
-		eventually(t, "the replicas have converged", func() bool {
+		waittest.Eventually(t, "the replicas have converged", func() bool {
 			return strings.Contains(string(c.do(200, "GET", 1, "/v1/convergence?pairs=false", "").body), `"converged":true`)
 		})
 		for key := range acked {

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"starling/internal/waittest"
 	"starling/tools/lab"
 	"starling/tools/lab/demo"
 )
@@ -101,7 +102,7 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 		if err := cmd.Wait(); err != nil && signal == syscall.SIGINT {
 			t.Error(err)
 		}
-		eventually(t, fmt.Sprint("no file and no listener after ", signal), func() bool {
+		waittest.Eventually(t, fmt.Sprint("no file and no listener after ", signal), func() bool {
 			for _, addr := range regexp.MustCompile(`127\.0\.0\.1:\d+`).FindAllString(said, -1) {
 				if conn, err := net.Dial("tcp", addr); err == nil {
 					_ = conn.Close()
@@ -133,7 +134,7 @@ func TestLabCutsTheLocalCluster(t *testing.T) {
 	c := up(t, 3)
 	reads := func(i, status int) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("n%d answers a read of all replicas with %d", i, status), func() bool {
+		waittest.Eventually(t, fmt.Sprintf("n%d answers a read of all replicas with %d", i, status), func() bool {
 			a, err := c.try("GET", i, keys+"k?r=3", "")
 			return err == nil && a.StatusCode == status
 		})

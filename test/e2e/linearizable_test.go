@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/internal/waittest"
 	"starling/test/sim"
 )
 
@@ -252,7 +253,7 @@ func TestFencingNumbersOutliveTheirKey(t *testing.T) {
 		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
 		create("at first")
 		c.do(204, "DELETE", 2, key, "")
-		eventually(t, "the key is purged", func() bool {
+		waittest.Eventually(t, "the key is purged", func() bool {
 			return strings.Contains(string(c.do(200, "GET", 1, "/v1/explain/b/k", "").body), "3 of 3 owners hold no version")
 		})
 		create("after a purge")

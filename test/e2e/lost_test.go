@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/internal/waittest"
 )
 
 // partitionOf is the partition of a key, as node i sees it.
@@ -54,7 +56,7 @@ func names(prefix string, n int) (list []string) {
 // which its removal is refused.
 func (c *cluster) lostWith(i int, node string) []int {
 	c.t.Helper()
-	c.eventually(node+" is seen down", func() bool { return !c.membersAt(i)[node].Alive }, func() string { return "" })
+	waittest.Eventually(c.t, node+" is seen down", func() bool { return !c.membersAt(i)[node].Alive })
 	var doc struct {
 		Lost []int `json:"lost_partitions"`
 	}
@@ -112,10 +114,10 @@ func TestWhatPendingNodesHoldOutlivesTheOnlyOwner(t *testing.T) {
 		c.putAll(1, big, strings.Repeat("x", 64<<10)) // take a minute to copy
 		for n := 2; n <= 3; n++ {
 			c.sim.Join()
-			c.eventually("it has joined", func() bool {
+			waittest.Eventually(c.t, "it has joined", func() bool {
 				a, err := c.try("GET", n, "/v1/cluster", "")
 				return err == nil && a.StatusCode == 200 && len(c.membersAt(1)) == n && len(c.membersAt(2)) == n && len(c.membersAt(n)) == n
-			}, func() string { return fmt.Sprint(c.membersAt(1)) })
+			}, waittest.Reason(func() string { return fmt.Sprint(c.membersAt(1)) }))
 		}
 		small := names("small", 64)
 		c.putAll(1, small, "meanwhile ")

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // declare gives a bucket its properties, and waits until every node goes by them.
@@ -18,12 +20,12 @@ func (c *cluster) declare(bucket, properties string) {
 	c.do(200, "PUT", 1, "/v1/buckets/"+bucket, properties, "Content-Type", "application/json")
 	for i := 1; i <= c.n; i++ {
 		var last answer
-		c.eventually(fmt.Sprintf("n%d to know of %s", i, bucket), func() bool {
+		waittest.Eventually(c.t, fmt.Sprintf("n%d to know of %s", i, bucket), func() bool {
 			var doc struct{ Declared bool }
 			var err error
 			last, err = c.try("GET", i, "/v1/buckets/"+bucket, "")
 			return err == nil && json.Unmarshal(last.body, &doc) == nil && doc.Declared
-		}, func() string { return last.text() })
+		}, waittest.Reason(func() string { return last.text() }))
 	}
 }
 
@@ -102,7 +104,7 @@ func TestACounterIsExact(t *testing.T) {
 	}
 	all := c.others(nil)
 	running := run(all, 0, whileDown)
-	eventually(t, "a quarter of the first increments", func() bool { return added.Load() >= clients*whileDown/4 || t.Failed() })
+	waittest.Eventually(t, "a quarter of the first increments", func() bool { return added.Load() >= clients*whileDown/4 || t.Failed() })
 	c.run("kill", fmt.Sprint(down))
 	if added.Load() >= clients*whileDown {
 		t.Fatal("all increments were done before an owner was killed")

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/tools/monitoring"
 )
 
@@ -27,26 +28,26 @@ func TestWhatPrometheusSeesOfAFault(t *testing.T) {
 	p, native := c.watch(timing, c.n), c.watch(timing, 1, "--enable-feature=native-histograms")
 	c.keepBusy(victim)
 	hints, moving := p.panel("Overview", "Hints kept"), p.panel("Overview", "Nodes that do not answer")
-	eventually(t, "all nodes to be scraped", func() bool {
+	waittest.Eventually(t, "all nodes to be scraped", func() bool {
 		down, there := p.sum(moving)
 		return there && down == 0
 	})
 
 	c.run("kill", fmt.Sprint(victim))
-	eventually(t, "hints in the panel", func() bool { n, _ := p.sum(hints); return n > 0 })
-	eventually(t, "NodeDown to fire", func() bool { return p.fires("NodeDown", fmt.Sprint("n", victim)) })
+	waittest.Eventually(t, "hints in the panel", func() bool { n, _ := p.sum(hints); return n > 0 })
+	waittest.Eventually(t, "NodeDown to fire", func() bool { return p.fires("NodeDown", fmt.Sprint("n", victim)) })
 	if p.fires("NodeDown", "n1") {
 		t.Error("NodeDown fires for n1, which runs")
 	}
-	eventually(t, "partitions with an owner down in the panel", func() bool {
+	waittest.Eventually(t, "partitions with an owner down in the panel", func() bool {
 		n, _ := p.sum(`cluster:starling_ring_partitions:max{owners="some_down"}`)
 		return n > 0
 	})
 
 	c.run("start", fmt.Sprint(victim))
-	eventually(t, "NodeDown to clear", func() bool { return !p.fires("NodeDown", fmt.Sprint("n", victim)) })
-	eventually(t, "the hints in the panel to be gone", func() bool { n, there := p.sum(hints); return there && n == 0 })
-	eventually(t, "all partitions with all their owners", func() bool {
+	waittest.Eventually(t, "NodeDown to clear", func() bool { return !p.fires("NodeDown", fmt.Sprint("n", victim)) })
+	waittest.Eventually(t, "the hints in the panel to be gone", func() bool { n, there := p.sum(hints); return there && n == 0 })
+	waittest.Eventually(t, "all partitions with all their owners", func() bool {
 		n, there := p.sum(`sum(cluster:starling_ring_partitions:max{owners!="all_alive"})`)
 		return there && n == 0
 	})
@@ -129,7 +130,7 @@ func TestClusterWithMonitoring(t *testing.T) {
 		}
 	}
 	p := &prometheus{t: t, url: address, http: c.http}
-	eventually(t, "the node to be scraped", func() bool {
+	waittest.Eventually(t, "the node to be scraped", func() bool {
 		n, _ := p.sum(`up{job="starling",instance="n1",cluster="local"}`)
 		return n == 1
 	})

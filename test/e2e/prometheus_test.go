@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/tools/monitoring"
 )
 
@@ -71,7 +72,7 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 		}
 	})
 	p := &prometheus{t: c.t, url: "http://" + address, http: c.http}
-	eventually(c.t, "Prometheus to be ready", func() bool {
+	waittest.Eventually(c.t, "Prometheus to be ready", func() bool {
 		resp, err := p.http.Get(p.url + "/-/ready")
 		if err != nil {
 			return false

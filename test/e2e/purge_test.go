@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // purging are settings under which deleted keys are purged as soon as that is
@@ -108,18 +110,18 @@ func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []strin
 func (c *cluster) awaitRounds(at, gone int) {
 	c.t.Helper()
 	name := fmt.Sprint("n", gone)
-	c.eventually(name+" is given up", func() bool { return !c.membersAt(at)[name].Alive }, func() string { return "" })
+	waittest.Eventually(c.t, name+" is given up", func() bool { return !c.membersAt(at)[name].Alive })
 	const rounds = 2 * purgeInterval
 	since := time.Now()
 	var v convergence
 	var err error
-	c.eventually("everything is compared anew", func() bool {
+	waittest.Eventually(c.t, "everything is compared anew", func() bool {
 		v, err = c.convergence(at)
 		until := time.Since(since) - rounds
 		return err == nil && !slices.ContainsFunc(v.Pairs, func(p pair) bool {
 			return p.A != name && p.B != name && (p.Proven == nil || *p.Proven > until.Seconds())
 		})
-	}, func() string { return fmt.Sprintf("%v, %v", v.Oldest, err) })
+	}, waittest.Reason(func() string { return fmt.Sprintf("%v, %v", v.Oldest, err) }))
 }
 
 // restart kills a node and starts it again. The kernel closes the ports of a
@@ -128,7 +130,7 @@ func (c *cluster) awaitRounds(at, gone int) {
 func (c *cluster) restart(i int) {
 	c.t.Helper()
 	c.run("kill", fmt.Sprint(i))
-	eventually(c.t, "the ports of a killed node to be closed", func() bool {
+	waittest.Eventually(c.t, "the ports of a killed node to be closed", func() bool {
 		for port := range 3 {
 			conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", c.base+10*i+port))
 			if err == nil {
@@ -164,17 +166,17 @@ func TestPurgeWaitsForTheHolderOfAHint(t *testing.T) {
 		names := func(node int) bool {
 			return slices.ContainsFunc(v.Blockers, func(b blocker) bool { return b.Node == fmt.Sprint("n", node) && b.Reason != "" })
 		}
-		c.eventually("both nodes that are down are named", func() bool {
+		waittest.Eventually(c.t, "both nodes that are down are named", func() bool {
 			v, err = c.convergence(at)
 			return err == nil && names(away) && names(holder)
-		}, func() string { return fmt.Sprintf("%+v, %v", v.Blockers, err) })
+		}, waittest.Reason(func() string { return fmt.Sprintf("%+v, %v", v.Blockers, err) }))
 
 		c.run("start", fmt.Sprint(away))
 		c.awaitRounds(at, holder)
-		c.eventually("every owner has every tombstone, and the purge is blocked by who keeps hints", func() bool {
+		waittest.Eventually(c.t, "every owner has every tombstone, and the purge is blocked by who keeps hints", func() bool {
 			v, err = c.convergence(at)
 			return err == nil && v.Tombstones == copies && !slices.Contains(v.Unreachable, fmt.Sprint("n", away)) && names(holder)
-		}, func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) })
+		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
 		for _, key := range some {
 			c.doAbout(404, "GET", at, key, "", "")
 		}
@@ -251,10 +253,10 @@ func TestNothingComesBackWhenAMemberIsLost(t *testing.T) {
 		}
 		var v convergence
 		var err error
-		c.eventually("the purge names who is lost", func() bool {
+		waittest.Eventually(c.t, "the purge names who is lost", func() bool {
 			v, err = c.convergence(c.n)
 			return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool { return b.Node == fmt.Sprint("n", lost) })
-		}, func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) })
+		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
 		wantKept := func(nodes []int) {
 			t.Helper()
 			for _, key := range kept {
@@ -297,14 +299,14 @@ func TestVectorsLoseRetiredActors(t *testing.T) {
 			at := 1 + n%2
 			c.restart(at)
 			value = fmt.Sprint("put ", n)
-			c.eventually("a put through the node that was restarted", func() bool {
+			waittest.Eventually(c.t, "a put through the node that was restarted", func() bool {
 				old, _ = c.try("GET", at, keys+key, "")
 				if old.Response == nil || old.StatusCode != 200 {
 					return false
 				}
 				a, err := c.try("PUT", at, keys+key, value, "X-Starling-Context", old.context(), "Idempotency-Key", value)
 				return err == nil && a.StatusCode == 204
-			}, func() string { return c.explain("b", key) })
+			}, waittest.Reason(func() string { return c.explain("b", key) }))
 		}
 		entries := func() (all []int) {
 			for _, h := range c.heldOf(1, key) {
@@ -321,7 +323,7 @@ func TestVectorsLoseRetiredActors(t *testing.T) {
 		c.run("start", fmt.Sprint(away))
 		var now []int
 		writes := 0
-		c.eventually("all three have a vector without retired actors, though the key is written all the time", func() bool {
+		waittest.Eventually(c.t, "all three have a vector without retired actors, though the key is written all the time", func() bool {
 			if seen, err := c.try("GET", 1, keys+key, ""); err == nil && seen.StatusCode == 200 {
 				next := fmt.Sprint("write ", writes)
 				if a, err := c.try("PUT", 1+writes%3, keys+key, next, "X-Starling-Context", seen.context()); err == nil && a.StatusCode == 204 {
@@ -330,7 +332,7 @@ func TestVectorsLoseRetiredActors(t *testing.T) {
 			}
 			now = entries()
 			return len(now) == 3 && slices.Min(now) > 0 && slices.Max(now) <= 3
-		}, func() string { return fmt.Sprint(now, "\n", c.explain("b", key)) })
+		}, waittest.Reason(func() string { return fmt.Sprint(now, "\n", c.explain("b", key)) }))
 		c.wantAtOwners(key, value, 1, 2, 3)
 		// Contexts from before name actors that are gone, and work all the same.
 		c.doAbout(204, "PUT", away, key, "?consistency=all", "last", "X-Starling-Context", old.context())

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/tools/load"
 )
 
@@ -217,7 +218,7 @@ func incrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 	}
 	progress := func() {
 		goal := answered.Load() + calls
-		eventually(t, "increments are answered", func() bool { return answered.Load() >= goal })
+		waittest.Eventually(t, "increments are answered", func() bool { return answered.Load() >= goal })
 	}
 	count := func(node int) int64 {
 		a := c.do(200, "GET", node, "/v1/buckets/redis/keys/hits?consistency=all&sloppy=false", "")

@@ -19,6 +19,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 var (
@@ -131,7 +133,7 @@ func TestRedisApps(t *testing.T) {
 			command = append(command, "-S", "127.0.0.1:"+port, "app.php")
 		}
 		daemon(t, dir, []string{"PORT=" + port, "REDIS_ADDRESS=" + proxy, "PHP_CLI_SERVER_WORKERS=4"}, command...)
-		eventually(t, name+" serves", func() bool { _, ok := a.visit(c.http, ""); return ok })
+		waittest.Eventually(t, name+" serves", func() bool { _, ok := a.visit(c.http, ""); return ok })
 		apps = append(apps, a)
 	}
 	start("Express", "node", "app.mjs")
@@ -152,7 +154,7 @@ func TestRedisApps(t *testing.T) {
 	phase := func(name string) {
 		for _, a := range apps {
 			goal := a.served.Load() + 40*usersPerApp
-			eventually(t, a.name+" goes on serving", func() bool { return a.served.Load() >= goal })
+			waittest.Eventually(t, a.name+" goes on serving", func() bool { return a.served.Load() >= goal })
 		}
 		for _, a := range apps {
 			failed := a.failed.Swap(0)

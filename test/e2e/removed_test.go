@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"starling/internal/waittest"
 )
 
 // A member that is gone leaves no series, and nothing to a successor with its name.
@@ -14,7 +16,7 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 		}
 		lose := func() {
 			c.run("kill", "3")
-			eventually(t, "an open breaker and a hint", func() bool {
+			waittest.Eventually(t, "an open breaker and a hint", func() bool {
 				c.do(http.StatusNoContent, "PUT", 1, keys+"k", "v")
 				return exposes(`starling_peer_breaker{peer="n3"} 2`) && exposes(`starling_hints_pending{peer="n3"} 1`)
 			})
@@ -23,17 +25,17 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 		lose()
 		c.run("replace", "3")
 		c.settled(1)
-		eventually(t, "fresh series for the successor", func() bool {
+		waittest.Eventually(t, "fresh series for the successor", func() bool {
 			return exposes(`starling_peer_breaker{peer="n3"} 0`) && exposes(`starling_hints_pending{peer="n3"} 0`) &&
 				exposes(`starling_hint_deliveries_total{peer="n3",result="delivered"} 0`)
 		})
 		lose()
-		eventually(t, "n3 to be removed", func() bool {
+		waittest.Eventually(t, "n3 to be removed", func() bool {
 			r, err := c.try("POST", 1, "/v1/cluster/remove", `{"node":"n3"}`)
 			return err == nil && r.StatusCode < 300
 		})
-		eventually(t, "the series of n3 to be gone", func() bool { return !exposes(`"n3"`) })
-		eventually(t, "n3 to be gone from the list of hints", func() bool {
+		waittest.Eventually(t, "the series of n3 to be gone", func() bool { return !exposes(`"n3"`) })
+		waittest.Eventually(t, "n3 to be gone from the list of hints", func() bool {
 			return !strings.Contains(string(c.do(http.StatusOK, "GET", 1, "/v1/hints", "").body), `"n3"`)
 		})
 	})

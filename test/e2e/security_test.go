@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/internal/waittest"
 )
 
 // shell runs an operator's command lines in a directory of their own, with starling on the path.
@@ -57,7 +58,7 @@ func (s *shell) want(code int, line string, words ...string) {
 // until repeats a line until it succeeds.
 func (s *shell) until(line string) {
 	s.t.Helper()
-	eventually(s.t, line, func() bool { return s.command(line+" || { sleep 0.2; exit 1; }").Run() == nil })
+	waittest.Eventually(s.t, line, func() bool { return s.command(line+" || { sleep 0.2; exit 1; }").Run() == nil })
 }
 
 // start runs one program in the background, with its output in a file, until stop or the end of the test.

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"starling/internal/waittest"
 )
 
 const keys = "/v1/buckets/b/keys/"
@@ -21,7 +23,7 @@ func TestAnyNodeTakesAnyKeyAndOneMayBeDown(t *testing.T) {
 				path := fmt.Sprintf("%sk-%s-%d?consistency=%s", keys, level, i, level)
 				c.do(204, "PUT", i, path, level)
 				// A get at one may ask a replica that the put has not reached yet.
-				eventually(t, "the value at "+level, func() bool {
+				waittest.Eventually(t, "the value at "+level, func() bool {
 					a, err := c.try("GET", i%5+1, path, "")
 					if level != "one" && (err != nil || a.StatusCode != 200) {
 						t.Fatalf("GET %s: %v %d", path, err, a.StatusCode)
@@ -248,7 +250,7 @@ func TestAddedNodesHoldWhatTheyOwn(t *testing.T) {
 			}
 			return true
 		}
-		eventually(t, "five active members and nothing pending", settled)
+		waittest.Eventually(t, "five active members and nothing pending", settled)
 		moved := 0
 		for k := range count {
 			for _, o := range c.owners(5, "b", fmt.Sprint(k)) {

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // process is a node that the test started itself, to see how it ends.
@@ -44,7 +46,7 @@ func serveAlone(t *testing.T) *process {
 			t.Logf("the node ended with %v:\n%s", err, p.log.Bytes())
 		}
 	})
-	eventually(t, "the node is ready", func() bool { return p.ready() })
+	waittest.Eventually(t, "the node is ready", func() bool { return p.ready() })
 	return p
 }
 
@@ -108,7 +110,7 @@ func TestStopFinishesWhatItHasBegun(t *testing.T) {
 	p := serveAlone(t)
 	conn := p.begin()
 	p.signal()
-	eventually(t, "the node is not ready", func() bool { return !p.ready() })
+	waittest.Eventually(t, "the node is not ready", func() bool { return !p.ready() })
 	select {
 	case err := <-p.ended:
 		t.Fatalf("the node has ended with %v while it had a request", err)
@@ -134,7 +136,7 @@ func TestSecondSignalEndsAtOnce(t *testing.T) {
 	p := serveAlone(t)
 	p.begin()
 	p.signal()
-	eventually(t, "the node is not ready", func() bool { return !p.ready() })
+	waittest.Eventually(t, "the node is not ready", func() bool { return !p.ready() })
 	p.signal()
 	var exit *exec.ExitError
 	if err := p.wait(); !errors.As(err, &exit) || exit.ExitCode() == 0 {

@@ -5,6 +5,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"starling/internal/waittest"
 )
 
 // What a node finds in its sockets when it goes on after a pause does not come
@@ -44,10 +46,10 @@ func TestNothingComesLateFromAPausedNode(t *testing.T) {
 	for i := range c.n {
 		c.do(404, "GET", i+1, secret, "")
 	}
-	c.eventually("the node takes puts again", func() bool {
+	waittest.Eventually(c.t, "the node takes puts again", func() bool {
 		a, err := c.try("PUT", paused, keys+fresh, "fresh")
 		return err == nil && a.StatusCode == 204
-	}, func() string { return c.logOf(paused) })
+	}, waittest.Reason(func() string { return c.logOf(paused) }))
 	if !strings.Contains(c.logOf(paused), "the process stood still") {
 		t.Errorf("n%d does not say that it stood still", paused)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/internal/waittest"
 )
 
 func TestTraces(t *testing.T) {
@@ -25,7 +26,7 @@ func TestTraces(t *testing.T) {
 
 		c.run("stop", slow)
 		c.runWith([]string{"STARLING_TEST_REPLICA_DELAY=300ms"}, "start", slow)
-		eventually(t, "the slow owner is used again", func() bool {
+		waittest.Eventually(t, "the slow owner is used again", func() bool {
 			a, err := c.try("PUT", owners[0], key+"?pw=3", "secret")
 			return err == nil && a.StatusCode == 204
 		})
@@ -45,7 +46,7 @@ func TestTraces(t *testing.T) {
 func (c *cluster) wantSpans(node int, patterns ...string) {
 	c.t.Helper()
 	var doc client.Trace
-	eventually(c.t, "the trace is complete", func() bool {
+	waittest.Eventually(c.t, "the trace is complete", func() bool {
 		body := c.do(200, "GET", node, "/v1/trace/t", "").body
 		if strings.Contains(string(body), "secret") {
 			c.t.Fatalf("a key or a value in %s", body)

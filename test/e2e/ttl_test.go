@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/waittest"
 )
 
 // Five hundred keys that live for five seconds, and some that their bucket gives
@@ -84,16 +85,16 @@ func TestKeysExpire(t *testing.T) {
 		}
 
 		var purged float64
-		c.eventually("all of them to be purged", func() bool {
+		waittest.Eventually(c.t, "all of them to be purged", func() bool {
 			purged = 0
 			for i := range c.n {
 				purged += c.metric(i+1, "starling_purge_keys_total", `"deleted"`)
 			}
 			return purged >= n+50
-		}, func() string {
+		}, waittest.Reason(func() string {
 			v, err := c.convergence(1)
 			return fmt.Sprintf("%v are, %+v, %v", purged, v.Blockers, err)
-		})
+		}))
 		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 && v.Hints == 0 && len(v.Blockers) == 0 })
 		for k := 0; k < n; k += 50 {
 			c.wantNoTrace(name(k))

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/internal/waittest"
 )
 
 // Every verb of cluster.sh may be repeated, and none hangs on a paused node.
@@ -33,10 +34,10 @@ func TestVerbsMayBeRepeatedAndMeetPausedNodes(t *testing.T) {
 	// A node that is ready is found by its peers a moment later.
 	var out string
 	var err error
-	c.eventually("status says that all is well", func() bool {
+	waittest.Eventually(c.t, "status says that all is well", func() bool {
 		out, err = c.script(nil, "status")
 		return err == nil
-	}, func() string { return fmt.Sprintf("%v\n%s", err, out) })
+	}, waittest.Reason(func() string { return fmt.Sprintf("%v\n%s", err, out) }))
 	for i := 1; i <= 3; i++ {
 		c.run("pause", fmt.Sprint(i))
 	}
@@ -97,7 +98,7 @@ func (c *cluster) wantRefusedVerb(why string, args ...string) {
 func (c *cluster) settled(i int, down ...string) {
 	c.t.Helper()
 	var members map[string]member
-	c.eventually("the members settle", func() bool {
+	waittest.Eventually(c.t, "the members settle", func() bool {
 		members = c.membersAt(i)
 		for _, m := range members {
 			up := !slices.Contains(down, m.Name)
@@ -106,7 +107,7 @@ func (c *cluster) settled(i int, down ...string) {
 			}
 		}
 		return true
-	}, func() string { return fmt.Sprintf("%+v", members) })
+	}, waittest.Reason(func() string { return fmt.Sprintf("%+v", members) }))
 }
 
 // shareOf lists the partitions that a member owns, and those that it has yet to fill, as node i sees them.
@@ -191,7 +192,7 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	// It is told to go by another node, and the script only finds it gone.
 	c.starling(0, 1, "cluster", "pace", "hold")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes")
-	c.eventually("n4 waits, and says why", func() bool { return strings.Contains(c.logOf(4), "while transfers are held") }, func() string { return c.logOf(4) })
+	waittest.Eventually(c.t, "n4 waits, and says why", func() bool { return strings.Contains(c.logOf(4), "while transfers are held") }, waittest.Reason(func() string { return c.logOf(4) }))
 	c.starling(0, 1, "cluster", "pace", "default")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes", "--wait")
 	c.run("leave", "4")
@@ -204,7 +205,7 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	if err := os.Rename(filepath.Join(c.home, "n2", "data"), old); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("n2 is seen down", func() bool { return !c.membersAt(1)["n2"].Alive }, func() string { return "" })
+	waittest.Eventually(c.t, "n2 is seen down", func() bool { return !c.membersAt(1)["n2"].Alive })
 	c.run("replace", "2")
 	c.settled(1)
 	if m := c.membersAt(1); len(m) != 4 || m["n2"].State != "active" {

@@ -19,6 +19,7 @@ import (
 
 	"starling/client"
 	"starling/config"
+	"starling/internal/waittest"
 	"starling/server"
 	"starling/tools/check/clients"
 )
@@ -276,17 +277,7 @@ func (c *Cluster) await(what string, holds func() error) {
 // poll checks a condition at an interval until it holds.
 func (c *Cluster) poll(interval time.Duration, what string, holds func() error) {
 	c.t.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		err := holds()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("after %v it is not so that %s: %v", patience, what, err)
-		}
-		time.Sleep(interval)
-	}
+	waittest.NoError(c.t, what, holds, waittest.Within(patience), waittest.Every(interval))
 }
 
 // settled is nil once every node is ready and knows all of them as members that

@@ -14,6 +14,7 @@ import (
 
 	"starling/antientropy"
 	"starling/config"
+	"starling/internal/waittest"
 	"starling/server"
 	"starling/tools/load"
 )
@@ -122,21 +123,12 @@ func startCosted(b *testing.B) *costed {
 			defer mu.Unlock()
 			failed = errors.Join(failed, err)
 		})
-		c.await(cfg.Name+" ready", func() bool { return n.Ready() == nil })
+		waittest.Eventually(c.b, cfg.Name+" ready", func() bool { return n.Ready() == nil }, waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
 	}
 	for p := range uint32(costPartitions) {
 		c.all = append(c.all, p)
 	}
 	return c
-}
-
-func (c *costed) await(what string, holds func() bool) {
-	c.b.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.b.Fatalf("gave up waiting for: %s", what)
-		}
-	}
 }
 
 // load makes the clients, and the records.
@@ -166,10 +158,10 @@ func (c *costed) awaitEqual() {
 			c.b.Fatal(err)
 		}
 	}
-	c.await("all owners are equal", func() bool {
+	waittest.Eventually(c.b, "all owners are equal", func() bool {
 		return c.metric("starling_antientropy_open_pairs") == 0 &&
 			c.metric("starling_antientropy_oldest_proof_seconds") < time.Since(since).Seconds()
-	})
+	}, waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
 }
 
 // window measures the requests a second of a time in which exchanges run, or

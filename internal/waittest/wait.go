@@ -1,0 +1,72 @@
+// Package waittest lets a test wait for a condition that another goroutine or process brings about.
+// It polls with package time, so inside a synctest bubble it waits in virtual time.
+package waittest
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// An Option changes how [Eventually] and [NoError] wait.
+type Option func(*options)
+
+type options struct {
+	timeout  time.Duration
+	interval time.Duration
+	reason   func() string
+}
+
+// Within sets the timeout. The default is one minute.
+func Within(timeout time.Duration) Option { return func(o *options) { o.timeout = timeout } }
+
+// Every sets a fixed interval between checks. By default the interval grows with the time waited,
+// so that a short wait ends promptly and a long wait takes little CPU time from the code under test.
+func Every(interval time.Duration) Option { return func(o *options) { o.interval = interval } }
+
+// Reason adds the result of describe to the failure message. It is called once, after the last check.
+func Reason(describe func() string) Option { return func(o *options) { o.reason = describe } }
+
+// Eventually calls holds until it returns true, and fails the test with Fatal if the timeout passes
+// first. The argument what describes the condition. The function holds runs in the caller's goroutine.
+func Eventually(t testing.TB, what string, holds func() bool, opts ...Option) {
+	t.Helper()
+	NoError(t, what, func() error {
+		if !holds() {
+			return errFalse
+		}
+		return nil
+	}, opts...)
+}
+
+var errFalse = errors.New("the condition is false")
+
+// NoError is like [Eventually] for a condition that returns the reason why it does not hold yet.
+// The failure message shows the last error.
+func NoError(t testing.TB, what string, check func() error, opts ...Option) {
+	t.Helper()
+	o := options{timeout: time.Minute}
+	for _, set := range opts {
+		set(&o)
+	}
+	start := time.Now()
+	for err := check(); err != nil; err = check() {
+		waited := time.Since(start)
+		if waited >= o.timeout {
+			if o.reason != nil {
+				err = fmt.Errorf("%w\n%s", err, o.reason())
+			}
+			t.Fatalf("timed out after %v waiting for %q: %v", o.timeout, what, err)
+		}
+		time.Sleep(min(o.pause(waited), o.timeout-waited))
+	}
+}
+
+// pause returns the time until the next check.
+func (o options) pause(waited time.Duration) time.Duration {
+	if o.interval > 0 {
+		return o.interval
+	}
+	return max(min(waited/8, o.timeout/120), 2*time.Millisecond)
+}
