@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/internal/words"
 )
 
@@ -161,11 +162,9 @@ func (a *app) pollWithBar(ctx context.Context, pause time.Duration, progress fun
 	defer bar.clear()
 	for line, over := progress(); !over; line, over = progress() {
 		bar.draw(line)
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, pause) != nil {
 			// The cause is not wrapped, because its exit code would blame the cluster.
 			return errors.New(context.Cause(ctx).Error())
-		case <-time.After(pause):
 		}
 		poll(ctx, c)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/internal/words"
 )
 
@@ -60,10 +61,8 @@ func (a *app) watchStatus(ctx context.Context, o watchOptions) error {
 				return nil
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, o.pause) != nil {
 			return endOfWatch(ctx, o)
-		case <-time.After(o.pause):
 		}
 	}
 }
@@ -319,10 +318,8 @@ func (a *app) awaitLeft(ctx context.Context, id string, others []string, pause t
 				a.note("%s is not alive; it goes on leaving when it is started again", m.Name)
 			}
 		}
-		select {
-		case <-ctx.Done(): // no error of the cluster's, whatever the cause is
+		if sleep.For(ctx, pause) != nil { // no error of the cluster's, whatever the cause is
 			return fmt.Errorf("the node goes on leaving, it was not waited for: %v", context.Cause(ctx))
-		case <-time.After(pause):
 		}
 	}
 }

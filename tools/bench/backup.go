@@ -17,6 +17,7 @@ import (
 
 	"starling/client"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // backup takes a full and an incremental backup under load, and restores into another shape.
@@ -76,7 +77,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 	if _, err := r.client.CreateBucket(ctx, "counters", client.BucketProperties{Conflicts: "counter"}); err != nil {
 		return err
 	}
-	err = each(ctx, specialKeys, 16, func(ctx context.Context, i int) error {
+	err = load.Each(ctx, specialKeys, 16, func(ctx context.Context, i int) error {
 		key := strconv.Itoa(i)
 		first, err := r.client.Put(ctx, "siblings", key, nil, nil)
 		for side := 0; side < 2 && err == nil; side++ {
@@ -260,7 +261,7 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 // fingerprints stand for all that clients see of the keys 0 to n-1 but their versions.
 func fingerprints(ctx context.Context, c *client.Client, bucket string, n int) ([][sha256.Size]byte, error) {
 	sums := make([][sha256.Size]byte, n)
-	return sums, each(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {
+	return sums, load.Each(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {
 		first := batch * client.MaxBatch
 		ops := make([]client.Op, min(client.MaxBatch, n-first))
 		for i := range ops {

@@ -24,7 +24,9 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // backupFaults kills something in the middle of each of three backups to a real S3 server.
@@ -80,20 +82,25 @@ func (r *faultyRun) survive(ctx context.Context, victim int) error {
 	var working sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
 	working.Go(func() {
-		for i := 0; lab.Await(running, 5*time.Millisecond) == nil; i++ {
-			if _, err := r.client.Put(running, bucket, strconv.Itoa(i), []byte("v"), nil); err == nil {
-				acknowledged[strconv.Itoa(i)] = time.Now()
+		writer, next := load.Engine{Workers: 1, ThinkTime: func(int) time.Duration { return 5 * time.Millisecond }}, 0
+		_ = writer.Run(running, func(load.Slot) (load.Outcome, error) { // no error is fatal
+			key := strconv.Itoa(next)
+			next++
+			if _, err := r.client.Put(running, bucket, key, []byte("v"), nil); err != nil {
+				return load.Failed, nil
 			}
-		}
+			acknowledged[key] = time.Now()
+			return load.Succeeded, nil
+		})
 	})
 	working.Go(func() {
 		defer stop()
-		createErr = errors.Join(lab.Await(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
+		createErr = errors.Join(sleep.For(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
 	})
 	err := r.halfWay(running)
 	if lab.Say("kill -9 of %s", what); victim == 0 {
 		r.s3.kill()
-		err = errors.Join(err, lab.Await(ctx, 10*time.Second), r.s3.start(ctx))
+		err = errors.Join(err, sleep.For(ctx, 10*time.Second), r.s3.start(ctx))
 		working.Wait()
 	} else {
 		err = errors.Join(err, r.Node(ctx, "kill", victim))

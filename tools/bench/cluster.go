@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // bench is a scenario under way.
@@ -67,30 +67,11 @@ func (b *bench) keepLogs(dir string) error {
 // maxNodes is how many the script can start.
 const maxNodes = 9
 
-// each calls do for 0 to n-1, so many at once. The first error ends it.
-func each(ctx context.Context, n, atOnce int, do func(ctx context.Context, i int) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var next atomic.Int64
-	var all sync.WaitGroup
-	for range atOnce {
-		all.Go(func() {
-			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				if err := do(ctx, i); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	all.Wait()
-	return context.Cause(ctx)
-}
-
 // inBatches carries out n operations, many in a request and four requests at once. It leaves
 // out those without a key.
 func inBatches(ctx context.Context, c *client.Client, bucket string, n int, op func(i int) client.Op) error {
 	const size = 500
-	return each(ctx, (n+size-1)/size, 4, func(ctx context.Context, k int) error {
+	return load.Each(ctx, (n+size-1)/size, 4, func(ctx context.Context, k int) error {
 		var ops []client.Op
 		for i := k * size; i < min(n, (k+1)*size); i++ {
 			if o := op(i); o.Key != "" {
@@ -161,7 +142,7 @@ func (b *bench) during(ctx context.Context, d time.Duration) (span, error) {
 }
 
 func (b *bench) sinceThen(ctx context.Context, before reading, d time.Duration) (span, error) {
-	if err := lab.Await(ctx, d); err != nil {
+	if err := sleep.For(ctx, d); err != nil {
 		return span{}, err
 	}
 	after, err := b.read(ctx, 0)

@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // The goals.
@@ -136,7 +138,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err := c.Node(ctx, "kill", node); err != nil {
 		return err
 	}
-	err = each(ctx, len(changed), 32, func(ctx context.Context, i int) error { return c.overwrite(ctx, changed[i]) })
+	err = load.Each(ctx, len(changed), 32, func(ctx context.Context, i int) error { return c.overwrite(ctx, changed[i]) })
 	if err != nil {
 		return err
 	}
@@ -163,7 +165,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 		if now.sum(openPairs) == 0 && equal.IsZero() {
 			equal = time.Now()
 		}
-		if err := lab.Await(ctx, time.Second); err != nil {
+		if err := sleep.For(ctx, time.Second); err != nil {
 			return err
 		}
 	}
@@ -269,7 +271,7 @@ func (c *converger) awaitNoticed(ctx context.Context, down int) (live reading, e
 // wrongAt counts the changed keys that are not as they must be in the node's own copy.
 func (c *converger) wrongAt(ctx context.Context, node int, keys []string) (int64, error) {
 	var wrong atomic.Int64
-	err := each(ctx, len(keys), 32, func(ctx context.Context, i int) error {
+	err := load.Each(ctx, len(keys), 32, func(ctx context.Context, i int) error {
 		got, err := lab.Do(ctx, http.MethodGet, c.endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
 		if errors.Is(err, context.Canceled) {
 			return err
@@ -330,7 +332,7 @@ func (c *converger) measureMillion(ctx context.Context) error {
 
 func (c *converger) measureWindows(ctx context.Context) error {
 	lab.Say("windows of %v: with nothing to do, with the difference, with none", c.interval)
-	if err := lab.Await(ctx, c.interval); err != nil { // after the start
+	if err := sleep.For(ctx, c.interval); err != nil { // after the start
 		return err
 	}
 	quiet, err := c.typical(ctx, false)

@@ -13,11 +13,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // operation is a kind of request whose cost is measured.
@@ -68,7 +69,7 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 	from := copy(contexts, b.contexts[t.bucket()])
 	b.contexts[t.bucket()] = contexts
 	value, size := t.values(), min(500, 1+1<<20/t.valueBytes)
-	return each(ctx, (t.keys-from+size-1)/size, 4, func(ctx context.Context, batch int) error {
+	return load.Each(ctx, (t.keys-from+size-1)/size, 4, func(ctx context.Context, batch int) error {
 		first := from + batch*size
 		ops := make([]client.Op, min(size, t.keys-first))
 		for i := range ops {
@@ -86,7 +87,7 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 				return err
 			}
 			lab.Say("repeating a batch: %v", err)
-			time.Sleep(time.Second)
+			_ = sleep.For(ctx, time.Second) // the next try fails if ctx has ended
 		}
 	})
 }
@@ -122,6 +123,9 @@ func (t turn) String() string {
 
 // drive sends traffic for a time. Any request that does not succeed is an error.
 func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, error) {
+	if d <= 0 {
+		return turn{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
+	}
 	callers, value := make([]*caller, t.connections), t.values()
 	dial, head := new(net.Dialer).DialContext, t.query+" HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
@@ -144,16 +148,27 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 	if err != nil {
 		return turn{}, err
 	}
-	plan := schedule{start: time.Now(), length: d, rate: t.rate}
-	latencies := make([][]time.Duration, len(callers))
-	err = each(ctx, len(callers), len(callers), func(ctx context.Context, i int) (err error) {
-		latencies[i], err = callers[i].run(ctx, &plan)
-		return err
+	began := time.Now()
+	for _, c := range callers {
+		if err := c.conn.SetDeadline(began.Add(d + time.Minute)); err != nil {
+			return turn{}, err
+		}
+	}
+	engine := load.Engine{Workers: len(callers), Rate: t.rate, Duration: d}
+	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
+		c := callers[s.Worker]
+		err := c.call()
+		c.latencies = append(c.latencies, time.Since(s.Start))
+		return load.Succeeded, cmp.Or(err, ctx.Err())
 	})
-	if err != nil {
+	if err := cmp.Or(context.Cause(ctx), err); err != nil {
 		return turn{}, fmt.Errorf("%s: %w", t.op, err)
 	}
-	took, all := time.Since(plan.start), slices.Concat(latencies...)
+	took := time.Since(began)
+	var all []time.Duration
+	for _, c := range callers {
+		all = append(all, c.latencies...)
+	}
 	if len(all) == 0 {
 		return turn{}, fmt.Errorf("%s: nothing was sent in %v", t.op, d)
 	}
@@ -165,31 +180,6 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 		allocations: s.rise("go_memstats_mallocs_total") / n, syncs: s.rise("starling_store_wal_fsyncs_total") / n,
 		p50: all[len(all)/2].Seconds() * 1e3, p99: all[len(all)*99/100].Seconds() * 1e3,
 	}, err
-}
-
-// schedule says when the requests of a turn are due.
-type schedule struct {
-	start  time.Time
-	length time.Duration
-	rate   float64
-	taken  atomic.Int64
-}
-
-// next waits until a request is due, and returns the time from which its latency counts.
-// At a fixed rate that includes any wait for a free connection.
-func (s *schedule) next() (from time.Time, ok bool) {
-	due := time.Now()
-	if s.rate > 0 {
-		due = s.start.Add(time.Duration(float64(s.taken.Add(1)-1) * float64(time.Second) / s.rate))
-	}
-	if due.Sub(s.start) >= s.length {
-		return due, false
-	}
-	if wait := time.Until(due); wait > 0 {
-		time.Sleep(wait)
-		return time.Now(), true // a late timer is not the server's doing
-	}
-	return due, true
 }
 
 // caller speaks just enough HTTP for these requests. It shares the CPUs with the nodes, and
@@ -205,19 +195,8 @@ type caller struct {
 	// Each caller has a range of keys to itself, so that no siblings arise.
 	first    int
 	contexts [][]byte
-}
-
-func (c *caller) run(ctx context.Context, plan *schedule) (latencies []time.Duration, err error) {
-	err = c.conn.SetDeadline(plan.start.Add(plan.length + time.Minute))
-	for err == nil && ctx.Err() == nil {
-		from, ok := plan.next()
-		if !ok {
-			break
-		}
-		err = c.call()
-		latencies = append(latencies, time.Since(from))
-	}
-	return latencies, err
+	// latencies has an entry for each request so far.
+	latencies []time.Duration
 }
 
 func (c *caller) call() error {

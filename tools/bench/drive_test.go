@@ -5,26 +5,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 )
-
-// A server that stalls must not lower the number of requests that count as slow.
-func TestScheduleCountsTheWaitBehindASlowRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		plan := schedule{start: time.Now(), length: time.Second, rate: 100}
-		time.Sleep(500 * time.Millisecond)
-		sent, late := 0, 0
-		for from, ok := plan.next(); ok; from, ok = plan.next() {
-			if sent++; time.Since(from) > 0 {
-				late++
-			}
-		}
-		if sent != 100 || late != 50 {
-			t.Errorf("%d requests, %d of them late; want 100 and 50", sent, late)
-		}
-	})
-}
 
 func TestCallerCountsOnlySuccesses(t *testing.T) {
 	const good = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\nEtag: x\r\n\r\n\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n"

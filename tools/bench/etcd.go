@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -12,12 +13,12 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // agreement measures a linearizable bucket in turns with strict quorums, and with etcd.
@@ -83,19 +84,15 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t t
 		},
 	}
 	turns, err := r.alternate(len(ways), func(way int) (turn, error) {
-		var puts atomic.Int64
-		began := time.Now()
-		err := each(ctx, t.connections, t.connections, func(ctx context.Context, i int) (err error) {
-			for ; err == nil && time.Since(began) < r.length; puts.Add(1) {
-				key := fmt.Sprint(i*t.keys/t.connections + rand.N(share))
-				if op == opInsert {
-					key = fmt.Sprint(rand.Uint64())
-				}
-				err = ways[way](ctx, i, key)
+		engine, began := load.Engine{Workers: t.connections, Duration: r.length}, time.Now()
+		err := engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
+			key := fmt.Sprint(s.Worker*t.keys/t.connections + rand.N(share))
+			if op == opInsert {
+				key = fmt.Sprint(rand.Uint64())
 			}
-			return err
+			return load.Succeeded, ways[way](ctx, s.Worker, key)
 		})
-		return turn{perSecond: float64(puts.Load()) / time.Since(began).Seconds()}, err
+		return turn{perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds()}, cmp.Or(context.Cause(ctx), err)
 	})
 	if err != nil {
 		return err

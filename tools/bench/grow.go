@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -115,12 +116,12 @@ func (g *grower) run(ctx context.Context) error {
 // steady measures a time in which nothing changes.
 func (g *grower) steady(ctx context.Context, name string) error {
 	g.clients.GoHome()
-	if err := lab.Await(ctx, 2*time.Second); err != nil {
+	if err := sleep.For(ctx, 2*time.Second); err != nil {
 		return err
 	}
 	from := time.Now()
 	lab.Say("%s: %v without a change", name, g.steadily)
-	if err := lab.Await(ctx, g.steadily); err != nil {
+	if err := sleep.For(ctx, g.steadily); err != nil {
 		return err
 	}
 	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Till: time.Now()}, steady: true})
@@ -145,16 +146,8 @@ func (g *grower) change(ctx context.Context, name string, mishaps bool, f func(c
 // check looks for every acknowledged write at its owners.
 func (g *grower) check(ctx context.Context, when string) error {
 	lab.Say("checking every acknowledged write at all its owners")
-	patient, cancel := context.WithTimeout(ctx, checkWithin)
-	defer cancel()
-	var found load.Check
-	err := lab.Until(patient, time.Second, func(context.Context) (err error) {
-		if found, err = g.clients.Verify(ctx); err == nil && len(found.Findings) > 0 {
-			err = errLacking
-		}
-		return err
-	})
-	if err != nil && !errors.Is(err, errLacking) {
+	found, err := lab.AwaitWrites(ctx, g.clients, checkWithin, time.Second)
+	if err != nil {
 		return err
 	}
 	g.tell("after %s: %d keys with acknowledged writes, %d copies at their owners, %d not as they must be",
@@ -164,8 +157,6 @@ func (g *grower) check(ctx context.Context, when string) error {
 	}
 	return nil
 }
-
-var errLacking = errors.New("an owner lacks acknowledged writes")
 
 // grow has two nodes join three, at once.
 func (g *grower) grow(ctx context.Context) error {
@@ -516,11 +507,11 @@ func (g *grower) measured(ctx context.Context, nodes int, held bool) (w load.Win
 	if err := g.hold(ctx, nodes, held); err != nil {
 		return w, err
 	}
-	if err := lab.Await(ctx, pairLead); err != nil {
+	if err := sleep.For(ctx, pairLead); err != nil {
 		return w, err
 	}
 	w.From = time.Now()
-	err = lab.Await(ctx, pairWindow)
+	err = sleep.For(ctx, pairWindow)
 	w.Till = time.Now()
 	return w, err
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // importer compares "starling import" with one put a request, at the same number of requests
@@ -121,7 +122,7 @@ func (m *importer) importAll(ctx context.Context, bucket string) error {
 
 // putAll puts every line in a request of its own, on connections that are kept.
 func (m *importer) putAll(ctx context.Context, bucket string) error {
-	return each(ctx, m.lines, m.alone, func(ctx context.Context, i int) error {
+	return load.Each(ctx, m.lines, m.alone, func(ctx context.Context, i int) error {
 		_, err := lab.Do(ctx, http.MethodPut, m.target(bucket, i), m.value(i))
 		return err
 	})
@@ -129,7 +130,7 @@ func (m *importer) putAll(ctx context.Context, bucket string) error {
 
 // check reads every line back.
 func (m *importer) check(ctx context.Context, bucket string) error {
-	return each(ctx, m.lines, 16, func(ctx context.Context, i int) error {
+	return load.Each(ctx, m.lines, 16, func(ctx context.Context, i int) error {
 		got, err := lab.Do(ctx, http.MethodGet, m.target(bucket, i), "")
 		if err == nil && string(got) != m.value(i) {
 			err = fmt.Errorf("%s is %.100q", m.key(i), got)

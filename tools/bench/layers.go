@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // layerNames are in the order of a put.
@@ -127,7 +128,7 @@ func (b *bench) allocated(ctx context.Context, send sender) (map[string]float64,
 // sample takes a profile of every node and adds up one kind of its values by layer.
 func (b *bench) sample(ctx context.Context, profile, kind string) (map[string]float64, error) {
 	files := make([]string, len(b.Endpoints))
-	err := each(ctx, len(files), len(files), func(ctx context.Context, i int) error {
+	err := load.Each(ctx, len(files), len(files), func(ctx context.Context, i int) error {
 		data, err := lab.Do(ctx, "GET", b.Endpoints[i]+"/debug/pprof/"+profile, "")
 		if err != nil {
 			return err

@@ -16,11 +16,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"starling/internal/sleep"
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
 	simulated "starling/tools/check/scenario"
 	"starling/tools/lab"
 	"starling/tools/lab/rig"
+	"starling/tools/load"
 )
 
 // linearizable checks a linearizable bucket on real processes, each time in a new cluster.
@@ -106,7 +108,7 @@ func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
 	})
 	rng := rand.New(rand.NewPCG(t.seed, 0))
 	awhile := func() error {
-		return lab.Await(ctx, simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond))
+		return sleep.For(ctx, simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond))
 	}
 	verbs := func(verb, undo string) error {
 		node := 1 + 3*rng.IntN(2) // the others are in the hands of changeMembers
@@ -167,7 +169,7 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 		}
 		path := fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/name-", name)
 		winners := make(chan string, rivals)
-		err := each(ctx, len(victims)+rivals, len(victims)+rivals, func(ctx context.Context, i int) error {
+		err := load.Each(ctx, len(victims)+rivals, len(victims)+rivals, func(ctx context.Context, i int) error {
 			if i < len(victims) {
 				return errors.Join(t.Node(ctx, "kill", victims[i]+1), t.Lift(slow[2*i:][:2]...), t.Node(ctx, "start", victims[i]+1))
 			}

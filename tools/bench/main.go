@@ -109,6 +109,8 @@ func (b *bench) run(ctx context.Context, measure func(context.Context) error) (e
 		}
 		err = errors.Join(err, downErr, os.RemoveAll(b.home))
 	}()
-	err = measure(ctx)
+	if err = measure(ctx); errors.Is(err, context.Canceled) {
+		err = cmp.Or(context.Cause(ctx), err) // the cause names the signal
+	}
 	return errors.Join(err, b.print(os.Stdout, err == nil)) // what was measured before an error, too
 }

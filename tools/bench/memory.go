@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -35,7 +36,7 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 600, "keys, at least one for each client")
 	length := f.Duration("duration", 5*time.Minute, "length of the overload")
 	return func(ctx context.Context) (err error) {
-		r.keys = make([]ledgerKey, max(*keys, *clients))
+		r.keys = make([]load.Ledger, max(*keys, *clients))
 		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
 		if err := r.start(ctx); err != nil {
 			return err
@@ -55,13 +56,8 @@ type memoryRun struct {
 	limitMiB, valueMiB int
 	groups             []controlGroup
 	http               *http.Client
-	noise              []byte // incompressible bytes that values are cut from
-	keys               []ledgerKey
-}
-
-// A ledgerKey is written by one client only, with increasing sequence numbers.
-type ledgerKey struct {
-	sent, acknowledged uint64
+	noise              []byte        // incompressible bytes that values are cut from
+	keys               []load.Ledger // each key is written by only one client
 }
 
 func outcomeText(err error) string {
@@ -140,12 +136,12 @@ func (r *memoryRun) start(ctx context.Context) error {
 }
 
 // value returns the value with a sequence number. Half of all values have the largest size.
-func (r *memoryRun) value(seq uint64) (header, rest []byte) {
+func (r *memoryRun) value(seq int) (header, rest []byte) {
 	size := len(r.noise)
 	if rand.N(2) == 0 {
 		size >>= rand.N(12)
 	}
-	return binary.BigEndian.AppendUint64(nil, seq), r.noise[8:size]
+	return binary.BigEndian.AppendUint64(nil, uint64(seq)), r.noise[8:size]
 }
 
 // Even keys are written over HTTP and odd keys over Redis.
@@ -159,32 +155,37 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 	clients -= clients % 2
 	began := time.Now()
 	succeeded := make([][2]atomic.Int64, length/memoryWindow)
-	var rejected atomic.Int64
-	loading, stop := context.WithCancel(ctx)
-	var all sync.WaitGroup
-	for i := range clients {
-		all.Go(func() {
-			c := &memoryClient{run: r, node: 1 + i/2%3}
-			defer c.hangUp()
-			for key := i; loading.Err() == nil; {
-				if err := c.request(loading, key); err != nil {
-					rejected.Add(1)
-					_ = lab.Await(loading, rand.N(2*time.Second)) // or the load generator would take all the CPU
-				} else if window := int(time.Since(began) / memoryWindow); window < len(succeeded) {
-					succeeded[window][i%2].Add(1)
-				}
-				if key += clients; key >= len(r.keys) {
-					key = i
-				}
-			}
-		})
+	workers := make([]memoryClient, clients)
+	for i := range workers {
+		workers[i] = memoryClient{run: r, node: 1 + i/2%3, key: i}
+		defer workers[i].hangUp()
 	}
+	// Without the backoff, the load generator would take all the CPU.
+	engine := load.Engine{Workers: clients, Backoff: func(int) time.Duration { return rand.N(2 * time.Second) }}
+	loading, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		_ = engine.Run(loading, func(s load.Slot) (load.Outcome, error) { // no error is fatal
+			c := &workers[s.Worker]
+			err := c.request(loading, c.key)
+			if c.key += clients; c.key >= len(r.keys) {
+				c.key = s.Worker
+			}
+			if err != nil {
+				return load.Failed, nil
+			}
+			if window := int(time.Since(began) / memoryWindow); window < len(succeeded) {
+				succeeded[window][s.Worker%2].Add(1)
+			}
+			return load.Succeeded, nil
+		})
+	})
 	maintaining, cancel := context.WithTimeout(ctx, length)
 	defer cancel()
 	err := r.maintain(maintaining, length/10)
 	<-maintaining.Done()
 	stop()
-	all.Wait()
+	running.Wait()
 	for p, protocol := range []string{"HTTP", "Redis"} {
 		var counts []float64
 		for w := range succeeded {
@@ -192,13 +193,14 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 		}
 		r.judged(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), median(counts))
 	}
-	r.judged(rejected.Load() > 0, "requests that failed", "some, or it was no overload", "%d", rejected.Load())
+	rejected := engine.Counts().Errors
+	r.judged(rejected > 0, "requests that failed", "some, or it was no overload", "%d", rejected)
 	return err
 }
 
 // maintain adds a node and takes a backup, both under load.
 func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
-	if err := lab.Await(ctx, after); err != nil {
+	if err := sleep.For(ctx, after); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -237,9 +239,9 @@ func (r *memoryRun) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	var lost, written atomic.Int64
-	err := each(ctx, len(r.keys), 4, func(ctx context.Context, key int) error {
-		k := r.keys[key]
-		if k.acknowledged == 0 {
+	err := load.Each(ctx, len(r.keys), 4, func(ctx context.Context, key int) error {
+		k := &r.keys[key]
+		if k.Acked() == 0 {
 			return nil
 		}
 		written.Add(1)
@@ -248,7 +250,7 @@ func (r *memoryRun) verify(ctx context.Context) error {
 			if err != nil && !strings.Contains(err.Error(), "status 404") {
 				return err
 			}
-			if err != nil || binary.BigEndian.Uint64(value) < k.acknowledged || binary.BigEndian.Uint64(value) > k.sent {
+			if err != nil || k.Check([]int{int(binary.BigEndian.Uint64(value))}) != nil {
 				lost.Add(1)
 			}
 			return nil
@@ -262,6 +264,7 @@ func (r *memoryRun) verify(ctx context.Context) error {
 type memoryClient struct {
 	run   *memoryRun
 	node  int
+	key   int // the key that the next request may write
 	redis *load.RedisConn
 }
 
@@ -281,11 +284,11 @@ func (c *memoryClient) request(ctx context.Context, key int) error {
 		return send(ctx, rand.N(len(c.run.keys)/2)*2+key%2, nil, nil)
 	}
 	k := &c.run.keys[key]
-	k.sent++
-	header, rest := c.run.value(k.sent)
+	number := k.Begin()
+	header, rest := c.run.value(number)
 	err := send(ctx, key, header, rest)
 	if err == nil {
-		k.acknowledged = k.sent
+		k.Ack(number, "")
 	}
 	return err
 }

@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // quietDay runs the applications of the soak under a real Prometheus with the shipped rules,
@@ -64,7 +66,7 @@ func (q *quietDay) operate(ctx context.Context, turn int) error {
 	switch turn % 3 {
 	case 0:
 		lab.Say("a rolling restart")
-		return each(ctx, len(q.Endpoints), 1, q.restart)
+		return load.Each(ctx, len(q.Endpoints), 1, q.restart)
 	case 1:
 		lab.Say("n%d joins", extra)
 		_, err := q.Call(ctx, nil, "add")
@@ -88,7 +90,7 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(q.Node(ctx, "stop", i+1), lab.Await(ctx, deadFor), q.Node(ctx, "start", i+1))
+	return errors.Join(q.Node(ctx, "stop", i+1), sleep.For(ctx, deadFor), q.Node(ctx, "start", i+1))
 }
 
 var logMessage = regexp.MustCompile(`msg=("[^"]*"|\S+)`)
@@ -101,12 +103,12 @@ func (q *quietDay) leaveAlone(ctx context.Context) bool {
 	}
 	calm, cancel := context.WithTimeout(ctx, q.every)
 	defer cancel()
-	_ = lab.Await(calm, q.every/4) // for what the last turn has set going
+	_ = sleep.For(calm, q.every/4) // for what the last turn has set going
 	read := make([]int, len(q.Endpoints))
 	for i := range read {
 		read[i] = len(log(i))
 	}
-	for lab.Await(calm, 7*time.Second) == nil {
+	for sleep.For(calm, 7*time.Second) == nil {
 		if doc, err := q.client.Convergence(calm, client.NoPairs); err == nil {
 			if q.looks++; doc.Converged {
 				q.converged++

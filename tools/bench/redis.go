@@ -19,6 +19,7 @@ import (
 	"starling/store/object"
 	"starling/store/version"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // redis measures redis-benchmark in turns with HTTP, and with the stores alone.
@@ -126,7 +127,7 @@ func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (
 		return o.Vector, object.Sibling{Value: value}, nil
 	}
 	start := time.Now()
-	err := each(ctx, n, t.connections, func(context.Context, int) (err error) {
+	err := load.Each(ctx, n, t.connections, func(context.Context, int) (err error) {
 		ref := object.Ref{Bucket: "b", Key: strconv.Itoa(rand.IntN(t.keys))}
 		ref.Partition = uint32(ring.Partition(ref.Bucket, ref.Key, partitions))
 		written := make([]object.Written, len(stores))

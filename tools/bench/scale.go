@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"starling/internal/sleep"
 	"starling/tools/lab"
 )
 
@@ -84,7 +85,7 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 func (b *bench) awaitCompactions(ctx context.Context) error {
 	began := time.Now()
 	for quiet := 0; quiet < 3; {
-		if err := lab.Await(ctx, time.Second); err != nil {
+		if err := sleep.For(ctx, time.Second); err != nil {
 			return err
 		}
 		r, err := b.read(ctx, 0)

@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 const (
@@ -68,7 +70,7 @@ func (s *soaker) run(ctx context.Context) error {
 	defer s.client.Close()
 	s.tell("each is the mean of the nodes that answered")
 	lab.Say("measuring the empty cluster")
-	if err := lab.Await(ctx, settleTime); err != nil {
+	if err := sleep.For(ctx, settleTime); err != nil {
 		return err
 	}
 	if err := s.sample(ctx, "empty"); err != nil {
@@ -83,7 +85,7 @@ func (s *soaker) run(ctx context.Context) error {
 		return err
 	}
 	for end := time.Now().Add(s.rest); ; {
-		if err := lab.Await(ctx, sampleEvery); err != nil {
+		if err := sleep.For(ctx, sampleEvery); err != nil {
 			return err
 		}
 		if err := s.sample(ctx, "deleted"); err != nil {
@@ -143,7 +145,7 @@ func (s *soaker) underLoad(ctx context.Context) error {
 	}
 	running.Go(func() { s.bucketsComeAndGo(ctx, loaded) })
 	running.Go(func() { err = s.happenings(ctx, loaded) })
-	for lab.Await(loaded, sampleEvery) == nil {
+	for sleep.For(loaded, sampleEvery) == nil {
 		if err := s.sample(ctx, "load"); err != nil {
 			s.isWrong("%v", err)
 		}
@@ -160,19 +162,26 @@ func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.Wa
 	}
 	workers := max(len(apps), s.rate/workerEach)
 	pause := time.Second * time.Duration(workers) / time.Duration(s.rate)
-	for i := range workers {
-		app, rng := apps[i%len(apps)], rand.New(rand.NewPCG(1, uint64(i)))
-		running.Go(func() {
-			for lab.Await(loaded, time.Duration(rng.Int64N(int64(2*pause)))) == nil {
-				switch err := app.step(ctx, rng); {
-				case err == nil:
-					s.count(app.name, 1)
-				case ctx.Err() == nil:
-					s.count(app.name+", failed", 1)
-				}
+	rngs := make([]*rand.Rand, workers)
+	for i := range rngs {
+		rngs[i] = rand.New(rand.NewPCG(1, uint64(i)))
+	}
+	engine := load.Engine{Workers: workers, ThinkTime: func(i int) time.Duration { return time.Duration(rngs[i].Int64N(int64(2 * pause))) }}
+	running.Go(func() {
+		_ = engine.Run(loaded, func(slot load.Slot) (load.Outcome, error) { // no error is fatal
+			app := apps[slot.Worker%len(apps)]
+			switch err := app.step(ctx, rngs[slot.Worker]); {
+			case err == nil:
+				s.count(app.name, 1)
+				return load.Succeeded, nil
+			case ctx.Err() == nil:
+				s.count(app.name+", failed", 1)
+				return load.Failed, nil
+			default:
+				return load.Skipped, nil
 			}
 		})
-	}
+	})
 	return nil
 }
 
@@ -189,12 +198,12 @@ func (s *soaker) happenings(ctx, loaded context.Context) error {
 		{"paused for a while", []string{"pause", "resume"}, deadFor},
 		{"left, and a new one joined", []string{"leave", "wipe", "start"}, 0},
 	}
-	for turn := 0; lab.Await(loaded, s.every) == nil; turn++ {
+	for turn := 0; sleep.For(loaded, s.every) == nil; turn++ {
 		step, node := steps[turn%len(steps)], 1+turn%len(s.Endpoints)
 		began := time.Now()
 		for i, verb := range step.verbs {
 			if i == 1 {
-				if err := lab.Await(ctx, step.away); err != nil {
+				if err := sleep.For(ctx, step.away); err != nil {
 					return err
 				}
 			}
@@ -224,7 +233,7 @@ func (s *soaker) bucketsComeAndGo(ctx, loaded context.Context) {
 		if err == nil {
 			_, err = s.client.Batch(ctx, name, ops, nil)
 		}
-		lasted := lab.Await(loaded, every)
+		lasted := sleep.For(loaded, every)
 		if _, derr := s.client.DropBucket(ctx, name); err != nil || derr != nil {
 			s.count("buckets, failed", 1)
 			lab.Say("bucket %s: %v, %v", name, err, derr)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/tools/load"
 )
 
 const (
@@ -58,8 +59,8 @@ type sessionApp struct {
 }
 
 type session struct {
-	number int
-	till   time.Time
+	puts load.Ledger
+	till time.Time
 }
 
 func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
@@ -76,7 +77,7 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 	}
 	a.mu.Unlock()
 	now := was
-	if was.number > 0 && rng.IntN(2) == 0 {
+	if was.puts.Acked() > 0 && rng.IntN(2) == 0 {
 		v, err := a.client.Get(ctx, sessionBucket, id, &client.GetOptions{Consistency: strict})
 		expires := time.Until(was.till) < sessionTTL/4 // it may be gone, by some clock or for the time that this took
 		switch {
@@ -87,15 +88,19 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 			return nil
 		case err != nil:
 			return err
-		case strings.TrimRight(string(v.Data), ".") != strconv.Itoa(was.number):
-			a.isWrong("session %s is %.20s and not %d", id, v.Data, was.number)
+		}
+		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), ".")) // a damaged value gives 0, which Check rejects
+		if err := was.puts.Check([]int{number}); err != nil {
+			a.isWrong("session %s is %.20s: it %v", id, v.Data, err)
 		}
 	} else {
-		now = session{was.number + 1, time.Now().Add(sessionTTL)}
-		value := strconv.Itoa(now.number) + strings.Repeat(".", 200)
+		number := now.puts.Begin()
+		now.till = time.Now().Add(sessionTTL)
+		value := strconv.Itoa(number) + strings.Repeat(".", 200)
 		if _, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{Consistency: strict, TTL: sessionTTL}); err != nil {
 			return err // and nobody knows what it is now
 		}
+		now.puts.Ack(number, "")
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 )
 
 // Cluster is a local cluster, by way of its script. Its nodes are numbered from 1.
@@ -179,18 +180,6 @@ func Is(series, name string, labels ...string) bool {
 		!slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(rest, l) })
 }
 
-// Await waits for a time, or for the end of ctx.
-func Await(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
 // Until tries again and again until there is no error. At the end of ctx it gives the last
 // one.
 func Until(ctx context.Context, every time.Duration, try func(context.Context) error) error {
@@ -203,8 +192,8 @@ func Until(ctx context.Context, every time.Duration, try func(context.Context) e
 		if last == nil || ctx.Err() == nil { // a try that was cut short says nothing of the cause
 			last = err
 		}
-		if end := Await(ctx, every); end != nil {
-			return fmt.Errorf("%w: %w", end, last)
+		if sleep.For(ctx, every) != nil {
+			return fmt.Errorf("%w: %w", context.Cause(ctx), last)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/load"
 )
 
@@ -128,34 +129,45 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 		r.Windows = append(r.Windows, w)
 	}
 	ended := time.Now()
-	err = settle(ctx, settlesWithin, func(ctx context.Context) error {
+	verifying, cancel := context.WithTimeout(ctx, settlesWithin)
+	defer cancel()
+	r.Check, err = AwaitWrites(verifying, clients, settlesWithin, 50*time.Millisecond)
+	r.Settled = time.Since(ended)
+	r.Missed = r.judge()
+	return r, err
+}
+
+// AwaitWrites repeats [load.Clients.Verify], with a pause in between, until every owner has every
+// acknowledged put or the time limit has passed. The limit does not interrupt a verification, but ctx
+// does. AwaitWrites returns the last complete check. Its findings are not an error.
+func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.Duration) (last load.Check, err error) {
+	errLacking := errors.New("an owner lacks acknowledged puts")
+	retrying, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not within %v", limit))
+	defer cancel()
+	err = Until(retrying, pause, func(context.Context) error {
 		check, err := clients.Verify(ctx)
 		if err != nil {
 			return err
 		}
-		if r.Check = check; len(check.Findings) > 0 {
+		if last = check; len(check.Findings) > 0 {
 			return errLacking
 		}
 		return nil
 	})
-	r.Settled = time.Since(ended)
-	r.Missed = r.judge()
-	if errors.Is(err, errLacking) { // which is judged
-		err = nil
+	if errors.Is(err, errLacking) {
+		return last, nil
 	}
-	return r, err
+	return last, err
 }
-
-var errLacking = errors.New("an owner lacks acknowledged puts")
 
 // strike makes a fault and repairs it, while clients are served.
 func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions) ([]Window, error) {
 	// pass waits for a time and for enough requests.
 	pass := func(d time.Duration) error {
 		enough := clients.Done() + o.Requests
-		err := Await(ctx, d)
+		err := sleep.For(ctx, d)
 		for err == nil && clients.Done() < enough {
-			err = Await(ctx, 50*time.Millisecond)
+			err = sleep.For(ctx, 50*time.Millisecond)
 		}
 		return err
 	}
@@ -168,7 +180,7 @@ func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions)
 		return nil, err
 	}
 	// What takes long to strike is measured after that, too.
-	if err := errors.Join(Await(ctx, time.Until(struck.Add(o.Onset))), pass(o.During)); err != nil {
+	if err := errors.Join(sleep.For(ctx, time.Until(struck.Add(o.Onset))), pass(o.During)); err != nil {
 		return nil, err
 	}
 	clients.FreshKeys() // what was written during the fault is not hidden by later puts

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	starling "starling/client"
+	"starling/internal/sleep"
 )
 
 // ClientOptions configure [Clients].
@@ -102,11 +103,7 @@ type Clients struct {
 	clients   []*client
 	// homeward counts the calls of GoHome, generation those of FreshKeys.
 	homeward, generation atomic.Int64
-	done                 atomic.Int64 // requests
-	// Of the Run under way: when it began, how many requests clients took on, and how
-	// long it lasted; 0: it goes on.
-	begun      time.Time
-	due, lasts atomic.Int64
+	engine               Engine
 
 	mu    sync.Mutex
 	notes []string // of the first failures
@@ -120,6 +117,7 @@ func NewClients(o ClientOptions) (*Clients, error) {
 	}
 	c := &Clients{
 		opts: o, epoch: time.Now(),
+		engine: Engine{Workers: o.Clients, Rate: o.Rate, Backoff: clientBackoff},
 	}
 	query := url.Values{"consistency": {o.Consistency}, "timeout": {o.Timeout.String()}}
 	if o.Strict {
@@ -149,17 +147,18 @@ func NewClients(o ClientOptions) (*Clients, error) {
 
 // Run drives the clients until ctx ends, then lets the requests that are under way,
 // or were due before, be answered. It may be repeated, one at a time: the clients
-// know what they wrote before. A client ends early once it has recorded a million
+// know what they wrote before. Run ends early once a client has recorded a million
 // requests.
 func (c *Clients) Run(ctx context.Context) {
-	c.begun = time.Now()
-	c.due.Store(0)
-	c.lasts.Store(0)
-	var wg sync.WaitGroup
-	for _, cl := range c.clients {
-		wg.Go(func() { cl.run(ctx) })
+	_ = c.engine.Run(ctx, func(s Slot) (Outcome, error) { return c.clients[s.Worker].step(s.Due) }) // only errTraceFull is fatal
+}
+
+// clientBackoff does not wait after the first failure, because the next request goes to another endpoint.
+func clientBackoff(failures int) time.Duration {
+	if failures == 1 {
+		return 0
 	}
-	wg.Wait()
+	return retryBackoff.Delay(failures - 1)
 }
 
 // While runs the clients until f returns, and gives what f does.
@@ -172,37 +171,10 @@ func (c *Clients) While(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// next waits until the next request falls due, and tells when that was; false: not
-// before ctx ended. One that was held up is due at once.
-func (c *Clients) next(ctx context.Context) (due time.Time, ok bool) {
-	if c.opts.Rate == 0 {
-		return time.Now(), ctx.Err() == nil
-	}
-	after := time.Duration(float64(c.due.Add(1)-1) / c.opts.Rate * float64(time.Second))
-	due = c.begun.Add(after)
-	t := time.NewTimer(time.Until(due))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-	if ctx.Err() == nil {
-		return due, true
-	}
-	c.lasts.CompareAndSwap(0, int64(time.Since(c.begun)))
-	return due, after < time.Duration(c.lasts.Load())
-}
-
 // Fill writes every key that has no acknowledged put yet, without recording the
 // requests. It fails with the first put that fails [fillTries] times in a row.
 func (c *Clients) Fill(ctx context.Context) error {
-	var wg sync.WaitGroup
-	errs := make([]error, len(c.clients))
-	for i, cl := range c.clients {
-		wg.Go(func() { errs[i] = cl.fill(ctx) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return Each(ctx, len(c.clients), len(c.clients), func(ctx context.Context, i int) error { return c.clients[i].fill(ctx) })
 }
 
 // Close lets go of idle connections.
@@ -226,7 +198,7 @@ func (c *Clients) FreshKeys() {
 }
 
 // Done counts the requests that have ended. It may be called during a Run.
-func (c *Clients) Done() int64 { return c.done.Load() }
+func (c *Clients) Done() int64 { return c.engine.Counts().Operations }
 
 // Trace has all requests of the Runs that have ended.
 func (c *Clients) Trace() Trace {
@@ -268,26 +240,23 @@ type client struct {
 	index     int // among the clients
 	home, at  int // endpoints
 	homeward  int64
-	keys      []history // of all generations; the last KeysEach are in use
+	keys      []Ledger // of all generations; the last KeysEach are in use
 	requests  []Request
-	failures  int // in a row
 }
 
 // maxRequestsEach bounds what a client records of all its Runs.
 const maxRequestsEach = 1 << 20
 
-// run sends one request after the other, each when it is due.
-func (c *client) run(ctx context.Context) {
-	for len(c.requests) < maxRequestsEach {
-		pause(ctx, c.failures-1)
-		due, ok := c.all.next(ctx)
-		if !ok {
-			return
-		}
-		c.follow()
-		k := len(c.keys) - 1 - c.rng.IntN(c.all.opts.KeysEach)
-		c.one(k, c.rng.IntN(2) == 0, due)
+var errTraceFull = errors.New("load: a client has recorded the maximum number of requests")
+
+// step sends one request for a random key.
+func (c *client) step(due time.Time) (Outcome, error) {
+	if len(c.requests) == maxRequestsEach {
+		return Skipped, errTraceFull
 	}
+	c.follow()
+	k := len(c.keys) - 1 - c.rng.IntN(c.all.opts.KeysEach)
+	return c.one(k, c.rng.IntN(2) == 0, due), nil
 }
 
 // fill writes each key that has nothing yet.
@@ -304,11 +273,9 @@ func (c *client) fill(ctx context.Context) error {
 				return err
 			}
 			if err != nil {
-				c.failures++
-				pause(ctx, c.failures-1)
+				_ = sleep.For(ctx, clientBackoff(try)) // the next try notices the end of ctx
 			}
 		}
-		c.failures = 0
 	}
 	return nil
 }
@@ -319,13 +286,13 @@ func (c *client) follow() {
 		c.homeward, c.at = n, c.home
 	}
 	if wanted := int(c.all.generation.Load()+1) * c.all.opts.KeysEach; len(c.keys) < wanted {
-		c.keys = append(c.keys, make([]history, wanted-len(c.keys))...)
+		c.keys = append(c.keys, make([]Ledger, wanted-len(c.keys))...)
 	}
 }
 
 // one does a get, or a put, which is what a key needs first, and records it. At
 // a fixed rate, what is answered too long after it was due has failed.
-func (c *client) one(k int, put bool, due time.Time) {
+func (c *client) one(k int, put bool, due time.Time) Outcome {
 	put = put || c.keys[k].acked == 0
 	r := Request{Start: due.Sub(c.all.epoch), Put: put}
 	var err error
@@ -335,26 +302,25 @@ func (c *client) one(k int, put bool, due time.Time) {
 		err = c.get(k, &r)
 	}
 	r.Took = time.Since(c.all.epoch) - r.Start
-	if err != nil {
-		r.Failed = true
-		c.failures++
+	outcome := Succeeded
+	switch {
+	case err != nil:
+		outcome = Failed
 		c.all.note("%v after %v: %v", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond), err)
 		c.at = (int(r.Endpoint) + 1) % len(c.all.endpoints)
-	} else {
-		c.failures = 0
-		if c.all.opts.Rate > 0 && r.Took > c.all.opts.Timeout+clientPatience {
-			r.Failed = true
-			c.all.note("%v: answered %v after it was due", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
-		}
+	case c.all.opts.Rate > 0 && r.Took > c.all.opts.Timeout+clientPatience:
+		outcome = Rejected
+		c.all.note("%v: answered %v after it was due", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
 	}
+	r.Failed = outcome != Succeeded
 	c.requests = append(c.requests, r)
-	c.all.done.Add(1)
+	return outcome
 }
 
 // put writes the key's next value over the last one.
 func (c *client) put(k int, r *Request) error {
 	h := &c.keys[k]
-	number := h.begin()
+	number := h.Begin()
 	value := valueOf(KeyName(c.index, k), number, c.all.opts.ValueBytes)
 	a, err := c.send(http.MethodPut, KeyName(c.index, k), value, h.token, r)
 	if err != nil {
@@ -366,7 +332,7 @@ func (c *client) put(k int, r *Request) error {
 		}
 		return fmt.Errorf("PUT %s: %w", KeyName(c.index, k), a.asError())
 	}
-	h.ack(number, a.context)
+	h.Ack(number, a.context)
 	return nil
 }
 

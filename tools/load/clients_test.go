@@ -227,7 +227,7 @@ func TestRateOutlivesAStall(t *testing.T) {
 	}))
 	c := newClients(t, ClientOptions{Endpoints: []string{endpoint}, Clients: 4, KeysEach: 4, Rate: rate, Timeout: time.Minute})
 	trace := c.runFor(t, all.handled(rate))
-	var last time.Duration
+	first, last := trace.Requests[0].Start, time.Duration(0)
 	late := 0
 	for _, r := range trace.Requests {
 		if r.Failed {
@@ -236,9 +236,8 @@ func TestRateOutlivesAStall(t *testing.T) {
 		if r.Took > stall/2 {
 			late++
 		}
-		last = max(last, r.Start)
+		first, last = min(first, r.Start), max(last, r.Start)
 	}
-	first := c.begun.Sub(trace.Epoch)
 	if want := 1 + int((last-first+time.Microsecond).Seconds()*rate); len(trace.Requests) != want {
 		t.Errorf("%d requests in %v, want %d", len(trace.Requests), last-first, want)
 	}
@@ -312,15 +311,15 @@ func TestClientOptions(t *testing.T) {
 	}
 }
 
-// told makes a history: a is a put that was acknowledged, r one that was
+// told makes a ledger: a is a put that was acknowledged, r one that was
 // refused, ? one of unknown outcome.
-func told(story string) *history {
-	h := &history{}
+func told(story string) *Ledger {
+	h := &Ledger{}
 	for _, what := range story {
-		n := h.begin()
+		n := h.Begin()
 		switch what {
 		case 'a':
-			h.ack(n, "token "+string(rune('0'+n)))
+			h.Ack(n, "token "+string(rune('0'+n)))
 		case 'r':
 			h.refuse(n)
 		}
@@ -355,7 +354,7 @@ func TestCheckOfACopy(t *testing.T) {
 		{"aa", []int{2, 3}, false},
 		{"a", []int{0, 1}, false},
 	} {
-		if err := told(tt.story).check(tt.copy); (err == nil) != tt.accept {
+		if err := told(tt.story).Check(tt.copy); (err == nil) != tt.accept {
 			t.Errorf("puts %q, copy %v: %v", tt.story, tt.copy, err)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"sync/atomic"
-	"time"
 
 	starling "starling/client"
 )
@@ -50,7 +49,6 @@ type conn struct {
 	url           *url.URL
 	get, put      *http.Request
 	body          *bodyReader
-	failures      int // in a row
 }
 
 // bodyReader is a request body that can be filled again once the transport
@@ -182,27 +180,11 @@ func (c *conn) do(r *http.Request) (reply, error) {
 		c.fail()
 		return reply{}, err
 	}
-	c.failures = 0
 	return reply{status: resp.StatusCode, bytes: n, context: resp.Header.Get(headerContext)}, nil
 }
 
 // fail moves on to the next endpoint.
 func (c *conn) fail() {
-	c.failures++
 	c.at = (c.at + 1) % len(c.endpoints)
 	c.renew()
-}
-
-// pause keeps a client whose requests failed, so often in a row, from hammering a server that
-// is gone. It is no more than 100 ms.
-func pause(ctx context.Context, failures int) {
-	if failures <= 0 {
-		return
-	}
-	t := time.NewTimer(min(time.Millisecond<<min(failures, 7), 100*time.Millisecond))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }

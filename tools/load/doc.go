@@ -1,6 +1,10 @@
 // Package load drives a key-value server over HTTP or the Redis protocol and measures what
 // it answers: the engine of "starling bench" and of tools/bench.
 //
+// [Engine] runs the workers of every load in this repository's tools: it paces them, backs off, stops
+// and counts. [Load] uses it to measure throughput and latency, and [Clients] to measure faults.
+// [Ledger] checks that a key with a single writer has lost no acknowledged put.
+//
 // The same program drives a Starling cluster and a bare echo server: a
 // [Target] is a list of addresses and a query, the requests are the same
 // bytes but for these. The ratio of two measurements then says what the store

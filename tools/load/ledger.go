@@ -3,7 +3,6 @@ package load
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,10 +11,14 @@ import (
 	starling "starling/client"
 )
 
-// history is what the only writer of a key knows of it. Puts are numbered
-// from 1; each is made with the context of the last that was acknowledged, or
-// of a later read.
-type history struct {
+// A Ledger records the puts of a key that has a single writer, and checks that no acknowledged put was
+// lost. Puts are numbered from 1, and each value must reveal the number of its put. Each put must
+// supersede the last acknowledged put, for example by sending its context.
+//
+// The zero value describes a key that was never written. A Ledger is not safe for concurrent use. Its
+// size is bounded, so it suits loads of millions of requests. Keys with several writers need the full
+// history that package oracle checks.
+type Ledger struct {
 	begun int // puts begun
 	acked int // the last acknowledged; 0: none
 	token string
@@ -25,57 +28,62 @@ type history struct {
 
 const maxRefused = 64
 
-// begin gives the number of the next put.
-func (h *history) begin() int {
-	h.begun++
-	return h.begun
+// Begin records that a put is about to be sent, and returns its number.
+func (l *Ledger) Begin() int {
+	l.begun++
+	return l.begun
 }
 
-// ack notes the acknowledgement of the put begun last.
-func (h *history) ack(number int, token string) {
-	h.acked, h.token = number, token
+// Ack records that the latest put was acknowledged. token is the context of the response, if it has one.
+func (l *Ledger) Ack(number int, token string) {
+	l.acked, l.token = number, token
 }
+
+// Acked returns the number of the last acknowledged put, or 0 if there is none.
+func (l *Ledger) Acked() int { return l.acked }
 
 // refuse notes that a put was answered as not applied.
-func (h *history) refuse(number int) {
-	if len(h.refused) == maxRefused {
-		h.refused = slices.Delete(h.refused, 0, 1)
+func (l *Ledger) refuse(number int) {
+	if len(l.refused) == maxRefused {
+		l.refused = slices.Delete(l.refused, 0, 1)
 	}
-	h.refused = append(h.refused, number)
+	l.refused = append(l.refused, number)
 }
 
 // current tells whether a value has all that was acknowledged: it is the
 // value of the last acknowledged put, or of one begun after it, which
 // supersedes it and whose outcome is not known.
-func (h *history) current(number int) bool { return number >= h.acked && number <= h.begun }
+func (l *Ledger) current(number int) bool { return number >= l.acked && number <= l.begun }
 
 // saw learns from a read, and reports whether it was stale: it lacked what
 // was acknowledged before. The context of an answer that shows more than the
 // last acknowledged value lets the next put supersede all of it.
-func (h *history) saw(numbers []int, token string) (stale bool) {
-	if !slices.ContainsFunc(numbers, h.current) {
-		return h.acked > 0
+func (l *Ledger) saw(numbers []int, token string) (stale bool) {
+	if !slices.ContainsFunc(numbers, l.current) {
+		return l.acked > 0
 	}
-	if len(numbers) > 1 || numbers[0] != h.acked {
-		h.token = token
+	if len(numbers) > 1 || numbers[0] != l.acked {
+		l.token = token
 	}
 	return false
 }
 
-// check judges the values of one copy once all is quiet.
-func (h *history) check(numbers []int) error {
+// Check takes the numbers of the values that a read returned while no put was in progress. It returns
+// an error if they include neither the last acknowledged put nor a later put, or if they include a put
+// that was never sent or that was rejected as not applied.
+func (l *Ledger) Check(numbers []int) error {
 	switch {
-	case h.acked == 0:
+	case l.acked == 0:
 	case len(numbers) == 0:
-		return fmt.Errorf("has nothing of put %d, which was acknowledged", h.acked)
-	case !slices.ContainsFunc(numbers, h.current):
-		return fmt.Errorf("has puts %v, and of put %d, which was acknowledged, nothing", numbers, h.acked)
+		return fmt.Errorf("has nothing of put %d, which was acknowledged", l.acked)
+	case !slices.ContainsFunc(numbers, l.current):
+		return fmt.Errorf("has puts %v, and of put %d, which was acknowledged, nothing", numbers, l.acked)
 	}
 	for _, n := range numbers {
 		switch {
-		case n < 1 || n > h.begun:
-			return fmt.Errorf("has put %d; the last was %d", n, h.begun)
-		case slices.Contains(h.refused, n):
+		case n < 1 || n > l.begun:
+			return fmt.Errorf("has put %d; the last was %d", n, l.begun)
+		case slices.Contains(l.refused, n):
 			return fmt.Errorf("has put %d, which was answered as not applied", n)
 		}
 	}
@@ -110,13 +118,8 @@ func (c *Clients) Verify(ctx context.Context) (Check, error) {
 	if err := v.learnAddresses(); err != nil {
 		return Check{}, err
 	}
-	var wg sync.WaitGroup
-	errs := make([]error, len(c.clients))
-	for i, cl := range c.clients {
-		wg.Go(func() { errs[i] = v.client(cl) })
-	}
-	wg.Wait()
-	return v.check, errors.Join(errs...)
+	err := Each(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error { return v.client(c.clients[i]) })
+	return v.check, err
 }
 
 func askJSON(ctx context.Context, transport http.RoundTripper, target string, doc any) error {
@@ -208,10 +211,10 @@ func (v *verifier) copyAt(owner, key string) ([]string, error) {
 	return a.values()
 }
 
-func (v *verifier) judge(h *history, key, owner string, values []string) {
+func (v *verifier) judge(h *Ledger, key, owner string, values []string) {
 	numbers, err := numbersOf(key, values, v.all.opts.ValueBytes)
 	if err == nil {
-		err = h.check(numbers)
+		err = h.Check(numbers)
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()

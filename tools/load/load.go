@@ -14,6 +14,7 @@ import (
 	"time"
 
 	starling "starling/client"
+	"starling/internal/sleep"
 )
 
 // Bounds of Options.
@@ -140,8 +141,6 @@ type Progress struct {
 	Elapsed     time.Duration
 }
 
-const progressInterval = 200 * time.Millisecond
-
 // fillAttempts is how often Fill tries one record at least.
 const fillAttempts = 10
 
@@ -153,27 +152,24 @@ const fillAttempts = 10
 func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var next, done atomic.Int64
-	start := time.Now()
-	l.each(ctx, func(i int, c *conn) {
+	rngs := make([]*rand.Rand, len(l.conns))
+	for i, c := range l.conns {
+		c.begin(ctx)
 		defer func(at int) { c.at = at }(c.at) // a Run begins with its connections spread evenly
-		rng := rand.New(rand.NewPCG(l.opts.Seed, ^uint64(i)))
-		for {
-			record := int(next.Add(1)) - 1
-			if record >= l.opts.Records || ctx.Err() != nil {
-				return
-			}
-			if err := l.fill(ctx, c, record, rng); err != nil {
-				cancel(err)
-				return
-			}
-			done.Add(1)
+		rngs[i] = rand.New(rand.NewPCG(l.opts.Seed, ^uint64(i)))
+	}
+	engine := Engine{Workers: len(l.conns), Limit: l.opts.Records}
+	if start := time.Now(); progress != nil {
+		engine.Progress = func(n Counts) {
+			progress(Progress{Done: float64(n.Operations) / float64(l.opts.Records), Ops: n.Operations, Elapsed: time.Since(start)})
 		}
-	}, func() {
-		if progress != nil {
-			n := done.Load()
-			progress(Progress{Done: float64(n) / float64(l.opts.Records), Ops: n, Elapsed: time.Since(start)})
+	}
+	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is the cause of ctx
+		err := l.fill(ctx, l.conns[s.Worker], s.Index, rngs[s.Worker])
+		if err != nil {
+			cancel(err)
 		}
+		return Succeeded, err
 	})
 	return context.Cause(ctx)
 }
@@ -202,7 +198,7 @@ func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) er
 		if ctx.Err() != nil || attempt >= fillAttempts && time.Now().After(retryUntil) {
 			return fmt.Errorf("load: filling %s: record %d, tried %d times: %w", l.opts.Target.Name, record, attempt, err)
 		}
-		pause(ctx, attempt)
+		_ = sleep.For(ctx, retryBackoff.Delay(attempt)) // the next attempt fails if ctx has ended
 	}
 }
 
@@ -217,32 +213,6 @@ func (l *Load) fillOnce(c *conn, record int, rng *rand.Rand) (reply, error) {
 	}
 	l.learn(record, r)
 	return c.doPut(record, l.value(rng), l.context(record))
-}
-
-// each runs f once for every connection and waits for all; tick is called now
-// and then meanwhile, and once at the end.
-func (l *Load) each(ctx context.Context, f func(i int, c *conn), tick func()) {
-	var wg sync.WaitGroup
-	for i, c := range l.conns {
-		c.begin(ctx)
-		wg.Go(func() { f(i, c) })
-	}
-	done := make(chan struct{})
-	go func() {
-		wg.Wait()
-		close(done)
-	}()
-	ticker := time.NewTicker(progressInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			tick()
-		case <-done:
-			tick()
-			return
-		}
-	}
 }
 
 // value cuts a value from the pool: each is different, none compresses.
@@ -287,11 +257,8 @@ type run struct {
 	load       *Load
 	workload   *Workload
 	from, till time.Time // operations begun in this time count
-	start      time.Time
 	rate       float64
-	taken      atomic.Int64 // operations of the schedule, if there is a rate
 	unsent     atomic.Int64
-	ops, errs  atomic.Int64
 	firstError sync.Once
 	errText    string
 }
@@ -313,26 +280,27 @@ func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 		return Result{}, errors.New("load: the duration must be positive, and the warm-up and the rate not negative")
 	}
 	l.runs++
-	start := time.Now()
-	r := &run{load: l, workload: &p.Workload, start: start, rate: p.Rate, from: start.Add(p.WarmUp), till: start.Add(p.WarmUp + p.Duration)}
+	r := &run{load: l, workload: &p.Workload, rate: p.Rate}
 	zipf := l.zipfian(p.Workload.Distribution)
 	workers := make([]*worker, len(l.conns))
 	for i, c := range l.conns {
+		c.begin(ctx)
 		rng := rand.New(rand.NewPCG(l.opts.Seed, l.runs<<32|uint64(i)))
 		workers[i] = &worker{
 			run: r, conn: c, rng: rng,
 			choose: chooser{rng: rng, distribution: p.Workload.Distribution, zipf: zipf, inserted: l.inserted},
 		}
 	}
-	l.each(ctx, func(i int, _ *conn) { workers[i].work(ctx) }, func() {
-		if p.Progress != nil {
+	start := time.Now()
+	r.from, r.till = start.Add(p.WarmUp), start.Add(p.WarmUp+p.Duration)
+	engine := Engine{Workers: len(workers), Rate: p.Rate, Duration: p.WarmUp + p.Duration, Backoff: retryBackoff.Delay}
+	if p.Progress != nil {
+		engine.Progress = func(n Counts) {
 			elapsed := time.Since(start)
-			p.Progress(Progress{
-				Done: min(1, float64(elapsed)/float64(p.WarmUp+p.Duration)),
-				Ops:  r.ops.Load(), Errors: r.errs.Load(), Elapsed: elapsed,
-			})
+			p.Progress(Progress{Done: min(1, float64(elapsed)/float64(engine.Duration)), Ops: n.Operations, Errors: n.Errors, Elapsed: elapsed})
 		}
-	})
+	}
+	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { return workers[s.Worker].step(ctx, s) }) // only the end of ctx is fatal
 	return r.result(workers), context.Cause(ctx)
 }
 
@@ -349,58 +317,45 @@ func (l *Load) zipfian(d Distribution) zipfian {
 	}
 }
 
-// work drives one connection until the time is over.
-func (w *worker) work(ctx context.Context) {
-	for ctx.Err() == nil {
-		pause(ctx, w.conn.failures)
-		op := w.run.workload.choose(w.rng.Float64())
-		begun, ok := w.run.next(ctx)
-		if !ok {
-			return
-		}
-		r, err := w.operate(op)
-		if err != nil && ctx.Err() != nil {
-			return // the end of the run, not the server's doing
-		}
-		w.count(op, r, err, begun, time.Now())
+// step performs and measures one operation. It returns an error only if ctx has ended.
+func (w *worker) step(ctx context.Context, s Slot) (Outcome, error) {
+	if err := ctx.Err(); err != nil {
+		return Skipped, err
+	}
+	if w.run.dropOverdue(s) {
+		return Skipped, nil
+	}
+	op := w.run.workload.choose(w.rng.Float64())
+	r, err := w.operate(op)
+	if err != nil && ctx.Err() != nil {
+		return Skipped, ctx.Err() // the end of the run, not the server's doing
+	}
+	w.count(op, r, err, s.Start, time.Now())
+	switch {
+	case err != nil:
+		w.run.firstError.Do(func() { w.run.errText = err.Error() })
+		return Failed, nil
+	case !good(r.status):
+		return Rejected, nil
+	default:
+		return Succeeded, nil
 	}
 }
 
-// next waits until another operation is due, and returns the time from which its latency counts.
-func (r *run) next(ctx context.Context) (begun time.Time, ok bool) {
-	now := time.Now()
-	if r.rate == 0 {
-		return now, now.Before(r.till)
+// dropOverdue reports whether an operation still waited for a connection one timeout after the end of
+// the run, and counts it as unsent if so. That bounds the time that a run spends on its backlog.
+func (r *run) dropOverdue(s Slot) bool {
+	if r.rate == 0 || time.Since(r.till) < r.load.opts.Timeout {
+		return false
 	}
-	for {
-		due := r.start.Add(time.Duration(float64(r.taken.Add(1)-1) * float64(time.Second) / r.rate))
-		switch {
-		case !due.Before(r.till):
-			return due, false
-		case due.After(now):
-			// The connection is free in time, so a late timer is our delay and not the server's.
-			select {
-			case <-time.After(due.Sub(now)):
-			case <-ctx.Done():
-			}
-			return time.Now(), ctx.Err() == nil
-		case now.Sub(r.till) < r.load.opts.Timeout:
-			return due, true
-		case !due.Before(r.from):
-			r.unsent.Add(1)
-		}
+	if !s.Due.Before(r.from) {
+		r.unsent.Add(1)
 	}
+	return true
 }
 
 // count notes an operation that was answered or failed.
 func (w *worker) count(op Op, r reply, err error, begun, answered time.Time) {
-	w.run.ops.Add(1)
-	if err != nil || !good(r.status) {
-		w.run.errs.Add(1)
-	}
-	if err != nil {
-		w.run.firstError.Do(func() { w.run.errText = err.Error() })
-	}
 	if begun.Before(w.run.from) {
 		return
 	}

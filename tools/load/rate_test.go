@@ -10,14 +10,22 @@ import (
 // answers at once except for one stall. It counts the operations, and those that seemed slow.
 func drive(t *testing.T, stall time.Duration) (sent, slow, unsent int64) {
 	now := time.Now()
-	r := &run{load: &Load{opts: Options{Timeout: time.Second}}, start: now, from: now, till: now.Add(10 * time.Second), rate: 100}
-	for begun, ok := r.next(t.Context()); ok; begun, ok = r.next(t.Context()) {
+	r := &run{load: &Load{opts: Options{Timeout: time.Second}}, from: now, till: now.Add(10 * time.Second), rate: 100}
+	engine := Engine{Workers: 1, Rate: r.rate, Duration: r.till.Sub(now)}
+	err := engine.Run(t.Context(), func(s Slot) (Outcome, error) {
+		if r.dropOverdue(s) {
+			return Skipped, nil
+		}
 		if sent++; sent == 100 {
 			time.Sleep(stall)
 		}
-		if time.Since(begun) > 0 {
+		if time.Since(s.Start) > 0 {
 			slow++
 		}
+		return Succeeded, nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	return sent, slow, r.unsent.Load()
 }

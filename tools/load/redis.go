@@ -194,8 +194,6 @@ func (c *conn) doRedis(args ...string) (reply, error) {
 	r, err := c.redis.do(c.ctx, &c.endpoints[c.at], args...)
 	if err != nil {
 		c.fail()
-	} else {
-		c.failures = 0
 	}
 	return r, err
 }

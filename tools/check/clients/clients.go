@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
 )
@@ -153,15 +154,7 @@ func (l *Ledger) decode(c *oracle.Call, a Answer) {
 
 // Use has a client make one call after another, until a time or the end of ctx.
 func (l *Ledger) Use(ctx context.Context, u *scenario.User, until time.Duration, node func() int) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(u.Pause()):
-		}
-		if l.Recorder.Now() >= until {
-			return
-		}
+	for sleep.For(ctx, u.Pause()) == nil && l.Recorder.Now() < until {
 		l.mu.Lock()
 		c := u.Next(l.History, l.Recorder.Now())
 		l.mu.Unlock()

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"starling/internal/sleep"
 )
 
 // The codes of Riak's requests. That of an answer is one more, or riakError.
@@ -63,9 +65,8 @@ func (c *riakConn) read(ctx context.Context, code byte, req request) (answer mes
 		if err == nil || attempt == riakAttempts || errors.Is(err, errOverflow) || errors.Is(err, errFrameSize) {
 			return answer, err
 		}
-		select {
-		case <-time.After(time.Duration(attempt-1) * time.Second): // an idle connection may just have been closed
-		case <-ctx.Done():
+		// The first retry is immediate, because an idle connection may just have been closed.
+		if sleep.For(ctx, time.Duration(attempt-1)*time.Second) != nil {
 			return nil, err
 		}
 	}

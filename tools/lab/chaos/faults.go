@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
-	"starling/tools/lab"
 	"starling/tools/lab/rig"
 )
 
@@ -90,8 +90,8 @@ func (r *run) strike(ctx context.Context, f scenario.Fault) error {
 	if err := change(e.verb, r.cluster.Inject); err != nil {
 		return err
 	}
-	if err := lab.Await(ctx, f.For); err != nil {
-		return err
+	if sleep.For(ctx, f.For) != nil {
+		return context.Cause(ctx)
 	}
 	return change(e.undo, r.cluster.Lift)
 }
@@ -115,7 +115,7 @@ func (e effect) aimedAt(f scenario.Fault) (faults []rig.Fault) {
 const pulse, latePulse = 20 * time.Millisecond, 120 * time.Millisecond
 
 func (r *run) takePulse(ctx context.Context) {
-	for lab.Await(ctx, pulse) == nil {
+	for sleep.For(ctx, pulse) == nil {
 		if r.pulseIsLate() {
 			r.begin(&r.busy)()
 		}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/check/clients"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
@@ -86,7 +87,7 @@ func (r *run) play(ctx context.Context, s scenario.Scenario) error {
 		})
 	}
 	for _, f := range s.Faults {
-		if lab.Await(working, f.At-r.Now()) == nil {
+		if sleep.For(working, f.At-r.Now()) == nil {
 			all.Go(func() error { return r.strike(working, f) })
 		}
 	}
@@ -95,7 +96,7 @@ func (r *run) play(ctx context.Context, s scenario.Scenario) error {
 	}
 	r.tell("all faults are over; waiting for hints, repairs and purges")
 	// First for the requests whose clients have given up.
-	if lab.Await(ctx, 2*scenario.Timeout) == nil && r.eventually(ctx, "the cluster has healed", r.healed) {
+	if sleep.For(ctx, 2*scenario.Timeout) == nil && r.eventually(ctx, "the cluster has healed", r.healed) {
 		r.tell("healed; reading every owner's copy of %d keys", len(r.ledger.Keys()))
 		for _, key := range r.ledger.Keys() {
 			read := func(ctx context.Context) error { return r.ledger.ReadOwners(ctx, key, anyNode(), 3) }

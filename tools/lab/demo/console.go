@@ -121,9 +121,9 @@ func (d *Demo) serveState(w http.ResponseWriter) {
 	reply(w, http.StatusOK, struct {
 		Nodes   []node      `json:"nodes"`
 		Faults  []rig.Fault `json:"faults,omitempty"`
-		Load    int64       `json:"load"`
+		Load    int         `json:"load"`
 		Journey *journey    `json:"journey"`
-	}{d.members(), faults, d.load.rate.Load(), last})
+	}{d.members(), faults, d.load.rate(), last})
 }
 
 func (d *Demo) serveCommand(w http.ResponseWriter, r *http.Request) {

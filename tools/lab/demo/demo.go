@@ -41,7 +41,10 @@ func (n node) String() string { return fmt.Sprint("n", n.Number) }
 type Demo struct {
 	cluster *lab.Cluster
 	http    *http.Client
-	load    load
+	load    backgroundLoad
+	// life is the context of the background load's requests. Close ends it.
+	life    context.Context
+	endLife context.CancelFunc
 
 	mu       sync.Mutex
 	nodes    []node                       // n1 first
@@ -58,20 +61,24 @@ func Start(ctx context.Context, o lab.Options) (*Demo, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newDemo(c), nil
+}
+
+func newDemo(c *lab.Cluster) *Demo {
 	d := &Demo{
 		cluster: c, http: &http.Client{Transport: &http.Transport{}, Timeout: 15 * time.Second},
 		changing: map[int]bool{}, contexts: map[[2]string]string{}, actors: map[string]map[string]string{},
 	}
+	d.life, d.endLife = context.WithCancel(context.Background())
 	for i, endpoint := range c.Endpoints {
 		d.nodes = append(d.nodes, node{i + 1, endpoint, running})
 	}
-	d.load.start(d)
-	return d, nil
+	return d
 }
 
 // Close kills the nodes and deletes their data.
 func (d *Demo) Close() error {
-	d.load.stop()
+	d.stopLoad()
 	d.http.CloseIdleConnections()
 	return d.cluster.Close()
 }

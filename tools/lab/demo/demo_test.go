@@ -7,11 +7,14 @@ import (
 	"testing"
 
 	"starling/server/console"
+	"starling/tools/lab"
 )
 
 // idle has nodes, but no processes.
 func idle() *Demo {
-	return &Demo{changing: map[int]bool{}, nodes: []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: gone}}}
+	d := newDemo(&lab.Cluster{})
+	d.nodes = []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: gone}}
+	return d
 }
 
 func TestMistakesAreExplained(t *testing.T) {
@@ -63,12 +66,13 @@ func TestOtherSitesCannotPressTheButtons(t *testing.T) {
 		"a similar name": func(r *http.Request) { r.Host = "127.0.0.1.evil.example:8000" },
 	} {
 		c, d, w := &Console{}, idle(), httptest.NewRecorder()
+		t.Cleanup(d.stopLoad)
 		c.Attach(d)
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:8000/lab", strings.NewReader(`{"command":"load 7"}`))
 		r.Header.Set("Content-Type", "application/json")
 		forge(r)
 		c.handler().ServeHTTP(w, r)
-		if done := d.load.rate.Load() == 7; done != (name == "") || done != (w.Code == http.StatusOK) {
+		if done := d.load.rate() == 7; done != (name == "") || done != (w.Code == http.StatusOK) {
 			t.Errorf("%q: status %d, carried out: %v", name, w.Code, done)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
 )
 
@@ -42,7 +43,7 @@ func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 		if c.ask(ctx, "/v1/trace/"+name, &now) != nil { // a request that is refused at the door has none
 			return t
 		}
-		if t = now; t.State == client.TraceComplete || lab.Await(ctx, 50*time.Millisecond) != nil {
+		if t = now; t.State == client.TraceComplete || sleep.For(ctx, 50*time.Millisecond) != nil {
 			return t
 		}
 	}

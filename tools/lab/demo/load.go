@@ -9,63 +9,89 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"starling/client"
 	"starling/internal/words"
 	"starling/tools/check/clients"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // MaxRate is the most requests a second that the command load takes.
 const MaxRate = 500
 
-// load reads and writes a hundred keys through the nodes that run. It never retries, so that every failure shows.
-type load struct {
-	rate, answered, failed atomic.Int64
-	stop                   func()
+const (
+	loadWorkers = 32
+	// maxLoadLag is how long a request may wait for a worker. Later requests are dropped, so that a
+	// node that was paused does not receive a burst when it resumes.
+	maxLoadLag = time.Second
+)
+
+// backgroundLoad reads and writes a hundred keys through the nodes that run. It never retries, so that
+// every failure shows. The zero value sends nothing.
+type backgroundLoad struct {
+	running sync.WaitGroup
+
+	mu     sync.Mutex
+	engine *load.Engine       // nil while the rate is 0
+	end    context.CancelFunc // stops the engine, but lets its requests finish
 }
 
-func (l *load) start(d *Demo) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var all errgroup.Group
-	all.SetLimit(32)
-	all.Go(func() error {
-		const tick = 50 * time.Millisecond
-		for due := 0.0; lab.Await(ctx, tick) == nil; {
-			for due += float64(l.rate.Load()) * tick.Seconds(); due >= 1; due-- {
-				all.Go(func() error {
-					l.send(ctx, d)
-					return nil
-				})
-			}
-		}
-		return nil
-	})
-	l.stop = func() {
-		cancel()
-		_ = all.Wait() // none of them fails
+// setRate replaces the engine by one with another rate. It returns the previous engine, or nil.
+func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if previous, l.engine = l.engine, nil; previous != nil {
+		l.end()
 	}
+	if rate == 0 || d.life.Err() != nil {
+		return previous
+	}
+	ctx, end := context.WithCancel(d.life)
+	engine := &load.Engine{Workers: loadWorkers, Rate: float64(rate)}
+	l.engine, l.end = engine, end
+	l.running.Go(func() {
+		_ = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) { // no error is fatal
+			if ctx.Err() != nil || time.Since(s.Due) > maxLoadLag {
+				return load.Skipped, nil
+			}
+			return d.sendRandomRequest(d.life), nil
+		})
+	})
+	return previous
 }
 
-func (l *load) send(ctx context.Context, d *Demo) {
+// rate returns the number of requests that the load sends each second.
+func (l *backgroundLoad) rate() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.engine == nil {
+		return 0
+	}
+	return int(l.engine.Rate)
+}
+
+// stopLoad ends the background load for good, and waits for its workers.
+func (d *Demo) stopLoad() {
+	d.endLife()
+	d.load.setRate(d, 0) // waits for a concurrent call that may still start an engine
+	d.load.running.Wait()
+}
+
+func (d *Demo) sendRandomRequest(ctx context.Context) load.Outcome {
 	nodes := d.nodesIn(running)
 	if len(nodes) == 0 {
-		l.failed.Add(1)
-		return
+		return load.Failed
 	}
 	r := clients.Request{Method: http.MethodGet, URL: nodes[rand.N(len(nodes))].keyURL(fmt.Sprint("load/", rand.N(100)))}
 	if rand.N(2) == 0 {
 		r.Method, r.Body = http.MethodPut, time.Now().Format(time.TimeOnly)
 	}
 	if a := clients.Send(ctx, d.http, r); a.Status > 0 && a.Status < 400 || a.Status == http.StatusNotFound {
-		l.answered.Add(1)
-	} else {
-		l.failed.Add(1)
+		return load.Succeeded
 	}
+	return load.Failed
 }
 
 func (c *call) setLoad(context.Context) error {
@@ -73,9 +99,9 @@ func (c *call) setLoad(context.Context) error {
 	if err != nil {
 		return err
 	}
-	answered, failed := c.load.answered.Swap(0), c.load.failed.Swap(0)
-	if c.load.rate.Swap(int64(rate)) > 0 {
-		c.printf("%s succeeded and %d failed.", words.Count(answered, "request"), failed)
+	if previous := c.load.setRate(c.Demo, rate); previous != nil {
+		n := previous.Counts()
+		c.printf("%s succeeded and %d failed.", words.Count(n.Operations-n.Errors, "request"), n.Errors)
 	}
 	c.printf("The load is now %s a second.", words.Count(rate, "request"))
 	return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/gossip"
+	"starling/internal/sleep"
 )
 
 const (
@@ -43,10 +44,8 @@ func (l link) drops() bool {
 func (l link) carry(ctx context.Context, sent time.Time) error {
 	for wait := l.delay() - time.Since(sent); ; wait = retransmit {
 		if wait > 0 {
-			select {
-			case <-time.After(wait):
-			case <-ctx.Done():
-				return ctx.Err()
+			if err := sleep.For(ctx, wait); err != nil {
+				return err
 			}
 		}
 		if !l.drops() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
 	"starling/tools/lab/demo"
 )
@@ -40,7 +41,7 @@ func (s step) run(ctx context.Context, d *demo.Demo) (output string, err error) 
 		if output, err = d.Run(ctx, s.command); err == nil {
 			err = s.check(output)
 		}
-		if err == nil || !s.repeat || time.Now().After(deadline) || lab.Await(ctx, 250*time.Millisecond) != nil {
+		if err == nil || !s.repeat || time.Now().After(deadline) || sleep.For(ctx, 250*time.Millisecond) != nil {
 			return output, err
 		}
 	}
