@@ -60,10 +60,10 @@ func (c *cluster) wantNamed(p *prometheus, finding string, node int) {
 
 // The console, the commands and the alerts name every real fault, alone and in pairs.
 func TestConsoleFaults(t *testing.T) {
-	scenes := []string{"full-dead", "clock-slow", "stopped-dead"}
-	faults := map[string]lab.Fault{}
-	for _, f := range lab.Faults {
-		scenes, faults[f.Name] = append(scenes, f.Name), f
+	scenes := []string{"full-crash", "ahead-slow", "restart-crash"}
+	faults := map[string]lab.Experiment{}
+	for _, f := range lab.Experiments {
+		scenes, faults[string(f.Kind)] = append(scenes, string(f.Kind)), f
 	}
 	for _, name := range scenes {
 		t.Run(name, func(t *testing.T) {

@@ -28,8 +28,8 @@ func TestSingleFaults(t *testing.T) {
 			for i := range c.n {
 				site.Endpoints = append(site.Endpoints, c.url(i+1, ""))
 			}
-			for i := next.Add(1); int(i) <= len(lab.Faults); i = next.Add(1) {
-				r, err := lab.Measure(t.Context(), site, lab.Faults[i-1], lab.FaultOptions{
+			for i := next.Add(1); int(i) <= len(lab.Experiments); i = next.Add(1) {
+				r, err := lab.Measure(t.Context(), site, lab.Experiments[i-1], lab.FaultOptions{
 					Node: 3, Requests: 30, Load: load.ClientOptions{Clients: 8, KeysEach: 4, Rate: 100, Timeout: 10 * time.Second},
 				})
 				if errors.Is(err, exec.ErrNotFound) {
@@ -40,7 +40,7 @@ func TestSingleFaults(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, w := range r.Windows {
-					t.Logf("%s, %s: %+v", r.Fault.Name, w.Name, w.Summary)
+					t.Logf("%s, %s: %+v", r.Kind, w.Name, w.Summary)
 				}
 				for _, missed := range r.Missed {
 					t.Errorf("%s\n%s", missed, strings.Join(r.Failures, "\n"))

@@ -15,6 +15,7 @@ import (
 
 	"starling/ring"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 // dataDir is where a node keeps its store on its disk.
@@ -61,7 +62,7 @@ func changeFile(disk *vfs.MemFS, path string, change func([]byte) []byte) error 
 func (r *run) loseLog(i int, f scenario.Fault) {
 	// A node need not detect the loss of what it synced in its last seconds. So it is first cut
 	// off, and acknowledges nothing to a quorum, until it has had time to record its positions.
-	isolated := scenario.Fault{Kind: scenario.Split, Nodes: []int{i}}
+	isolated := scenario.Fault{Kind: fault.Split, Nodes: []int{i}}
 	r.troubleLinks(isolated, +1)
 	for stalled := true; stalled; {
 		since := r.now()
@@ -71,7 +72,7 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	disk := r.powerOff(i)
 	r.troubleLinks(isolated, -1)
 	r.eachFile(disk, ".log", func(content []byte) []byte {
-		if f.Kind == scenario.LoseLog {
+		if f.Kind == fault.LoseLog {
 			return nil
 		}
 		return append([]byte{}, content[:rand.N(1+len(content)>>rand.N(6))]...)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,6 +20,7 @@ import (
 	"starling/tools/check/linear"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 // site is what the faults of a run know of a machine.
@@ -45,7 +47,7 @@ func (r *run) strike(f scenario.Fault) {
 		r.troubleLinks(f, -1)
 		return
 	}
-	if f.Kind == scenario.Join {
+	if f.Kind == fault.Join {
 		f.Nodes = []int{r.grow()}
 	}
 	var all sync.WaitGroup
@@ -75,56 +77,69 @@ func (s *site) stalledSince(t time.Duration) bool {
 	return s.stalls.Load() > 0 || s.stalledUntil.Load() > int64(t)
 }
 
+// linkTroubles returns, for each fault of the network, what it adds to the links that it affects.
+var linkTroubles = map[fault.Kind]func(by int) trouble{
+	fault.Cut: cutBy, fault.Deaf: cutBy, fault.Mute: cutBy, fault.Split: cutBy,
+	fault.Lossy: func(by int) trouble { return trouble{lossy: by} },
+	fault.Slow:  func(by int) trouble { return trouble{slow: by} },
+}
+
+func cutBy(by int) trouble { return trouble{cut: by} }
+
 func (r *run) troubleLinks(f scenario.Fault, by int) {
-	t := trouble{cut: by}
-	switch f.Kind {
-	case scenario.Lossy:
-		t = trouble{lossy: by}
-	case scenario.Slow:
-		t = trouble{slow: by}
-	}
 	var links []link
 	for _, l := range f.Links() {
 		links = append(links, link{ip(l[0]), ip(l[1])})
 	}
-	r.net.add(t, links...)
+	r.net.add(linkTroubles[f.Kind](by), links...)
 }
 
-// disturb makes a fault during which the node goes on, and reports whether f is one.
+// A faultFunc carries out a fault at node i, and returns when the fault is over.
+type faultFunc func(r *run, i int, f scenario.Fault)
+
+// disturbances are the faults during which the node continues to run.
+var disturbances = map[fault.Kind]faultFunc{
+	fault.Pause:    (*run).pause,
+	fault.Starve:   (*run).starve,
+	fault.Ahead:    func(r *run, i int, f scenario.Fault) { raise(&r.member(i).clock, int64(r.s.Skew), f.For) },
+	fault.Behind:   func(r *run, i int, f scenario.Fault) { raise(&r.member(i).clock, -int64(r.s.Skew), f.For) },
+	fault.SlowDisk: func(r *run, i int, f scenario.Fault) { raise(&r.member(i).slowDisk, 1, f.For) },
+	fault.Drop:     func(r *run, i int, _ scenario.Fault) { r.dropScratch(i) },
+}
+
+// interruptions are the faults that need the node to themselves. They run with the node's hands locked.
+var interruptions = map[fault.Kind]faultFunc{
+	fault.Join:     func(r *run, i int, _ scenario.Fault) { r.falter(i, r.member(i).disk) },
+	fault.Full:     (*run).fillDisk,
+	fault.Leave:    func(r *run, i int, _ scenario.Fault) { r.leave(i) },
+	fault.Crash:    (*run).crashAndStart,
+	fault.Restart:  (*run).stopAndStart,
+	fault.Flip:     (*run).flipBit,
+	fault.Rot:      func(r *run, i int, _ scenario.Fault) { r.rot(i) },
+	fault.LoseLog:  (*run).loseLog,
+	fault.CutLog:   (*run).loseLog,
+	fault.Restore:  func(r *run, i int, f scenario.Fault) { r.restore(i, f.For) },
+	fault.Rollback: func(r *run, i int, f scenario.Fault) { r.rollBack(i, f.For) },
+	fault.Wipe:     (*run).lose,
+	fault.Replace:  (*run).lose,
+	fault.Remove:   (*run).lose,
+}
+
+func TestEveryFaultIsImplemented(t *testing.T) {
+	for _, kind := range scenario.Kinds() {
+		if linkTroubles[kind] == nil && disturbances[kind] == nil && interruptions[kind] == nil {
+			t.Errorf("scenarios may contain the fault %s, but whole nodes do not implement it", kind)
+		}
+	}
+}
+
+// disturb carries out f if it is one of the disturbances, and reports whether it is.
 func (r *run) disturb(i int, f scenario.Fault) bool {
-	m := r.member(i)
-	raise := func(x *atomic.Int64, by int64) {
-		x.Add(by)
-		time.Sleep(f.For)
-		x.Add(-by)
+	carryOut, ok := disturbances[f.Kind]
+	if ok {
+		carryOut(r, i, f)
 	}
-	if f.Kind == scenario.Pause || f.Kind == scenario.Starve {
-		defer r.stall(i)()
-	}
-	switch f.Kind {
-	case scenario.Pause:
-		m.process.Pause(true)
-		time.Sleep(f.For)
-		m.process.Pause(false)
-	case scenario.Starve:
-		oneIn := uint32(10) << rand.N(8) // often and briefly, or seldom and long
-		longest := time.Duration(oneIn) * 300 * time.Microsecond
-		m.process.Starve(oneIn, int64(longest))
-		time.Sleep(f.For)
-		m.process.Starve(0, 0)
-		time.Sleep(longest)
-	case scenario.Ahead:
-		raise(&m.clock, int64(r.s.Skew))
-	case scenario.Behind:
-		raise(&m.clock, -int64(r.s.Skew))
-	case scenario.SlowDisk:
-		raise(&m.slowDisk, 1)
-	case scenario.Drop:
-		r.dropScratch(i)
-	default:
-		return false
-	}
-	return true
+	return ok
 }
 
 // interrupt makes a fault that needs the node to itself, and reports whether it had it.
@@ -135,57 +150,80 @@ func (r *run) interrupt(i int, f scenario.Fault) bool {
 	}
 	defer s.hands.Unlock()
 	m := r.member(i)
-	if s.leaving.Load() && f.Kind != scenario.Crash && f.Kind != scenario.Restart || m.ended() && f.Kind != scenario.Join {
+	if s.leaving.Load() && f.Kind != fault.Crash && f.Kind != fault.Restart || m.ended() && f.Kind != fault.Join {
 		return false
 	}
-	unheld := func(wait func()) { // so that it can crash meanwhile
-		s.hands.Unlock()
-		wait()
-		for !s.hands.TryLock() { // on the ordinary runtime Lock would stop the clock
-			time.Sleep(100 * time.Millisecond)
-		}
-	}
-	switch f.Kind {
-	case scenario.Join:
-		r.falter(i, m.disk)
-	case scenario.Full:
-		m.drive.full.Store(true)
-		unheld(func() { time.Sleep(f.For) })
-		m.drive.full.Store(false)
-	case scenario.Leave:
-		r.leave(i, unheld)
-	case scenario.Crash:
-		// Half of the time the disk falls behind first, so that there is something to lose.
-		m.slowDisk.Add(1)
-		time.Sleep(f.At%(2*slowSyncTime) - slowSyncTime) // the same for all that crash together
-		m.slowDisk.Add(-1)
-		disk := r.powerOff(i)
-		r.checkReceipts(i, disk)
-		time.Sleep(f.For)
-		r.falter(i, disk)
-	case scenario.Restart:
-		r.stop(i)
-		time.Sleep(f.For)
-		r.revive(i, m.disk)
-	case scenario.Flip:
-		r.stop(i) // writes its tables, and empties its cache
-		r.revive(i, m.disk)
-		r.sites[i].flipped.Store(true)
-		r.member(i).drive.flipIn.Store(1 + rand.Int64N(4))
-		time.Sleep(min(f.For, time.Second))
-		r.eachBallast(oracle.Get, oracle.One, func() int { return i })
-	case scenario.Rot:
-		r.rot(i)
-	case scenario.LoseLog, scenario.CutLog:
-		r.loseLog(i, f)
-	case scenario.Restore:
-		r.restore(i, f.For)
-	case scenario.Rollback:
-		r.rollBack(i, f.For)
-	default:
-		r.lose(i, f)
-	}
+	interruptions[f.Kind](r, i, f)
 	return true
+}
+
+// unheld unlocks hands while wait runs, so that the node can crash meanwhile.
+func (s *site) unheld(wait func()) {
+	s.hands.Unlock()
+	wait()
+	for !s.hands.TryLock() { // on the ordinary runtime Lock would stop the clock
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// raise adds to x for the duration d.
+func raise(x *atomic.Int64, by int64, d time.Duration) {
+	x.Add(by)
+	time.Sleep(d)
+	x.Add(-by)
+}
+
+func (r *run) pause(i int, f scenario.Fault) {
+	m := r.member(i)
+	defer r.stall(i)()
+	m.process.Pause(true)
+	time.Sleep(f.For)
+	m.process.Pause(false)
+}
+
+func (r *run) starve(i int, f scenario.Fault) {
+	m := r.member(i)
+	defer r.stall(i)()
+	oneIn := uint32(10) << rand.N(8) // often and briefly, or seldom and long
+	longest := time.Duration(oneIn) * 300 * time.Microsecond
+	m.process.Starve(oneIn, int64(longest))
+	time.Sleep(f.For)
+	m.process.Starve(0, 0)
+	time.Sleep(longest)
+}
+
+func (r *run) fillDisk(i int, f scenario.Fault) {
+	m := r.member(i)
+	m.drive.full.Store(true)
+	r.sites[i].unheld(func() { time.Sleep(f.For) })
+	m.drive.full.Store(false)
+}
+
+func (r *run) crashAndStart(i int, f scenario.Fault) {
+	// Half of the time the disk falls behind first, so that there is something to lose. The
+	// delay is the same for all nodes that crash together.
+	raise(&r.member(i).slowDisk, 1, f.At%(2*slowSyncTime)-slowSyncTime)
+	disk := r.powerOff(i)
+	r.checkReceipts(i, disk)
+	time.Sleep(f.For)
+	r.falter(i, disk)
+}
+
+func (r *run) stopAndStart(i int, f scenario.Fault) {
+	m := r.member(i)
+	r.stop(i)
+	time.Sleep(f.For)
+	r.revive(i, m.disk)
+}
+
+func (r *run) flipBit(i int, f scenario.Fault) {
+	m := r.member(i)
+	r.stop(i) // writes its tables, and empties its cache
+	r.revive(i, m.disk)
+	r.sites[i].flipped.Store(true)
+	r.member(i).drive.flipIn.Store(1 + rand.Int64N(4))
+	time.Sleep(min(f.For, time.Second))
+	r.eachBallast(oracle.Get, oracle.One, func() int { return i })
 }
 
 // powerLoss draws how much a disk keeps of what was not synced.
@@ -197,7 +235,7 @@ func (r *run) powerOff(i int) *vfs.MemFS { return r.crash(i, powerLoss()) }
 
 // falter is revive, but where nodes crash it may first lose power while it opens its store.
 func (r *run) falter(i int, disk *vfs.MemFS) {
-	if seeded && r.s.Count(scenario.Crash) > 0 && rand.N(3) == 0 {
+	if seeded && r.s.Count(fault.Crash) > 0 && rand.N(3) == 0 {
 		opening := &drive{MemFS: disk, machine: &machine{}}
 		go func() {
 			if s, err := store.Open(store.Options{Dir: dataDir, FS: opening, CacheBytes: 1 << 20}); err == nil {
@@ -251,14 +289,14 @@ func (r *run) lose(i int, f scenario.Fault) {
 	lost := r.member(i).node.ID()
 	r.powerOff(i)
 	switch f.Kind {
-	case scenario.Replace:
+	case fault.Replace:
 		time.Sleep(f.For)
 		r.replace(i)
-	case scenario.Remove:
+	case fault.Remove:
 		r.sites[i].gone.Store(true)
 		time.Sleep(f.For)
 		r.remove(lost)
-	case scenario.Wipe:
+	case fault.Wipe:
 		r.revive(i, vfs.NewCrashableMem())
 		time.Sleep(f.For)
 		r.eventually("the wiped node has its old place", r.succeeds("POST", "/v1/cluster/replace", fmt.Sprintf(`{"node":"%v","by":"%v"}`, lost, r.member(i).node.ID())))
@@ -270,12 +308,12 @@ func (r *run) remove(id ring.NodeID) {
 }
 
 // leave has a node leave, and starts it again if it ends before it is through.
-func (r *run) leave(i int, unheld func(func())) {
+func (r *run) leave(i int) {
 	s := &r.sites[i]
 	s.leaving.Store(true)
 	r.eventually("a node has left", func() (err error) {
 		tell := r.succeeds("POST", "/v1/cluster/leave", fmt.Sprintf(`{"node":"%v"}`, r.member(i).node.ID()))
-		unheld(func() {
+		s.unheld(func() {
 			err = tell() // again and again, for the node that was told may lose its disk
 			time.Sleep(3 * time.Second)
 		})

@@ -13,6 +13,7 @@ import (
 
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 var (
@@ -82,8 +83,8 @@ func TestMonth(t *testing.T) {
 }
 
 func daysFaults(s scenario.Scenario) (faults []scenario.Fault) {
-	for _, kind := range []scenario.Kind{scenario.Split, scenario.Deaf, scenario.Lossy, scenario.Slow, scenario.Crash, scenario.Restart,
-		scenario.Pause, scenario.Starve, scenario.Ahead, scenario.SlowDisk, scenario.Full, scenario.Drop} {
+	for _, kind := range []fault.Kind{fault.Split, fault.Deaf, fault.Lossy, fault.Slow, fault.Crash, fault.Restart,
+		fault.Pause, fault.Starve, fault.Ahead, fault.SlowDisk, fault.Full, fault.Drop} {
 		faults = append(faults, scenario.Fault{Kind: kind, At: rand.N(s.For), For: rand.N(3 * time.Minute), Nodes: []int{2 + rand.N(2)}})
 	}
 	return faults

@@ -26,6 +26,7 @@ import (
 	"starling/tools/check/linear"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 var (
@@ -125,7 +126,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		if s.Registers > 0 {
 			r.eventually("the registers are declared", r.succeeds("PUT", "/v1/buckets/"+linear.Bucket, `{"conflicts":"linearizable"}`))
 		}
-		if s.Count(scenario.Rot) > 0 {
+		if s.Count(fault.Rot) > 0 {
 			r.putRotKeys(s.Nodes)
 		}
 		time.Sleep(time.Until(r.began))
@@ -183,7 +184,7 @@ func (r *run) play(s scenario.Scenario) {
 	all.Wait()
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout) // and so are all requests
-	if s.Count(scenario.Rot) > 0 {
+	if s.Count(fault.Rot) > 0 {
 		r.eventually("every damaged key is repaired", r.rotIsRepaired)
 	}
 	if r.eventually("the cluster has healed", r.healed) {

@@ -17,6 +17,7 @@ import (
 	"starling/tools/check/clients"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 // A replica that acknowledges too early is mostly covered by the others, and repaired before
@@ -54,7 +55,7 @@ func (l *receipts) keep(c *oracle.Call, a clients.Answer) {
 
 // checkReceipts wants the disk of a node that has just crashed to hold what it acknowledged in its last second.
 func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
-	if r.s.Loses() || r.s.Count(scenario.Join, scenario.Leave, scenario.Behind) > 0 {
+	if r.s.Loses() || r.s.Count(fault.Join, fault.Leave, fault.Behind) > 0 {
 		return // it may have given the write up since, or purged it
 	}
 	r.receipts.mu.Lock()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -19,10 +18,12 @@ import (
 func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	var o lab.FaultOptions
 	var names []string
-	for _, f := range lab.Faults {
-		names = append(names, f.Name)
+	help := "the faults to inject, in this order:\n"
+	for _, e := range lab.Experiments {
+		names = append(names, string(e.Kind))
+		help += fmt.Sprintf("  %-12s %s\n", e.Kind, e.Kind.Spec().About)
 	}
-	only := f.String("faults", strings.Join(names, ","), "the faults to make, in this order")
+	only := f.String("faults", strings.Join(names, ","), help)
 	capacity := f.Duration("capacity", 10*time.Second, "how long the cluster's capacity is measured")
 	f.IntVar(&o.Node, "node", 3, "the node that fails")
 	f.Float64Var(&o.Load.Rate, "rate", 0, "requests a second; 0: a third of the capacity")
@@ -34,13 +35,13 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	f.DurationVar(&o.During, "during", 15*time.Second, "time measured from the end of the onset on")
 	f.DurationVar(&o.After, "after", 5*time.Second, "time measured once it is repaired")
 	return func(ctx context.Context) error {
-		var chosen []lab.Fault
+		var chosen []lab.Experiment
 		for name := range strings.SplitSeq(*only, ",") {
-			i := slices.Index(names, name)
-			if i < 0 {
-				return fmt.Errorf("there is no fault %q; see -help", name)
+			e, err := lab.FindExperiment(name)
+			if err != nil {
+				return err
 			}
-			chosen = append(chosen, lab.Faults[i])
+			chosen = append(chosen, e)
 		}
 		const nodes = 5
 		if o.Node < 1 || o.Node > nodes {
@@ -66,11 +67,11 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 // strike makes the faults, and reports each. One that cannot be made keeps none from the
 // others.
-func (b *bench) strike(ctx context.Context, chosen []lab.Fault, o lab.FaultOptions) (failed error) {
+func (b *bench) strike(ctx context.Context, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
 	b.row("FAULT\tWINDOW\tSECONDS\tREQ/S\tOK %%\tFAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
-	for _, f := range chosen {
-		lab.Say("%s: n%d %s", f.Name, o.Node, f.About)
-		r, err := lab.Measure(ctx, b.Cluster, f, o)
+	for _, e := range chosen {
+		lab.Say("%s: n%d %s", e.Kind, o.Node, e.How)
+		r, err := lab.Measure(ctx, b.Cluster, e, o)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -80,14 +81,14 @@ func (b *bench) strike(ctx context.Context, chosen []lab.Fault, o lab.FaultOptio
 			continue
 		}
 		for _, s := range r.Windows {
-			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", f.Name, s.Name, s.Till.Sub(s.From).Seconds(),
+			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Till.Sub(s.From).Seconds(),
 				s.PerSecond, s.SuccessPercent(), s.Failed, s.Stale, ms(s.P50), ms(s.P99), ms(s.Max))
 		}
 		b.tell("%s: %d keys with acknowledged puts, %d copies at their owners, %d with siblings, %d not as they must be, %.1f s after the load",
-			f.Name, r.Check.Keys, r.Check.Copies, r.Check.Siblings, len(r.Check.Findings), r.Settled.Seconds())
-		b.tell("%s: all other nodes found %s after %.1f s", f.Name, f.Finding, r.Named.Seconds())
+			e.Kind, r.Check.Keys, r.Check.Copies, r.Check.Siblings, len(r.Check.Findings), r.Settled.Seconds())
+		b.tell("%s: all other nodes found %s after %.1f s", e.Kind, e.Finding, r.Named.Seconds())
 		if r.Named > 15*time.Second {
-			b.miss("%s: named after %v, wanted 15 s", f.Name, r.Named)
+			b.miss("%s: named after %v, wanted 15 s", e.Kind, r.Named)
 		}
 		b.missed = append(b.missed, r.Missed...)
 		if len(r.Missed) > 0 {

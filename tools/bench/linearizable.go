@@ -20,6 +20,7 @@ import (
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
 	simulated "starling/tools/check/scenario"
+	"starling/tools/fault"
 	"starling/tools/lab"
 	"starling/tools/lab/rig"
 	"starling/tools/load"
@@ -107,25 +108,20 @@ func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
 		return t.changeMembers(ctx)
 	})
 	rng := rand.New(rand.NewPCG(t.seed, 0))
-	awhile := func() error {
-		return sleep.For(ctx, simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond))
-	}
-	verbs := func(verb, undo string) error {
-		node := 1 + 3*rng.IntN(2) // the others are in the hands of changeMembers
-		return errors.Join(t.Node(ctx, verb, node), awhile(), t.Node(ctx, undo, node))
-	}
-	rigged := func(f ...rig.Fault) error { return errors.Join(t.Inject(f...), awhile(), t.Lift(f...)) }
-	kinds := []func() error{
-		func() error { return verbs("kill", "start") },
-		func() error { return verbs("pause", "resume") },
-		func() error { return rigged(rig.Fault{Kind: rig.Cut}.Between(1+rng.IntN(4), 1, 2, 3, 4, 5)...) },
-		func() error {
-			return rigged(rig.Fault{Kind: rig.Clock, Node: 1 + rng.IntN(4), By: simulated.Between(rng, -time.Minute, time.Minute)})
+	awhile := func() time.Duration { return simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond) }
+	firstOrLast := func() []int { return []int{1 + 3*rng.IntN(2)} } // the others are in the hands of changeMembers
+	anyNode := func() []int { return []int{1 + rng.IntN(4)} }
+	kinds := []func() lab.Fault{
+		func() lab.Fault { return lab.Fault{Kind: fault.Crash, Nodes: firstOrLast()} },
+		func() lab.Fault { return lab.Fault{Kind: fault.Pause, Nodes: firstOrLast()} },
+		func() lab.Fault { return lab.Fault{Kind: fault.Split, Nodes: anyNode()} },
+		func() lab.Fault {
+			return lab.Fault{Kind: fault.Ahead, Nodes: anyNode(), By: simulated.Between(rng, -time.Minute, time.Minute)}
 		},
 	}
 	both.Go(func() (err error) {
 		for order := rng.Perm(len(kinds)); err == nil && (faults < len(kinds) || !changed.Load()); faults++ {
-			err = errors.Join(kinds[order[faults%len(kinds)]](), awhile())
+			err = errors.Join(t.Hold(ctx, kinds[order[faults%len(kinds)]](), awhile()), sleep.For(ctx, awhile()))
 		}
 		return err
 	})
@@ -162,7 +158,7 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 		// Slow disks make the race last long enough for the kills to land in it.
 		var slow []rig.Fault
 		for i := range t.Endpoints {
-			slow = append(slow, rig.Fault{Kind: rig.Sync, Node: i + 1, By: time.Duration(1+name%5) * 20 * time.Millisecond})
+			slow = append(slow, rig.Fault{Kind: fault.SlowDisk, Node: i + 1, By: time.Duration(1+name%5) * 20 * time.Millisecond})
 		}
 		if err := t.Inject(slow...); err != nil {
 			return err

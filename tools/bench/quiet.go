@@ -17,6 +17,7 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
+	"starling/tools/fault"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -90,7 +91,7 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(q.Node(ctx, "stop", i+1), sleep.For(ctx, deadFor), q.Node(ctx, "start", i+1))
+	return q.Hold(ctx, lab.Fault{Kind: fault.Restart, Nodes: []int{i + 1}}, deadFor)
 }
 
 var logMessage = regexp.MustCompile(`msg=("[^"]*"|\S+)`)

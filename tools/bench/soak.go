@@ -17,6 +17,7 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
+	"starling/tools/fault"
 	"starling/tools/lab"
 	"starling/tools/load"
 )
@@ -189,27 +190,20 @@ func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.Wa
 // node is back.
 func (s *soaker) happenings(ctx, loaded context.Context) error {
 	steps := []struct {
-		what  string
-		verbs []string
-		away  time.Duration // between the first verb and the others
+		what string
+		kind fault.Kind
+		away time.Duration
 	}{
-		{"restarted", []string{"stop", "start"}, 0},
-		{"killed for a while", []string{"kill", "start"}, deadFor},
-		{"paused for a while", []string{"pause", "resume"}, deadFor},
-		{"left, and a new one joined", []string{"leave", "wipe", "start"}, 0},
+		{"restarted", fault.Restart, 0},
+		{"killed for a while", fault.Crash, deadFor},
+		{"paused for a while", fault.Pause, deadFor},
+		{"left, and a new one joined", fault.Leave, 0},
 	}
 	for turn := 0; sleep.For(loaded, s.every) == nil; turn++ {
 		step, node := steps[turn%len(steps)], 1+turn%len(s.Endpoints)
 		began := time.Now()
-		for i, verb := range step.verbs {
-			if i == 1 {
-				if err := sleep.For(ctx, step.away); err != nil {
-					return err
-				}
-			}
-			if err := s.Node(ctx, verb, node); err != nil {
-				return err
-			}
+		if err := s.Hold(ctx, lab.Fault{Kind: step.kind, Nodes: []int{node}}, step.away); err != nil {
+			return err
 		}
 		note := fmt.Sprintf("after %v: n%d %s, in %v", began.Sub(s.began).Round(time.Second), node, step.what, time.Since(began).Round(time.Second))
 		lab.Say("%s", note)

@@ -2,264 +2,116 @@ package lab
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
-	"sync"
-	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"starling/internal/sleep"
+	"starling/tools/fault"
 	"starling/tools/lab/rig"
-	"starling/tools/load"
 )
 
-// Fault is one way in which a single node fails.
+// A Fault is a fault of package fault with its arguments. Nodes are numbered from 1.
 type Fault struct {
-	Name string
-	// About says how it is made.
-	About string
-	// Finding is what the other nodes call it.
-	Finding string
-	steps   func(victim) steps
+	Kind  fault.Kind
+	Nodes []int
+	// By and Percent hold the amount, if the kind takes a duration or a percentage.
+	By      time.Duration
+	Percent int
 }
 
-// steps make a fault and repair it. All but strike and repair may be nil. Those two run
-// while clients are served, prepare before and tidy after that; tidy also runs after a
-// step that failed.
-type steps struct{ prepare, strike, repair, tidy func(context.Context) error }
-
-// Faults are all of them, in the order in which they are made.
-var Faults = []Fault{
-	{"dead", "killed, and started again", "NodeDown", byVerbs("kill", "start")},
-	{"stopped", "told to stop, and started again", "NodeStopped", byVerbs("stop", "start")},
-	{"hanging", "its process stands still, with all connections open", "NodeDown", byVerbs("pause", "resume")},
-	{"freezing", "its process stands still seven eighths of the time", "ProcessStandstill", freezing},
-	{"slow", "answers other nodes 300 ms late", "NodeSlow", byRestart("STARLING_TEST_REPLICA_DELAY=300ms")},
-	{"clock", "its clock is an hour ahead", "ClockSkew", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
-	{"full", "its disk has less free space than it must leave", "DiskFull", full},
-	{"descriptors", "its process may open no further file or connection", "FileDescriptorsLow", descriptors},
-	{"cut", "it and one other node do not hear each other", "PeerUnreachable", cutOff},
-	{"restored", "started on an earlier copy of its data directory", "DataDirectoryOutdated", restored},
-	{"damaged", "bytes of its tables are overwritten", "CorruptionDetected", damaged},
+// A method is how a fault is carried out on real processes: either by verbs of the script, which run
+// for each of the fault's nodes, or by a fault of the rig.
+type method struct {
+	begin, end []string
+	rig        fault.Kind
 }
 
-// Strike makes the fault at a node, and returns what repairs it. The cluster must be under
-// load: some faults act only once a request meets them.
-func (f Fault) Strike(ctx context.Context, c *Cluster, node int) (repair func(context.Context) error, err error) {
-	s := f.steps(victim{c, node})
-	tidy := func(ctx context.Context) error {
-		if s.tidy == nil {
-			return nil
-		}
-		return s.tidy(context.WithoutCancel(ctx))
+var methods = map[fault.Kind]method{
+	fault.Crash:   {begin: []string{"kill"}, end: []string{"start"}},
+	fault.Restart: {begin: []string{"stop"}, end: []string{"start"}},
+	fault.Pause:   {begin: []string{"pause"}, end: []string{"resume"}},
+	// At the end a new node joins under the same number, so that the cluster has its former size.
+	fault.Leave: {begin: []string{"leave"}, end: []string{"wipe", "start"}},
+
+	fault.Cut:      {rig: fault.Cut},
+	fault.Deaf:     {rig: fault.Cut},
+	fault.Split:    {rig: fault.Cut},
+	fault.Lossy:    {rig: fault.Lossy},
+	fault.Slow:     {rig: fault.Slow},
+	fault.Ahead:    {rig: fault.Ahead},
+	fault.Behind:   {rig: fault.Ahead}, // by a negative amount
+	fault.SlowDisk: {rig: fault.SlowDisk},
+	fault.Full:     {rig: fault.Full},
+}
+
+// Supports reports whether [Cluster.Begin] can carry out a kind of fault.
+func Supports(kind fault.Kind) bool {
+	_, ok := methods[kind]
+	return ok
+}
+
+// StopsProcess reports whether f ends or suspends the processes of its nodes. Every other supported
+// fault affects only nodes that were started with [Rigged].
+func (f Fault) StopsProcess() bool { return methods[f.Kind].begin != nil }
+
+// Begin starts a fault, and returns when the fault is in force.
+func (c *Cluster) Begin(ctx context.Context, f Fault) error {
+	return c.apply(ctx, f, methods[f.Kind].begin, c.Inject)
+}
+
+// End undoes one call of [Cluster.Begin].
+func (c *Cluster) End(ctx context.Context, f Fault) error {
+	return c.apply(ctx, f, methods[f.Kind].end, c.Lift)
+}
+
+// Hold begins a fault, waits for d, and ends the fault. After an error the fault may still be in force.
+func (c *Cluster) Hold(ctx context.Context, f Fault, d time.Duration) error {
+	if err := c.Begin(ctx, f); err != nil {
+		return err
 	}
-	if s.prepare != nil {
-		s.strike = inTurn(s.prepare, s.strike)
+	if err := sleep.For(ctx, d); err != nil {
+		return err
 	}
-	if err := s.strike(ctx); err != nil {
-		return nil, errors.Join(err, tidy(ctx))
+	return c.End(ctx, f)
+}
+
+// apply runs the verbs on all nodes of f at once. If f is carried out by the rig, it calls onRig instead.
+func (c *Cluster) apply(ctx context.Context, f Fault, verbs []string, onRig func(...rig.Fault) error) error {
+	if !Supports(f.Kind) {
+		return fmt.Errorf("the fault %q cannot be injected into real processes", f.Kind)
 	}
-	return func(ctx context.Context) error { return errors.Join(s.repair(ctx), tidy(ctx)) }, nil
-}
-
-// victim is the node of a cluster that is struck.
-type victim struct {
-	*Cluster
-	node int
-}
-
-func (v victim) verb(verb string, settings ...string) func(context.Context) error {
-	return func(ctx context.Context) error { return v.Node(ctx, verb, v.node, settings...) }
-}
-
-// restart has the node stop and start with these settings.
-func (v victim) restart(settings ...string) func(context.Context) error {
-	return inTurn(v.verb("stop"), v.verb("start", settings...))
-}
-
-func inTurn(all ...func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		for _, f := range all {
-			if err := f(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
+	if !f.StopsProcess() {
+		return onRig(f.rigFaults()...)
 	}
-}
-
-func atOnce(all ...func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		errs := make([]error, len(all))
-		var wg sync.WaitGroup
-		for i, f := range all {
-			wg.Go(func() { errs[i] = f(ctx) })
-		}
-		wg.Wait()
-		return errors.Join(errs...)
-	}
-}
-
-// awaitMetric waits until a metric of the node is not 0 any more, and calls try meanwhile:
-// from then on the fault acts.
-func (v victim) awaitMetric(ctx context.Context, name string, try func()) error {
-	return settle(ctx, 20*time.Second, func(ctx context.Context) error {
-		m, err := Scrape(ctx, v.Endpoints[v.node-1])
-		if err != nil || m.Sum(name) > 0 {
-			return err
-		}
-		try()
-		return fmt.Errorf("the fault does not act: %s of n%d is 0", name, v.node)
-	})
-}
-
-func byVerbs(strike, repair string) func(victim) steps {
-	return func(v victim) steps { return steps{strike: v.verb(strike), repair: v.verb(repair)} }
-}
-
-func byRestart(setting string) func(victim) steps {
-	return func(v victim) steps { return steps{strike: v.restart(setting), repair: v.restart()} }
-}
-
-// freezing suspends the process for 0.7 s at a time: too briefly for its peers to give it up.
-func freezing(v victim) steps {
-	const cycle = `trap 'kill -CONT "$pid"; exit 0' TERM; pid=$(cat "$0")
-		while kill -STOP "$pid"; do sleep 0.7; kill -CONT "$pid"; sleep 0.1; done`
-	freezer := exec.Command("sh", "-c", cycle, filepath.Join(v.Dir(v.node), "pid"))
-	thaw := func(context.Context) error {
-		if freezer.Process == nil || freezer.ProcessState != nil {
-			return nil
-		}
-		return errors.Join(freezer.Process.Signal(syscall.SIGTERM), freezer.Wait())
-	}
-	// The restart ends the finding, which would otherwise linger and hide that of the next fault.
-	return steps{strike: func(context.Context) error { return freezer.Start() }, repair: inTurn(thaw, v.restart()), tidy: thaw}
-}
-
-func full(v victim) steps {
-	return steps{
-		strike: inTurn(v.restart("STARLING_FREE_FLOOR_BYTES=1TiB"), func(ctx context.Context) error {
-			return v.awaitMetric(ctx, "starling_store_disk_full", func() {})
-		}),
-		repair: v.restart(),
-	}
-}
-
-// damaged has the node notice the damage by reading: when it stops it writes its tables, and
-// when it starts it has none in memory. It repairs the damage itself, from the other owners.
-func damaged(v victim) steps {
-	const bucket, clients, keys = "damaged", 16, 128
-	return steps{
-		prepare: func(ctx context.Context) error {
-			rows, err := load.NewClients(load.ClientOptions{Endpoints: v.Endpoints, Bucket: bucket, Clients: clients, KeysEach: keys, ValueBytes: 1024})
-			if err != nil {
-				return err
-			}
-			defer rows.Close()
-			return rows.Fill(ctx)
-		},
-		strike: inTurn(v.verb("stop"), func(context.Context) error {
-			return damage(filepath.Join(v.Dir(v.node), "data"))
-		}, v.verb("start"), func(ctx context.Context) error {
-			next := 0
-			return v.awaitMetric(ctx, "starling_store_corruption_events_total", func() {
-				for range keys {
-					key := load.KeyName(next%clients, next/clients%keys)
-					next++
-					// What it answers does not matter here.
-					_, _ = Do(ctx, http.MethodGet, fmt.Sprintf("%s/v1/buckets/%s/keys/%s?consistency=one", v.Endpoints[v.node-1], bucket, key), "")
+	var nodes errgroup.Group
+	for _, node := range f.Nodes {
+		nodes.Go(func() error {
+			for _, verb := range verbs {
+				if err := c.Node(ctx, verb, node); err != nil {
+					return err
 				}
-			})
-		}),
-		repair: func(context.Context) error { return nil },
-	}
-}
-
-// damage overwrites bytes in the tables of a data directory: in some blocks of the first
-// half of each, where rows are. It leaves small tables alone.
-func damage(dir string) error {
-	const least, places = 16 << 10, 4
-	damaged := 0
-	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ".sst" {
-			return err
-		}
-		info, err := entry.Info()
-		if err != nil || info.Size() < least {
-			return err
-		}
-		f, err := os.OpenFile(path, os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		damaged++
-		for i := range int64(places) {
-			_, werr := f.WriteAt(make([]byte, 64), info.Size()*(i+1)/(2*places+1))
-			err = errors.Join(err, werr)
-		}
-		return errors.Join(err, f.Close())
-	})
-	if err == nil && damaged == 0 {
-		err = fmt.Errorf("%s has no table of %d bytes", dir, least)
-	}
-	return err
-}
-
-// descriptors lowers the limit of the running process below what it has open: it can open no
-// file and take no connection any more. That is prlimit's work, of util-linux; where there is
-// none the error is [exec.ErrNotFound].
-func descriptors(v victim) steps {
-	return steps{
-		strike: func(ctx context.Context) error {
-			pid, err := os.ReadFile(filepath.Join(v.Dir(v.node), "pid"))
-			if err != nil {
-				return err
-			}
-			out, err := exec.CommandContext(ctx, "prlimit", "--nofile=3:", "--pid", strings.TrimSpace(string(pid))).CombinedOutput()
-			if err != nil {
-				return fmt.Errorf("prlimit: %w %s", err, out)
 			}
 			return nil
-		},
-		repair: v.restart(),
+		})
 	}
+	return nodes.Wait()
 }
 
-// cutOff takes the node after the victim for the other one.
-func cutOff(v victim) steps {
-	other := victim{v.Cluster, v.node%len(v.Endpoints) + 1}
-	cut := rig.Fault{Kind: rig.Cut}.Between(v.node, other.node)
-	heal := func(context.Context) error { return v.Lift(cut...) }
-	return steps{
-		prepare: atOnce(v.restart(Rigged), other.restart(Rigged)),
-		strike:  func(context.Context) error { return v.Inject(cut...) },
-		repair:  heal,
-		tidy:    inTurn(heal, atOnce(v.restart(), other.restart())),
+// rigFaults returns a fault of the rig for each link that f affects, or else for each of its nodes.
+func (f Fault) rigFaults() (faults []rig.Fault) {
+	places := f.Kind.Links(f.Nodes)
+	if !f.Kind.AffectsLinks() {
+		for _, node := range f.Nodes {
+			places = append(places, [2]int{node})
+		}
 	}
-}
-
-// restored has the node away from its own directory until that is back: it refuses to
-// serve from a copy that lacks what it has acknowledged since.
-func restored(v victim) steps {
-	data := filepath.Join(v.Dir(v.node), "data")
-	earlier, own := data+".earlier", data+".own"
-	return steps{
-		prepare: inTurn(v.verb("stop"), func(context.Context) error { return os.CopyFS(earlier, os.DirFS(data)) }, v.verb("start")),
-		strike: inTurn(v.verb("kill"), func(ctx context.Context) error {
-			if err := errors.Join(os.Rename(data, own), os.Rename(earlier, data)); err != nil {
-				return err
-			}
-			if err := v.verb("start")(ctx); err == nil || !strings.Contains(err.Error(), "It is an older copy") {
-				return fmt.Errorf("the node does not refuse an earlier copy of its data: %v", err)
-			}
-			return nil
-		}),
-		repair: inTurn(func(context.Context) error {
-			return errors.Join(os.RemoveAll(data), os.Rename(own, data))
-		}, v.verb("start")),
+	if f.Kind == fault.Behind {
+		f.By = -f.By
 	}
+	for _, p := range places {
+		faults = append(faults, rig.Fault{Kind: methods[f.Kind].rig, Node: p[0], Peer: p[1], By: f.By, Percent: f.Percent})
+	}
+	return faults
 }

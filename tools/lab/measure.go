@@ -10,6 +10,7 @@ import (
 
 	"starling/client"
 	"starling/internal/sleep"
+	"starling/tools/fault"
 	"starling/tools/load"
 )
 
@@ -37,7 +38,7 @@ type FaultOptions struct {
 
 // FaultResult is what clients noticed of one fault.
 type FaultResult struct {
-	Fault   Fault
+	Kind    fault.Kind
 	Windows []Window
 	// Check is that of every acknowledged put at all its owners, which took Settled from
 	// the end of the load on.
@@ -64,21 +65,21 @@ type Window struct {
 // Measure strikes a node of a healthy cluster and repairs it. Where too many requests failed
 // while another node stood still, because the machine was too busy, that was no single
 // fault, and it is made again, [maxRuns] times in all. Nothing excuses a lost write.
-func Measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (FaultResult, error) {
+func Measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (FaultResult, error) {
 	for run := 1; ; run++ {
-		r, err := measure(ctx, c, f, o)
+		r, err := measure(ctx, c, e, o)
 		if err != nil {
-			return r, fmt.Errorf("%s: %w", f.Name, err)
+			return r, fmt.Errorf("%s: %w", e.Kind, err)
 		}
 		if len(r.Missed) == 0 || len(r.Check.Findings) > 0 || r.Standstills == 0 || run == maxRuns {
 			return r, nil
 		}
-		Say("%s: once more, for other nodes stood still %d times meanwhile: %q", f.Name, r.Standstills, r.Missed)
+		Say("%s: once more, for other nodes stood still %d times meanwhile: %q", e.Kind, r.Standstills, r.Missed)
 	}
 }
 
-func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultResult, err error) {
-	s := f.steps(victim{c, o.Node})
+func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r FaultResult, err error) {
+	s := e.steps(victim{c, o.Node})
 	if s.tidy != nil {
 		defer func() { err = errors.Join(err, s.tidy(context.WithoutCancel(ctx))) }()
 	}
@@ -92,7 +93,7 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 	}
 	others := slices.Delete(slices.Clone(c.Endpoints), o.Node-1, o.Node)
 	o.Load.Endpoints = others
-	o.Load.Bucket = fmt.Sprintf("fault-%s-%d", f.Name, time.Now().UnixNano()) // that nobody has written to
+	o.Load.Bucket = fmt.Sprintf("fault-%s-%d", e.Kind, time.Now().UnixNano()) // that nobody has written to
 	clients, err := load.NewClients(o.Load)
 	if err != nil {
 		return r, err
@@ -109,7 +110,7 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 	var named time.Duration
 	s.strike = inTurn(s.strike, func(ctx context.Context) error {
 		defer func(acts time.Time) { named = time.Since(acts) }(time.Now())
-		return awaitFinding(ctx, others, f.Finding, fmt.Sprint("n", o.Node))
+		return awaitFinding(ctx, others, e.Finding, fmt.Sprint("n", o.Node))
 	})
 	err = clients.While(ctx, func() error {
 		windows, err = strike(ctx, clients, s, o)
@@ -122,7 +123,7 @@ func measure(ctx context.Context, c *Cluster, f Fault, o FaultOptions) (r FaultR
 	if err != nil {
 		return r, err
 	}
-	r = FaultResult{Fault: f, Named: named, Failures: clients.Failures(), Standstills: after - before}
+	r = FaultResult{Kind: e.Kind, Named: named, Failures: clients.Failures(), Standstills: after - before}
 	trace := clients.Trace()
 	for _, w := range windows {
 		w.Summary = trace.Summarize(w.Window)
@@ -240,11 +241,11 @@ func (r *FaultResult) judge() (missed []string) {
 	for _, w := range r.Windows {
 		// In a short window one failure is more than a thousandth.
 		if !w.Free && w.Failed > 1 && w.SuccessPercent() < goal {
-			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%", r.Fault.Name, w.Name, w.SuccessPercent(), goal))
+			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%", r.Kind, w.Name, w.SuccessPercent(), goal))
 		}
 	}
 	if n := len(r.Check.Findings); n > 0 {
-		missed = append(missed, fmt.Sprintf("%s: %d copies lack acknowledged puts, the first: %v", r.Fault.Name, n, r.Check.Findings[0]))
+		missed = append(missed, fmt.Sprintf("%s: %d copies lack acknowledged puts, the first: %v", r.Kind, n, r.Check.Findings[0]))
 	}
 	return missed
 }

@@ -4,6 +4,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"starling/tools/check/scenario"
 )
@@ -34,6 +35,17 @@ func TestASeedReplaysOnTheOrdinaryRuntime(t *testing.T) {
 		Play(scenario.Draw(seed), &second)
 		if first.Len() == 0 || first.String() != second.String() {
 			t.Errorf("seed %d has two timelines, of %d and %d bytes", seed, first.Len(), second.Len())
+		}
+	}
+}
+
+// The cores panic at a fault that they neither implement nor leave out on purpose.
+func TestEveryFaultIsImplemented(t *testing.T) {
+	for _, kind := range scenario.Kinds() {
+		s := scenario.Scenario{Nodes: 4, For: time.Second, Keys: time.Second, Skew: time.Second}
+		s.Faults = []scenario.Fault{{Kind: kind, For: time.Second, Nodes: []int{1, 2}[:kind.Spec().Nodes.Min]}}
+		for _, v := range Play(s, io.Discard).Violations {
+			t.Errorf("%s: %v", kind, v)
 		}
 	}
 }

@@ -9,5 +9,5 @@
 //
 // The network is worse than TCP: any message may be lost, come twice, or come seconds late.
 // What only shells do is left out: plain writes and increments become puts that have seen
-// nothing, settings are ignored, and so are the faults starve, restore, rollback and drop.
+// nothing, settings are ignored, and so are the faults starve, rot, restore, rollback and drop.
 package cores

@@ -6,6 +6,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 // strike begins a fault, and ends it in time.
@@ -14,22 +15,24 @@ func (w *world) strike(f scenario.Fault) {
 	f.For = min(f.For, longestFault)
 	for _, l := range f.Links() {
 		switch link := &w.links[l[0]][l[1]]; f.Kind {
-		case scenario.Lossy:
+		case fault.Lossy:
 			raise(w, &link.lossy, 1, f.For)
-		case scenario.Slow:
+		case fault.Slow:
 			raise(w, &link.slow, 1, f.For)
-		default:
+		case fault.Cut, fault.Deaf, fault.Mute, fault.Split:
 			raise(w, &link.cut, 1, f.For)
+		default:
+			panic("cores: no implementation of the network fault " + f.Kind)
 		}
 	}
-	if f.Kind == scenario.Join {
+	if f.Kind == fault.Join {
 		member := w.reliable()
 		w.size++
 		n := w.install(w.size)
 		member.admit(n, member.cluster.With(n.newRecord()))
 	}
 	for _, number := range f.Nodes {
-		if n := w.nodes[number]; n != nil && n.up {
+		if n := w.nodes[number]; n != nil && n.up && !f.Kind.AffectsLinks() {
 			n.suffer(f)
 		}
 	}
@@ -47,41 +50,45 @@ func raise[T ~int | ~int64](w *world, x *T, by T, d time.Duration) {
 
 func (n *node) suffer(f scenario.Fault) {
 	switch w := n.w; f.Kind {
-	case scenario.Restart:
+	case fault.Restart:
 		n.flush()
 		fallthrough
-	case scenario.Crash:
+	case fault.Crash:
 		n.crash()
 		w.after(f.For, n.start)
-	case scenario.Pause:
+	case fault.Pause:
 		n.pausedUntil = w.now + f.For
-	case scenario.Ahead:
+	case fault.Ahead:
 		raise(w, &n.clock, w.s.CorrectedSkew(), f.For)
-	case scenario.Behind:
+	case fault.Behind:
 		raise(w, &n.clock, -w.s.CorrectedSkew(), f.For)
-	case scenario.SlowDisk:
+	case fault.SlowDisk:
 		raise(w, &n.slow, 1, f.For)
-	case scenario.Full:
+	case fault.Full:
 		raise(w, &n.full, 1, f.For)
-	case scenario.Leave:
+	case fault.Leave:
 		n.advance(n.id, state.Leaving)
-	case scenario.Flip, scenario.LoseLog, scenario.CutLog:
+	case fault.Flip, fault.LoseLog, fault.CutLog:
 		for p := range partitions {
 			if n.owns(p) && w.oneIn(2) {
 				n.unsettle(p)
 				n.drop(p)
 			}
 		}
-	case scenario.Remove:
+	case fault.Remove:
 		n.up, n.gone = false, true
 		w.after(f.For, func() { w.reliable().advance(n.id, state.Removed) })
-	case scenario.Wipe, scenario.Replace:
+	case fault.Wipe, fault.Replace:
 		n.up, n.gone = false, true
 		w.after(f.For, func() {
 			member := w.reliable()
 			successor := w.install(n.number)
 			member.admit(successor, must(member.cluster.With(successor.newRecord()).Replace(n.id, successor.id)))
 		})
+	case fault.Starve, fault.Rot, fault.Restore, fault.Rollback, fault.Drop:
+		// These faults concern only the shells, which the cores do not have.
+	default:
+		panic("cores: no implementation of the fault " + f.Kind)
 	}
 }
 
@@ -94,7 +101,7 @@ func (n *node) admit(newcomer *node, m state.Map) {
 
 // reliable is a node to tell things to: one of the first, which the scenario lets stay and keep its disk.
 func (w *world) reliable() *node {
-	ends := []scenario.Kind{scenario.Leave, scenario.Remove, scenario.Replace, scenario.Wipe}
+	ends := []fault.Kind{fault.Leave, fault.Remove, fault.Replace, fault.Wipe}
 	for {
 		number := 1 + w.rng.IntN(w.s.Nodes)
 		if !slices.ContainsFunc(w.s.Faults, func(f scenario.Fault) bool { return slices.Contains(ends, f.Kind) && f.Nodes[0] == number }) {

@@ -17,5 +17,5 @@
 // count goes with [Counters], and that the fault drop strikes [Scratch]. Every fault has a length, even
 // one that does not use it.
 //
-// Faults may overlap. One that finds its node gone, or in the hands of another, does nothing.
+// Package fault lists the faults. They may overlap. One that finds its node gone, or in the hands of another, does nothing.
 package scenario

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"starling/tools/fault"
 )
 
 const ms = time.Millisecond
@@ -31,9 +33,9 @@ func Draw(seed uint64) Scenario {
 		s.Settings = append(s.Settings, "cache_bytes=16MiB")
 	}
 	for want := 4 + rng.IntN(9); len(s.Faults) < want; {
-		var swarm []Kind
+		var swarm []fault.Kind
 		for range 2 + rng.IntN(5) {
-			swarm = append(swarm, pick(rng, append(slices.Clip(kinds), Crash, Crash, Split, Join, Leave, Flip, Flip, Full)...))
+			swarm = append(swarm, pick(rng, append(slices.Clip(kinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
 		}
 		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
 			if s.Faults = append(s.Faults, s.drawFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.Loses() {
@@ -57,11 +59,11 @@ func DrawRegisters(seed uint64) Scenario {
 		Keys: pick(rng, 200*ms, 500*ms, 1000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
 		Settings: []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")},
 	}
-	choices := slices.Concat(kinds, []Kind{Crash, Crash, Split, Split, Join, Join, Leave, Replace})
+	choices := slices.Concat(kinds, []fault.Kind{fault.Crash, fault.Crash, fault.Split, fault.Split, fault.Join, fault.Join, fault.Leave, fault.Replace})
 	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
 		f := s.drawFault(rng, pick(rng, choices...))
 		f.For = min(f.For, 4*time.Second)
-		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == Drop || f.Kind == Rollback {
+		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == fault.Drop || f.Kind == fault.Rollback {
 			s.Faults = s.Faults[:len(s.Faults)-1]
 		}
 	}
@@ -75,16 +77,16 @@ func DrawRegisters(seed uint64) Scenario {
 
 // drawLongSkew makes the wrong clock jump by weeks, in most of the scenarios that allow it.
 func (s *Scenario) drawLongSkew(rng *rand.Rand) {
-	if s.Count(Ahead, Behind) > 0 && s.outvotesWrongClock() && rng.IntN(3) > 0 {
+	if s.Count(fault.Ahead, fault.Behind) > 0 && s.outvotesWrongClock() && rng.IntN(3) > 0 {
 		s.Skew = time.Duration(2+rng.IntN(7)) * 7 * 24 * time.Hour
 	}
 }
 
 // HasBallast reports whether large values are written beside what the clients do. Registers need
 // them only as something for a bit to flip in.
-func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(Flip) > 0 }
+func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(fault.Flip) > 0 }
 
-func (s *Scenario) drawFault(rng *rand.Rand, kind Kind) Fault {
+func (s *Scenario) drawFault(rng *rand.Rand, kind fault.Kind) Fault {
 	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
 	f := Fault{Kind: kind, At: Between(rng, 0, s.For-time.Second), For: Between(rng, longest/4, longest)}
 	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // while the cluster reacts to another
@@ -92,18 +94,18 @@ func (s *Scenario) drawFault(rng *rand.Rand, kind Kind) Fault {
 		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + Between(rng, 0, pick(rng, 10*ms, 500*ms))
 	}
 	f.At, f.For = f.At.Round(ms), f.For.Round(ms)
-	nodes := rng.Perm(s.Nodes + s.Count(Join))
-	n, most := kind.arity()
-	if most > n {
+	nodes := rng.Perm(s.Nodes + s.Count(fault.Join))
+	n := kind.Spec().Nodes.Min
+	if kind.Spec().Nodes.Max > n {
 		n = pick(rng, 1, 1, 2, 1+rng.IntN(len(nodes)))
 	}
-	if kind == Rot {
+	if kind == fault.Rot {
 		nodes, n = rng.Perm(s.Nodes), s.Nodes
 	}
 	for _, i := range nodes[:min(n, len(nodes))] {
 		f.Nodes = append(f.Nodes, i+1)
 	}
-	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == Split }); kind == Drop && i >= 0 {
+	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split }); kind == fault.Drop && i >= 0 {
 		split := s.Faults[i] // a drop is at its most dangerous on either side of a split
 		f.At = (split.At + min(split.For, max(0, s.For-split.At))/4).Round(ms)
 		if nodes[0]%2 == 0 {
@@ -125,7 +127,7 @@ func (s *Scenario) drawClients(rng *rand.Rand) {
 	add("a", Own, Own, pick(rng, Session, Careful), Audit)
 	add("b", pick(rng, Own, Plain), some(), some(), Audit)
 	switch {
-	case s.Count(Drop) > 0:
+	case s.Count(fault.Drop) > 0:
 		add(Scratch, Own, some(), Audit)
 	case rng.IntN(3) == 0:
 		add(Counters, Count, Count, Audit)

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"starling/tools/check/oracle"
+	"starling/tools/fault"
 )
 
 // MaxNodes bounds the nodes of a run, those that join included.
-const MaxNodes = 9
+const MaxNodes = fault.MaxNodes
 
 // A Scenario is the plan of one run.
 type Scenario struct {
@@ -33,94 +34,34 @@ type Scenario struct {
 // A Fault is something that happens to some nodes, numbered from 1, for a while.
 type Fault struct {
 	At, For time.Duration
-	Kind    Kind
+	Kind    fault.Kind
 	Nodes   []int
 }
 
-// Kind is what a fault does.
-type Kind string
-
-// The kinds of faults. Clients always reach every node that runs.
-const (
-	Cut      Kind = "cut"      // two nodes do not hear each other
-	Deaf     Kind = "deaf"     // the nodes hear no others, but are heard
-	Mute     Kind = "mute"     // the first node is not heard by the second
-	Split    Kind = "split"    // the nodes are cut off from the others
-	Lossy    Kind = "lossy"    // their packets are lost, repeated and reordered; connections stall and break
-	Slow     Kind = "slow"     // their links take up to half a second
-	Crash    Kind = "crash"    // they lose power, and some or all of what they had not synced
-	Restart  Kind = "restart"  // the node is stopped and started
-	Pause    Kind = "pause"    // it is suspended
-	Starve   Kind = "starve"   // its goroutines stand still at random
-	Ahead    Kind = "ahead"    // its clock jumps forward, and back at the end
-	Behind   Kind = "behind"   // the other way round
-	SlowDisk Kind = "slowdisk" // their syncs take up to 300 ms
-	Full     Kind = "full"     // its disk is full
-	Flip     Kind = "flip"     // a bit flips in a block of its tables
-	Rot      Kind = "rot"      // they restart, each with a flipped bit in a different key of one partition
-	LoseLog  Kind = "loselog"  // it loses power, and its logs are removed
-	CutLog   Kind = "cutlog"   // it loses power, and its logs are truncated
-	Restore  Kind = "restore"  // it is started again and again on an outdated copy of its disk, then on the right one
-	Rollback Kind = "rollback" // it goes on from a copy that was made while it ran
-	Wipe     Kind = "wipe"     // it comes back with an empty disk, and is later told to take its old place
-	Replace  Kind = "replace"  // it dies, and a new node is started to replace it
-	Remove   Kind = "remove"   // it dies and is removed
-	Join     Kind = "join"     // a node joins
-	Leave    Kind = "leave"    // the node leaves
-	Drop     Kind = "drop"     // the bucket Scratch is dropped through the node
-)
+// notSimulated are the faults that only real processes can have.
+var notSimulated = []fault.Kind{fault.Descriptors}
 
 var (
+	kinds = slices.DeleteFunc(fault.All(), func(k fault.Kind) bool { return slices.Contains(notSimulated, k) })
 	// harmless faults lose nothing that a node has in its memory.
-	harmless = []Kind{Cut, Deaf, Mute, Split, Lossy, Slow, Restart, Pause, Starve, Ahead, Behind, SlowDisk, Join, Leave, Drop}
+	harmless = kindsThatLose(fault.Nothing)
 	// losses destroy what was on a disk.
-	losses = []Kind{Flip, Rot, LoseLog, CutLog, Rollback, Wipe, Replace, Remove}
-	kinds  = slices.Concat(harmless, []Kind{Crash, Full, Restore}, losses)
+	losses = kindsThatLose(fault.Disk)
 )
 
-// arity is how many nodes a fault names.
-func (k Kind) arity() (least, most int) {
-	switch k {
-	case Join:
-		return 0, 0
-	case Cut, Mute:
-		return 2, 2
-	case Deaf, Split, Lossy, Slow, Crash, SlowDisk, Rot:
-		return 1, MaxNodes
-	default:
-		return 1, 1
-	}
+func kindsThatLose(loss fault.Loss) []fault.Kind {
+	return slices.DeleteFunc(Kinds(), func(k fault.Kind) bool { return k.Spec().Loses != loss })
 }
+
+// Kinds returns the faults that a scenario may contain. The simulator must implement all of them.
+func Kinds() []fault.Kind { return slices.Clone(kinds) }
 
 // Links lists the pairs of sender and receiver that a fault of the network affects, and
 // nothing for other faults.
-func (f Fault) Links() (links [][2]int) {
-	for from := 1; from <= MaxNodes; from++ {
-		for to := 1; to <= MaxNodes; to++ {
-			sends, receives := slices.Contains(f.Nodes, from), slices.Contains(f.Nodes, to)
-			var affected bool
-			switch f.Kind {
-			case Cut:
-				affected = sends && receives
-			case Mute:
-				affected = from == f.Nodes[0] && receives
-			case Deaf:
-				affected = !sends && receives
-			case Split:
-				affected = sends != receives
-			case Lossy, Slow:
-				affected = sends || receives
-			}
-			if affected && from != to {
-				links = append(links, [2]int{from, to})
-			}
-		}
-	}
-	return links
-}
+func (f Fault) Links() [][2]int { return f.Kind.Links(f.Nodes) }
 
 // Count is the number of faults of these kinds.
-func (s Scenario) Count(kinds ...Kind) (n int) {
+func (s Scenario) Count(kinds ...fault.Kind) (n int) {
 	for _, f := range s.Faults {
 		if slices.Contains(kinds, f.Kind) {
 			n++
@@ -147,25 +88,25 @@ const (
 func (s Scenario) outvotesWrongClock() bool {
 	wrong := map[int]bool{}
 	for _, f := range s.Faults {
-		if (f.Kind == Ahead || f.Kind == Behind) && len(f.Nodes) > 0 {
+		if (f.Kind == fault.Ahead || f.Kind == fault.Behind) && len(f.Nodes) > 0 {
 			wrong[f.Nodes[0]] = true
 		}
 	}
-	return len(wrong) <= 1 && s.Nodes-s.Count(Leave, Remove) >= 3
+	return len(wrong) <= 1 && s.Nodes-s.Count(fault.Leave, fault.Remove) >= 3
 }
 
 // CorrectedSkew is how far each clock fault may move a node's time once the other members have
 // corrected it. The cores apply it directly, because they do not model the comparison of clocks.
 func (s Scenario) CorrectedSkew() time.Duration {
 	if s.Skew > longSkew {
-		return toleratedSkew / time.Duration(max(1, s.Count(Ahead, Behind)))
+		return toleratedSkew / time.Duration(max(1, s.Count(fault.Ahead, fault.Behind)))
 	}
 	return s.Skew
 }
 
 // History is the empty history of a run.
 func (s Scenario) History() *oracle.History {
-	skew := s.CorrectedSkew() * time.Duration(s.Count(Ahead, Behind))
+	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
 	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly)}
 }
 
@@ -173,7 +114,7 @@ func (s Scenario) History() *oracle.History {
 func (s Scenario) levels() []oracle.Level {
 	switch {
 	// A leaver may hand a hint to the node that has the other copy. Hints name the owners of their time.
-	case s.Loses() && s.Count(Leave) > 0, slices.Contains(s.Settings, hintsOnly) && s.Count(Join, Leave) > 0:
+	case s.Loses() && s.Count(fault.Leave) > 0, slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
 		return []oracle.Level{oracle.Strict}
 	case s.Loses():
 		return []oracle.Level{oracle.Strict, oracle.Sloppy}
@@ -184,23 +125,23 @@ func (s Scenario) levels() []oracle.Level {
 
 // Validate refuses a scenario that cannot be played, or that asks more than Starling promises.
 func (s Scenario) Validate() error {
-	staying := s.Nodes - s.Count(Leave, Remove)
+	staying := s.Nodes - s.Count(fault.Leave, fault.Remove)
 	switch {
 	case s.For <= 0 || s.Keys <= 0:
 		return errors.New(`"for" and "keys" must be positive`)
-	case staying < 1 || s.Nodes+s.Count(Join) > MaxNodes:
+	case staying < 1 || s.Nodes+s.Count(fault.Join) > MaxNodes:
 		return fmt.Errorf("there must be 1 to %d nodes at all times", MaxNodes)
 	case s.Count(losses...) > 1 || s.Loses() && staying < 3:
 		return fmt.Errorf("a quorum survives only one of %v, and only if three nodes stay", losses)
-	case s.Count(Restore) > 0 && staying < 2:
+	case s.Count(fault.Restore) > 0 && staying < 2:
 		return errors.New("it takes a second node to tell that a copy is outdated")
-	case s.Count(Ahead, Behind) > 0 && s.Skew <= 0:
+	case s.Count(fault.Ahead, fault.Behind) > 0 && s.Skew <= 0:
 		return errors.New(`a wrong clock needs a line such as "skew 5s"`)
 	case s.Skew > longSkew && !s.outvotesWrongClock():
 		return errors.New("the skew must be a minute or less, unless only one node has a wrong clock and three nodes stay")
 	case slices.ContainsFunc(s.Settings, func(x string) bool { return strings.HasPrefix(x, "replicas=") }):
 		return errors.New("replicas cannot be set: the oracle counts on three")
-	case slices.Contains(s.Settings, hintsOnly) && s.Count(harmless...) < len(s.Faults) && s.Count(Flip) < len(s.Faults):
+	case slices.Contains(s.Settings, hintsOnly) && s.Count(harmless...) < len(s.Faults) && s.Count(fault.Flip) < len(s.Faults):
 		return fmt.Errorf("without anti-entropy, owners make up only for %v, or for a flip alone", harmless)
 	}
 	for _, f := range s.Faults {
@@ -226,21 +167,21 @@ func (s Scenario) Validate() error {
 }
 
 func (s Scenario) validateFault(f Fault) error {
-	last := s.Nodes + s.Count(Join)
-	if f.Kind == Leave || f.Kind == Restore || slices.Contains(losses, f.Kind) {
+	last := s.Nodes + s.Count(fault.Join)
+	if f.Kind == fault.Leave || f.Kind == fault.Restore || slices.Contains(losses, f.Kind) {
 		last = s.Nodes // the others may never have heard of a newcomer
 	}
-	switch least, most := f.Kind.arity(); {
+	switch want := f.Kind.Spec().Nodes; {
 	case !slices.Contains(kinds, f.Kind):
 		return fmt.Errorf("the fault must be one of %v", kinds)
 	case f.At < 0 || f.For < 0:
 		return errors.New("its times must not be negative")
 	case len(slices.Compact(slices.Sorted(slices.Values(f.Nodes)))) < len(f.Nodes):
 		return errors.New("it names a node twice")
-	case least == most && len(f.Nodes) != least:
-		return fmt.Errorf("the number of nodes must be %d", least)
-	case len(f.Nodes) < least || len(f.Nodes) > most:
-		return fmt.Errorf("it takes %d to %d nodes", least, most)
+	case want.Min == want.Max && len(f.Nodes) != want.Min:
+		return fmt.Errorf("the number of nodes must be %d", want.Min)
+	case len(f.Nodes) < want.Min || len(f.Nodes) > want.Max:
+		return fmt.Errorf("it takes %d to %d nodes", want.Min, want.Max)
 	case slices.ContainsFunc(f.Nodes, func(n int) bool { return n < 1 || n > last }):
 		return fmt.Errorf("it takes nodes from n1 to n%d", last)
 	}
@@ -260,7 +201,7 @@ func (f Fault) String() string {
 func (s Scenario) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nfor %v\nkeys %v\n", s.Seed, s.Nodes, s.For, s.Keys)
-	if s.Count(Ahead, Behind) > 0 {
+	if s.Count(fault.Ahead, fault.Behind) > 0 {
 		fmt.Fprintln(&b, "skew", s.Skew)
 	}
 	for _, setting := range s.Settings {
@@ -322,7 +263,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	case w[0] == "client" && n == 6 && w[4] == "every":
 		s.Clients = append(s.Clients, Client{Habit(w[1]), oracle.Level(w[2]), w[3], duration(w[5])})
 	case w[0] == "at" && n >= 5 && w[2] == "for":
-		f := Fault{At: duration(w[1]), For: duration(w[3]), Kind: Kind(w[4])}
+		f := Fault{At: duration(w[1]), For: duration(w[3]), Kind: fault.Kind(w[4])}
 		for _, name := range w[5:] {
 			f.Nodes = append(f.Nodes, number(strings.TrimPrefix(name, "n")))
 		}

@@ -2,9 +2,13 @@ package scenario
 
 import (
 	"fmt"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/tools/fault"
 )
 
 func TestDrawnScenariosAreValidAndUseEverything(t *testing.T) {
@@ -48,20 +52,21 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-func TestLinks(t *testing.T) {
-	for kind, want := range map[Kind]string{
-		Cut: "[[1 2] [2 1]]", Mute: "[[1 2]]", Deaf: "[[3 1] [3 2]]", Split: "[[1 3] [2 3] [3 1] [3 2]]", Crash: "[]",
-	} {
-		links := slices.DeleteFunc(Fault{Kind: kind, Nodes: []int{1, 2}}.Links(), func(l [2]int) bool { return max(l[0], l[1]) > 3 })
-		if fmt.Sprint(links) != want {
-			t.Errorf("%s n1 n2: %v, want %s", kind, links, want)
+func TestEveryFaultIsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/simulation.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, kind := range Kinds() {
+		if !regexp.MustCompile("(?m)^\\|[^|]*`" + string(kind) + "[ `]").Match(page) {
+			t.Errorf("the table of faults in docs/simulation.md lacks %s", kind)
 		}
 	}
 }
 
 func TestShrinkKeepsOnlyWhatMatters(t *testing.T) {
 	fails := func(s Scenario) (Scenario, bool) {
-		return s, s.Count(Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Habit == Own })
+		return s, s.Count(fault.Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Habit == Own })
 	}
 	var drawn Scenario
 	for seed, failing := uint64(1), false; !failing; seed++ {

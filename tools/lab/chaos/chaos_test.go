@@ -9,6 +9,7 @@ import (
 
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/lab"
 )
 
 func TestPlan(t *testing.T) {
@@ -30,7 +31,7 @@ func TestPlan(t *testing.T) {
 		}
 		var busyUntil [scenario.MaxNodes + 1]time.Duration
 		for _, f := range s.Faults {
-			if effects[f.Kind].text == "" || !slices.IsSorted(f.Nodes) || f.At+f.For > s.For {
+			if _, err := effectOf(f); err != nil || !lab.Supports(f.Kind) || !slices.IsSorted(f.Nodes) || f.At+f.For > s.For {
 				t.Errorf("seed %d: cannot make %v", seed, f)
 			}
 			for _, i := range f.Nodes {

@@ -7,36 +7,50 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
-	"starling/tools/lab/rig"
+	"starling/tools/fault"
+	"starling/tools/lab"
 )
 
-// An effect is how a kind of fault is made: by a verb of the script and its opposite, or on the rig.
+// An effect is a fault that a run may draw.
 type effect struct {
-	text       string
-	verb, undo string
-	rig        rig.Fault
+	// family is the name by which [Options.Faults] selects the effect.
+	family string
+	// text is the line of the timeline. It takes the names of the nodes.
+	text string
+	// Fault has the kind and the amount. The plan chooses the nodes.
+	lab.Fault
 }
 
 const skew = 5 * time.Second
 
-var effects = map[scenario.Kind]effect{
-	scenario.Crash:    {text: "kill %s", verb: "kill", undo: "start"},
-	scenario.Pause:    {text: "pause %s", verb: "pause", undo: "resume"},
-	scenario.Split:    {text: "cut %s off from the rest", rig: rig.Fault{Kind: rig.Cut}},
-	scenario.Cut:      {text: "cut the link between %s", rig: rig.Fault{Kind: rig.Cut}},
-	scenario.Deaf:     {text: "cut all links into %s", rig: rig.Fault{Kind: rig.Cut}},
-	scenario.Slow:     {text: "delay the links of %s", rig: rig.Fault{Kind: rig.Delay, By: 250 * time.Millisecond}},
-	scenario.Lossy:    {text: "drop packets to and from %s", rig: rig.Fault{Kind: rig.Loss, Percent: 20}},
-	scenario.Full:     {text: "fill the disk of %s", rig: rig.Fault{Kind: rig.Full}},
-	scenario.SlowDisk: {text: "slow down the disk of %s", rig: rig.Fault{Kind: rig.Sync, By: 200 * time.Millisecond}},
-	scenario.Ahead:    {text: "set the clock of %s ahead", rig: rig.Fault{Kind: rig.Clock, By: skew}},
-	scenario.Behind:   {text: "set the clock of %s back", rig: rig.Fault{Kind: rig.Clock, By: -skew}},
+// The order within a family decides which fault a seed draws.
+var effects = []effect{
+	{"kill", "kill %s", lab.Fault{Kind: fault.Crash}},
+	{"pause", "pause %s", lab.Fault{Kind: fault.Pause}},
+	{"cut", "cut %s off from the rest", lab.Fault{Kind: fault.Split}},
+	{"cut", "cut the link between %s", lab.Fault{Kind: fault.Cut}},
+	{"cut", "cut all links into %s", lab.Fault{Kind: fault.Deaf}},
+	{"slow", "delay the links of %s", lab.Fault{Kind: fault.Slow, By: 250 * time.Millisecond}},
+	{"slow", "drop packets to and from %s", lab.Fault{Kind: fault.Lossy, Percent: 20}},
+	{"disk", "fill the disk of %s", lab.Fault{Kind: fault.Full}},
+	{"disk", "slow down the disk of %s", lab.Fault{Kind: fault.SlowDisk, By: 200 * time.Millisecond}},
+	{"clock", "set the clock of %s ahead", lab.Fault{Kind: fault.Ahead, By: skew}},
+	{"clock", "set the clock of %s back", lab.Fault{Kind: fault.Behind, By: skew}},
+}
+
+// effectOf returns the effect that carries out a fault of a plan.
+func effectOf(f scenario.Fault) (effect, error) {
+	for _, e := range effects {
+		if e.Kind == f.Kind {
+			e.Nodes = f.Nodes
+			return e, nil
+		}
+	}
+	return effect{}, fmt.Errorf("a chaos run cannot inject the fault %q", f.Kind)
 }
 
 // A spell is a state that comes and goes, and may overlap itself.
@@ -62,53 +76,38 @@ type site struct {
 
 // strike makes a fault, and returns when it is over.
 func (r *run) strike(ctx context.Context, f scenario.Fault) error {
-	e := effects[f.Kind]
+	e, err := effectOf(f)
+	if err != nil {
+		return err
+	}
 	var names []string
 	for _, i := range f.Nodes { // in ascending order
 		names = append(names, fmt.Sprint("n", i))
 		r.sites[i].hands.Lock()
 		defer r.sites[i].hands.Unlock()
-		if e.verb != "" {
+		if e.StopsProcess() {
 			defer r.begin(&r.sites[i].stalled)()
 		}
 	}
-	change := func(verb string, onRig func(...rig.Fault) error) error {
+	change := func(apply func(context.Context, lab.Fault) error) error {
 		defer r.begin(&r.changing)()
-		if verb == "" {
-			return onRig(e.aimedAt(f)...)
+		err := apply(ctx, e.Fault)
+		if !e.StopsProcess() {
+			return err
 		}
-		var all errgroup.Group
-		for _, i := range f.Nodes {
-			all.Go(func() error { return r.cluster.Node(ctx, verb, i) })
-		}
-		if err := all.Wait(); err != nil && ctx.Err() == nil { // a node has ended, or does not start
+		if err != nil && ctx.Err() == nil { // a node has ended, or does not start
 			r.Violatef(oracle.Failed, "%v", err)
 		}
 		return nil
 	}
 	r.tell(e.text+" for %v", words.List(names), f.For)
-	if err := change(e.verb, r.cluster.Inject); err != nil {
+	if err := change(r.cluster.Begin); err != nil {
 		return err
 	}
 	if sleep.For(ctx, f.For) != nil {
 		return context.Cause(ctx)
 	}
-	return change(e.undo, r.cluster.Lift)
-}
-
-// aimedAt returns the effect on each link of f, or else on each of its nodes.
-func (e effect) aimedAt(f scenario.Fault) (faults []rig.Fault) {
-	places := f.Links()
-	if len(places) == 0 {
-		for _, i := range f.Nodes {
-			places = append(places, [2]int{i})
-		}
-	}
-	for _, p := range places {
-		e.rig.Node, e.rig.Peer = p[0], p[1]
-		faults = append(faults, e.rig)
-	}
-	return faults
+	return change(r.cluster.End)
 }
 
 // The run takes its own pulse. If that is late, the whole machine is too busy, and a late answer proves nothing.

@@ -10,17 +10,17 @@ import (
 
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
+	"starling/tools/fault"
 )
 
 // families are the names by which faults are asked for.
-var families = map[string][]scenario.Kind{
-	"kill":  {scenario.Crash},
-	"pause": {scenario.Pause},
-	"cut":   {scenario.Split, scenario.Cut, scenario.Deaf},
-	"slow":  {scenario.Slow, scenario.Lossy},
-	"disk":  {scenario.Full, scenario.SlowDisk},
-	"clock": {scenario.Ahead, scenario.Behind},
-}
+var families = func() map[string][]fault.Kind {
+	families := map[string][]fault.Kind{}
+	for _, e := range effects {
+		families[e.family] = append(families[e.family], e.Kind)
+	}
+	return families
+}()
 
 // Faults returns the names that [Options.Faults] may have.
 func Faults() []string { return slices.Sorted(maps.Keys(families)) }
@@ -95,7 +95,7 @@ func Plan(o Options) (scenario.Scenario, error) {
 		kinds := families[asked[turns[0]]]
 		f := scenario.Fault{At: at, For: min(upTo(12*time.Second), s.For-at), Kind: kinds[rng.IntN(len(kinds))]}
 		victims := 1
-		if f.Kind == scenario.Cut || (f.Kind == scenario.Split || f.Kind == scenario.Crash) && rng.IntN(2) == 0 {
+		if f.Kind == fault.Cut || (f.Kind == fault.Split || f.Kind == fault.Crash) && rng.IntN(2) == 0 {
 			victims = 2
 		}
 		for _, i := range slices.Sorted(slices.Values(free[:victims])) {

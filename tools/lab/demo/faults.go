@@ -11,6 +11,7 @@ import (
 
 	"starling/client"
 	"starling/internal/words"
+	"starling/tools/fault"
 	"starling/tools/lab"
 	"starling/tools/lab/rig"
 )
@@ -186,7 +187,7 @@ func (c *call) onNode(f rig.Fault, result string) error {
 }
 
 func (c *call) cut(context.Context) error {
-	return c.onLinks(c.args, rig.Fault{Kind: rig.Cut}, "nothing gets through")
+	return c.onLinks(c.args, rig.Fault{Kind: fault.Cut}, "nothing gets through")
 }
 
 func (c *call) delay(context.Context) error {
@@ -194,7 +195,7 @@ func (c *call) delay(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: rig.Delay, By: by}, fmt.Sprintf("every message takes %v", by))
+	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: fault.Slow, By: by}, fmt.Sprintf("every message takes %v", by))
 }
 
 func (c *call) lose(context.Context) error {
@@ -202,18 +203,18 @@ func (c *call) lose(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: rig.Loss, Percent: percent}, fmt.Sprintf("%d%% of the packets are lost", percent))
+	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: fault.Lossy, Percent: percent}, fmt.Sprintf("%d%% of the packets are lost", percent))
 }
 
 func (c *call) disk(context.Context) error {
 	if c.args[1] == "full" {
-		return c.onNode(rig.Fault{Kind: rig.Full}, "disk is full")
+		return c.onNode(rig.Fault{Kind: fault.Full}, "disk is full")
 	}
 	by, err := c.duration(time.Millisecond, 10*time.Second)
 	if err != nil {
 		return err
 	}
-	return c.onNode(rig.Fault{Kind: rig.Sync, By: by}, fmt.Sprintf("disk takes %v for each write", by))
+	return c.onNode(rig.Fault{Kind: fault.SlowDisk, By: by}, fmt.Sprintf("disk takes %v for each write", by))
 }
 
 func (c *call) clock(context.Context) error {
@@ -221,7 +222,7 @@ func (c *call) clock(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.onNode(rig.Fault{Kind: rig.Clock, By: by}, "clock is off by "+c.args[1])
+	return c.onNode(rig.Fault{Kind: fault.Ahead, By: by}, "clock is off by "+c.args[1])
 }
 
 func (c *call) heal(context.Context) error {
@@ -249,7 +250,7 @@ func (c *call) needWhole() error {
 		return fmt.Errorf("%s needs all nodes: use start or resume first", c.name)
 	}
 	faults, err := c.cluster.Injected()
-	if slices.ContainsFunc(faults, func(f rig.Fault) bool { return f.Kind == rig.Cut }) {
+	if slices.ContainsFunc(faults, func(f rig.Fault) bool { return f.Kind == fault.Cut }) {
 		return fmt.Errorf("%s needs all links: use heal first", c.name)
 	}
 	return err

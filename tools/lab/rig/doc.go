@@ -5,10 +5,10 @@
 // The nodes of a cluster share one file that lists what is wrong, a [Fault] on each line:
 //
 //	cut n1 n2            nothing gets from n1 to n2
-//	delay n1 n2 200ms    it arrives that much later
-//	loss n1 n2 30        30 % of it is lost: packets for good, bytes of a stream until they are sent again
-//	clock n3 -1h         n3's wall clock is wrong by that much
-//	sync n3 300ms        each sync of its disk takes that much longer
+//	slow n1 n2 200ms     it arrives that much later
+//	lossy n1 n2 30       30 % of it is lost: packets for good, bytes of a stream until they are sent again
+//	ahead n3 -1h         n3's wall clock is ahead by that much, or behind if the amount is negative
+//	slowdisk n3 300ms    each sync of its disk takes that much longer
 //	full n3              its disk reports that no space is left
 //
 // Faults add up. Those of a link affect one direction, and need both nodes to run on a rig, because

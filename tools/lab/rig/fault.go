@@ -3,31 +3,24 @@ package rig
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
+
+	"starling/tools/fault"
 )
 
-// Kind is what a fault does; the package comment describes each.
-type Kind string
-
-// The kinds of faults.
-const (
-	Cut   Kind = "cut"
-	Delay Kind = "delay"
-	Loss  Kind = "loss"
-	Clock Kind = "clock"
-	Sync  Kind = "sync"
-	Full  Kind = "full"
-)
+// supported are the faults that a [Machine] carries out. The package comment describes each.
+var supported = []fault.Kind{fault.Cut, fault.Slow, fault.Lossy, fault.Ahead, fault.SlowDisk, fault.Full}
 
 // A Fault is one thing that is wrong with a node, or with the link from it to a peer. Nodes are
 // numbered from 1.
 type Fault struct {
-	Kind    Kind          `json:"kind"`
+	Kind    fault.Kind    `json:"kind"`
 	Node    int           `json:"node"`
-	Peer    int           `json:"peer,omitzero"`    // of Cut, Delay and Loss
-	By      time.Duration `json:"by,omitzero"`      // of Delay, Clock and Sync
-	Percent int           `json:"percent,omitzero"` // of Loss
+	Peer    int           `json:"peer,omitzero"`    // the receiver, for a fault of the network
+	By      time.Duration `json:"by,omitzero"`      // the amount, if the kind takes a duration
+	Percent int           `json:"percent,omitzero"` // the amount, if the kind takes a percentage
 }
 
 // Between returns f for both directions of the links between a node and each of some others.
@@ -44,38 +37,35 @@ func (f Fault) Between(node int, others ...int) (faults []Fault) {
 
 // String is the fault's line in the file.
 func (f Fault) String() string {
-	switch f.Kind {
-	case Cut:
-		return fmt.Sprintf("%s n%d n%d", f.Kind, f.Node, f.Peer)
-	case Delay:
-		return fmt.Sprintf("%s n%d n%d %v", f.Kind, f.Node, f.Peer, f.By)
-	case Loss:
-		return fmt.Sprintf("%s n%d n%d %d", f.Kind, f.Node, f.Peer, f.Percent)
-	case Clock, Sync:
-		return fmt.Sprintf("%s n%d %v", f.Kind, f.Node, f.By)
-	default:
-		return fmt.Sprintf("%s n%d", f.Kind, f.Node)
+	line := fmt.Sprintf("%s n%d", f.Kind, f.Node)
+	if f.Kind.AffectsLinks() {
+		line += fmt.Sprint(" n", f.Peer)
 	}
+	switch f.Kind.Spec().Amount {
+	case fault.Duration:
+		line += fmt.Sprint(" ", f.By)
+	case fault.Percent:
+		line += fmt.Sprint(" ", f.Percent)
+	}
+	return line
 }
 
 func parse(line string) (f Fault, err error) {
 	kind, rest, _ := strings.Cut(line, " ")
-	by := "0"
-	switch f.Kind = Kind(kind); f.Kind {
-	case Cut:
-		_, err = fmt.Sscanf(rest, "n%d n%d", &f.Node, &f.Peer)
-	case Delay:
-		_, err = fmt.Sscanf(rest, "n%d n%d %s", &f.Node, &f.Peer, &by)
-	case Loss:
-		_, err = fmt.Sscanf(rest, "n%d n%d %d", &f.Node, &f.Peer, &f.Percent)
-	case Clock, Sync:
-		_, err = fmt.Sscanf(rest, "n%d %s", &f.Node, &by)
-	case Full:
-		_, err = fmt.Sscanf(rest, "n%d", &f.Node)
-	default:
-		err = fmt.Errorf("want one of %v", []Kind{Cut, Delay, Loss, Clock, Sync, Full})
+	if f.Kind = fault.Kind(kind); !slices.Contains(supported, f.Kind) {
+		return f, fmt.Errorf("want one of %v", supported)
 	}
-	if err == nil {
+	format, fields, by := "n%d", []any{&f.Node}, "0"
+	if f.Kind.AffectsLinks() {
+		format, fields = format+" n%d", append(fields, &f.Peer)
+	}
+	switch f.Kind.Spec().Amount {
+	case fault.Duration:
+		format, fields = format+" %s", append(fields, &by)
+	case fault.Percent:
+		format, fields = format+" %d", append(fields, &f.Percent)
+	}
+	if _, err = fmt.Sscanf(rest, format, fields...); err == nil {
 		f.By, err = time.ParseDuration(by)
 	}
 	return f, err

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/tools/fault"
 )
 
 // A Machine is the network, disk and clock of one node. All fields are required.
@@ -27,7 +29,7 @@ type Machine struct {
 }
 
 // find returns the sum of the faults of a kind at a node or link, and whether there are any.
-func (m *Machine) find(kind Kind, node, peer int) (sum Fault, found bool) {
+func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if now := time.Now(); now.Sub(m.readAt) >= fresh {
@@ -47,7 +49,7 @@ func (m *Machine) find(kind Kind, node, peer int) (sum Fault, found bool) {
 
 // Now is the node's wall clock.
 func (m *Machine) Now() time.Time {
-	wrong, _ := m.find(Clock, m.Node, 0)
+	wrong, _ := m.find(fault.Ahead, m.Node, 0)
 	return time.Now().Add(wrong.By)
 }
 
@@ -65,7 +67,7 @@ func (d disk) Unwrap() vfs.FS { return d.FS }
 // GetDiskUsage implements [vfs.FS].
 func (d disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	usage, err := d.FS.GetDiskUsage(path)
-	if _, full := d.m.find(Full, d.m.Node, 0); full {
+	if _, full := d.m.find(fault.Full, d.m.Node, 0); full {
 		usage.AvailBytes, usage.UsedBytes = 0, usage.TotalBytes
 	}
 	return usage, err
@@ -108,7 +110,7 @@ func (f file) SyncData() error {
 // stall waits for a slow disk, but no longer than the fault lasts.
 func (f file) stall() {
 	for began := time.Now(); ; time.Sleep(fresh) {
-		if slow, _ := f.m.find(Sync, f.m.Node, 0); time.Since(began) >= slow.By {
+		if slow, _ := f.m.find(fault.SlowDisk, f.m.Node, 0); time.Since(began) >= slow.By {
 			return
 		}
 	}

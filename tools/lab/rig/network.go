@@ -11,6 +11,7 @@ import (
 
 	"starling/gossip"
 	"starling/internal/sleep"
+	"starling/tools/fault"
 )
 
 const (
@@ -29,14 +30,14 @@ type link struct {
 }
 
 func (l link) delay() time.Duration {
-	f, _ := l.m.find(Delay, l.from, l.to)
+	f, _ := l.m.find(fault.Slow, l.from, l.to)
 	return f.By
 }
 
 // drops decides whether one transmission is lost.
 func (l link) drops() bool {
-	_, cut := l.m.find(Cut, l.from, l.to)
-	loss, _ := l.m.find(Loss, l.from, l.to)
+	_, cut := l.m.find(fault.Cut, l.from, l.to)
+	loss, _ := l.m.find(fault.Lossy, l.from, l.to)
 	return cut || rand.N(100) < loss.Percent
 }
 

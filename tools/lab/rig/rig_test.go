@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/gossip"
+	"starling/tools/fault"
 )
 
 // onRig runs a test in virtual time on the machine of n1, whose peers echo what they are sent.
@@ -52,11 +53,11 @@ func TestStreams(t *testing.T) {
 		faults      []Fault
 		least, most time.Duration
 	}{
-		"another link": {Fault{Kind: Cut}.Between(3, 1, 2), 0, 0},
-		"delay":        {Fault{Kind: Delay, By: time.Second}.Between(1, 2), 2 * time.Second, 2 * time.Second},
-		"loss":         {Fault{Kind: Loss, Percent: 40}.Between(1, 2), retransmit, heals - time.Second},
-		"cut there":    {[]Fault{{Kind: Cut, Node: 1, Peer: 2}}, heals, heals + retransmit},
-		"cut back":     {[]Fault{{Kind: Cut, Node: 2, Peer: 1}}, heals, heals + retransmit},
+		"another link": {Fault{Kind: fault.Cut}.Between(3, 1, 2), 0, 0},
+		"delay":        {Fault{Kind: fault.Slow, By: time.Second}.Between(1, 2), 2 * time.Second, 2 * time.Second},
+		"loss":         {Fault{Kind: fault.Lossy, Percent: 40}.Between(1, 2), retransmit, heals - time.Second},
+		"cut there":    {[]Fault{{Kind: fault.Cut, Node: 1, Peer: 2}}, heals, heals + retransmit},
+		"cut back":     {[]Fault{{Kind: fault.Cut, Node: 2, Peer: 1}}, heals, heals + retransmit},
 	} {
 		onRig(t, func(t *testing.T, m *Machine, set func(...Fault)) {
 			c, err := m.Dial(t.Context(), "n2")
@@ -82,7 +83,7 @@ func TestACutThatNeverHeals(t *testing.T) {
 		c, err := m.Dial(t.Context(), "n2")
 		must(t, err)
 		defer c.Close()
-		set(Fault{Kind: Cut}.Between(1, 2)...)
+		set(Fault{Kind: fault.Cut}.Between(1, 2)...)
 		must(t, c.SetDeadline(time.Now().Add(time.Second)))
 		if _, err := c.Write(make([]byte, 2*window*segmentBytes)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("writing more than the window: %v", err)
@@ -108,11 +109,11 @@ func TestPackets(t *testing.T) {
 		fault       Fault
 		least, most int64 // of 1000, within a second
 	}{
-		{Fault{Kind: Cut, Node: 1, Peer: 2}, 0, 0},
-		{Fault{Kind: Cut, Node: 2, Peer: 1}, 1000, 1000},
-		{Fault{Kind: Loss, Node: 1, Peer: 2, Percent: 30}, 550, 850},
-		{Fault{Kind: Delay, Node: 1, Peer: 2, By: 999 * time.Millisecond}, 1000, 1000},
-		{Fault{Kind: Delay, Node: 1, Peer: 2, By: 1001 * time.Millisecond}, 0, 0},
+		{Fault{Kind: fault.Cut, Node: 1, Peer: 2}, 0, 0},
+		{Fault{Kind: fault.Cut, Node: 2, Peer: 1}, 1000, 1000},
+		{Fault{Kind: fault.Lossy, Node: 1, Peer: 2, Percent: 30}, 550, 850},
+		{Fault{Kind: fault.Slow, Node: 1, Peer: 2, By: 999 * time.Millisecond}, 1000, 1000},
+		{Fault{Kind: fault.Slow, Node: 1, Peer: 2, By: 1001 * time.Millisecond}, 0, 0},
 	} {
 		onRig(t, func(t *testing.T, m *Machine, set func(...Fault)) {
 			set(tt.fault)
@@ -131,7 +132,7 @@ func TestPackets(t *testing.T) {
 
 func TestClockAndDisk(t *testing.T) {
 	onRig(t, func(t *testing.T, m *Machine, set func(...Fault)) {
-		faults := []Fault{{Kind: Clock, Node: 1, By: -time.Hour}, {Kind: Clock, Node: 2, By: time.Minute}, {Kind: Sync, Node: 1, By: time.Second}, {Kind: Full, Node: 1}}
+		faults := []Fault{{Kind: fault.Ahead, Node: 1, By: -time.Hour}, {Kind: fault.Ahead, Node: 2, By: time.Minute}, {Kind: fault.SlowDisk, Node: 1, By: time.Second}, {Kind: fault.Full, Node: 1}}
 		set(faults...)
 		if read, err := Read(m.File); !slices.Equal(read, faults) {
 			t.Errorf("the file has %v, %v", read, err)

@@ -36,7 +36,7 @@ function draw() {
     node.name = `n${node.number}`;
     node.cutOff = nodes.length > 1 && own.filter((f) => f.kind === 'cut').length >= nodes.length - 1;
     node.troubles = [node.state !== 'running' && node.state, node.cutOff && 'cut off',
-      ...own.map((f) => ({ sync: 'slow disk', full: 'disk full', clock: 'wrong clock' })[f.kind])].filter(Boolean);
+      ...own.map((f) => ({ slowdisk: 'slow disk', full: 'disk full', ahead: 'wrong clock' })[f.kind])].filter(Boolean);
   }
   redraw(map, [nodes, faults, journey], () => drawMap(nodes, faults, journey?.hops ?? []));
   redraw(way, journey, () => drawWay(journey));
@@ -82,7 +82,7 @@ function drawMap(nodes, faults, hops) {
 function drawLink(a, b, faults) {
   const command = `${faults.length ? 'heal' : 'cut'} ${a.name} ${b.name}`;
   const d = `M${a.x} ${a.y}L${b.x} ${b.y}`;
-  const label = faults.map((f) => ({ cut: 'cut', delay: `${f.by / 1e6} ms`, loss: `${f.percent}% lost` })[f.kind]).join(', ');
+  const label = faults.map((f) => ({ cut: 'cut', slow: `${f.by / 1e6} ms`, lossy: `${f.percent}% lost` })[f.kind]).join(', ');
   return svg('g', { class: `lab-link ${label && 'lab-broken'}`, onclick: () => run(command) },
     svg('title', null, command), svg('path', { d, class: 'lab-target' }), svg('path', { d }),
     svg('text', { class: 'lab-trouble', x: 0.36 * a.x + 0.64 * b.x, y: 0.36 * a.y + 0.64 * b.y }, !a.cutOff && !b.cutOff && label));

@@ -1,0 +1,159 @@
+// Package fault declares every fault that Starling's tools can inject: its name, what it means, and
+// which arguments it takes. The package injects nothing. Each environment says how it carries out the
+// faults that it supports:
+//
+//   - test/sim on whole nodes in virtual time, and test/sim/cores on the pure packages.
+//   - tools/lab on real processes, for "starling lab chaos" and the measurements.
+//   - tools/lab/rig inside a real process, for tools/lab and the demo.
+//
+// To add a fault, declare it here and implement it where it is needed. Package scenario draws every
+// declared fault unless it lists the fault as not simulated. Tests fail for a fault that is drawn but
+// that the simulator does not implement, and for a fault that no environment implements.
+package fault
+
+import "slices"
+
+// Kind is the name of a fault, as it appears in scenario files and on command lines.
+type Kind string
+
+// These ranges must precede the faults. Go initializes a variable after those that it depends on, so
+// the faults might otherwise be declared in another order than the one in which they are written.
+var one, two, some = Range{1, 1}, Range{2, 2}, Range{1, MaxNodes}
+
+// The faults. Clients can always reach every node that runs.
+//
+// The simulator draws faults by their position in this list, so reordering the list or adding a
+// simulated fault changes the scenario of every seed.
+var (
+	Cut      = declare("cut", "nothing gets through between two nodes", Spec{Nodes: two, links: among})
+	Deaf     = declare("deaf", "the nodes can send to the others, but receive nothing", Spec{Nodes: some, links: inbound})
+	Mute     = declare("mute", "nothing gets from the first node to the second", Spec{Nodes: two, links: fromFirst})
+	Split    = declare("split", "the nodes are partitioned from the others", Spec{Nodes: some, links: across})
+	Lossy    = declare("lossy", "the links of the nodes lose packets", Spec{Nodes: some, links: touching, Amount: Percent})
+	Slow     = declare("slow", "messages to and from the nodes are delayed", Spec{Nodes: some, links: touching, Amount: Duration})
+	Restart  = declare("restart", "the node is stopped gracefully, and started again", Spec{Nodes: one})
+	Pause    = declare("pause", "the process is suspended, and its connections stay open", Spec{Nodes: one})
+	Starve   = declare("starve", "the process is suspended briefly, again and again", Spec{Nodes: one})
+	Ahead    = declare("ahead", "the clock jumps forward, and back at the end", Spec{Nodes: one, Amount: Duration})
+	Behind   = declare("behind", "the clock jumps back, and forward at the end", Spec{Nodes: one, Amount: Duration})
+	SlowDisk = declare("slowdisk", "every sync of the disks takes longer", Spec{Nodes: some, Amount: Duration})
+	Join     = declare("join", "a new node joins the cluster", Spec{})
+	Leave    = declare("leave", "the node leaves the cluster", Spec{Nodes: one})
+	Drop     = declare("drop", "a bucket is dropped through the node", Spec{Nodes: one})
+
+	Crash   = declare("crash", "the nodes end without warning, and are started again", Spec{Nodes: some, Loses: Memory})
+	Full    = declare("full", "the disk has no space left", Spec{Nodes: one, Loses: Memory})
+	Restore = declare("restore", "the node is started on an outdated copy of its disk, then on the right disk", Spec{Nodes: one, Loses: Memory})
+
+	Flip     = declare("flip", "a block of a table is corrupted", Spec{Nodes: one, Loses: Disk})
+	Rot      = declare("rot", "the nodes restart, each with a different key of one partition corrupted", Spec{Nodes: some, Loses: Disk})
+	LoseLog  = declare("loselog", "the node loses power, and its write-ahead logs are removed", Spec{Nodes: one, Loses: Disk})
+	CutLog   = declare("cutlog", "the node loses power, and its write-ahead logs are truncated", Spec{Nodes: one, Loses: Disk})
+	Rollback = declare("rollback", "the node continues from a snapshot that was taken while it ran", Spec{Nodes: one, Loses: Disk})
+	Wipe     = declare("wipe", "the node returns with an empty disk, and later takes its old place", Spec{Nodes: one, Loses: Disk})
+	Replace  = declare("replace", "the node dies, and a new node replaces it", Spec{Nodes: one, Loses: Disk})
+	Remove   = declare("remove", "the node dies, and is removed from the cluster", Spec{Nodes: one, Loses: Disk})
+
+	Descriptors = declare("descriptors", "the process cannot open another file or connection", Spec{Nodes: one})
+)
+
+// A Spec describes a fault and its arguments.
+type Spec struct {
+	// About says what happens, as a clause without a capital letter or a period.
+	About string
+	// Nodes is how many nodes the fault names.
+	Nodes Range
+	// Amount is the type of the argument that says how severe the fault is.
+	Amount Amount
+	// Loses is the most that a node can lose through the fault.
+	Loses Loss
+	// links reports whether the fault affects messages from one node to another. It is nil for a fault
+	// that is not in the network.
+	links func(nodes []int, from, to int) bool
+}
+
+// MaxNodes is the largest number of nodes in a cluster that faults are injected into. Nodes are
+// numbered from 1.
+const MaxNodes = 9
+
+// A Range includes both of its bounds.
+type Range struct{ Min, Max int }
+
+// Amount is the type of a fault's severity. The simulator chooses the severity itself.
+type Amount int
+
+// The types of severities.
+const (
+	NoAmount Amount = iota
+	Duration
+	Percent
+)
+
+// Loss says which of a node's data a fault can destroy.
+type Loss int
+
+const (
+	// Nothing means that the node keeps all its data.
+	Nothing Loss = iota
+	// Memory means that the node can lose data that has not reached its disk.
+	Memory
+	// Disk means that the node can lose data that was on its disk.
+	Disk
+)
+
+var (
+	all   []Kind
+	specs = map[Kind]Spec{}
+)
+
+func declare(kind Kind, about string, spec Spec) Kind {
+	spec.About = about
+	all, specs[kind] = append(all, kind), spec
+	return kind
+}
+
+// All returns every fault, in the order of the declarations.
+func All() []Kind { return slices.Clone(all) }
+
+// Spec returns the declaration of k, or the zero Spec if there is no such fault.
+func (k Kind) Spec() Spec { return specs[k] }
+
+// AffectsLinks reports whether k is a fault of the network.
+func (k Kind) AffectsLinks() bool { return k.Spec().links != nil }
+
+// Links returns the pairs of sender and receiver that k affects when it names these nodes. It returns
+// nil if k is not a fault of the network.
+func (k Kind) Links(nodes []int) (links [][2]int) {
+	affects := k.Spec().links
+	if affects == nil {
+		return nil
+	}
+	for from := 1; from <= MaxNodes; from++ {
+		for to := 1; to <= MaxNodes; to++ {
+			if from != to && affects(nodes, from, to) {
+				links = append(links, [2]int{from, to})
+			}
+		}
+	}
+	return links
+}
+
+func among(nodes []int, from, to int) bool {
+	return slices.Contains(nodes, from) && slices.Contains(nodes, to)
+}
+
+func inbound(nodes []int, from, to int) bool {
+	return !slices.Contains(nodes, from) && slices.Contains(nodes, to)
+}
+
+func fromFirst(nodes []int, from, to int) bool {
+	return slices.Index(nodes, from) == 0 && slices.Contains(nodes, to)
+}
+
+func across(nodes []int, from, to int) bool {
+	return slices.Contains(nodes, from) != slices.Contains(nodes, to)
+}
+
+func touching(nodes []int, from, to int) bool {
+	return slices.Contains(nodes, from) || slices.Contains(nodes, to)
+}
