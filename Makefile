@@ -1,7 +1,7 @@
-# Starling. `make help` lists the targets. Works with GNU make 3.81 and a BSD
-# userland. Variables: FUZZTIME, SEED, SEEDS, LAYER, CANARY and SIMFLAGS (of make sim), TESTFLAGS (more flags of go test),
-# BENCHFLAGS (flags of a measurement), SHOTS (of make console-shots), NODES (of make sim-large and sim-gossip),
-# VERSION and PLATFORMS (of make release).
+# `make help` lists the targets. This file works with GNU make 3.81 and a BSD userland.
+#
+# A rule with a ## comment is listed by `make help`. A rule called TARGET.NAME is run by
+# `make TARGET NAME=NAME`, and is listed by `make TARGET`.
 
 GO          ?= go
 MODULE      := starling
@@ -14,14 +14,26 @@ TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run
 
+# Some systems set NAME in the environment. Only the command line may set it here.
+NAME :=
+
+# Tests and tools with heavy dependencies have modules of their own. test/lint checks this list.
+SUBMODULES := test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
+
+# These build tags select the tests that `make test` does not run. test/lint checks this list.
+TAGS := console,dashboards,deployment,lab,measure,network,record,redis,search
+
 .PHONY: help
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' Makefile
+help:
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' Makefile
+	@echo
+	@echo "Without a NAME, check, bench and record list the names that they accept."
+	@echo "TESTFLAGS go to go test, BENCHFLAGS to a benchmark, SIMFLAGS to the simulator."
 
 # The go command notes version and commit in the binary, but gives up where git
 # is there and cannot read the repository.
 .PHONY: build
-build: ## bin/starling, one static binary
+build: ## build bin/starling, one static binary
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=$(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false) -o bin/starling ./cmd/starling
 
 # These start no goroutine, so the race detector would only slow their tests down. It still
@@ -31,16 +43,16 @@ SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt s
 	antientropy/purge server/auth/registry internal/words server/health/diagnosis test/lint \
 	tools/check/oracle
 
-# The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
-# stories in virtual time take many times as long with it: make race-stories runs those.
-PLAIN := $(addprefix $(MODULE)/,test/e2e $(SEQUENTIAL))
+PLAIN := $(addprefix $(MODULE)/,$(SEQUENTIAL))
 
-# All others, the slowest first.
+# All other packages of this module, the slowest first.
 WATCHED = $(addprefix $(MODULE)/,server store test/sim server/httpapi coordinator) \
 	$(filter-out $(PLAIN),$(shell $(GO) list -e ./...))
 
-# make lint runs vet.
-GOTEST = $(GO) test -vet=off -timeout 20m
+# Results are never taken from the cache, because the go command does not know that a test depends
+# on bin/starling, on a script or on an installed tool. `make lint` runs vet.
+GOTEST  = $(GO) test -count 1 -vet=off -timeout 20m
+E2ETEST = cd test/e2e && $(GOTEST)
 
 # The race detector watches the package of Pebble that has the batches and iterators we use, but
 # not those beneath it, whose byte-by-byte loops it makes very slow. With intrinsics off their
@@ -48,128 +60,52 @@ GOTEST = $(GO) test -vet=off -timeout 20m
 PEBBLE := github.com/cockroachdb/pebble/v2
 RACE   := -race -gcflags='$(PEBBLE)/...=-race=false -d=ssa/intrinsics/off' -gcflags=$(PEBBLE)=
 
+# By default the race detector sleeps for a second at the end of each package.
+RACETEST = GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE)
+
+# Both halves run at once, because the end-to-end tests wait much of the time. Package
+# internal/skiptest appends to the file SKIPPED_TESTS.
+.PHONY: test test-plain test-watched
+test: ## test all modules, and list the tests that were skipped
+	@SKIPPED_TESTS=$$(mktemp) && export SKIPPED_TESTS && trap 'rm -f "$$SKIPPED_TESTS"' EXIT || exit; \
+	$(MAKE) --no-print-directory -k -j 2 test-plain test-watched; status=$$?; \
+	if [ -s "$$SKIPPED_TESTS" ]; then echo; echo "Skipped on this machine:"; sort -u "$$SKIPPED_TESTS" | sed 's/^/  /'; fi; \
+	exit $$status
+
+# The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
+# stories in virtual time take many times as long with it: `make check NAME=race` runs those.
+test-plain:
+	@status=0; \
+	for module in $(SUBMODULES); do (cd $$module && $(GOTEST) $(TESTFLAGS) ./...) || status=1; done; \
+	$(GOTEST) -p 1 $(TESTFLAGS) $(PLAIN) && exit $$status
+
 # The race detector needs cgo, and with it a C compiler.
-.PHONY: test
-test: ## the whole test suite, with the race detector where there is a C compiler
-	@if command -v $(firstword $(shell $(GO) env CC)) >/dev/null; then \
-		$(MAKE) race; \
+test-watched:
+	@if [ -n "$$CI" ] || command -v $(firstword $(shell $(GO) env CC)) >/dev/null; then \
+		set -- env $(RACETEST); \
 	else \
-		echo "no C compiler: testing without the race detector"; \
-		$(GOTEST) $(TESTFLAGS) $(PLAIN) $(WATCHED); \
+		echo "The race detector needs a C compiler (Debian: apt-get install gcc libc6-dev)" >>"$$SKIPPED_TESTS"; \
+		set -- $(GOTEST); \
+	fi; \
+	"$$@" $(TESTFLAGS) $(WATCHED)
+
+# The tag "seeded" replaces a file instead of adding one, so it is vetted separately.
+.PHONY: lint
+lint: ## run gofmt, go vet, staticcheck and shellcheck on all modules
+	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
+	@for module in . $(SUBMODULES); do \
+		echo "go vet and staticcheck in $$module"; \
+		(cd $$module && $(GO) vet -tags $(TAGS) ./... && $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
+	done
+	$(GO) vet -tags seeded,search ./test/sim
+	@if [ -n "$$CI" ] || command -v shellcheck >/dev/null; then \
+		echo "shellcheck $(SCRIPTS)"; shellcheck $(SCRIPTS); \
+	else \
+		echo "Skipped on this machine: shellcheck (Debian: apt-get install shellcheck)"; \
 	fi
 
-# By default the race detector sleeps for a second at the end of each package.
-GORACE_TEST = GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE)
-
-# Both halves run at once, because the end-to-end tests wait much of the time.
-.PHONY: race test-plain test-watched race-stories
-race: ## the test suite with the race detector; fails where it cannot run
-	@$(MAKE) -k -j 2 test-plain test-watched
-test-plain:
-	$(GOTEST) -p 1 $(TESTFLAGS) $(PLAIN)
-test-watched:
-	$(GORACE_TEST) $(TESTFLAGS) $(WATCHED)
-race-stories: ## the end-to-end stories in virtual time, with the race detector
-	$(GORACE_TEST) -short $(TESTFLAGS) ./test/e2e
-
-.PHONY: lint
-lint: ## gofmt, go vet, staticcheck, and shellcheck where it is installed
-	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
-	$(GO) vet -tags deployment ./...
-	$(GO) run $(STATICCHECK) -tags deployment ./...
-	@if command -v shellcheck >/dev/null; then echo "shellcheck $(SCRIPTS)"; shellcheck $(SCRIPTS); else echo "shellcheck is not installed: skipped"; fi
-
-.PHONY: fuzz
-fuzz: ## every fuzz target in turn, each for FUZZTIME (30s)
-	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' . \
-		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
-		| while read -r package target; do \
-			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
-			CGO_ENABLED=0 $(GO) test "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
-		done
-
-# docs/simulation.md says more; SIMFLAGS=-help lists the flags.
-SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
-.PHONY: sim sim-registers sim-month
-sim: ## search 5,000 seeds of the cores and 100 of whole nodes, and hunt the canaries; SEED=7 or SEED=FILE replays one
-	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -canary '$(CANARY)'
-sim-registers: ## 200 seeds of linearizable buckets, checked by porcupine, and their canaries
-	@$(GO) run ./test/sim/search -registers 200 $(SIMFLAGS)
-sim-month: ## a simulated month of an idle cluster and one of a busy one: nothing may grow; over an hour
-	@$(SEARCH) -month idle
-	@$(SEARCH) -month busy
-
-.PHONY: chaos
-chaos: build ## starling lab chaos with CHAOSFLAGS; with CANARY=NAME, on a build with that mistake planted
-	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
-	$(if $(CANARY),CANARY='$(CANARY)' bin/starling-with-canaries,bin/starling) lab chaos $(CHAOSFLAGS)
-
-LABTEST = $(GOTEST) ./test/e2e -count 1 -lab
-.PHONY: test-lab test-tour tour-page
-test-lab: ## the lab on real processes: a short chaos, cuts, the demo's buttons, and that nothing is left behind
-	$(LABTEST) -run '^TestLab' $(TESTFLAGS)
-test-tour: ## play every lesson of the tour, and check what it claims
-	$(LABTEST) -run '^TestTour' $(TESTFLAGS)
-tour-page: ## record docs/tour.md and its pictures anew; needs Chromium
-	CONSOLE_SHOTS=$(abspath docs/tour) $(LABTEST) -run '^TestRecordTheTour$$' -v
-
-# On one thread, so that idle threads that spin do not count as CPU time of the nodes.
-.PHONY: sim-large sim-gossip bench-ring
-sim-large: ## NODES (100) whole nodes in virtual time: what one costs when idle, and when members change
-	$(GO) test ./test/sim -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
-sim-gossip: ## gossip alone among NODES (100, up to 1000): how soon all know of a join, a death, a lost zone
-	$(GO) test ./gossip -run '^TestLargeCluster$$' -count 1 -cpu 1 -timeout 0 -v -large $(NODES) $(TESTFLAGS)
-bench-ring: ## rings of 100, 300 and 1,000 members: balance, movement, and the time to place them
-	$(GO) test ./ring -run '^$$' -bench Large -benchtime 5x -cpu 1 $(TESTFLAGS)
-
-.PHONY: quiet-week
-quiet-week: ## a week of ordinary load and maintenance in virtual time: no node may find a fault
-	$(GO) test ./test/sim -run '^TestAnOrdinaryTimeIsSilent$$' -count 1 -timeout 0 -v -ordinary 168h
-
-.PHONY: test-network
-test-network: ## five secure nodes in network namespaces: tcpdump must see no key or value; needs root
-	$(GO) test ./test/e2e -run '^TestNothingCanBeReadOnTheNetwork$$' -count 1 -v -network
-
-.PHONY: test-prometheus3
-test-prometheus3: ## the rules and panels in the engine of Prometheus 3, with both kinds of histograms
-	cd tools/monitoring/prometheus3 && $(GO) test ./...
-
-.PHONY: redis-suite redis-faults
-redis-suite: ## Redis's own tests against three nodes; REDIS_SOURCE is the unpacked source of Redis 7.0
-	$(GO) test ./test/e2e -run '^TestRedisSuite$$' -count 1 -timeout 1h -v $(TESTFLAGS) \
-		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
-redis-faults: ## INCR, and Express, PHP and Django behind HAProxy, while nodes are killed and paused
-	$(GO) test ./test/e2e -run '^TestRedis(Incr|Apps)$$' -count 1 -v $(TESTFLAGS) -redis-faults
-
-# Measurements of local clusters. BENCHFLAGS are flags of the scenario: make bench-grow
-# BENCHFLAGS=-help lists them.
-MEASUREMENTS := bench bench-versus bench-layers bench-scale bench-redis bench-tls bench-etcd bench-linearizable bench-faults bench-grow bench-import bench-list bench-converge bench-scrub bench-backup bench-backup-faults bench-memory soak quiet-day
-.PHONY: $(MEASUREMENTS)
-bench: ## measure against a bare net/http echo server on this machine; CPU time of a request, latency at fixed rates
-bench-versus: ## this tree and another commit in turns: BENCHFLAGS='-with COMMIT' (HEAD)
-bench-layers: ## CPU time and allocations of a put and a get, layer by layer
-bench-scale: ## from 10 thousand to 5 million keys, 1 to 1,024 connections, 16 B to 1 MiB; needs 25 GB of disk
-bench-redis: ## redis-benchmark, HTTP of a commit (BENCHFLAGS='-with COMMIT') and the stores alone, in turns
-bench-tls: ## a cluster with TLS on all paths and a token on each request, and a plain one, in turns
-bench-etcd: ## a linearizable bucket, strict quorums and etcd, in turns (needs etcd)
-bench-linearizable: ## 20 histories under faults and changes of the members, checked by porcupine; 100 clients create one name
-bench-faults: ## make each fault of one node of five, at a third of what they can do; print what clients saw
-bench-memory: ## five minutes of overload in control groups of 256 MiB, with a join and a backup; needs root
-soak: ## an hour of mixed load while nodes come and go, then delete everything; print what it took
-quiet-day: ## two hours of ordinary load, restarts, joins and leaves under Prometheus: no alert may fire
-bench-grow: ## join, leave, replace and remove nodes under load; check every read and every acknowledged write
-bench-import: ## import 200,000 lines, and put them one a request, in turns; print the ratio
-bench-list: ## page through 100,000 keys of which nine in ten were deleted; print what a page costs
-bench-converge: ## change keys while one of five nodes is away; print how all become equal, and at what cost
-bench-scrub: ## scrub 1 GB on each of three nodes under full load; print the time and the throughput that clients keep
-bench-backup: ## back a million keys up under load, in full and incrementally; restore into another shape and compare
-bench-backup-faults: ## kill the node that runs a backup, an owner, and the S3 server; flip bits (needs weed of SeaweedFS)
-$(MEASUREMENTS): build
-	CGO_ENABLED=0 $(GO) build -o bin/bench ./tools/bench
-	bin/bench $(patsubst bench,compare,$(@:bench-%=%)) $(BENCHFLAGS)
-
 .PHONY: cluster
-cluster: build ## build, start five local nodes, show a put and a get at each level
+cluster: build ## start five local nodes, and give a short tour
 	deploy/local/cluster.sh up
 	deploy/local/tour.sh
 	@echo
@@ -177,29 +113,96 @@ cluster: build ## build, start five local nodes, show a put and a get at each le
 	@echo "For bin/starling: export STARLING_ENDPOINT=$$(deploy/local/cluster.sh endpoints | paste -sd , -)"
 	@echo "The cluster runs on. Stop it with deploy/local/cluster.sh down, remove its data with deploy/local/cluster.sh wipe."
 
+# docs/simulation.md says more; SIMFLAGS=-help lists the flags.
+SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
+.PHONY: sim sim-registers
+sim: ## search simulated clusters for bugs; SEED=7 replays one run
+	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -canary '$(CANARY)'
+sim-registers: ## search simulated linearizable buckets for bugs
+	@$(GO) run ./test/sim/search -registers 200 $(SIMFLAGS)
+
+# With CANARY=NAME, the nodes are built with that planted bug.
+.PHONY: chaos
+chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
+	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
+	$(if $(CANARY),CANARY='$(CANARY)' bin/starling-with-canaries,bin/starling) lab chaos $(CHAOSFLAGS)
+
+.PHONY: fuzz
+fuzz: ## run every fuzz target for FUZZTIME (30s)
+	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' . \
+		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
+		| while read -r package target; do \
+			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
+			CGO_ENABLED=0 $(GO) test "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
+		done
+
+COVER = -coverpkg=$(MODULE)/... $(TESTFLAGS)
+.PHONY: cover
+cover: ## measure test coverage, and write coverage.out
+	mkdir -p bin
+	$(GOTEST) $(COVER) -coverprofile=coverage.out ./...
+	$(E2ETEST) $(COVER) -coverprofile=../../bin/e2e-coverage.out
+	sed 1d bin/e2e-coverage.out >>coverage.out
+	$(GO) tool cover -func=coverage.out | tail -n 1
+
+NAMED := $(shell grep -Eo '^(check|bench|record)\.[a-z0-9-]+' Makefile | sort -u)
+.PHONY: check bench record test-upgrade $(NAMED)
+check: ## run a long or privileged test: make check NAME=lab
+bench: ## run a benchmark: make bench NAME=etcd
+record: ## record docs from a real cluster: make record NAME=tour
+check bench record:
+	@if [ -n '$(filter $(NAMED),$@.$(NAME))' ]; then exec $(MAKE) --no-print-directory '$@.$(NAME)'; fi; \
+	echo 'make $@: $(if $(NAME),"$(NAME)" is not a known NAME,NAME is missing). Choose one of these:' >&2; \
+	awk -F ':.*## ' '/^$@\.[a-z0-9-]+:.*## / { sub(/^$@\./, ""); printf "  %-14s %s\n", $$1, $$2 }' Makefile >&2; \
+	exit 2
+
+test-upgrade: check.upgrade ## the same as make check NAME=upgrade
+
 # The catalogue is read from a real node; all else is rendered from it.
 .PHONY: monitoring
-monitoring: ## render the rules, the dashboards, docs/metrics.md and the list of runbooks anew
+monitoring: ## generate the alert rules, dashboards and docs/metrics.md
 	$(GO) test ./server -run TestCatalogueIsWhatANodeExposes -update
 	$(GO) test ./tools/monitoring -run TestFilesAreRendered -update
 
-.PHONY: console-shots console-picture
-console-shots: ## make each fault; check status, doctor, alerts and the console, and photograph that into SHOTS (bin/shots)
-	mkdir -p $(SHOTS)
-	CONSOLE_SHOTS=$(abspath $(SHOTS)) $(GO) test ./test/e2e -run '^TestConsole(Faults)?$$' -count 1 -timeout 30m -v $(TESTFLAGS)
-console-picture: ## take docs/console.png, the README's picture, anew
-	CONSOLE_SHOTS=$(abspath docs) $(GO) test ./test/e2e -run '^TestConsolePicture$$' -count 1 -v
-
-# "Releases" in CONTRIBUTING.md says what the next targets need.
+# "Releases" in CONTRIBUTING.md lists what a release and its checks need. VERSION sets the version.
 RELEASE = release -version '$(VERSION)' -platforms '$(PLATFORMS)'
-.PHONY: release test-reproducible
-release: ## dist/: binaries, packages, image, chart, bills of materials, checksums; PLATFORMS=linux/amd64 builds fewer
+.PHONY: release
+release: ## build dist/; PLATFORMS=linux/amd64 builds for one platform
 	CGO_ENABLED=0 $(GO) build -C tools/release -trimpath -buildvcs=false -o ../../bin/release .
 	rm -rf dist
 	bin/$(RELEASE)
-test-reproducible: release ## release the commit again, in another directory and with an empty build cache, and compare
-	again=$$(mktemp -d) && trap 'rm -rf "$$again"' EXIT && umask 077 && git clone -q . "$$again/tree" && cd "$$again/tree" && \
-		TZ=Asia/Tokyo GOCACHE="$$again/cache" '$(CURDIR)'/bin/$(RELEASE) && diff '$(CURDIR)/dist/SHA256SUMS' dist/SHA256SUMS
+
+.PHONY: tidy
+tidy: ## run go mod tidy in all modules
+	for module in . $(SUBMODULES); do $(GO) mod tidy -C $$module || exit 1; done
+
+.PHONY: clean
+clean: ## remove what was built, but not the local cluster's data
+	rm -rf bin dist coverage.out
+
+# make check
+
+check.race: ## the end-to-end stories in virtual time, with the race detector
+	cd test/e2e && $(RACETEST) -short $(TESTFLAGS)
+check.lab: ## the lab on real processes: chaos, cuts, the demo and its cleanup
+	$(E2ETEST) -tags lab -run '^TestLab' $(TESTFLAGS)
+check.tour: ## every lesson of the tour, and what it claims
+	$(E2ETEST) -tags lab -run '^TestTour' $(TESTFLAGS)
+check.console: ## status, doctor, alerts and console under each fault; pictures go to SHOTS
+	mkdir -p $(SHOTS)
+	export CONSOLE_SHOTS=$(abspath $(SHOTS)); $(E2ETEST) -tags console -run '^TestConsole(Faults)?$$' -timeout 30m -v $(TESTFLAGS)
+check.network: ## tcpdump sees no key or value of a secure cluster; needs root
+	$(E2ETEST) -tags network -run '^TestNothingCanBeReadOnTheNetwork$$' -v $(TESTFLAGS)
+check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of Redis 7.0
+	$(E2ETEST) -tags redis -run '^TestRedisSuite$$' -timeout 1h -v $(TESTFLAGS) \
+		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
+check.redis-faults: ## INCR, Express, PHP and Django while nodes are killed and paused
+	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps)$$' -v $(TESTFLAGS)
+check.month: ## nothing grows in a simulated month, idle or busy; takes two hours
+	@$(SEARCH) -month idle
+	@$(SEARCH) -month busy
+check.quiet-week: ## no node reports a fault in a simulated week of ordinary load
+	$(GOTEST) ./test/sim -run '^TestAnOrdinaryTimeIsSilent$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
 
 # The release that this one must serve beside. A shallow clone fetches just that commit.
 PREVIOUS := 8c3a1ea4ad47b04cb25ed52ad7b1e78a3c62fc73
@@ -227,30 +230,71 @@ bin/crds:
 	cp "$(call MODULE_DIR,github.com/cert-manager/cert-manager@v1.21.3)"/deploy/crds/*_certificates.yaml $@.new
 	mv $@.new $@
 
-DEPLOYMENT = $(GO) test ./test/deploy -tags deployment -count 1 -timeout 30m -v
+DEPLOYMENT = $(GOTEST) ./test/deploy -tags deployment -timeout 30m -v
 ISOLATED   = $(DEPLOYMENT) -exec 'unshare --net --pid --mount-proc --kill-child'
-.PHONY: test-upgrade test-packages test-image test-chart test-dashboards
-test-upgrade: build bin/previous/$(PREVIOUS) ## roll five loaded nodes behind HAProxy from the previous release to this one, and back
+check.upgrade: build bin/previous/$(PREVIOUS) ## a rolling upgrade from the previous release and back, under load
 	$(DEPLOYMENT) -run '^TestUpgrade' $(TESTFLAGS)
-test-packages test-image test-chart: PLATFORMS = linux/$(shell $(GO) env GOARCH)
-test-packages: release bin/.debian ## install, upgrade and remove the packages on three clean Debians under systemd; needs root
+check.packages check.image check.chart: PLATFORMS = linux/$(shell $(GO) env GOARCH)
+check.packages: release bin/.debian ## the packages on three clean Debians under systemd; needs root
 	$(ISOLATED) -run '^TestPackages' $(TESTFLAGS)
-test-image: release ## run the image as deploy/compose says, unprivileged and read-only; needs root
+check.image: release ## the image as deploy/compose runs it, unprivileged; needs root
 	$(ISOLATED) -run '^TestImage' $(TESTFLAGS)
-test-chart: release bin/crds ## install, upgrade, scale and drain the chart under a real control plane, under load; needs root
+check.chart: release bin/crds ## the chart under a real control plane, under load; needs root
 	$(ISOLATED) -run '^TestChart' $(TESTFLAGS)
-
-test-dashboards: ## hold the dashboards against the schema that Grafana publishes; needs npm
+check.dashboards: ## the dashboards fit the schema that Grafana publishes; needs npm
 	mkdir -p bin/.grafana && cp tools/monitoring/testdata/grafana.ts bin/.grafana
 	cd bin/.grafana && npm install --prefix . --silent --ignore-scripts @grafana/schema@13.2.3 ts-json-schema-generator@2.4.0 && \
 		npx ts-json-schema-generator --path grafana.ts --type Schemas --no-type-check --out schema.json
-	$(GO) test ./tools/monitoring -run '^TestGrafanaSchema$$' -count 1 -v -grafana-schema $(abspath bin/.grafana/schema.json)
+	$(GOTEST) ./tools/monitoring -tags dashboards -run '^TestGrafanaSchema$$' -v -grafana-schema $(abspath bin/.grafana/schema.json)
+check.reproducible: release ## a second release, built from scratch, has the same checksums
+	again=$$(mktemp -d) && trap 'rm -rf "$$again"' EXIT && umask 077 && git clone -q . "$$again/tree" && cd "$$again/tree" && \
+		TZ=Asia/Tokyo GOCACHE="$$again/cache" '$(CURDIR)'/bin/$(RELEASE) && diff '$(CURDIR)/dist/SHA256SUMS' dist/SHA256SUMS
 
-.PHONY: cover
-cover: ## test coverage per function, coverage.out for go tool cover
-	$(GO) test -timeout 20m -coverpkg=./... -coverprofile=coverage.out $(TESTFLAGS) ./...
-	$(GO) tool cover -func=coverage.out | tail -n 1
+# make bench
 
-.PHONY: clean
-clean: ## remove what the other targets built; the local cluster's data stays
-	rm -rf bin dist coverage.out
+# These are the scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
+bench.compare: ## three nodes and a bare echo server: throughput, CPU time, latency
+bench.versus: ## this tree and another commit, in turns: BENCHFLAGS='-with COMMIT'
+bench.layers: ## CPU time and allocations of a put and a get, layer by layer
+bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
+bench.redis: ## redis-benchmark, HTTP and the bare stores, in turns
+bench.tls: ## a secure cluster and a plain one, in turns
+bench.etcd: ## a linearizable bucket, strict quorums and etcd, in turns; needs etcd
+bench.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
+bench.faults: ## what clients see during each fault of one node in five
+bench.memory: ## five minutes of overload with a memory limit of 256 MiB; needs root
+bench.soak: ## resource use during an hour of mixed load while nodes come and go
+bench.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
+bench.grow: ## nodes join, leave, are replaced and removed under a checked load
+bench.import: ## starling import and one put per request, in turns
+bench.list: ## the cost of a page of keys when nine keys in ten were deleted
+bench.converge: ## the time and cost of repair after a node was away
+bench.scrub: ## the duration of a scrub under full load, and its cost to clients
+bench.backup: ## full and incremental backups of a million keys, and a restore
+bench.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS
+
+# These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
+# count as CPU time of the nodes.
+MEASURE = $(GOTEST) -tags measure -timeout 0 -v
+GO_BENCHMARKS := bench.large-cluster bench.large-gossip bench.ring bench.ring-balance bench.restart
+bench.large-cluster: ## the cost of each of NODES (100) simulated nodes, idle and in changes
+	$(MEASURE) ./test/sim -run '^TestLargeCluster$$' -cpu 1 -large $(NODES) $(TESTFLAGS)
+bench.large-gossip: ## how fast gossip spreads among NODES (100, up to 1,000) nodes
+	$(MEASURE) ./gossip -run '^TestLargeCluster$$' -cpu 1 -large $(NODES) $(TESTFLAGS)
+bench.ring: ## balance, movement and placement time with up to 1,000 members
+	$(GOTEST) ./ring -run '^$$' -bench Large -benchtime 5x -cpu 1 $(TESTFLAGS)
+bench.ring-balance: ## the table of worst-case balance in ring/doc.go
+	$(MEASURE) ./ring -run '^TestSweep$$' $(TESTFLAGS)
+bench.restart: ## how fast a store with a million keys opens after SIGKILL
+	$(MEASURE) ./store -run '^TestMillion$$' $(TESTFLAGS)
+
+$(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build
+	CGO_ENABLED=0 $(GO) build -o bin/bench ./tools/bench
+	bin/bench $(@:bench.%=%) $(BENCHFLAGS)
+
+# make record
+
+record.tour: ## docs/tour.md and its pictures; needs Chromium
+	export CONSOLE_SHOTS=$(abspath docs/tour); $(E2ETEST) -tags record -run '^TestRecordTheTour$$' -v
+record.console: ## docs/console.png, the picture in the README; needs Chromium
+	export CONSOLE_SHOTS=$(abspath docs); $(E2ETEST) -tags record -run '^TestConsolePicture$$' -v

@@ -11,7 +11,7 @@ import (
 const (
 	// plannedPercent is the part of the memory limit that the budget hands out. The parts of the
 	// budget are upper bounds that are rarely all reached at once, and the node sheds requests
-	// if they are. make bench-memory tests the figures in this file against real limits.
+	// if they are. make bench NAME=memory tests the figures in this file against real limits.
 	plannedPercent = 90
 	// baseBytes is what a node needs whatever its settings: the runtime, the cluster map, metrics,
 	// and the pages of anti-entropy, transfers and backups.

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build measure && unix
 
 package gossip
 
@@ -15,13 +15,10 @@ import (
 	"starling/ring"
 )
 
-var largeNodes = flag.Int("large", 0, "the number of nodes in TestLargeCluster, which is skipped without it")
+var largeNodes = flag.Int("large", 100, "the number of nodes in TestLargeCluster")
 
 // TestLargeCluster measures this package and memberlist, without the rest of a node.
 func TestLargeCluster(t *testing.T) {
-	if *largeNodes == 0 {
-		t.Skip("a measurement: make sim-gossip")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		n, net := *largeNodes, newNetwork(t)
 		partitions := max(DefaultPartitions, ring.PartitionsFor(n))

@@ -37,7 +37,7 @@ func BenchmarkMetricsShare(b *testing.B) {
 	})
 	b.Run("get", func(b *testing.B) {
 		if put == 0 {
-			b.Skip("it reads what put has written: run both")
+			b.Fatal("it reads what put has written: run both")
 		}
 		measureShare(b, nodes, func(n int) (*http.Request, error) {
 			return http.NewRequest(http.MethodGet, key(1+n%put), nil)

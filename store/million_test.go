@@ -1,3 +1,5 @@
+//go:build measure
+
 package store
 
 import (
@@ -16,10 +18,7 @@ import (
 	"starling/store/object"
 )
 
-var (
-	million     = flag.Bool("store.million", false, "run TestMillion: fill a store, kill its process, and time the next start")
-	millionFill = flag.String("store.millionfill", "", "what TestMillion runs in the process that it kills: the directory to fill")
-)
+var millionFill = flag.String("store.millionfill", "", "makes TestMillion the child process, which fills this directory until it is killed")
 
 const (
 	millionKeys  = 1_000_000
@@ -34,8 +33,9 @@ func millionRef(i int) object.Ref {
 // ends its process by SIGKILL while it writes on, and logs how long the next
 // one takes to open it and to read.
 func TestMillion(t *testing.T) {
-	if !*million {
-		t.Skip("only with -store.million")
+	if *millionFill != "" {
+		fillUntilKilled(t)
+		return
 	}
 	dir := t.TempDir()
 	killWhenFull(t, dir)
@@ -88,7 +88,7 @@ func millionOptions(dir string) Options {
 // killWhenFull fills the directory in another process, and kills it.
 func killWhenFull(t *testing.T, dir string) {
 	t.Helper()
-	fill := exec.Command(os.Args[0], "-test.run=^TestMillionFill$", "-test.v", "-store.millionfill="+dir)
+	fill := exec.Command(os.Args[0], "-test.run=^TestMillion$", "-test.v", "-store.millionfill="+dir)
 	fill.Stderr = os.Stderr
 	out, err := fill.StdoutPipe()
 	if err == nil {
@@ -109,11 +109,8 @@ func killWhenFull(t *testing.T, dir string) {
 	_ = fill.Wait() // it was killed
 }
 
-// TestMillionFill is the process that TestMillion kills.
-func TestMillionFill(t *testing.T) {
-	if *millionFill == "" {
-		t.Skip("runs in another process, for TestMillion")
-	}
+// fillUntilKilled runs in the process that TestMillion kills.
+func fillUntilKilled(t *testing.T) {
 	s := mustOpen(t, millionOptions(*millionFill))
 	value := []byte(strings.Repeat("0123456789", 10))
 	each(t, millionKeys, func(i int) (object.Written, error) {

@@ -9,7 +9,7 @@ import (
 	"starling/internal/throttle"
 )
 
-// make bench-backup shows what these leave to clients.
+// make bench NAME=backup shows what these leave to clients.
 const (
 	// While there are requests of clients a job keeps sharePerCore of its rate for each core of its
 	// node, but at most busyShare: it competes for CPU time first. It never keeps less than leastShare.

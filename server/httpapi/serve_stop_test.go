@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/store/object"
 )
@@ -275,7 +276,7 @@ func TestInputIsSeenBeforeItIsRead(t *testing.T) {
 // are not reset, though nobody has accepted them yet; later ones are refused.
 func TestBacklogIsAccepted(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Skip("the system is not asked")
+		skiptest.Missing(t, "a Unix system, where a node drains the listen backlog")
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

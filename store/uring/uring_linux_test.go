@@ -13,6 +13,8 @@ import (
 	"time"
 	"unsafe"
 
+	"starling/internal/skiptest"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -20,7 +22,7 @@ func writerOf(t *testing.T, f *os.File, slow func(time.Duration)) *Writer {
 	t.Helper()
 	w, err := NewWriter(f.Fd(), slow)
 	if errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
-		t.Skip("io_uring cannot be used here: ", err)
+		skiptest.Missing(t, "io_uring (allow it in the container's seccomp profile and in kernel.io_uring_disabled): %v", err)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +74,7 @@ func TestWritesAreOnDisk(t *testing.T) {
 	dirty := func() uint64 {
 		var stat unix.Cachestat_t
 		if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &stat, 0); err != nil {
-			t.Skip("the page cache cannot be asked: ", err)
+			skiptest.Missing(t, "the cachestat system call (Linux 6.5 or later): %v", err)
 		}
 		return stat.Dirty + stat.Writeback
 	}
@@ -81,7 +83,7 @@ func TestWritesAreOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if dirty() == 0 {
-		t.Skip("this file system shows no dirty pages")
+		skiptest.Missing(t, "a file system that reports dirty pages (set TMPDIR to a directory on ext4 or XFS)")
 	}
 	if _, err := w.WriteAt(page, 0); err != nil || dirty() > 0 {
 		t.Errorf("%d pages are not on disk; %v", dirty(), err)
@@ -93,7 +95,7 @@ func TestBypassOfTheCache(t *testing.T) {
 	w := writerOf(t, f, func(time.Duration) {})
 	switch err := w.BypassCache(f.Name()); {
 	case errors.Is(err, syscall.EINVAL):
-		t.Skip("this file system has no O_DIRECT: ", err)
+		skiptest.Missing(t, "a file system with O_DIRECT (set TMPDIR to a directory on ext4 or XFS): %v", err)
 	case err != nil:
 		t.Fatal(err)
 	}
@@ -114,7 +116,7 @@ func TestBypassOfTheCache(t *testing.T) {
 func TestErrorsComeThrough(t *testing.T) {
 	f, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
-		t.Skip(err)
+		skiptest.Missing(t, "the device /dev/full: %v", err)
 	}
 	w := writerOf(t, f, func(time.Duration) {})
 	for range 3 {

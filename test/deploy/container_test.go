@@ -30,7 +30,7 @@ var attached atomic.Int32
 
 func newNetwork(t *testing.T) *network {
 	if os.Getpid() != 1 {
-		t.Skip("this test mounts and routes, so it runs only in the namespaces that its make target creates")
+		t.Fatal("this test changes mounts and routes: run it with make check, which gives it namespaces of its own")
 	}
 	n := &network{t: t, hosts: filepath.Join(t.TempDir(), "hosts")}
 	n.resolve(nil)

@@ -5,7 +5,6 @@ package deploy
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -17,8 +16,6 @@ import (
 	"testing"
 	"time"
 )
-
-var tries = flag.Int("tries", 1, "how often the load may send a request; raise it on a machine so busy that processes stall")
 
 // web is a plain HTTP client. Unlike that of package client, it hides no failure.
 type web struct {
@@ -64,16 +61,8 @@ func load(t *testing.T, w *web, endpoint func() string) (finish func()) {
 	var requests atomic.Int64
 	send := func(method, key, body, want string) {
 		requests.Add(1)
-		for attempt := 1; ; attempt++ {
-			got, err := w.do(method, endpoint()+"/v1/buckets/load/keys/"+key, body)
-			if err == nil && got == want {
-				return
-			}
-			if attempt == *tries {
-				t.Errorf("%s: %s %s: got %q, want %q: %v", time.Now().Format(time.StampMilli), method, key, got, want, err)
-				return
-			}
-			time.Sleep(time.Second)
+		if got, err := w.do(method, endpoint()+"/v1/buckets/load/keys/"+key, body); err != nil || got != want {
+			t.Errorf("%s: %s %s: got %q, want %q: %v", time.Now().Format(time.StampMilli), method, key, got, want, err)
 		}
 	}
 	var finishing atomic.Bool

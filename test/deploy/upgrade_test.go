@@ -72,9 +72,6 @@ func TestUpgrade(t *testing.T) {
 		servers = append(servers, address(i, 0))
 	}
 	await(t, `(?s)(active.*){5}`, cli("status")...)
-	if *tries > 1 { // a put that is sent twice must not leave siblings
-		await(t, "", cli("bucket", "create", "load", "--conflicts", "lww")...)
-	}
 	balancer := balance(t, address(len(f.nodes), 0), servers)
 	finish := load(t, newWeb("", "", ""), func() string { return balancer })
 	defer finish()

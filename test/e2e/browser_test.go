@@ -1,8 +1,7 @@
 package e2e
 
 import (
-	"bufio"
-	"bytes"
+	"context"
 	_ "embed"
 	"encoding/json"
 	"fmt"
@@ -13,33 +12,31 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
+	cdplog "github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/page"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+
+	"starling/internal/skiptest"
 )
 
-// browser is a headless Chromium with one page, driven over a pair of pipes by
-// its DevTools protocol: JSON messages that end with a zero byte.
+// browser is a headless Chromium with one page.
 type browser struct {
-	t       *testing.T
-	to      *os.File
-	session string
+	t   *testing.T
+	ctx context.Context // identifies the page to chromedp
 
-	mu      sync.Mutex
-	last    int
-	waiting map[int]chan devtoolsMessage
+	mu sync.Mutex
 	// complaints are what the page's console has shown as errors: exceptions,
 	// violations of its policy, requests that failed.
 	complaints []string
 }
 
-// devtoolsMessage is an answer, by its ID, or an event.
-type devtoolsMessage struct {
-	ID     int             `json:"id"`
-	Method string          `json:"method"`
-	Params json.RawMessage `json:"params"`
-	Result json.RawMessage `json:"result"`
-	Error  *struct {
-		Message string `json:"message"`
-	} `json:"error"`
-}
+// browserTimeout limits each call to the browser.
+const browserTimeout = 30 * time.Second
 
 // chromium is the path of a browser; the test is skipped where there is none.
 func chromium(t *testing.T) string {
@@ -50,110 +47,54 @@ func chromium(t *testing.T) string {
 			return path
 		}
 	}
-	t.Skip("no chromium is installed here, and the console's tests need one")
+	skiptest.Missing(t, "Chromium (Debian: apt-get install chromium)")
 	return ""
-}
-
-// browse starts a browser, which ends with the test.
-func browse(t *testing.T) *browser {
-	t.Helper()
-	args := []string{"--headless", "--remote-debugging-pipe", "--user-data-dir=" + t.TempDir(), "--no-first-run", "--disable-gpu",
-		"--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update", "--disable-extensions", "--hide-scrollbars",
-		"--disable-lcd-text"}
-	if os.Geteuid() == 0 {
-		args = append(args, "--no-sandbox") // which root cannot have
-	}
-	cmd := exec.Command(chromium(t), args...)
-	fromTest, to, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	from, toTest, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd.ExtraFiles = []*os.File{fromTest, toTest}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	_, _ = fromTest.Close(), toTest.Close()
-	b := &browser{t: t, to: to, waiting: make(map[int]chan devtoolsMessage)}
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		b.receive(from)
-	}()
-	t.Cleanup(func() {
-		_ = to.Close() // the browser ends when its pipe does
-		kill := time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() })
-		defer kill.Stop()
-		_ = cmd.Wait() // how it ends is nobody's business
-		<-ended
-		_ = from.Close()
-	})
-	b.open()
-	return b
 }
 
 //go:embed testdata/flaws.js
 var flawsScript string
 
-// open makes the page and listens to its console.
-func (b *browser) open() {
-	b.t.Helper()
-	var target struct{ TargetID string }
-	b.call("Target.createTarget", map[string]any{"url": "about:blank"}, &target)
-	var attached struct{ SessionID string }
-	b.call("Target.attachToTarget", map[string]any{"targetId": target.TargetID, "flatten": true}, &attached)
-	b.session = attached.SessionID
-	for _, domain := range []string{"Page", "Runtime", "Log"} {
-		b.call(domain+".enable", nil, nil)
+// browse starts a browser, which ends with the test.
+func browse(t *testing.T) *browser {
+	t.Helper()
+	b := &browser{t: t}
+	// The context is not t.Context, which would kill the browser before the cleanup can close it.
+	ctx, kill := chromedp.NewContext(context.Background(), chromedp.WithListener(b.recordComplaint), chromedp.WithAllocatorOptions(
+		chromedp.ExecPath(chromium(t)), chromedp.DisableGPU, chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-lcd-text", true)))
+	b.ctx = ctx
+	t.Cleanup(func() {
+		defer kill()
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		_ = chromedp.Cancel(ctx) // how the browser exits is not under test
+	})
+	if err := chromedp.Do(ctx); err != nil {
+		t.Fatalf("start Chromium: %v", err)
 	}
-	b.call("Page.addScriptToEvaluateOnNewDocument", map[string]any{"source": flawsScript}, nil)
+	call(b, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: flawsScript})
+	return b
 }
 
-// receive takes what the browser sends, until it ends.
-func (b *browser) receive(from *os.File) {
-	for r := bufio.NewReader(from); ; {
-		raw, err := r.ReadBytes(0)
-		if err != nil {
-			return
-		}
-		var m devtoolsMessage
-		if json.Unmarshal(bytes.TrimSuffix(raw, []byte{0}), &m) != nil {
-			continue
-		}
-		b.mu.Lock()
-		if answer := b.waiting[m.ID]; answer != nil {
-			delete(b.waiting, m.ID)
-			answer <- m
-		} else if text := complaint(&m); text != "" {
+// recordComplaint receives all events of the page, and keeps those that report an error.
+func (b *browser) recordComplaint(event any) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch e := event.(type) {
+	case *runtime.EventExceptionThrown:
+		b.complaints = append(b.complaints, (&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
+	case *runtime.EventConsoleAPICalled:
+		if e.Type == "error" || e.Type == "assert" {
+			text := "console." + string(e.Type)
+			for _, arg := range e.Args {
+				text += " " + string(arg.Value) + arg.Description
+			}
 			b.complaints = append(b.complaints, text)
 		}
-		b.mu.Unlock()
+	case *cdplog.EventEntryAdded:
+		if e.Entry.Level == "error" || e.Entry.Source == "security" {
+			b.complaints = append(b.complaints, fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL))
+		}
 	}
-}
-
-// complaint is the text of an event that tells of an error; else empty.
-func complaint(m *devtoolsMessage) string {
-	var p struct {
-		Type             string
-		Args             json.RawMessage
-		ExceptionDetails json.RawMessage
-		Entry            struct{ Source, Level, Text, URL string }
-	}
-	if json.Unmarshal(m.Params, &p) != nil {
-		return ""
-	}
-	switch {
-	case m.Method == "Runtime.exceptionThrown":
-		return string(p.ExceptionDetails)
-	case m.Method == "Runtime.consoleAPICalled" && (p.Type == "error" || p.Type == "assert"):
-		return string(p.Args)
-	case m.Method == "Log.entryAdded" && (p.Entry.Level == "error" || p.Entry.Source == "security"):
-		return fmt.Sprintf("%s: %s %s", p.Entry.Source, p.Entry.Text, p.Entry.URL)
-	}
-	return ""
 }
 
 // taken are the complaints so far; from now on there are none.
@@ -179,59 +120,29 @@ func (b *browser) wantQuiet(but ...string) {
 	}
 }
 
-// call calls a method of the protocol and decodes its result.
-func (b *browser) call(method string, params map[string]any, result any) {
+// call runs a DevTools command on the page, and fails the test if it returns an error.
+func call[P, R any](b *browser, command cdp.Command[P, R], params P) R {
 	b.t.Helper()
-	answer := make(chan devtoolsMessage, 1)
-	b.mu.Lock()
-	b.last++
-	message := map[string]any{"id": b.last, "method": method, "params": params}
-	if params == nil {
-		message["params"] = struct{}{}
-	}
-	if b.session != "" {
-		message["sessionId"] = b.session
-	}
-	b.waiting[b.last] = answer
-	b.mu.Unlock()
-	raw, err := json.Marshal(message)
-	if err == nil {
-		_, err = b.to.Write(append(raw, 0))
-	}
+	ctx, cancel := context.WithTimeout(b.ctx, browserTimeout)
+	defer cancel()
+	result, err := chromedp.Call(ctx, command, params)
 	if err != nil {
-		b.t.Fatalf("%s: %v", method, err)
+		b.t.Fatalf("%s: %v", command.Method, err)
 	}
-	select {
-	case m := <-answer:
-		if m.Error != nil {
-			b.t.Fatalf("%s: %s", method, m.Error.Message)
-		}
-		if result != nil {
-			if err := json.Unmarshal(m.Result, result); err != nil {
-				b.t.Fatalf("%s: %v in %s", method, err, m.Result)
-			}
-		}
-	case <-time.After(30 * time.Second):
-		b.t.Fatalf("%s: the browser does not answer", method)
-	}
+	return result
 }
 
-// eval evaluates an expression in the page.
+// eval evaluates an expression in the page, and decodes its value into result unless that is nil.
 func (b *browser) eval(expression string, result any) {
 	b.t.Helper()
-	var r struct {
-		Result           struct{ Value json.RawMessage }
-		ExceptionDetails json.RawMessage
+	ctx, cancel := context.WithTimeout(b.ctx, browserTimeout)
+	defer cancel()
+	value, err := chromedp.Run(ctx, chromedp.Evaluate[[]byte](expression, chromedp.EvalAwaitPromise))
+	if err == nil && result != nil {
+		err = json.Unmarshal(value, result)
 	}
-	b.call("Runtime.evaluate", map[string]any{"expression": expression, "returnByValue": true, "awaitPromise": true}, &r)
-	if r.ExceptionDetails != nil {
-		b.t.Fatalf("%s: %s", expression, r.ExceptionDetails)
-	}
-	if result == nil {
-		return
-	}
-	if err := json.Unmarshal(r.Result.Value, result); err != nil {
-		b.t.Fatalf("%s: %v in %q", expression, err, r.Result.Value)
+	if err != nil {
+		b.t.Fatalf("%s: %v", expression, err)
 	}
 }
 
@@ -284,7 +195,7 @@ func (b *browser) click(selector string) {
 func (b *browser) fill(selector, text string) {
 	b.t.Helper()
 	b.see(selector+", to be filled", reach(selector, "e => { e.focus(); e.select(); }"))
-	b.call("Input.insertText", map[string]any{"text": text}, nil)
+	call(b, input.InsertText, input.InsertTextParams{Text: text})
 }
 
 // pick chooses an option of a list.
@@ -293,16 +204,16 @@ func (b *browser) pick(selector, value string) {
 	b.eval(fmt.Sprintf("(() => { const e = document.querySelector(%q); e.value = %q; e.dispatchEvent(new Event('change', {bubbles: true})); })()", selector, value), nil)
 }
 
-// visit loads an address.
+// visit starts to load an address. It does not wait, so that tests can inspect a page that is loading.
 func (b *browser) visit(url string) {
 	b.t.Helper()
-	b.call("Page.navigate", map[string]any{"url": url}, nil)
+	call(b, page.Navigate, page.NavigateParams{URL: url})
 }
 
 // screen is the size of a device, in CSS pixels.
 type screen struct {
 	name          string
-	width, height int
+	width, height int64
 }
 
 var desk, phone = screen{"desk", 1280, 800}, screen{"phone", 360, 780}
@@ -313,9 +224,11 @@ var shotsDir = os.Getenv("CONSOLE_SHOTS")
 // emulate shows the page on a screen, in the theme "light" or "dark".
 func (b *browser) emulate(s screen, theme string) {
 	b.t.Helper()
-	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": s.width, "height": s.height, "deviceScaleFactor": 1, "mobile": s == phone}, nil)
-	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{
-		{"name": "prefers-color-scheme", "value": theme}, {"name": "prefers-reduced-motion", "value": "reduce"}}}, nil)
+	call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: s.width, Height: s.height, DeviceScaleFactor: 1, Mobile: s == phone})
+	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{
+		{Name: "prefers-color-scheme", Value: theme},
+		{Name: "prefers-reduced-motion", Value: "reduce"},
+	}})
 }
 
 // inspect wants nothing cut off and everything legible, on a desk in the light and on a
@@ -342,9 +255,7 @@ func (b *browser) inspect(name string) {
 func (b *browser) photograph() []byte {
 	b.t.Helper()
 	b.eval("scrollTo(0, 0), painted()", nil)
-	var shot struct{ Data []byte }
-	b.call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true, "format": "png"}, &shot)
-	return shot.Data
+	return call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{CaptureBeyondViewport: new(true)}).Data
 }
 
 func (b *browser) keep(name string, picture []byte) {

@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"starling/internal/skiptest"
 )
 
 // root is the top of the repository.
@@ -136,9 +138,7 @@ func tail(b []byte, n int) []byte { return b[max(0, len(b)-n):] }
 
 func needsProcesses(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("-short leaves out the tests of real processes")
-	}
+	skiptest.InShortMode(t, "it starts real processes")
 }
 
 // basesTried counts the port bases that were tried: tests that run at the same
@@ -291,4 +291,11 @@ func (c *cluster) owners(at int, bucket, key string) []int {
 		nodes = append(nodes, i)
 	}
 	return nodes
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

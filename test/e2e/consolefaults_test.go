@@ -1,14 +1,9 @@
+//go:build console || record
+
 package e2e
 
 import (
-	"bytes"
-	"cmp"
 	"fmt"
-	"image"
-	"image/color"
-	"image/draw"
-	"image/png"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,14 +16,9 @@ import (
 	"starling/tools/monitoring"
 )
 
-// The tests in this file take minutes. They run with make console-shots and make console-picture.
-
 // scene opens the console of the first of five nodes, which are under load.
 func scene(t *testing.T) (*browser, *cluster) {
 	t.Helper()
-	if shotsDir == "" {
-		t.Skip("run by make console-shots and make console-picture")
-	}
 	b, c := browse(t), up(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
 	spared := *c
 	spared.n = 2 // clients use the nodes that no fault strikes
@@ -101,46 +91,6 @@ func TestConsoleFaults(t *testing.T) {
 		consoleShowsJoin(b, c)
 		b.wantQuiet()
 	})
-}
-
-// TestConsolePicture takes the picture for the README.
-func TestConsolePicture(t *testing.T) {
-	b, c := scene(t)
-	b.seeSteps(4)
-	b.seeSteps(8)
-	c.run("kill", "3")
-	b.seeSteps(12)
-	b.see("that n3 is down", text("#headline", "n3 is down"))
-	b.emulate(desk, "light")
-	b.keepSmall("console", b.photograph())
-}
-
-// keepSmall keeps a picture that is to be checked in.
-func (b *browser) keepSmall(name string, picture []byte) {
-	b.t.Helper()
-	full, err := png.Decode(bytes.NewReader(picture))
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	var small bytes.Buffer
-	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, paletted(full)); err != nil {
-		b.t.Fatal(err)
-	}
-	b.keep(name, small.Bytes())
-}
-
-// paletted reduces a picture to its 256 most frequent colours.
-func paletted(full image.Image) image.Image {
-	box, counts := full.Bounds(), map[color.Color]int{}
-	for y := range box.Dy() {
-		for x := range box.Dx() {
-			counts[full.At(x, y)]++
-		}
-	}
-	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
-	reduced := image.NewPaletted(box, colours[:min(len(colours), 256)])
-	draw.Draw(reduced, box, full, box.Min, draw.Src)
-	return reduced
 }
 
 // site is the cluster as package lab knows it.

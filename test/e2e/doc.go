@@ -6,4 +6,8 @@
 // (up), or, if it breaks nothing, one that it shares (share). Where the point is
 // what nodes do together, these run in virtual time (simulate), which costs less,
 // and waits for nobody.
+//
+// This is a module of its own, to keep chromedp and testscript out of Starling's go.mod. Run a
+// test with `go test -C test/e2e -run NAME`. Without a package argument the go command does not cache
+// the result, which matters because it does not know that the tests depend on bin/starling.
 package e2e

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"starling/internal/skiptest"
 )
 
 // shellBlock is a fenced block of commands that a page says can be run as
@@ -19,7 +21,7 @@ var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
 func TestDocumentedCommandsRun(t *testing.T) {
 	t.Parallel()
 	if out, err := exec.Command("curl", "--version").Output(); err != nil || !hasHeaderVariable(string(out)) {
-		t.Skip("the pages use curl 7.84 or newer, which is not installed here")
+		skiptest.Missing(t, "curl 7.84 or later (Debian: apt-get install curl)")
 	}
 	c := share(t)
 	pages := []string{filepath.Join(root, "README.md")}

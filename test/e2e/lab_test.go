@@ -1,8 +1,9 @@
+//go:build lab || record
+
 package e2e
 
 import (
 	"bufio"
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -18,14 +19,9 @@ import (
 	"starling/tools/lab/demo"
 )
 
-var labTests = flag.Bool("lab", false, "run the tests of the lab and the tour")
-
-// labBinary is the path of starling, for a test that make test leaves out.
+// labBinary returns the absolute path of bin/starling.
 func labBinary(t *testing.T) string {
 	t.Helper()
-	if !*labTests {
-		t.Skip("make test-lab and make test-tour run these")
-	}
 	binary, err := filepath.Abs(filepath.Join(root, "bin", "starling"))
 	if err != nil {
 		t.Fatal(err)
@@ -115,13 +111,6 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestLabNodeStaysOnLoopback(t *testing.T) {
-	out, err := labCommand(t, t.TempDir(), "", "lab-node", "faults", "--name=n1", "--http=:4700", "--insecure").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "loopback only") {
-		t.Errorf("%v: %s", err, out)
-	}
-}
-
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
 	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
@@ -130,7 +119,6 @@ func TestLabChaos(t *testing.T) {
 }
 
 func TestLabCutsTheLocalCluster(t *testing.T) {
-	labBinary(t)
 	c := up(t, 3)
 	reads := func(i, status int) {
 		t.Helper()

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/skiptest"
 	"starling/internal/waittest"
 	"starling/tools/monitoring"
 )
@@ -29,7 +30,7 @@ func needsPrometheus(t *testing.T) string {
 	t.Helper()
 	path, err := exec.LookPath("prometheus")
 	if err != nil {
-		t.Skip("Prometheus is not installed here (Debian: apt-get install prometheus)")
+		skiptest.Missing(t, "Prometheus (Debian: apt-get install prometheus)")
 	}
 	return path
 }

@@ -239,3 +239,9 @@ func incrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 		t.Error("the count must include every answered call, and beyond those only unknown ones")
 	}
 }
+
+func upWithRedis(t *testing.T, n int, env ...string) *cluster {
+	c := up(t, n, append(env, "REDIS=1")...)
+	c.declareRedis()
+	return c
+}

@@ -1,3 +1,5 @@
+//go:build redis
+
 package e2e
 
 import (
@@ -23,29 +25,13 @@ import (
 	"starling/internal/waittest"
 )
 
-var (
-	redisFaults = flag.Bool("redis-faults", false, "run Redis clients against real nodes that fail")
-	redisSource = flag.String("redis-source", "", "`directory` with the source of Redis 7.0, whose tests are run")
-)
-
-func upWithRedis(t *testing.T, n int, env ...string) *cluster {
-	c := up(t, n, append(env, "REDIS=1")...)
-	c.declareRedis()
-	return c
-}
+var redisSource = flag.String("redis-source", "", "`directory` with the source of Redis 7.0, whose tests are run")
 
 // redisPage is docs/redis.md, from which these tests take what it promises.
 func redisPage(t *testing.T) string {
 	page, err := os.ReadFile(filepath.Join(root, "docs", "redis.md"))
 	noError(t, err)
 	return string(page)
-}
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // suiteShim answers, in the suite's own client, the commands with which it tunes Redis's
@@ -64,7 +50,7 @@ proc ::redis::__dispatch__ {id name args} {
 // Each of Redis's own tests passes, stops at a command that is not offered, or is named in the docs.
 func TestRedisSuite(t *testing.T) {
 	if *redisSource == "" {
-		t.Skip("make redis-suite runs it")
+		t.Fatal("set -redis-source to the unpacked source of Redis 7.0")
 	}
 	dir, page := t.TempDir(), redisPage(t)
 	noError(t, os.CopyFS(filepath.Join(dir, "tests"), os.DirFS(filepath.Join(*redisSource, "tests"))))
@@ -105,9 +91,6 @@ func TestRedisSuite(t *testing.T) {
 }
 
 func TestRedisIncr(t *testing.T) {
-	if !*redisFaults {
-		t.Skip("make redis-faults runs it")
-	}
 	incrWhileANodeDies(t, upWithRedis(t, 5), 3000)
 }
 
@@ -115,9 +98,6 @@ func TestRedisIncr(t *testing.T) {
 // behind the proxy is killed and then another is paused. Each application stores ?save= for
 // the user of a cookie, and answers with what is stored.
 func TestRedisApps(t *testing.T) {
-	if !*redisFaults {
-		t.Skip("make redis-faults runs it")
-	}
 	dir := t.TempDir()
 	noError(t, os.CopyFS(dir, os.DirFS("testdata/redis")))
 	if out, err := exec.Command("npm", "install", "--prefix", dir, "--ignore-scripts", "--no-audit").CombinedOutput(); err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // With any fault of a single node requests through the others succeed, and what was
-// acknowledged meanwhile comes to all owners, by hints alone. Unlike make bench-faults this
+// acknowledged meanwhile comes to all owners, by hints alone. Unlike make bench NAME=faults this
 // judges nothing by time: clients are patient, and have to succeed from the fault on.
 func TestSingleFaults(t *testing.T) {
 	t.Parallel()

@@ -6,6 +6,7 @@
 //  4. The top level holds the agreed entries and no others.
 //  5. Links in the documentation lead somewhere, and the functions, metrics and make targets that
 //     it names exist.
+//  6. The Makefile covers every module and build tag, and no test is skipped unnoticed.
 //
 // A new package needs no change here, unless it is pure.
 package lint

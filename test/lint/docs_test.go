@@ -16,11 +16,11 @@ var (
 	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading  = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	fence    = regexp.MustCompile("(?s)```.*?```")
-	makeCall = regexp.MustCompile(`\bmake ([a-z][a-z0-9-]*)\b`)
+	makeCall = regexp.MustCompile(`\bmake ([a-z][a-z0-9-]*)\b(?: NAME=([a-z0-9-]+))?`)
 	codeSpan = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
 	metric   = regexp.MustCompile("`(starling_[a-z_]+)`")
 	function = regexp.MustCompile("\\[`(?:(\\w+)\\.)?(\\w+)`\\]\\(([^)\\s]+\\.go)\\)")
-	target   = regexp.MustCompile(`(?m)^([a-z0-9-]+):`)
+	target   = regexp.MustCompile(`(?m)^([a-z0-9.-]+):`)
 )
 
 // pages are the documents at the top and in docs, paths below the root.
@@ -111,7 +111,8 @@ func checkFunctions(page, text string, load func(name string) (string, error)) [
 	return bad
 }
 
-// checkTargets says which make targets in the code of a page do not exist.
+// checkTargets reports the make targets in the code of a page that do not exist, and the values of
+// NAME that their target does not accept.
 func checkTargets(page, text, makefile string) []string {
 	var have []string
 	for _, m := range target.FindAllStringSubmatch(makefile, -1) {
@@ -122,6 +123,8 @@ func checkTargets(page, text, makefile string) []string {
 		for _, m := range makeCall.FindAllStringSubmatch(code, -1) {
 			if !slices.Contains(have, m[1]) {
 				bad = append(bad, fmt.Sprintf("%s: there is no make %s", page, m[1]))
+			} else if m[2] != "" && !slices.Contains(have, m[1]+"."+m[2]) {
+				bad = append(bad, fmt.Sprintf("%s: make %s has no NAME=%s", page, m[1], m[2]))
 			}
 		}
 	}
@@ -228,9 +231,12 @@ func TestCheckFunctions(t *testing.T) {
 }
 
 func TestCheckTargets(t *testing.T) {
-	makefile := ".PHONY: test\ntest: ## all\n\tgo test ./...\n"
+	makefile := ".PHONY: test\ntest: ## all\n\tgo test ./...\nbench:\nbench.etcd: ## etcd\n"
 	for text, want := range map[string]string{
 		"`make test`":                       "",
+		"`make bench NAME=etcd`":            "",
+		"`make bench NAME=nope`":            "make bench has no NAME=nope",
+		"`make test NAME=etcd`":             "make test has no NAME=etcd",
 		"these make sense":                  "",
 		"```sh\nmake test\nmake nope\n```":  "no make nope",
 		"run `make nothing` and make tests": "no make nothing",

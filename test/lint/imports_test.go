@@ -151,12 +151,7 @@ func TestTopLevel(t *testing.T) {
 
 // The Makefile may exempt only pure packages, and this one, from the race detector.
 func TestOnlyPurePackagesSkipTheRaceDetector(t *testing.T) {
-	_, rest, found := strings.Cut(strings.ReplaceAll(read(t, "Makefile"), "\\\n", ""), "\nSEQUENTIAL :=")
-	if !found {
-		t.Fatal("the Makefile does not set SEQUENTIAL")
-	}
-	list, _, _ := strings.Cut(rest, "\n")
-	for pkg := range strings.FieldsSeq(list) {
+	for pkg := range strings.FieldsSeq(makeVariable(t, "SEQUENTIAL")) {
 		if !slices.Contains(pure, pkg) && pkg != "test/lint" {
 			t.Errorf("%s is not pure: remove it from SEQUENTIAL in the Makefile", pkg)
 		}

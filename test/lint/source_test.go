@@ -41,7 +41,7 @@ func (s source) imports() []string {
 
 func parse(name, text string) (source, error) {
 	set := token.NewFileSet()
-	file, err := parser.ParseFile(set, name, text, parser.SkipObjectResolution)
+	file, err := parser.ParseFile(set, name, text, parser.SkipObjectResolution|parser.ParseComments)
 	return source{pkg: path.Dir(name), name: name, test: strings.HasSuffix(name, "_test.go"), file: file, set: set}, err
 }
 

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build measure && unix
 
 package sim
 
@@ -21,13 +21,10 @@ import (
 	"starling/store"
 )
 
-var large = flag.Int("large", 0, "the number of nodes in TestLargeCluster, which is skipped without it")
+var large = flag.Int("large", 100, "the number of nodes in TestLargeCluster")
 
 // TestLargeCluster measures whole nodes, and checks that they still find faults and move data.
 func TestLargeCluster(t *testing.T) {
-	if *large == 0 {
-		t.Skip("a measurement: make sim-large")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		n := *large
 		partitions := max(gossip.DefaultPartitions, ring.PartitionsFor(n))

@@ -1,3 +1,5 @@
+//go:build search
+
 package sim
 
 import (
@@ -43,9 +45,6 @@ var noise = map[string]int64{"heap KiB": 1024, "goroutines": 5, "descriptors": 5
 // Three nodes run for a month, n1 without a restart. In a busy one every day is judged as any
 // scenario is, and its keys are deleted at night. What the nodes hold at midnight must level off.
 func TestMonth(t *testing.T) {
-	if *month == "" {
-		t.Skip("make sim-month runs it")
-	}
 	if *month != "idle" && *month != "busy" || *days < 1 {
 		t.Fatal("a month is idle or busy, and has a day or more")
 	}

@@ -3,14 +3,11 @@ package sim
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -21,46 +18,12 @@ import (
 	"time"
 
 	"starling/client"
-	"starling/test/sim/cores"
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
 	"starling/tools/check/oracle"
 	"starling/tools/check/scenario"
 	"starling/tools/fault"
 )
-
-var (
-	layer    = flag.String("layer", "", "have TestPlay play scenarios on this layer: cores or nodes")
-	timeline = flag.Bool("timeline", false, "write the timeline to the standard error")
-)
-
-// TestPlay is what package search runs, because only a test can have virtual time. It reads
-// scenarios from the standard input and writes their results, all in JSON.
-func TestPlay(t *testing.T) {
-	if *layer == "" {
-		t.Skip("make sim runs it")
-	}
-	var scenarios []scenario.Scenario
-	if err := json.NewDecoder(os.Stdin).Decode(&scenarios); err != nil {
-		t.Fatal(err)
-	}
-	out := io.Discard
-	if *timeline {
-		out = os.Stderr
-	}
-	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) } // the reader tells if it is missing
-	for _, s := range scenarios {
-		if *layer == "cores" {
-			report(cores.Play(s, out))
-			continue
-		}
-		simulate(t, s, out, func(r *run) {
-			r.play(s)
-			r.end()
-			report(r.Result())
-		})
-	}
-}
 
 // make sim builds without the race detector, so one scenario is played here.
 func TestAScenarioOnTheOrdinaryRuntime(t *testing.T) {

@@ -5,7 +5,7 @@
 //
 //  1. What a node exposes is the catalogue: a test of server compares
 //     it with a real node. Every query of this package uses metrics and labels of
-//     the catalogue alone: a test parses them. So a metric that changes its name
+//     the catalogue alone: package prometheus2 parses them. So a metric that changes its name
 //     breaks the tests, not a dashboard at night.
 //  2. The files in the repository are what [Files] renders.
 //  3. Every alert has a severity, a summary, and a runbook, which tells the truth about the rule

@@ -1,3 +1,5 @@
+//go:build dashboards
+
 package monitoring
 
 import (
@@ -13,9 +15,6 @@ import (
 var grafanaSchema = flag.String("grafana-schema", "", "the JSON Schema of testdata/grafana.ts")
 
 func TestGrafanaSchema(t *testing.T) {
-	if *grafanaSchema == "" {
-		t.Skip("make test-dashboards runs this")
-	}
 	schema, err := jsonschema.NewCompiler().Compile(*grafanaSchema)
 	if err != nil {
 		t.Fatal(err)

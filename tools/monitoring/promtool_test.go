@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"starling/internal/skiptest"
 )
 
 // promtool runs the tool of Prometheus in a directory.
@@ -15,7 +17,7 @@ func promtool(t *testing.T, dir string, args ...string) (string, error) {
 	t.Helper()
 	path, err := exec.LookPath("promtool")
 	if err != nil {
-		t.Skip("promtool is not installed here (Debian: apt-get install prometheus)")
+		skiptest.Missing(t, "promtool (Debian: apt-get install prometheus)")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

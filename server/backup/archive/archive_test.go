@@ -248,7 +248,7 @@ func TestTargetsAreConfined(t *testing.T) {
 	}
 }
 
-// make bench-backup-faults uses a real server. This one fails in the ways that matter.
+// make bench NAME=backup-faults uses a real server. This one fails in the ways that matter.
 func TestS3Errors(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Last-Modified", epoch.Format(http.TimeFormat))

@@ -87,7 +87,7 @@ func build(ctx context.Context, planted bool) (binary string, err error) {
 		}
 	}
 	fmt.Fprintf(os.Stderr, "building %s; the first time that takes minutes\n", binary)
-	return binary, o.build(ctx, binary, "test", "-c", "-tags", "seeded", "-vet=off", "./"+simDir)
+	return binary, o.build(ctx, binary, "test", "-c", "-tags", "seeded,search", "-vet=off", "./"+simDir)
 }
 
 // buildProduct makes starling itself with the canaries, for the lab.

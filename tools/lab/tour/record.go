@@ -100,7 +100,7 @@ You can read them here, but they are better at the keyboard, where you get to br
     make build
     bin/starling lab tour
 
-The outputs and pictures below come from a real run, recorded by ` + "`make tour-page`" + ` from [the lessons' source](../tools/lab/tour/lessons).
+The outputs and pictures below come from a real run, recorded by ` + "`make record NAME=tour`" + ` from [the lessons' source](../tools/lab/tour/lessons).
 
 `
 	anchor := strings.NewReplacer(" ", "-", ",", "", "?", "", ":", "")

@@ -52,7 +52,7 @@ func TestThePageIsUpToDate(t *testing.T) {
 	for _, text := range texts {
 		var found bool
 		if _, rest, found = strings.Cut(rest, text); !found {
-			t.Fatalf("docs/tour.md lacks %q: run make tour-page", text)
+			t.Fatalf("docs/tour.md lacks %q: run make record NAME=tour", text)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Grafana publishes its schema as TypeScript. make test-dashboards turns these parts into JSON Schema.
+// Grafana publishes its schema as TypeScript. make check NAME=dashboards turns these parts into JSON Schema.
 import type { Dashboard } from './node_modules/@grafana/schema/dist/types/raw/dashboard/x/types.gen';
 import type * as stat from './node_modules/@grafana/schema/dist/types/raw/composable/stat/panelcfg/x/types.gen';
 import type * as table from './node_modules/@grafana/schema/dist/types/raw/composable/table/panelcfg/x/types.gen';

@@ -22,7 +22,7 @@ const (
 	// the bound for messages.
 	controlSlackBytes = 1 << 20
 	// flushYields is how often a flusher yields before it writes: a request passes
-	// through several goroutines on its way here. make bench-versus compares values.
+	// through several goroutines on its way here. make bench NAME=versus compares values.
 	flushYields = 4
 	// keptFrames is the longest queue whose slice is kept.
 	keptFrames = 4 << 10

@@ -1,4 +1,4 @@
-package monitoring
+package prometheus2
 
 import (
 	"fmt"
@@ -6,10 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"starling/server/catalogue"
-
 	promlabels "github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
+
+	"starling/server/catalogue"
+	"starling/tools/monitoring"
 )
 
 // target are the labels that every scraped series has, by the configuration.
@@ -27,13 +28,13 @@ func TestQueriesGoByTheCatalogue(t *testing.T) {
 			t.Errorf("%s: %s", who, bad)
 		}
 	}
-	for _, r := range Records() {
+	for _, r := range monitoring.Records() {
 		check(r.Name, r.Expr)
 	}
-	for _, a := range Alerts() {
+	for _, a := range monitoring.Alerts() {
 		check(a.Name, a.Expr)
 	}
-	for _, d := range Dashboards() {
+	for _, d := range monitoring.Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
 				check(d.Name+", "+p.Title, d.Filled(q.Expr, "5m"))
@@ -122,8 +123,8 @@ func checkSelector(s *parser.VectorSelector, path []parser.Node) (bad []string) 
 // labelsOf is what labels a series has, and its type; that of a recorded one is
 // gauge.
 func labelsOf(name string) (have []string, kind string) {
-	if i := slices.IndexFunc(Records(), func(r Record) bool { return r.Name == name }); i >= 0 {
-		e, err := parser.ParseExpr(Records()[i].Expr)
+	if i := slices.IndexFunc(monitoring.Records(), func(r monitoring.Record) bool { return r.Name == name }); i >= 0 {
+		e, err := parser.ParseExpr(monitoring.Records()[i].Expr)
 		if err != nil {
 			return nil, ""
 		}

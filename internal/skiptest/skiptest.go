@@ -1,0 +1,51 @@
+package skiptest
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+)
+
+// Missing ends a test that needs a tool, a right or a kernel feature that this machine lacks. The
+// formatted text completes the sentence "The test needs ...", and should say how to get it.
+//
+// If the environment variable CI is set, the test fails. Otherwise the test is skipped, and a line
+// is appended to the file that SKIPPED_TESTS names, if any. `make test` prints that file at its end.
+func Missing(t testing.TB, format string, args ...any) {
+	t.Helper()
+	message := t.Name() + " needs " + fmt.Sprintf(format, args...)
+	if os.Getenv("CI") != "" {
+		t.Fatalf("%s; no test may be skipped when CI is set", message)
+	}
+	skip(t, message)
+}
+
+// InShortMode skips a test if go test was called with -short. Unlike Missing it never fails the
+// test, because the caller has asked for the skip.
+func InShortMode(t testing.TB, reason string) {
+	t.Helper()
+	if testing.Short() {
+		skip(t, t.Name()+" does not run with -short: "+reason)
+	}
+}
+
+func skip(t testing.TB, message string) {
+	t.Helper()
+	if path := os.Getenv("SKIPPED_TESTS"); path != "" {
+		if err := appendLine(path, message); err != nil {
+			t.Fatalf("record a skipped test: %v", err)
+		}
+	}
+	t.Skip(message)
+}
+
+// appendLine uses one write, so that the lines of concurrent test binaries do not mix.
+func appendLine(path, line string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(line + "\n")
+	return errors.Join(err, f.Close())
+}

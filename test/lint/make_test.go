@@ -1,0 +1,116 @@
+package lint
+
+import (
+	"go/ast"
+	"go/build/constraint"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// makeVariable returns the value that the Makefile assigns to a variable with :=.
+func makeVariable(t *testing.T, name string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(strings.ReplaceAll(read(t, "Makefile"), "\\\n", ""), "\n"+name+" := ")
+	if !found {
+		t.Fatalf("the Makefile does not set %s", name)
+	}
+	value, _, _ := strings.Cut(rest, "\n")
+	return value
+}
+
+func TestHelpFitsOneScreen(t *testing.T) {
+	help := exec.Command("make", "-s", "-C", root, "help")
+	help.Env = append(os.Environ(), "MAKEFLAGS=") // it is not a job of the make that runs the tests
+	out, err := help.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
+	if len(lines) > 23 {
+		t.Errorf("make help prints %d lines, and a screen has room for 23 and a prompt: make the new target a NAME of check or bench", len(lines))
+	}
+	for _, line := range lines {
+		if len(line) > 80 {
+			t.Errorf("this line of make help is longer than 80 columns: %s", line)
+		}
+	}
+}
+
+// Documents are checked by TestDocumentation. Comments and messages do not mark their code, so only
+// calls with a NAME can be told from prose here.
+func TestNamesInSourcesExist(t *testing.T) {
+	files := []string{".ci/run", "Makefile"}
+	for _, s := range sources(t) {
+		if s.pkg != "test/lint" {
+			files = append(files, s.name)
+		}
+	}
+	makefile := read(t, "Makefile")
+	for _, name := range files {
+		text := read(t, name)
+		if !strings.Contains(text, "NAME=") {
+			continue
+		}
+		for _, m := range makeCall.FindAllStringSubmatch(text, -1) {
+			if m[2] == "" {
+				continue
+			}
+			for _, bad := range checkTargets(name, "`"+m[0]+"`", makefile) {
+				t.Error(bad)
+			}
+		}
+	}
+}
+
+func TestMakeCoversEveryModule(t *testing.T) {
+	var modules []string
+	for _, s := range sources(t) {
+		if _, err := os.Stat(filepath.Join(root, s.pkg, "go.mod")); err == nil {
+			modules = append(modules, s.pkg)
+		}
+	}
+	slices.Sort(modules)
+	if want, got := strings.Join(slices.Compact(modules), " "), makeVariable(t, "SUBMODULES"); got != want {
+		t.Errorf("SUBMODULES in the Makefile is %q, want %q", got, want)
+	}
+}
+
+// A test with a build tag that the Makefile does not list would never be vetted.
+func TestMakeCoversEveryBuildTag(t *testing.T) {
+	known := append(strings.Split(makeVariable(t, "TAGS"), ","), "seeded", "race", "unix", "linux", "darwin", "windows")
+	for _, s := range sources(t) {
+		if !s.test || len(s.file.Comments) == 0 {
+			continue
+		}
+		expr, err := constraint.Parse(s.file.Comments[0].List[0].Text)
+		if err != nil {
+			continue // the first comment is not a build constraint
+		}
+		expr.Eval(func(tag string) bool { // Eval visits every tag
+			if !slices.Contains(known, tag) {
+				t.Errorf("%s has the build tag %s: add it to TAGS in the Makefile", s.name, tag)
+			}
+			return true
+		})
+	}
+}
+
+func TestOnlySkiptestSkips(t *testing.T) {
+	for _, s := range sources(t) {
+		if s.pkg == "internal/skiptest" || localName(s.file, "testing") == "" {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if call, ok := n.(*ast.CallExpr); ok {
+				if f, ok := call.Fun.(*ast.SelectorExpr); ok && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, f.Sel.Name) {
+					t.Errorf("%s skips a test: use package internal/skiptest, or a build tag", s.set.Position(n.Pos()))
+				}
+			}
+			return true
+		})
+	}
+}

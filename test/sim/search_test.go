@@ -1,0 +1,44 @@
+//go:build search
+
+package sim
+
+import (
+	"encoding/json"
+	"flag"
+	"io"
+	"os"
+	"testing"
+
+	"starling/test/sim/cores"
+	"starling/tools/check/scenario"
+)
+
+var (
+	layer    = flag.String("layer", "", "have TestPlay play scenarios on this layer: cores or nodes")
+	timeline = flag.Bool("timeline", false, "write the timeline to the standard error")
+)
+
+// TestPlay is what package search runs, because only a test can have virtual time. It reads
+// scenarios from the standard input and writes their results, all in JSON.
+func TestPlay(t *testing.T) {
+	var scenarios []scenario.Scenario
+	if err := json.NewDecoder(os.Stdin).Decode(&scenarios); err != nil {
+		t.Fatal(err)
+	}
+	out := io.Discard
+	if *timeline {
+		out = os.Stderr
+	}
+	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) } // the reader tells if it is missing
+	for _, s := range scenarios {
+		if *layer == "cores" {
+			report(cores.Play(s, out))
+			continue
+		}
+		simulate(t, s, out, func(r *run) {
+			r.play(s)
+			r.end()
+			report(r.Result())
+		})
+	}
+}
