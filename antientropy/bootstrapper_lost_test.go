@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/replica"
@@ -50,12 +51,12 @@ func (w *world) leftovers(parts []int) (refs []object.Ref) {
 	for _, p := range parts {
 		for i, r := range w.stores {
 			ref := keyIn(p, i)
-			_, _ = r.merge(ref, written(w.t, 100, version.Dot{Actor: version.Actor(i + 1), Seq: 1}))
+			r.MustMerge(ref, written(w.t, 100, version.Dot{Actor: version.Actor(i + 1), Seq: 1}))
 			refs = append(refs, ref)
 		}
 		shared := keyIn(p, len(w.stores))
 		for i, r := range w.stores[:min(2, len(w.stores))] {
-			_, _ = r.merge(shared, written(w.t, 100, version.Dot{Actor: version.Actor(i + 1), Seq: 2}))
+			r.MustMerge(shared, written(w.t, 100, version.Dot{Actor: version.Actor(i + 1), Seq: 2}))
 		}
 		refs = append(refs, shared)
 	}
@@ -67,7 +68,7 @@ func (w *world) hasAll(refs []object.Ref) {
 	w.t.Helper()
 	for _, ref := range refs {
 		for i, r := range w.stores {
-			if !w.newcomer().get(ref).Vector.Descends(r.get(ref).Vector) {
+			if !w.newcomer().MustGet(ref).Vector.Descends(r.MustGet(ref).Vector) {
 				w.t.Errorf("%v of node %d is hidden", ref, i)
 			}
 		}
@@ -115,7 +116,7 @@ func (w *world) settledParts() (parts []int) {
 // What hinders a partition without owners from beginning again, and what does
 // not.
 func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
-	inPlan := func(w *world, p int, i int) bool { return contains(w.current().Placement(p).Pending, w.ids[i]) }
+	inPlan := func(w *world, p int, i int) bool { return contains(w.current().Placement(p).Pending, w.IDs[i]) }
 	old := func(w *world, i int) { w.views[i].set(ring.NewView(w.ringOf(5), settledEverywhere)) }
 	for name, tc := range map[string]struct {
 		hinder func(w *world, f *Bootstrapper)
@@ -126,15 +127,15 @@ func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
 			func(*world, int) bool { return false }},
 		"nobody can give it up": {func(_ *world, f *Bootstrapper) { f.opts.GivenUp = nil },
 			func(*world, int) bool { return false }},
-		"a node that is down": {func(w *world, _ *Bootstrapper) { w.dead[w.ids[1]] = true },
+		"a node that is down": {func(w *world, _ *Bootstrapper) { w.Disconnect(w.IDs[1]) },
 			func(w *world, p int) bool { return !inPlan(w, p, 1) }},
-		"a node that does not answer": {func(w *world, _ *Bootstrapper) { w.broken[w.ids[1]] = errors.New("reset") },
+		"a node that does not answer": {func(w *world, _ *Bootstrapper) { w.Net.SetFault(rpctest.Down, w.IDs[1]) },
 			func(*world, int) bool { return false }},
 		"a node with an older ring": {func(w *world, _ *Bootstrapper) { old(w, 1) },
 			func(*world, int) bool { return false }},
 		"a node that fails to give its keys": {func(w *world, _ *Bootstrapper) {
 			w.fail = func(to ring.NodeID, method string) error {
-				if to == w.ids[1] && method == "keys" {
+				if to == w.IDs[1] && method == "keys" {
 					return errors.New("a damaged file")
 				}
 				return nil
@@ -157,8 +158,7 @@ func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
 				if got := w.settledParts(); !slices.Equal(got, want) {
 					t.Errorf("settled %v, want %v of %v", got, want, mine)
 				}
-				clear(w.dead)
-				clear(w.broken)
+				w.Reconnect(w.IDs...)
 				w.fail = nil
 				f.opts.GivenUp = func() bool { return true }
 				for range 2 {
@@ -195,14 +195,14 @@ func TestAnyMemberGivesWhatItHasOfAPartitionWithoutOwners(t *testing.T) {
 		w.loseOwners()
 		v := w.current()
 		idle := 0
-		for contains(v.Placement(0).Pending, w.ids[idle]) {
+		for contains(v.Placement(0).Pending, w.IDs[idle]) {
 			idle++
 		}
 		w.leftovers([]int{0})
 		claim, ctx := ring.Claim{Partition: 0, Stamp: v.Placement(0).Stamp}, t.Context()
 		ref := keyIn(0, idle)
 		ask := func(c ring.Claim) map[string]error {
-			s, r := w.server(w.ids[idle]), w.replicaServer(w.ids[idle])
+			s, r := w.server(w.IDs[idle]), w.replicaServer(w.IDs[idle])
 			errs := map[string]error{}
 			agreed, _ := s.HandleConfirm(ctx, []ring.Claim{c})
 			if len(agreed) == 0 {
@@ -233,7 +233,7 @@ func TestAnyMemberGivesWhatItHasOfAPartitionWithoutOwners(t *testing.T) {
 		w.unsettled = false
 		w.spread()
 		for method, err := range ask(ring.Claim{Partition: 0, Stamp: w.current().Placement(0).Stamp}) {
-			if !contains(w.current().Placement(0).Owners, w.ids[idle]) && !errors.Is(err, replica.ErrStaleRing) {
+			if !contains(w.current().Placement(0).Owners, w.IDs[idle]) && !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("%s with owners: %v", method, err)
 			}
 		}

@@ -2,7 +2,6 @@ package antientropy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -42,12 +42,12 @@ func TestFillGetsWhatAnySingleOwnerHolds(t *testing.T) {
 				continue
 			}
 			// Only what an owner of that partition held can be asked for.
-			holder := w.ids[(int(ref.Key[6]-'0')+10*int(ref.Key[5]-'0')+100*int(ref.Key[4]-'0'))%3]
+			holder := w.IDs[(int(ref.Key[6]-'0')+10*int(ref.Key[5]-'0')+100*int(ref.Key[4]-'0'))%3]
 			if !contains(ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
 				continue
 			}
 			want++
-			if w.newcomer().get(ref).Absent() {
+			if w.newcomer().MustGet(ref).Absent() {
 				t.Errorf("%v was not pulled from its only holder", ref)
 			}
 		}
@@ -84,7 +84,7 @@ func TestANodeAnnouncesAPartitionBeforeItSettles(t *testing.T) {
 
 func TestADeadOwnerDoesNotHinderAMajority(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
-		w.dead[w.ids[0]] = true
+		w.Disconnect(w.IDs[0])
 		w.fill(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
@@ -95,7 +95,7 @@ func TestADeadOwnerDoesNotHinderAMajority(t *testing.T) {
 func TestAMinorityFillsNothing(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		before := w.pending()
-		w.dead[w.ids[0]], w.dead[w.ids[1]] = true, true
+		w.Disconnect(w.IDs[0], w.IDs[1])
 		w.fill(3)
 		if n := w.pending(); n != before {
 			t.Fatalf("%d of %d partitions settled with one owner of three", before-n, before)
@@ -113,7 +113,7 @@ func TestAnOldRingIsRefreshedBeforeAnythingSettles(t *testing.T) {
 		w.fill(1)
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
 			for p := range w.settled {
-				if contains(old.Placement(p).Owners, w.ids[1]) {
+				if contains(old.Placement(p).Owners, w.IDs[1]) {
 					t.Fatalf("partition %d settled past an owner with an old ring", p)
 				}
 			}
@@ -130,21 +130,21 @@ func TestAnOldRingIsRefreshedBeforeAnythingSettles(t *testing.T) {
 
 func TestABrokenPullSettlesNothingOfIt(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
-		w.broken[w.ids[1]] = errors.New("connection lost")
+		w.Net.SetFault(rpctest.Down, w.IDs[1])
 		w.fill(2)
 		for p := range w.settled {
-			if contains(w.current().Placement(p).Owners, w.ids[1]) {
+			if contains(w.current().Placement(p).Owners, w.IDs[1]) {
 				t.Fatalf("partition %d settled without one of its owners' pages", p)
 			}
 		}
-		delete(w.broken, w.ids[1])
-		w.stores[3].fail = errors.New("disk full")
+		w.Reconnect(w.IDs[1])
+		w.stores[3].SetDiskFull(true)
 		w.stores[0].add(t, "k", 1, version.Dot{Actor: 1, Seq: 1})
 		w.fill(1)
-		if p := ring.Partition("b", "k", partitions); w.settled[p] && contains(w.current().Placement(p).Owners, w.ids[0]) {
+		if p := ring.Partition("b", "k", partitions); w.settled[p] && contains(w.current().Placement(p).Owners, w.IDs[0]) {
 			t.Fatal("a partition settled though its objects could not be stored")
 		}
-		w.stores[3].fail = nil
+		w.stores[3].SetDiskFull(false)
 		w.fill(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
@@ -181,7 +181,7 @@ func TestAPullWithoutProgressEnds(t *testing.T) {
 
 func TestAnOutgoingNodeClearsItsBit(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
-		self := w.ids[0]
+		self := w.IDs[0]
 		v := ring.NewView(w.ringOf(5), func(ring.NodeID, int) bool { return true })
 		outgoing := v.Outgoing(self)
 		if len(outgoing) == 0 {
@@ -244,7 +244,7 @@ func TestAPlacementThatChangesDuringAPull(t *testing.T) {
 			w.stores[k%3].add(t, fmt.Sprintf("key-%03d", k), 500, version.Dot{Actor: version.Actor(k%3 + 1), Seq: uint64(k + 1)})
 		}
 		moved, here := pending[0], pending[1]
-		w.stores[3].refuse = map[uint32]int{uint32(here): 1}
+		w.stores[3].refuse(here, 1)
 		// After the owners have confirmed, one of them sees another placement.
 		owner := w.current().Placement(moved).Owners[2]
 		var once sync.Once
@@ -275,8 +275,8 @@ func TestAPlacementThatChangesDuringAPull(t *testing.T) {
 func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4)
-		for _, id := range w.ids[:3] {
-			w.broken[id] = errors.New("not yet")
+		for _, id := range w.IDs[:3] {
+			w.Net.SetFault(rpctest.Down, id)
 		}
 		f := w.bootstrapper()
 		settled := make(chan struct{}, 100)
@@ -289,7 +289,7 @@ func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 		if len(settled) > 0 || w.pending() == 0 {
 			t.Fatal("settled though no owner could be pulled from")
 		}
-		w.count(func(*worldSeen) { clear(w.broken) })
+		w.Reconnect(w.IDs...)
 		<-settled
 		if w.pending() != 0 {
 			t.Fatal("OnSettled came early")

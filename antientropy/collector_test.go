@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
 )
@@ -21,19 +21,10 @@ import (
 func inPurgeWorld(t *testing.T, nodes int, change func(*CollectorOptions), test func(w *purgeWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPurgeWorld(t, nodes)
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		for _, id := range w.ids {
-			r := w.collector(id, change)
-			running.Go(func() {
-				if err := r.Run(ctx); err != nil {
-					t.Errorf("Run: %v", err)
-				}
-			})
+		for _, id := range w.IDs {
+			w.Run(w.collector(id, change).Run)
 		}
 		w.locked(func() { test(w) })
-		cancel()
-		running.Wait()
 	})
 }
 
@@ -55,7 +46,7 @@ func TestDeletedKeysGoWithoutATrace(t *testing.T) {
 			gone = append(gone, ref)
 			w.deleted(ref)
 			if _, others := w.owners(ref); n%3 == 0 {
-				others[n%2].set(ref, purgeWritten(t, purgeValue(1, 1))) // left from another ring
+				others[n%2].MustMerge(ref, purgeWritten(t, purgeValue(1, 1))) // left from another ring
 			}
 		}
 		for n := 40; n < 50; n++ {
@@ -63,7 +54,7 @@ func TestDeletedKeysGoWithoutATrace(t *testing.T) {
 			kept = append(kept, ref)
 			owners, _ := w.owners(ref)
 			for _, x := range owners {
-				x.set(ref, purgeWritten(t, purgeValue(1, 1)))
+				x.MustMerge(ref, purgeWritten(t, purgeValue(1, 1)))
 			}
 		}
 		w.afterRounds(1)
@@ -102,7 +93,7 @@ func TestDeletedKeysGoWithoutATrace(t *testing.T) {
 func TestCollectorMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	w := newPurgeWorld(t, 1)
-	w.collector(w.ids[0], func(o *CollectorOptions) { o.Metrics = reg })
+	w.collector(w.IDs[0], func(o *CollectorOptions) { o.Metrics = reg })
 	if n, err := testutil.GatherAndCount(reg, "starling_purge_keys_total", "starling_purge_blockers"); err != nil || n != 3 {
 		t.Errorf("%d series, %v", n, err)
 	}
@@ -111,27 +102,31 @@ func TestCollectorMetrics(t *testing.T) {
 func TestVectorsLoseRetiredActors(t *testing.T) {
 	inPurgeWorld(t, 4, nil, func(w *purgeWorld) {
 		ref := purgeRef(0)
-		o := purgeWritten(t, purgeValue(1, 1), purgeValue(2, 2), purgeValue(3, 3))
 		owners, others := w.owners(ref)
-		for _, x := range owners {
-			x.set(ref, o)
-			x.setActors(1)
+		leader := w.nodes[w.leads(ref)]
+		followers := slices.DeleteFunc(slices.Clone(owners), func(x *purgeNode) bool { return x == leader })
+		writer := followers[0]
+		// The writer's actor is in use. The others belong to no store, so they are retired, and
+		// there are enough of them for the store to list the key as a candidate.
+		first := writer.put(ref)
+		stale := exPut(t, first.Object, 2, 2, 1)
+		o := stale
+		for actor := uint64(3); actor < 20; actor++ {
+			o = exPut(t, o, actor, actor, 1)
 		}
-		others[0].set(ref, purgeWritten(t, purgeValue(1, 1), purgeValue(2, 2)))
+		others[0].MustMerge(ref, stale)
+		leader.MustMerge(ref, o)
+		writer.MustMerge(ref, o)
 		// The key is written all the time: the others have got another write since
 		// its leader looked.
-		for _, x := range owners {
-			if w.idOf(x) != w.leads(ref) {
-				x.set(ref, purgeWritten(t, purgeValue(1, 1), purgeValue(2, 2), purgeValue(3, 3), purgeValue(1, 4)))
-			}
-		}
+		followers[1].MustMerge(ref, writer.put(ref).Object)
 		w.afterRounds(1)
 		for _, x := range owners {
-			if got := x.get(ref); got.Vector.Max(1) == 0 || got.Vector.Max(2) != 0 || len(got.Siblings) != 1 {
+			if got := x.MustGet(ref); got.Vector.Max(first.Dot.Actor) == 0 || got.Vector.Max(2) != 0 || len(got.Siblings) != 1 {
 				t.Errorf("pruned to %v", got)
 			}
 		}
-		if !others[0].get(ref).Absent() {
+		if !others[0].MustGet(ref).Absent() {
 			t.Error("a stale copy with the retired actor is left")
 		}
 		w.afterRounds(3)
@@ -145,13 +140,13 @@ func TestVectorsLoseRetiredActors(t *testing.T) {
 // one that bumps the epoch.
 func TestMembersThatAreDownBlockAndAreNamed(t *testing.T) {
 	for name, fail := range map[string]func(w *purgeWorld, id ring.NodeID){
-		"down":             func(w *purgeWorld, id ring.NodeID) { w.down[id] = true },
-		"down and noticed": func(w *purgeWorld, id ring.NodeID) { w.down[id], w.given[id] = true, true },
-		"hung":             func(w *purgeWorld, id ring.NodeID) { w.hang[id] = true },
+		"down":             func(w *purgeWorld, id ring.NodeID) { w.Net.SetFault(rpctest.Down, id) },
+		"down and noticed": func(w *purgeWorld, id ring.NodeID) { w.Disconnect(id) },
+		"hung":             func(w *purgeWorld, id ring.NodeID) { w.Net.SetFault(rpctest.Hung, id) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
-				away := []ring.NodeID{w.ids[0], w.ids[3]}
+				away := []ring.NodeID{w.IDs[0], w.IDs[3]}
 				for _, id := range away {
 					fail(w, id)
 				}
@@ -170,9 +165,7 @@ func TestMembersThatAreDownBlockAndAreNamed(t *testing.T) {
 				if len(b) != 2 || b[0].Node != away[0] || b[1].Node != away[1] || !strings.Contains(b[0].Reason, "could not be asked") {
 					t.Errorf("blockers %+v", b)
 				}
-				clear(w.down)
-				clear(w.hang)
-				clear(w.given)
+				w.Reconnect(away...)
 				w.afterRounds(3)
 				for _, ref := range refs {
 					if n := w.traces(ref); n != 0 {
@@ -189,7 +182,7 @@ func TestMembersThatAreDownBlockAndAreNamed(t *testing.T) {
 
 func TestNobodyIsBlamedWhenNothingWaits(t *testing.T) {
 	inPurgeWorld(t, 4, nil, func(w *purgeWorld) {
-		w.down[w.ids[2]] = true
+		w.Net.SetFault(rpctest.Down, w.IDs[2])
 		w.afterRounds(2)
 		if b := w.blockers(); len(b) != 0 || len(w.calls) != 0 {
 			t.Errorf("blockers %v after %d calls", b, len(w.calls))
@@ -201,9 +194,7 @@ func TestNobodyIsBlamedWhenNothingWaits(t *testing.T) {
 // same time. Nothing comes of that but work.
 func TestSeveralLeadersOfOnePartition(t *testing.T) {
 	inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
-		for _, id := range w.ids {
-			w.given[id] = true // each believes to be the last
-		}
+		w.SetAlive(false, w.IDs...) // each believes to be the last
 		for n := range 40 {
 			w.deleted(purgeRef(n))
 		}
@@ -222,7 +213,7 @@ func TestEpochThatDoesNotReachAll(t *testing.T) {
 		w.deleted(ref)
 		_, others := w.owners(ref)
 		lost := w.idOf(others[0])
-		w.onRaise = func() { w.down[lost] = true }
+		w.onRaise = func() { w.Net.SetFault(rpctest.Down, lost) }
 		w.afterRounds(1)
 		b := w.blockers()
 		if w.traces(ref) != 3 || w.bumped != 1 || len(b) != 1 || b[0].Node != lost || !strings.Contains(b[0].Reason, "epoch") {
@@ -240,7 +231,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
-				v := w.nodes[w.ids[0]].view.View()
+				v := w.nodes[w.IDs[0]].view.View()
 				moving := ring.NewViewIn(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
 					return settled(contains(v.Placement(p).Owners, id), id, p)
 				})
@@ -294,7 +285,7 @@ func TestAHintInBetweenBlocks(t *testing.T) {
 		ref := purgeRef(0)
 		w.deleted(ref)
 		_, others := w.owners(ref)
-		w.onRaise = func() { others[0].wroteHint(ref.Partition) } // and it is delivered already
+		w.onRaise = func() { others[0].wroteHint(ref) } // and it is delivered already
 		w.afterRounds(1)
 		if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "wrote hints") {
 			t.Errorf("%d copies, blockers %+v", w.traces(ref), b)
@@ -324,7 +315,7 @@ func TestManyKeysGoInRounds(t *testing.T) {
 		if left > 0 || w.bumped < 3 || w.bumped > 36 {
 			t.Errorf("%d copies are left after the epoch was bumped %d times", left, w.bumped)
 		}
-		if w.most > len(w.ids)*purgeCalls {
+		if w.most > len(w.IDs)*purgeCalls {
 			t.Errorf("%d calls at a time", w.most)
 		}
 	})
@@ -336,25 +327,25 @@ func TestBlockersOfASweepAreKept(t *testing.T) {
 		for n := range 60 {
 			ref := purgeRef(n)
 			w.deleted(ref)
-			blocker := w.nodes[w.ids[1]]
+			blocker := w.nodes[w.IDs[1]]
 			if ref.Partition >= partitions/2 {
-				blocker = w.nodes[w.ids[2]]
+				blocker = w.nodes[w.IDs[2]]
 			}
-			blocker.keepHint(ref, 1)
+			blocker.keepHint(ref)
 		}
 		w.afterRounds(30)
 		for range 30 {
 			b := w.blockers()
-			if len(b) != 2 || b[0].Node != w.ids[1] || b[1].Node != w.ids[2] {
+			if len(b) != 2 || b[0].Node != w.IDs[1] || b[1].Node != w.IDs[2] {
 				t.Fatalf("blockers %v", b)
 			}
 			w.afterRounds(1)
 		}
-		for n := range 60 {
-			w.nodes[w.ids[1]].keepHint(purgeRef(n), 0)
+		for _, h := range w.nodes[w.IDs[1]].AllHints() {
+			w.nodes[w.IDs[1]].RemoveHint(h)
 		}
 		w.afterRounds(60)
-		if b := w.blockers(); len(b) != 1 || b[0].Node != w.ids[2] {
+		if b := w.blockers(); len(b) != 1 || b[0].Node != w.IDs[2] {
 			t.Errorf("blockers %v", b)
 		}
 	})
@@ -386,7 +377,7 @@ func TestCollectorStopsInTheMiddle(t *testing.T) {
 		ref := purgeRef(0)
 		w.deleted(ref)
 		leader := w.leads(ref)
-		w.hang[w.ids[(slices.Index(w.ids, leader)+1)%4]] = true
+		w.Net.SetFault(rpctest.Hung, w.IDs[(slices.Index(w.IDs, leader)+1)%4])
 		r := w.collector(leader, func(o *CollectorOptions) { o.CallTimeout = time.Hour })
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
@@ -409,7 +400,7 @@ func TestCollectorStopsInTheMiddle(t *testing.T) {
 
 func TestCollectorOptions(t *testing.T) {
 	w := newPurgeWorld(t, 1)
-	good := w.collector(w.ids[0], nil).opts
+	good := w.collector(w.IDs[0], nil).opts
 	for name, spoil := range map[string]func(*CollectorOptions){
 		"no roster":         func(o *CollectorOptions) { o.Roster = nil },
 		"no local part":     func(o *CollectorOptions) { o.Local = nil },

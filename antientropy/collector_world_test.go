@@ -9,30 +9,27 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
-	"starling/internal/rpc"
+	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
-	"starling/store/replica"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
 // purgeWorld is a cluster of nodes with stores in memory, an epoch, and a collector
 // at each.
 type purgeWorld struct {
+	*clustertest.Cluster
 	t          *testing.T
-	ids        []ring.NodeID
 	nodes      map[ring.NodeID]*purgeNode
 	collectors map[ring.NodeID]*Collector
 	held       []uint32
 
 	mu      sync.Mutex
-	down    map[ring.NodeID]bool // does not answer, and does nothing
-	hang    map[ring.NodeID]bool
-	given   map[ring.NodeID]bool // up by the failure detector
 	epoch   uint64
 	bumped  int
-	calls   []string      // what was asked for, in order
-	slow    time.Duration // how long a call takes
+	calls   []string // what was asked for, in order
 	onRaise func()
 	stuck   bool // an epoch is bumped and nobody goes by it
 	most    int  // calls at a time
@@ -41,38 +38,30 @@ type purgeWorld struct {
 
 // purgeNode is one member's store and part.
 type purgeNode struct {
-	unused
+	*storetest.Store
+	t      *testing.T
 	view   view
 	server *PurgeServer
-
-	mu      sync.Mutex
-	objects map[object.Ref]object.Object
-	hints   map[object.Ref]int
-	writes  map[uint32]uint64
-	actors  []version.Actor
-	broken  error
-	synced  int // waits that were waited for
-	looks   func()
 }
 
 func newPurgeWorld(t *testing.T, n int) *purgeWorld {
-	w := &purgeWorld{t: t, nodes: map[ring.NodeID]*purgeNode{}, down: map[ring.NodeID]bool{}, hang: map[ring.NodeID]bool{}, given: map[ring.NodeID]bool{},
-		collectors: map[ring.NodeID]*Collector{}, slow: time.Millisecond}
-	for i := range n {
-		w.ids = append(w.ids, nodeID(i))
+	w := &purgeWorld{
+		Cluster: clustertest.New(t, clustertest.Options{Nodes: n, Partitions: partitions, Sync: true}),
+		t:       t, nodes: map[ring.NodeID]*purgeNode{}, collectors: map[ring.NodeID]*Collector{},
 	}
-	for _, id := range w.ids {
-		x := &purgeNode{objects: map[object.Ref]object.Object{}, hints: map[object.Ref]int{}, writes: map[uint32]uint64{}}
-		x.view.Replica = replica.New(id, x)
+	w.Net.SetDelay(time.Millisecond)
+	w.Net.Intercept(w.intercept)
+	for _, node := range w.Nodes {
+		x := &purgeNode{Store: node.Store, t: t, view: view{Replica: node.Replica}}
 		s, err := NewPurgeServer(PurgeServerOptions{Replica: x.view.Replica, Boot: 1, Epoch: purgeEpoch{w}, BumpEvery: time.Second,
 			MinAge: time.Minute, Hold: func(parts []uint32, _ time.Duration) { w.hold(parts) }})
 		if err != nil {
 			t.Fatal(err)
 		}
 		x.server = s
-		w.nodes[id] = x
+		w.nodes[node.ID] = x
+		w.Net.Serve(node.ID, s.Handlers()...)
 	}
-	w.setEpoch(0)
 	return w
 }
 
@@ -85,22 +74,16 @@ func (w *purgeWorld) hold(parts []uint32) {
 // setEpoch has all nodes go by an epoch, everybody settled.
 func (w *purgeWorld) setEpoch(epoch uint64) {
 	w.epoch = epoch
-	var members []ring.Member
-	for _, id := range w.ids {
-		members = append(members, ring.Member{ID: id, Weight: 100})
-	}
-	r, err := ring.New(ring.Config{Partitions: partitions, Replicas: 3}, members)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	owner := func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) }
-	for _, x := range w.nodes {
-		x.view.set(ring.NewViewIn(r, epoch, owner))
-	}
+	w.SetView(clustertest.SettledView(w.Ring, epoch))
+}
+
+// isDown reports whether a node neither responds nor does anything.
+func (w *purgeWorld) isDown(id ring.NodeID) bool {
+	return w.Net.Fault(id) == rpctest.Down
 }
 
 func (w *purgeWorld) collector(id ring.NodeID, change func(*CollectorOptions)) *Collector {
-	o := CollectorOptions{Roster: purgeRoster{w, id}, Peers: w, Local: w.nodes[id].server, CallTimeout: time.Second}
+	o := CollectorOptions{Roster: purgeRoster{w, id}, Peers: w.Net.Caller(id), Local: w.nodes[id].server, CallTimeout: time.Second}
 	if change != nil {
 		change(&o)
 	}
@@ -114,8 +97,8 @@ func (w *purgeWorld) collector(id ring.NodeID, change func(*CollectorOptions)) *
 
 // blockers are those that the nodes which are up name, each once.
 func (w *purgeWorld) blockers() (all []purge.Blocker) {
-	for _, id := range w.ids {
-		if w.down[id] {
+	for _, id := range w.IDs {
+		if w.isDown(id) {
 			continue
 		}
 		for _, b := range w.collectors[id].Blockers() {
@@ -143,19 +126,13 @@ type purgeRoster struct {
 }
 
 func (r purgeRoster) Members() ([]ring.NodeID, ring.NodeID) {
-	r.w.mu.Lock()
-	defer r.w.mu.Unlock()
-	if r.w.down[r.id] {
+	if r.w.isDown(r.id) {
 		return nil, ring.NodeID{}
 	}
-	return r.w.ids, r.w.ids[0]
+	return r.w.IDs, r.w.IDs[0]
 }
 
-func (r purgeRoster) Alive(id ring.NodeID) bool {
-	r.w.mu.Lock()
-	defer r.w.mu.Unlock()
-	return !r.w.given[id]
-}
+func (r purgeRoster) Alive(id ring.NodeID) bool { return r.w.Alive(id) }
 
 // purgeEpoch is the epoch of a world.
 type purgeEpoch struct{ w *purgeWorld }
@@ -169,8 +146,8 @@ func (f purgeEpoch) Bump(context.Context) (uint64, error) {
 		w.onRaise()
 	}
 	var missing []ring.NodeID
-	for _, id := range w.ids {
-		if w.down[id] {
+	for _, id := range w.IDs {
+		if w.isDown(id) {
 			missing = append(missing, id)
 		}
 	}
@@ -184,41 +161,21 @@ func (f purgeEpoch) Bump(context.Context) (uint64, error) {
 	return w.epoch, nil
 }
 
-// call is one call to a node.
-func (w *purgeWorld) call(ctx context.Context, what string, id ring.NodeID) error {
-	w.mu.Lock()
-	w.calls = append(w.calls, what)
-	w.flying++
-	w.most = max(w.most, w.flying)
-	down, hang, slow := w.down[id], w.hang[id], w.slow
-	w.mu.Unlock()
-	defer func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.flying--
-	}()
-	time.Sleep(slow)
-	switch {
-	case hang:
-		<-ctx.Done()
-		return ctx.Err()
-	case down:
-		return errors.New("unreachable")
-	}
-	return nil
-}
-
-func (w *purgeWorld) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	if err := w.call(ctx, method.Name, to); err != nil {
-		return err
-	}
-	return rpc.Answer(ctx, w.nodes[to].server.Handlers(), method, request, reply)
+// intercept counts the calls.
+func (w *purgeWorld) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	w.locked(func() {
+		w.calls = append(w.calls, call.Method.Name)
+		w.flying++
+		w.most = max(w.most, w.flying)
+	})
+	defer w.locked(func() { w.flying-- })
+	return next(ctx, call)
 }
 
 // owners are the nodes that own a key, others those that do not.
 func (w *purgeWorld) owners(ref object.Ref) (owners, others []*purgeNode) {
-	pl := w.nodes[w.ids[0]].view.View().Placement(int(ref.Partition))
-	for _, id := range w.ids {
+	pl := w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition))
+	for _, id := range w.IDs {
 		if contains(pl.Owners, id) {
 			owners = append(owners, w.nodes[id])
 		} else {
@@ -260,39 +217,37 @@ func (w *purgeWorld) deleted(ref object.Ref) object.Object {
 	o := purgeWritten(w.t, purgeValue(1, 1), purgeTombstone(1, 2))
 	owners, _ := w.owners(ref)
 	for _, x := range owners {
-		x.set(ref, o)
+		x.MustMerge(ref, o)
 	}
 	return o
 }
 
-func (x *purgeNode) set(ref object.Ref, o object.Object) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.objects[ref] = o
+// wroteHint writes a hint for a key, and deletes it as if it had been delivered.
+func (x *purgeNode) wroteHint(ref object.Ref) { x.RemoveHint(x.keepHint(ref)) }
+
+// keepHint writes a hint for a key.
+func (x *purgeNode) keepHint(ref object.Ref) object.Hint {
+	h := object.Hint{Target: nodeID(99), Ref: ref, Object: purgeWritten(x.t, purgeValue(1, 1))}
+	if _, err := x.MergeHint(h.Target, h.Ref, h.Object); err != nil {
+		x.t.Error(err)
+	}
+	return h
 }
 
-func (x *purgeNode) wroteHint(p uint32) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.writes[p]++
-}
-
-func (x *purgeNode) keepHint(ref object.Ref, n int) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.hints[ref] = n
-}
-
-func (x *purgeNode) get(ref object.Ref) object.Object {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.objects[ref]
+// put writes a value with the store's own actor, which is in use from then on.
+func (x *purgeNode) put(ref object.Ref) object.Written {
+	x.t.Helper()
+	w, err := x.Put(ref, x.MustGet(ref).Vector, object.Sibling{Value: []byte("v"), ModifiedMS: 1})
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	return w
 }
 
 // traces counts the nodes that hold something of a key.
 func (w *purgeWorld) traces(ref object.Ref) (n int) {
 	for _, x := range w.nodes {
-		if !x.get(ref).Absent() {
+		if !x.MustGet(ref).Absent() {
 			n++
 		}
 	}
@@ -301,7 +256,7 @@ func (w *purgeWorld) traces(ref object.Ref) (n int) {
 
 // leads is the first owner of a key.
 func (w *purgeWorld) leads(ref object.Ref) ring.NodeID {
-	return w.nodes[w.ids[0]].view.View().Placement(int(ref.Partition)).Owners[0]
+	return w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition)).Owners[0]
 }
 
 func (w *purgeWorld) idOf(x *purgeNode) ring.NodeID {

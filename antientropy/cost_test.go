@@ -2,21 +2,21 @@ package antientropy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
-	"starling/store/replica"
+	"starling/store/storetest"
+	"starling/store/version"
 )
 
 // A node that was away catches up for less than two and a half times what it
@@ -25,10 +25,19 @@ import (
 func TestCatchingUpCostsLittle(t *testing.T) {
 	const changed = 1000
 	synctest.Test(t, func(t *testing.T) {
-		c := newCostCluster(t, 5, 1024, 200_000)
+		const parts = 1024
+		candidate := func(k int) string { return fmt.Sprintf("key-%06d", k*7) }
+		// An exchange sees a leaf without a difference only as a digest of fixed size. To save time, the
+		// stores get all keys of the leaves that may differ, and a sample of the others.
+		mayDiffer := map[[2]uint32]bool{}
+		leafOf := func(ref object.Ref) [2]uint32 { return [2]uint32{ref.Partition, uint32(exLeaf(ref))} }
+		for k := range 2 * changed {
+			mayDiffer[leafOf(costRef(candidate(k), parts))] = true
+		}
+		c := newCostCluster(t, 5, parts, 200_000, func(k int, ref object.Ref) bool { return k%32 == 0 || mayDiffer[leafOf(ref)] })
 		missed := 0
-		for k := 0; missed < changed; k++ {
-			missed += c.change(fmt.Sprintf("key-%06d", k*7), c.nodes[2])
+		for k := 0; k < 2*changed && missed < changed; k++ {
+			missed += c.change(candidate(k), c.nodes[2])
 		}
 		s := c.catchUp(c.nodes[2])
 		t.Logf("%v", s)
@@ -44,8 +53,20 @@ func TestCatchingUpCostsLittle(t *testing.T) {
 // One that missed a single write does for two objects' worth.
 func TestOneKeyCostsLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCostCluster(t, 3, 16, 16_000)
-		c.change("key-000070", c.nodes[2])
+		partition := costRef("key-000070", 16).Partition
+		c := newCostCluster(t, 3, 16, 16_000, func(k int, ref object.Ref) bool { return k%32 == 0 || ref.Partition == partition })
+		// This is the cheapest case. The returning node fetches the key, because it starts the exchanges of
+		// this partition, and no other key has to be listed, because the key has a leaf to itself.
+		for _, e := range c.nodes[0].store.Entries(partition) {
+			_, leaf, err := c.nodes[0].store.LeafOf(e.Ref)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if leaf.Keys == 1 {
+				c.change(e.Ref.Key, c.nodes[2])
+				break
+			}
+		}
 		s := c.catchUp(c.nodes[2])
 		t.Logf("%v", s)
 		// The roots of all partitions come first.
@@ -54,6 +75,59 @@ func TestOneKeyCostsLittle(t *testing.T) {
 			t.Errorf("%d objects were shipped, and %d bytes sent about them", s.objects, steps)
 		}
 	})
+}
+
+// costCluster is an exCluster whose messages pass the codecs, and are counted.
+type costCluster struct {
+	*exCluster
+	spent spent // guarded by mu
+}
+
+// newCostCluster returns a cluster in which every node has those of the keys that include selects.
+func newCostCluster(t *testing.T, nodes, partitions, keys int, include func(k int, ref object.Ref) bool) *costCluster {
+	image := storetest.NewImage(t, func(s *storetest.Store) {
+		for k := range keys {
+			if ref := costRef(fmt.Sprintf("key-%06d", k), partitions); include(k, ref) {
+				s.MustMerge(ref, costWrite(object.Object{}, 1, uint64(k+1)))
+			}
+		}
+	})
+	c := &costCluster{exCluster: newExCluster(t, clustertest.Options{Nodes: nodes, Partitions: partitions, Image: image}, ExchangerOptions{Enabled: true})}
+	c.Net.Intercept(c.meter)
+	return c
+}
+
+func costRef(key string, partitions int) object.Ref {
+	return object.Ref{Partition: uint32(ring.Partition("default", key, partitions)), Bucket: "default", Key: key}
+}
+
+// costWrite is a value of 100 bytes on top of an object.
+func costWrite(o object.Object, actor version.Actor, seq uint64) object.Object {
+	s := object.Sibling{
+		Dot: version.Dot{Actor: actor<<40 + 12345, Seq: seq}, Op: object.OpID{byte(seq), 15: 1},
+		ContentType: "text/plain", Value: make([]byte, 100), ModifiedMS: 1_700_000_000_000 + int64(seq),
+	}
+	o, err := o.Update(o.Vector, s, object.Limits{})
+	if err != nil {
+		panic(err)
+	}
+	return o
+}
+
+// change writes a key at all its owners but one, and reports 1 if that is one.
+func (c *costCluster) change(key string, but *exNode) (missed int) {
+	ref := costRef(key, c.parts)
+	owners := c.owners(ref.Partition)
+	if !slices.Contains(owners, but) {
+		return 0
+	}
+	next := costWrite(but.store.MustGet(ref), 2, 1_000_000)
+	for _, n := range owners {
+		if n != but {
+			n.store.MustMerge(ref, next)
+		}
+	}
+	return 1
 }
 
 // spent is what was sent.
@@ -80,40 +154,20 @@ func (s spent) String() string {
 
 // catchUp runs the cluster without a node until it is at rest, then with it
 // until all is proven equal, and answers what the latter took.
-func (c *costCluster) catchUp(away *costNode) spent {
-	ctx, cancel := context.WithCancel(c.t.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer cancel()
-	for _, n := range c.nodes {
-		n.assemble(c.t)
-	}
-	run := func(n *costNode) {
-		running.Go(func() {
-			if err := n.x.Run(ctx); err != nil {
-				c.t.Error(err)
-			}
-		})
-	}
-	c.down[away.id] = true
+func (c *costCluster) catchUp(away *exNode) spent {
+	c.Disconnect(away.id)
 	for _, n := range c.nodes {
 		if n != away {
-			run(n)
+			n.start()
 		}
 	}
 	c.await(func(p Pair) bool { return p.Holds || p.Peer == away.id })
 	c.mu.Lock()
-	c.down[away.id] = false
-	c.boots[away.id]++
 	c.spent = spent{bytes: map[string]int{}, calls: map[string]int{}}
 	c.mu.Unlock()
-	run(away)
-	for _, n := range c.nodes {
-		n.x.Kick()
-	}
+	c.revive(away)
 	c.await(func(p Pair) bool { return p.Holds })
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.stop()
 	return c.spent
 }
 
@@ -124,7 +178,7 @@ func (c *costCluster) await(wanted func(Pair) bool) {
 	time.Sleep(interval)
 	waittest.NoError(c.t, "the replicas converge", func() error {
 		for _, n := range c.nodes {
-			if !n.Alive(n.id) {
+			if !c.Alive(n.id) {
 				continue
 			}
 			r, err := n.x.HandleReport(c.t.Context())
@@ -141,69 +195,46 @@ func (c *costCluster) await(wanted func(Pair) bool) {
 	}, waittest.Within(20*time.Second), waittest.Every(interval))
 }
 
-func (n *costNode) assemble(t *testing.T) {
-	t.Helper()
-	n.copies = replica.New(n.id, n)
-	n.copies.SetView(n.c.view)
-	var err error
-	n.x, err = NewExchanger(ExchangerOptions{
-		Replica: n.copies, Peers: n, Liveness: n, Enabled: true,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	n.server, err = NewReplicaServer(ReplicaServerOptions{Replica: n.copies, Meter: n.x})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// Call has another node answer a request, both as they are on the wire.
-func (n *costNode) Call(_ context.Context, to ring.NodeID, _ *rpc.Endpoint, request, reply any) (err error) {
-	i := slices.IndexFunc(n.c.nodes, func(o *costNode) bool { return o.id == to })
-	if !n.Alive(to) {
-		return errors.New("down")
-	}
-	time.Sleep(time.Millisecond)
-	server := n.c.nodes[i].server
-	switch q := request.(type) {
+// meter has another node answer a request, both as they are on the wire.
+func (c *costCluster) meter(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	switch q := call.Request.(type) {
 	case *CompareRequest:
-		step := "roots"
 		if q.Inner {
-			step = "compare"
+			return carry(ctx, c, "compare", compareMethod, call, next)
 		}
-		return carry(n.c, step, compareMethod, server.HandleCompare, q, reply)
+		return carry(ctx, c, "roots", compareMethod, call, next)
 	case *KeysRequest:
-		return carry(n.c, "keys", keysMethod, server.HandleKeys, q, reply)
+		return carry(ctx, c, "keys", keysMethod, call, next)
 	case *FetchRequest:
-		err := carry(n.c, "fetch", fetchMethod, server.HandleFetch, q, reply)
-		n.c.shipped(reply.(*FetchPage).Entries)
+		err := carry(ctx, c, "fetch", fetchMethod, call, next)
+		c.shipped(call.Reply.(*FetchPage).Entries)
 		return err
 	default:
-		n.c.shipped(request.(*PushRequest).Entries)
-		return carry(n.c, "push", pushMethod, server.HandlePush, request.(*PushRequest), reply)
+		c.shipped(call.Request.(*PushRequest).Entries)
+		return carry(ctx, c, "push", pushMethod, call, next)
 	}
 }
 
-func carry[Q, A any](c *costCluster, step string, m *rpc.Method[Q, A], handle func(context.Context, Q) (A, error), q *Q, reply any) error {
-	b := m.Request.Append(nil, *q)
+func carry[Q, A any](ctx context.Context, c *costCluster, step string, m *rpc.Method[Q, A], call rpctest.Call, next rpctest.Deliver) error {
+	b := m.Request.Append(nil, *call.Request.(*Q))
 	bytes := len(b)
-	got, err := m.Request.Decode(b)
+	request, err := m.Request.Decode(b)
 	if err != nil {
 		return err
 	}
-	a, err := handle(context.Background(), got)
-	if err != nil {
+	call.Request = &request
+	if err := next(ctx, call); err != nil {
 		return err
 	}
-	b = m.Reply.Append(nil, a)
+	reply := call.Reply.(*A)
+	b = m.Reply.Append(nil, *reply)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := &c.spent; s.bytes != nil {
 		s.bytes[step] += bytes + len(b) + 2*rpctest.HeaderBytes
 		s.calls[step]++
 	}
-	*reply.(*A), err = m.Reply.Decode(b)
+	*reply, err = m.Reply.Decode(b)
 	return err
 }
 

@@ -51,13 +51,13 @@ func TestForgedAnswersAreRefused(t *testing.T) {
 				inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 					for k := range keys {
 						ref := c.ref(fmt.Sprint("key-", k))
-						_, _ = c.nodes[k%2].store.merge(ref, exPut(t, object.Object{}, 1, 1, 10))
+						c.nodes[k%2].store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 					}
 					c.forge = forge
 					c.start()
 					time.Sleep(2 * time.Minute)
 					for _, n := range c.nodes {
-						if all := n.store.all(); len(all[stranger].Siblings) > 0 {
+						if all := n.all(); len(all[stranger].Siblings) > 0 {
 							t.Fatal("an object was merged that was not asked for")
 						}
 					}

@@ -6,29 +6,21 @@ import (
 	"fmt"
 	"time"
 
-	"starling/internal/rpc"
+	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
 	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"
 )
 
-// exNet is the network as one node sees it.
-type exNet struct{ n *exNode }
-
-func (e exNet) Alive(id ring.NodeID) bool {
-	e.n.c.mu.Lock()
-	defer e.n.c.mu.Unlock()
-	return !e.n.c.down[id]
+// exLiveness is the cluster as one node sees it.
+type exLiveness struct {
+	*clustertest.Cluster
+	n *exNode
 }
 
-func (e exNet) Boot(id ring.NodeID) uint64 {
-	e.n.c.mu.Lock()
-	defer e.n.c.mu.Unlock()
-	return e.n.c.boots[id]
-}
-
-func (e exNet) Refresh(_ context.Context, id ring.NodeID) error {
+func (e exLiveness) Refresh(_ context.Context, id ring.NodeID) error {
 	e.n.c.change(func() { e.n.c.seen.refreshes++ })
 	v := e.n.c.newest()
 	e.n.setView(v)
@@ -36,29 +28,29 @@ func (e exNet) Refresh(_ context.Context, id ring.NodeID) error {
 	return nil
 }
 
-// Call carries one request, which takes time and may be lost on either way.
-func (e exNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, answer any) error {
-	c := e.n.c
+// intercept counts one request, which takes time and may be lost on either way.
+func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	from, to, method, request, answer := call.From, call.To, call.Method, call.Request, call.Reply
 	var loseRequest, loseAnswer error
 	delay := time.Millisecond
 	c.change(func() {
-		c.flying[e.n.id][to]++
-		c.seen.mostEach = max(c.seen.mostEach, c.flying[e.n.id][to])
+		c.flying[from][to]++
+		c.seen.mostEach = max(c.seen.mostEach, c.flying[from][to])
 		busy := 0
-		for _, n := range c.flying[e.n.id] {
+		for _, n := range c.flying[from] {
 			busy += min(n, 1)
 		}
 		c.seen.mostAll = max(c.seen.mostAll, busy)
 		c.seen.calls[method.Name]++
 		c.seen.bytes += exBytes(request)
 		if c.fault != nil {
-			delay, loseRequest, loseAnswer = c.fault(e.n.id, to, method.Name)
+			delay, loseRequest, loseAnswer = c.fault(from, to, method.Name)
 		}
-		if c.down[to] || c.down[e.n.id] {
+		if !c.Alive(to) || !c.Alive(from) {
 			loseRequest = errLost
 		}
 	})
-	defer c.change(func() { c.flying[e.n.id][to]-- })
+	defer c.change(func() { c.flying[from][to]-- })
 	if err := sleep.For(ctx, delay); err != nil {
 		return err
 	}
@@ -66,12 +58,10 @@ func (e exNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, r
 		return loseRequest
 	}
 	if c.before != nil {
-		c.before(e.n.id, to, method.Name)
+		c.before(from, to, method.Name)
 	}
-	exShips(c, e.n.id, to, request)
-	var server *ReplicaServer
-	c.change(func() { server = c.node(to).server })
-	if err := rpc.Answer(ctx, server.Handlers(), method, request, answer); err != nil {
+	exShips(c, from, to, request)
+	if err := next(ctx, call); err != nil {
 		return fmt.Errorf("from far: %w", err)
 	}
 	if c.forge != nil {
@@ -81,7 +71,7 @@ func (e exNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, r
 	if err := cmp.Or(loseAnswer, sleep.For(ctx, delay)); err != nil {
 		return err
 	}
-	exShips(c, to, e.n.id, answer)
+	exShips(c, to, from, answer)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"starling/antientropy/purge"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 )
 
@@ -18,7 +19,7 @@ func (c *exCluster) differing(keys, bytes int) (size int) {
 	for k := range keys {
 		ref := c.ref(fmt.Sprintf("key-%05d", k))
 		o := exPut(c.t, object.Object{}, 1, uint64(k+1), bytes)
-		_, _ = c.nodes[0].store.merge(ref, o)
+		c.nodes[0].store.MustMerge(ref, o)
 		size += sizeOf(ref, o)
 	}
 	return size
@@ -70,7 +71,7 @@ func TestPeersDoNotWaitForEachOther(t *testing.T) {
 			o := exPut(t, object.Object{}, 1, uint64(k+1), 2000)
 			for _, n := range c.owners(ref.Partition) {
 				if n != c.nodes[4] {
-					_, _ = n.store.merge(ref, o)
+					n.store.MustMerge(ref, o)
 				}
 			}
 		}
@@ -110,7 +111,7 @@ func longExchange(t *testing.T, parts int) {
 			ref := c.ref(fmt.Sprintf("key-%05d", k))
 			o := exPut(t, object.Object{}, 1, uint64(k+1), 2000)
 			for _, n := range c.nodes[:3] {
-				_, _ = n.store.merge(ref, o)
+				n.store.MustMerge(ref, o)
 			}
 		}
 		c.start()
@@ -146,8 +147,8 @@ func TestALongExchangeKeepsOthersAway(t *testing.T) {
 	inExCluster(t, 3, 1, 3, ExchangerOptions{Enabled: true, BytesPerSecond: 50_000, PageBytes: MinPageBytes}, func(t *testing.T, c *exCluster) {
 		for k := range 500 { // for 20 s, several times what a reservation lasts
 			o := exPut(t, object.Object{}, 1, uint64(k+1), 2000)
-			_, _ = c.nodes[0].store.merge(c.ref(fmt.Sprint("key-", k)), o)
-			_, _ = c.nodes[1].store.merge(c.ref(fmt.Sprint("key-", k)), o)
+			c.nodes[0].store.MustMerge(c.ref(fmt.Sprint("key-", k)), o)
+			c.nodes[1].store.MustMerge(c.ref(fmt.Sprint("key-", k)), o)
 		}
 		c.start()
 		c.converge(2 * time.Minute)
@@ -162,11 +163,11 @@ func TestALongExchangeKeepsOthersAway(t *testing.T) {
 func TestARepairIsAProofOnlyIfTheRootsAreEqualThen(t *testing.T) {
 	inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		o := exPut(t, object.Object{}, 1, 1, 10)
-		_, _ = c.nodes[0].store.merge(c.ref("a"), o)
+		c.nodes[0].store.MustMerge(c.ref("a"), o)
 		var proven, pushed atomic.Bool
 		c.before = func(from, to ring.NodeID, method string) {
 			if method == "push" && pushed.CompareAndSwap(false, true) {
-				_, _ = c.node(to).store.merge(c.ref("b"), o)
+				c.node(to).store.MustMerge(c.ref("b"), o)
 			}
 			if r, err := c.node(from).x.HandleReport(t.Context()); err != nil || r.Pairs[0].Holds || r.Pairs[0].Proven {
 				proven.Store(true)
@@ -187,7 +188,7 @@ func TestManyDifferencesTakeManyPages(t *testing.T) {
 		o := exPut(t, object.Object{}, 1, 1, 1)
 		const keys = 3*MaxKeysPage + 100
 		for k := range keys {
-			c.nodes[k%2].store.set(c.ref(fmt.Sprint("key-", k)), object.Object{}, o)
+			c.nodes[k%2].store.MustMerge(c.ref(fmt.Sprint("key-", k)), o)
 		}
 		c.start()
 		c.converge(20 * time.Second)
@@ -207,7 +208,8 @@ func TestAPeerThatCameBackProvesAtOnce(t *testing.T) {
 		back := c.nodes[1]
 		c.kill(back)
 		time.Sleep(10 * time.Second)
-		c.change(func() { c.down[back.id] = false; c.boots[back.id]++ })
+		c.RaiseBoot(back.id)
+		c.Reconnect(back.id)
 		back.start()                // and nobody kicks the other,
 		time.Sleep(3 * time.Second) // which looks by itself once a second
 		if !c.converged() {
@@ -225,19 +227,19 @@ func TestWhatWasReadUnderAnOldStampIsNotTaken(t *testing.T) {
 			inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 				ref := c.ref("a")
 				reading, other := c.nodes[reader], c.nodes[1-reader]
-				_, _ = reading.store.merge(ref, exPut(t, object.Object{}, 1, 1, 10))
+				reading.store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 				var raised, taken atomic.Int64
-				reading.store.onGet = func() {
-					if len(other.store.all()) > 0 {
+				reading.store.Before(store.CallGet, func(object.Ref) error {
+					if len(other.all()) > 0 {
 						taken.Add(1)
 					}
-					if raised.Add(1) > 3 {
-						return
+					if raised.Add(1) <= 3 {
+						v := c.epoch() // both learn of it at once
+						reading.setView(v)
+						other.setView(v)
 					}
-					v := c.epoch() // both learn of it at once
-					reading.setView(v)
-					other.setView(v)
-				}
+					return nil
+				})
 				c.start()
 				c.converge(time.Minute)
 				if raised.Load() != 4 || taken.Load() != 0 {
@@ -256,7 +258,7 @@ func TestAHeldPartitionIsLeftAlone(t *testing.T) {
 			c.converge(5 * time.Second)
 			held := c.ref("a").Partition
 			c.nodes[holder].x.Hold([]uint32{held}, 30*time.Second)
-			_, _ = c.nodes[0].store.merge(c.ref("a"), exPut(t, object.Object{}, 1, 1, 10))
+			c.nodes[0].store.MustMerge(c.ref("a"), exPut(t, object.Object{}, 1, 1, 10))
 			time.Sleep(29 * time.Second)
 			if len(c.log().shipped) != 0 {
 				t.Fatalf("%v shipped while held by node %d", c.log().shipped, holder)
@@ -275,7 +277,7 @@ func TestHoldBreaksAnExchangeOff(t *testing.T) {
 	for _, method := range []string{"keys", "fetch", "push"} {
 		inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true, PageBytes: MinPageBytes}, func(t *testing.T, c *exCluster) {
 			for k := range 20 {
-				_, _ = c.nodes[k%2].store.merge(c.ref(fmt.Sprint("key-", k)), exPut(t, object.Object{}, 1, 1, 3000))
+				c.nodes[k%2].store.MustMerge(c.ref(fmt.Sprint("key-", k)), exPut(t, object.Object{}, 1, 1, 3000))
 			}
 			var at atomic.Int64
 			c.before = func(_, _ ring.NodeID, m string) {
@@ -301,7 +303,7 @@ func TestRunEndsInTheMiddleOfEverything(t *testing.T) {
 	for _, method := range []string{"compare", "keys", "fetch", "push"} {
 		inExCluster(t, 3, 4, 3, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 			for k := range 200 {
-				_, _ = c.nodes[k%3].store.merge(c.ref(fmt.Sprint("key-", k)), exPut(t, object.Object{}, 1, 1, 10))
+				c.nodes[k%3].store.MustMerge(c.ref(fmt.Sprint("key-", k)), exPut(t, object.Object{}, 1, 1, 10))
 			}
 			var hanging atomic.Int64
 			c.fault = func(_, _ ring.NodeID, m string) (time.Duration, error, error) {
@@ -329,6 +331,14 @@ func TestReport(t *testing.T) {
 	inExCluster(t, 4, 8, 3, opts, func(t *testing.T, c *exCluster) {
 		c.start()
 		n := c.nodes[0]
+		for k := range 7 {
+			n.store.MustMerge(purgeRef(k), purgeWritten(t, purgeTombstone(1, 1)))
+		}
+		for k := range 8 {
+			if _, err := n.store.MergeHint(c.IDs[1], purgeRef(k), purgeWritten(t, purgeValue(1, 1))); err != nil {
+				t.Fatal(err)
+			}
+		}
 		r, err := n.x.HandleReport(t.Context())
 		if err != nil || r.Tombstones != 7 || r.Hints != 8 || len(r.Blockers) != 1 || r.Filling != 0 {
 			t.Errorf("report %+v, %v", r, err)
@@ -342,13 +352,13 @@ func TestReport(t *testing.T) {
 		if len(r.Pairs) != want || want == 0 {
 			t.Errorf("%d pairs, want %d", len(r.Pairs), want)
 		}
-		v := ring.NewView(c.ring, func(id ring.NodeID, _ int) bool { return id != n.id })
+		v := ring.NewView(c.Ring, func(id ring.NodeID, _ int) bool { return id != n.id })
 		n.setView(v)
 		if r, _ = n.x.HandleReport(t.Context()); len(r.Pairs) != 0 || r.Filling != want/2 {
 			t.Errorf("%d pairs and %d partitions to fill, want 0 and %d", len(r.Pairs), r.Filling, want/2)
 		}
-		n.store.fail = errors.New("disk gone")
-		if _, err = n.x.HandleReport(t.Context()); !errors.Is(err, n.store.fail) {
+		_ = n.store.Close() // The cleanup reports its error.
+		if _, err = n.x.HandleReport(t.Context()); !errors.Is(err, store.ErrClosed) {
 			t.Errorf("tombstones cannot be counted: %v", err)
 		}
 	})

@@ -1,15 +1,18 @@
 package antientropy
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -30,7 +33,7 @@ func (c *exCluster) scatter(rng *rand.Rand, keys int) {
 			}
 			for _, to := range owners {
 				if to == n || rng.IntN(3) == 0 {
-					_, _ = to.store.merge(ref, next)
+					to.store.MustMerge(ref, next)
 				}
 			}
 		}
@@ -48,7 +51,7 @@ func TestConvergesFromRandomDifferences(t *testing.T) {
 				c.scatter(rng, 600)
 				want := map[object.Ref]object.Object{}
 				for _, n := range c.nodes {
-					for ref, o := range n.store.all() {
+					for ref, o := range n.all() {
 						want[ref] = object.Merge(want[ref], o)
 					}
 				}
@@ -117,7 +120,7 @@ func TestAReturningNodeGetsExactlyWhatItMissed(t *testing.T) {
 				old, _ := n.store.Get(ref)
 				if n == away {
 					missed[ref] = true
-				} else if _, err := n.store.merge(ref, exPut(t, old, 2, uint64(k+1), 200)); err != nil {
+				} else if _, err := n.store.Merge(ref, exPut(t, old, 2, uint64(k+1), 200)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -218,7 +221,7 @@ func TestDifferencesShareMessages(t *testing.T) {
 		differ := map[uint32]bool{}
 		for k := range 120 {
 			ref := c.ref(fmt.Sprint("key-", k))
-			_, _ = c.nodes[k%2].store.merge(ref, exPut(t, object.Object{}, 1, 1, 10))
+			c.nodes[k%2].store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 			differ[ref.Partition] = true
 		}
 		c.start()
@@ -233,18 +236,25 @@ func TestDifferencesShareMessages(t *testing.T) {
 }
 
 func TestOneDifferenceAmongManyCostsLittle(t *testing.T) {
-	inExCluster(t, 2, 128, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		const parts = 128
 		o := exPut(t, object.Object{}, 1, 1, 100)
+		ref := refOf("key-054321", parts)
+		// The partition that will differ has its full share of 100,000 keys. Of the others only the
+		// roots are compared, so a few keys are enough.
+		image := storetest.NewImage(t, func(s *storetest.Store) {
+			for k := range 100_000 {
+				if key := refOf(fmt.Sprintf("key-%06d", k), parts); key.Partition == ref.Partition || k%32 == 0 {
+					s.MustMerge(key, o)
+				}
+			}
+		})
+		c := newExCluster(t, clustertest.Options{Nodes: 2, Partitions: parts, Replicas: 2, Image: image}, ExchangerOptions{Enabled: true})
 		a, b := c.nodes[0], c.nodes[1]
-		for k := range 100_000 {
-			a.store.set(c.ref(fmt.Sprintf("key-%06d", k)), object.Object{}, o)
-		}
-		b.store.copyFrom(a.store)
 		c.start()
 		c.await(15 * time.Second)
 		c.clearLog()
-		ref := c.ref("key-054321")
-		if _, err := b.store.merge(ref, exPut(t, o, 1, 2, 100)); err != nil {
+		if _, err := b.store.Merge(ref, exPut(t, o, 1, 2, 100)); err != nil {
 			t.Fatal(err)
 		}
 		// Until it is found the roots of all partitions pass once at most.
@@ -260,7 +270,7 @@ func TestOneDifferenceAmongManyCostsLittle(t *testing.T) {
 		if l.bytes > 20_000 || l.calls["keys"] != 0 {
 			t.Errorf("%d bytes for one key, %v", l.bytes, l.calls)
 		}
-		if n := a.store.reads + b.store.reads; n > 20 {
+		if n := a.store.Count(store.CallDigest) + b.store.Count(store.CallDigest); n > 20 {
 			t.Errorf("%d keys were read", n)
 		}
 	})
@@ -276,12 +286,12 @@ func TestAStampThatChangesInTheMiddleRefuses(t *testing.T) {
 					// One key for each direction, and one for both.
 					refs := []object.Ref{c.ref("a"), c.ref("b"), c.ref("c")}
 					base := exPut(t, object.Object{}, 1, 1, 10)
-					_, _ = c.nodes[0].store.merge(refs[0], base)
-					_, _ = c.nodes[1].store.merge(refs[1], base)
-					_, _ = c.nodes[0].store.merge(refs[2], exPut(t, base, 2, 1, 10))
-					_, _ = c.nodes[1].store.merge(refs[2], exPut(t, base, 3, 1, 10))
+					c.nodes[0].store.MustMerge(refs[0], base)
+					c.nodes[1].store.MustMerge(refs[1], base)
+					c.nodes[0].store.MustMerge(refs[2], exPut(t, base, 2, 1, 10))
+					c.nodes[1].store.MustMerge(refs[2], exPut(t, base, 3, 1, 10))
 					for k := range 20 * strings.Count(method, "keys") { // too many to be listed
-						_, _ = c.nodes[0].store.merge(c.ref(fmt.Sprint("key-", k)), base)
+						c.nodes[0].store.MustMerge(c.ref(fmt.Sprint("key-", k)), base)
 					}
 					changed := false // guarded by the cluster
 					refused := func() int {
@@ -343,7 +353,7 @@ func TestProofsEndWithTheirPeer(t *testing.T) {
 		c.converge(5 * time.Second)
 
 		// A restart that nobody saw: the boot alone tells.
-		c.change(func() { c.boots[b.id]++ })
+		c.RaiseBoot(b.id)
 		if holds, _ := holding(a, b); holds != 0 {
 			t.Fatalf("%d pairs hold though the peer was restarted", holds)
 		}
@@ -360,9 +370,9 @@ func TestAStoreThatFailsProvesNothing(t *testing.T) {
 	for i := range 2 {
 		inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 			c.everywhere("a", 1, 10)
-			_, _ = c.nodes[0].store.merge(c.ref("b"), exPut(t, object.Object{}, 1, 1, 10))
+			c.nodes[0].store.MustMerge(c.ref("b"), exPut(t, object.Object{}, 1, 1, 10))
 			failing := c.nodes[i].store
-			failing.fail = errors.New("corrupt")
+			failing.Fail(store.ErrCorrupt, allCalls...)
 			c.start()
 			time.Sleep(time.Minute)
 			for _, n := range c.nodes {
@@ -370,9 +380,7 @@ func TestAStoreThatFailsProvesNothing(t *testing.T) {
 					t.Fatalf("report %+v", pairs)
 				}
 			}
-			failing.mu.Lock()
-			failing.fail = nil
-			failing.mu.Unlock()
+			failing.Fail(nil, allCalls...)
 			c.converge(30 * time.Second)
 		})
 	}

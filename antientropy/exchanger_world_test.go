@@ -1,7 +1,6 @@
 package antientropy
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"math/rand/v2"
@@ -13,10 +12,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/internal/clustertest"
 	"starling/internal/waittest"
 	"starling/ring"
+	"starling/store"
+	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -24,14 +27,13 @@ import (
 type exNode struct {
 	c     *exCluster
 	id    ring.NodeID
-	store *exStore
+	store *storetest.Store
 	*replica.Replica
 
-	opts   ExchangerOptions
-	server *ReplicaServer
-	x      *Exchanger
-	reg    *prometheus.Registry
-	stop   func()
+	opts ExchangerOptions
+	x    *Exchanger
+	reg  *prometheus.Registry
+	stop func()
 }
 
 func (n *exNode) setView(v *ring.View) {
@@ -48,7 +50,7 @@ func (n *exNode) start() {
 	t.Helper()
 	n.reg = prometheus.NewRegistry()
 	o := n.opts
-	o.Replica, o.Peers, o.Liveness, o.Metrics = n.Replica, exNet{n}, exNet{n}, n.reg
+	o.Replica, o.Peers, o.Liveness, o.Metrics = n.Replica, n.c.Net.Caller(n.id), exLiveness{n.c.Cluster, n}, n.reg
 	x, err := NewExchanger(o)
 	if err != nil {
 		t.Fatal(err)
@@ -57,18 +59,27 @@ func (n *exNode) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.c.change(func() { n.x, n.server = x, server })
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- x.Run(ctx) }()
-	n.stop = func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("Run: %v", err)
-		}
-		n.stop = nil
-	}
+	n.c.change(func() { n.x = x })
+	n.c.Net.Serve(n.id, server.Handlers()...)
+	n.stop = n.c.Run(x.Run)
 }
+
+// all returns the objects of all partitions.
+func (n *exNode) all() map[object.Ref]object.Object {
+	all := map[object.Ref]object.Object{}
+	for p := range uint32(n.c.parts) {
+		for _, e := range n.store.Entries(p) {
+			all[e.Ref] = e.Object
+		}
+	}
+	return all
+}
+
+// exLeaf returns the leaf of the Merkle tree that covers a key.
+func exLeaf(ref object.Ref) uint16 { return merkle.LeafOf(ring.Hash(ref.Bucket, ref.Key)) }
+
+// allCalls are the calls of a store that fail when its disk is broken.
+var allCalls = []store.Call{store.CallGet, store.CallRoot, store.CallScan, store.CallWrite}
 
 // metric is the sum of a metric's samples that have that label value, "" for all.
 func (n *exNode) metric(name, label string) int {
@@ -95,16 +106,14 @@ type exShipped struct {
 
 // exCluster is some nodes and the network between them.
 type exCluster struct {
+	*clustertest.Cluster
 	t     *testing.T
 	rng   *rand.Rand // guarded by mu
 	nodes []*exNode
 	parts int
-	ring  *ring.Ring
 
 	mu     sync.Mutex
-	view   *ring.View // the newest
-	down   map[ring.NodeID]bool
-	boots  map[ring.NodeID]uint64
+	view   *ring.View                          // the newest
 	flying map[ring.NodeID]map[ring.NodeID]int // from → to
 	seen   exSeen
 	// fault is asked for each request, under mu; it may lose the request, or
@@ -129,28 +138,18 @@ type exSeen struct {
 
 var errLost = errors.New("connection lost")
 
-func newExCluster(t *testing.T, nodes, parts, copies int, opts ExchangerOptions) *exCluster {
-	c := &exCluster{t: t, parts: parts, rng: rand.New(rand.NewPCG(1, 2)), seen: exSeen{calls: map[string]int{}},
-		down: map[ring.NodeID]bool{}, boots: map[ring.NodeID]uint64{}, flying: map[ring.NodeID]map[ring.NodeID]int{}}
-	for i := range nodes {
-		n := &exNode{c: c, id: nodeID(i), store: newExStore(), opts: opts}
-		n.Replica = replica.New(n.id, n.store)
-		c.nodes = append(c.nodes, n)
-		c.boots[n.id] = 1
-		c.flying[n.id] = map[ring.NodeID]int{}
+func newExCluster(t *testing.T, shape clustertest.Options, opts ExchangerOptions) *exCluster {
+	c := &exCluster{
+		Cluster: clustertest.New(t, shape), t: t, parts: shape.Partitions, rng: rand.New(rand.NewPCG(1, 2)),
+		seen: exSeen{calls: map[string]int{}}, flying: map[ring.NodeID]map[ring.NodeID]int{},
 	}
-	var members []ring.Member
-	for _, n := range c.nodes {
-		members = append(members, ring.Member{ID: n.id, Weight: 100})
+	for _, n := range c.Nodes {
+		c.nodes = append(c.nodes, &exNode{c: c, id: n.ID, store: n.Store, Replica: n.Replica, opts: opts})
+		c.flying[n.ID] = map[ring.NodeID]int{}
 	}
-	var err error
-	if c.ring, err = ring.New(ring.Config{Partitions: parts, Replicas: copies}, members); err != nil {
-		t.Fatal(err)
-	}
-	c.view = ring.NewView(c.ring, settledEverywhere)
-	for _, n := range c.nodes {
-		n.SetView(c.view)
-	}
+	c.view = ring.NewView(c.Ring, settledEverywhere)
+	c.SetView(c.view)
+	c.Net.Intercept(c.intercept)
 	return c
 }
 
@@ -167,7 +166,7 @@ func (c *exCluster) newest() *ring.View {
 func (c *exCluster) epoch() *ring.View {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.view = ring.NewViewIn(c.ring, c.view.Epoch()+1, settledEverywhere)
+	c.view = ring.NewViewIn(c.Ring, c.view.Epoch()+1, settledEverywhere)
 	return c.view
 }
 
@@ -180,9 +179,7 @@ func (c *exCluster) start() {
 
 func (c *exCluster) stop() {
 	for _, n := range c.nodes {
-		if n.stop != nil {
-			n.stop()
-		}
+		n.stop()
 	}
 }
 
@@ -205,19 +202,23 @@ func (c *exCluster) owners(p uint32) []*exNode {
 	return owners
 }
 
-func (c *exCluster) ref(key string) object.Ref {
-	return object.Ref{Partition: uint32(ring.Partition("b", key, c.parts)), Bucket: "b", Key: key}
+func (c *exCluster) ref(key string) object.Ref { return refOf(key, c.parts) }
+
+// refOf returns the name of a key of bucket "b" in a ring with so many partitions.
+func refOf(key string, parts int) object.Ref {
+	return object.Ref{Partition: uint32(ring.Partition("b", key, parts)), Bucket: "b", Key: key}
 }
 
 // kill ends a node's process; revive starts another on the same store.
 func (c *exCluster) kill(n *exNode) {
 	n.stop()
-	c.change(func() { c.down[n.id] = true })
+	c.Disconnect(n.id)
 }
 
 func (c *exCluster) revive(n *exNode) {
 	n.start()
-	c.change(func() { c.down[n.id] = false; c.boots[n.id]++ })
+	c.RaiseBoot(n.id)
+	c.Reconnect(n.id)
 	for _, other := range c.nodes {
 		other.x.Kick()
 	}
@@ -260,7 +261,7 @@ func (c *exCluster) equal() {
 	c.t.Helper()
 	stores := map[ring.NodeID]map[object.Ref]object.Object{}
 	for _, n := range c.nodes {
-		stores[n.id] = n.store.all()
+		stores[n.id] = n.all()
 	}
 	for _, n := range c.nodes {
 		for ref, o := range stores[n.id] {
@@ -302,9 +303,7 @@ func (c *exCluster) clearLog() {
 func inExCluster(t *testing.T, nodes, parts, copies int, opts ExchangerOptions, f func(t *testing.T, c *exCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := newExCluster(t, nodes, parts, copies, opts)
-		f(t, c)
-		c.stop()
+		f(t, newExCluster(t, clustertest.Options{Nodes: nodes, Partitions: parts, Replicas: copies}, opts))
 	})
 }
 
@@ -324,7 +323,7 @@ func (c *exCluster) everywhere(key string, seq uint64, bytes int) object.Ref {
 	ref := c.ref(key)
 	o := exPut(c.t, object.Object{}, 1, seq, bytes)
 	for _, n := range c.owners(ref.Partition) {
-		_, _ = n.store.merge(ref, o)
+		n.store.MustMerge(ref, o)
 	}
 	return ref
 }

@@ -31,7 +31,6 @@ const (
 
 // HealerOptions configures a [Healer]. All fields are required.
 type HealerOptions struct {
-	Store    *store.Store
 	Replica  *replica.Replica
 	Peers    rpc.Caller
 	Liveness Liveness
@@ -96,7 +95,7 @@ func (h *Healer) Run(ctx context.Context) error {
 		case <-retry:
 		}
 		var failure error
-		for _, group := range h.opts.Store.Damaged() {
+		for _, group := range h.opts.Replica.Damaged() {
 			failure = errors.Join(failure, h.Heal(ctx, group))
 		}
 		if failure == nil {
@@ -155,7 +154,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	}
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
-	return h.opts.Store.Repair(ctx, group, recoveries)
+	return h.opts.Replica.Repair(ctx, group, recoveries)
 }
 
 // surveyDamage finds the keys of a partition that this node cannot read. If the damage hides some
@@ -168,7 +167,7 @@ func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedP
 	}
 	var complete bool
 	var err error
-	if part.unreadable, complete, err = h.opts.Store.Survey(ctx, p, nil); err != nil || complete {
+	if part.unreadable, complete, err = h.opts.Replica.Survey(ctx, p, nil); err != nil || complete {
 		return part, err
 	}
 	var names []object.Ref
@@ -184,7 +183,7 @@ func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedP
 		return nil, silent
 	}
 	part.recovery.Unnamed = completeOwners == 0
-	part.unreadable, _, err = h.opts.Store.Survey(ctx, p, names)
+	part.unreadable, _, err = h.opts.Replica.Survey(ctx, p, names)
 	return part, err
 }
 
@@ -199,7 +198,7 @@ func readQuorum(pl ring.Placement) int {
 func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
 	var peers []ring.NodeID
 	for _, part := range parts {
-		if len(part.unreadable) > 0 || h.opts.Store.LostOperations(uint32(part.Partition)) {
+		if len(part.unreadable) > 0 || h.opts.Replica.LostOperations(uint32(part.Partition)) {
 			peers = append(peers, part.peers...)
 		}
 	}
@@ -262,7 +261,7 @@ func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reache
 		}
 		part.recovery.Copies[ref] = c
 	}
-	if !h.opts.Store.LostOperations(uint32(part.Partition)) {
+	if !h.opts.Replica.LostOperations(uint32(part.Partition)) {
 		return nil
 	}
 	_, err := askPeers(func(ctx context.Context, id ring.NodeID) error {
@@ -342,7 +341,7 @@ func (h *Healer) whileKeeping(partition uint32, read func() error) error {
 
 func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Object, err error) {
 	err = h.whileKeeping(ref.Partition, func() error {
-		o, err = h.opts.Store.Salvage(ref)
+		o, err = h.opts.Replica.Salvage(ref)
 		return err
 	})
 	return o, err
@@ -350,7 +349,7 @@ func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Obje
 
 func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
 	err = h.whileKeeping(after.Partition, func() error {
-		page.Refs, page.Complete, err = h.opts.Store.Names(ctx, after.Partition)
+		page.Refs, page.Complete, err = h.opts.Replica.Names(ctx, after.Partition)
 		return err
 	})
 	first, found := slices.BinarySearchFunc(page.Refs, after, store.CompareRefs)
@@ -369,12 +368,12 @@ func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 	partitions := h.Lost().Partitions()
-	return partitions, h.opts.Store.AcceptLostKeys()
+	return partitions, h.opts.Replica.AcceptLostKeys()
 }
 
 // Lost returns what this node could not recover, except for the keys of dropped buckets.
 func (h *Healer) Lost() (lost LostData) {
-	lost.Keys, lost.Unnamed = h.opts.Store.LostKeys()
+	lost.Keys, lost.Unnamed = h.opts.Replica.LostKeys()
 	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return h.opts.Replica.Gone(ref.Bucket) })
 	return lost
 }

@@ -107,7 +107,8 @@ func TestRepairGivesUnreachablePeersUp(t *testing.T) {
 		}
 		down.start()
 		synctest.Wait()
-		c.change(func() { c.down[down.id], c.fault = false, nil })
+		c.Reconnect(down.id)
+		c.change(func() { c.fault = nil })
 		if s, err = n.x.Repair(RepairRequest{Node: n.id}); err != nil || s.PairsTotal != 12 || s.ID != 2 {
 			t.Fatalf("status %+v, %v", s, err)
 		}

@@ -29,9 +29,6 @@ type PurgeServerOptions struct {
 	// Hold has this node's exchanges leave partitions alone for a while; may be
 	// nil.
 	Hold func(partitions []uint32, d time.Duration)
-	// Persist returns when a loss of the log can no longer bring back an older version of the
-	// keys, or a hint or copy that was deleted. It may be nil if the replica has no log.
-	Persist func(ctx context.Context, refs []object.Ref) error
 	// MinAge is how old, by this node's clock, a tombstone must be before it is
 	// a candidate, and how long ago a value must have expired.
 	MinAge time.Duration
@@ -55,9 +52,6 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	}
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
-	}
-	if o.Persist == nil {
-		o.Persist = func(context.Context, []object.Ref) error { return nil }
 	}
 	if o.Now == nil {
 		o.Now = time.Now
@@ -155,7 +149,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	if err := s.opts.Replica.Sync(); err != nil {
 		return purge.Verification{}, err
 	}
-	return reply, s.opts.Persist(ctx, agreed)
+	return reply, s.opts.Replica.Persist(ctx, agreed)
 }
 
 // refusePrunes leaves nothing to prune in the partitions whose actors are too many
@@ -294,7 +288,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		err = errors.Join(err, wait())
 	}
 	if err == nil && len(oldCopies) > 0 {
-		err = s.opts.Persist(ctx, oldCopies)
+		err = s.opts.Replica.Persist(ctx, oldCopies)
 	}
 	if err != nil {
 		return 0, err

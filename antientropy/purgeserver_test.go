@@ -1,7 +1,6 @@
 package antientropy
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/object"
 	"starling/store/version"
@@ -16,7 +16,7 @@ import (
 
 // asked is a request about a key, as a leader that goes by the same view makes it.
 func (w *purgeWorld) asked(ref object.Ref, o object.Object, action purge.Action) purge.Request {
-	pl := w.nodes[w.ids[0]].view.View().Placement(int(ref.Partition))
+	pl := w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition))
 	return purge.Request{
 		Partitions: []purge.Partition{{Number: ref.Partition, Layout: pl.Layout(), Actors: action == purge.Prune}},
 		Keys:       []purge.Key{{Ref: ref, Hash: o.Hash(ref.Bucket, ref.Key), Action: action, Vector: o.Vector}},
@@ -53,15 +53,15 @@ func TestVerifyStates(t *testing.T) {
 		{name: "another that holds something older", other: true, holds: older, want: purge.Agreed},
 		{name: "another that holds something newer", other: true, holds: newer, want: purge.Differs},
 		{name: "another that holds something else", other: true, holds: beside, want: purge.Differs},
-		{name: "a hint", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.hints[ref] = 1 }, want: purge.Hinted},
-		{name: "a hint at another", other: true, spoil: func(x *purgeNode, _ *purge.Request) { x.hints[ref] = 1 }, want: purge.Hinted},
+		{name: "a hint", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
+		{name: "a hint at another", other: true, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
 		{name: "another placement", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }, want: purge.Refused},
 		{name: "an epoch not reached", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }, want: purge.Refused},
 		{name: "no such partition", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) {
 			q.Partitions[0].Number, q.Keys[0].Ref.Partition = partitions, partitions
 		}, want: purge.Refused},
 		{name: "a partition that is not named", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ }, want: purge.Refused},
-		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.broken = errors.New("corrupt") }, want: purge.Refused},
+		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) }, want: purge.Refused},
 		{name: "a live object that is to be deleted", holds: newer, spoil: to(newer, purge.Delete), want: purge.Early},
 		{name: "a tombstone that is young by this clock", holds: young, spoil: to(young, purge.Delete), want: purge.Early},
 		{name: "a value that was dropped, and is young by this clock", holds: dropped, spoil: to(dropped, purge.Delete), want: purge.Early},
@@ -77,7 +77,7 @@ func TestVerifyStates(t *testing.T) {
 				x = others[0]
 			}
 			if !tc.holds.Absent() {
-				x.objects[ref] = tc.holds
+				x.MustMerge(ref, tc.holds)
 			}
 			q := w.asked(ref, deleted, purge.Delete)
 			if tc.spoil != nil {
@@ -87,7 +87,7 @@ func TestVerifyStates(t *testing.T) {
 			if err != nil || len(reply.States) != 1 || reply.States[0] != tc.want {
 				t.Errorf("answered %+v, %v; want state %d", reply, err, tc.want)
 			}
-			if x.synced == 0 {
+			if x.Count(store.CallSync) == 0 {
 				t.Error("what was answered need not be on disk")
 			}
 		})
@@ -100,7 +100,9 @@ func TestVerifyTellsWhatIsHeld(t *testing.T) {
 	ref := purgeRef(0)
 	o := w.deleted(ref)
 	owners, others := w.owners(ref)
-	owners[0].writes[ref.Partition] = 11
+	for range 11 {
+		owners[0].wroteHint(ref)
+	}
 	for _, tc := range []struct {
 		name    string
 		node    *purgeNode
@@ -111,12 +113,13 @@ func TestVerifyTellsWhatIsHeld(t *testing.T) {
 		{"a row", owners[0], nil, purge.Something, 11},
 		{"nothing", others[0], nil, purge.Nothing, 0},
 		{"a hint of another key", others[0], func(x *purgeNode, _ *purge.Request) {
-			x.hints[object.Ref{Partition: ref.Partition, Bucket: "b", Key: "other"}] = 1
+			x.keepHint(object.Ref{Partition: ref.Partition, Bucket: "b", Key: "other"})
+		}, purge.Something, 1},
+		{"a hint that comes and goes during the look", others[1], func(x *purgeNode, _ *purge.Request) {
+			x.Before(store.CallRoot, func(object.Ref) error { x.wroteHint(ref); return nil })
 		}, purge.Something, 0},
-		{"a hint that comes and goes during the look", others[1],
-			func(x *purgeNode, _ *purge.Request) { x.looks = func() { x.writes[ref.Partition]++ } }, purge.Something, 0},
 		{"an epoch not reached", owners[0], func(_ *purgeNode, q *purge.Request) { q.Epoch = 8 }, purge.Unknown, 0},
-		{"damage", others[0], func(x *purgeNode, _ *purge.Request) { x.broken = errors.New("corrupt") }, purge.Unknown, 0},
+		{"damage", others[0], func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallRoot) }, purge.Unknown, 1},
 	} {
 		q := w.asked(ref, o, purge.Delete)
 		q.Epoch, q.Keys = 7, nil
@@ -138,9 +141,16 @@ func TestVerifyNamesTheActorsToKeep(t *testing.T) {
 	ref, other := purgeRef(0), purgeRef(1)
 	o := purgeWritten(t, purgeValue(3, 1), purgeValue(4, 2))
 	owners, others := w.owners(ref)
+	// Each node has two actors in use: one for the partition, and one for a hint.
+	inUse := map[*purgeNode][]version.Actor{}
 	for _, x := range []*purgeNode{owners[0], others[0]} {
-		x.setActors(5, 6)
-		x.set(ref, o)
+		beside := object.Ref{Partition: ref.Partition, Bucket: "b", Key: "beside"}
+		hint, err := x.PutHint(nodeID(99), purgeRef(2), nil, object.Sibling{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		inUse[x] = []version.Actor{x.put(beside).Dot.Actor, hint.Dot.Actor}
+		x.MustMerge(ref, o)
 	}
 	for _, tc := range []struct {
 		name string
@@ -148,22 +158,30 @@ func TestVerifyNamesTheActorsToKeep(t *testing.T) {
 		req  purge.Request
 		want []version.Actor
 	}{
-		{"an owner", owners[0], w.asked(ref, o, purge.Prune), []version.Actor{4, 5, 6}},
-		{"another", others[0], w.asked(ref, o, purge.Prune), []version.Actor{5, 6}},
+		{"an owner", owners[0], w.asked(ref, o, purge.Prune), append(inUse[owners[0]], 4)},
+		{"another", others[0], w.asked(ref, o, purge.Prune), inUse[others[0]]},
 		{"nothing to prune", owners[0], w.asked(other, o, purge.Delete), nil},
 	} {
 		reply, err := tc.node.server.HandleVerify(t.Context(), tc.req)
 		slices.Sort(reply.Actors)
+		slices.Sort(tc.want)
 		if err != nil || !slices.Equal(reply.Actors, tc.want) {
 			t.Errorf("%s names %v, %v; want %v", tc.name, reply.Actors, err, tc.want)
 		}
 	}
-	many := make([]version.Actor, MaxActors+1)
-	for i := range many {
-		many[i] = version.Actor(i + 1)
+	// Neither a store nor an object can have MaxActors actors, so they come from the siblings of four keys.
+	req := w.asked(ref, o, purge.Prune)
+	for k := range 4 {
+		var many object.Object
+		for i := range MaxActors / 4 {
+			dot := version.Dot{Actor: version.Actor(10 + k*MaxActors/4 + i), Seq: 1}
+			many.Vector, many.Siblings = append(many.Vector, dot), append(many.Siblings, object.Sibling{Dot: dot})
+		}
+		key := keyIn(int(ref.Partition), k)
+		owners[0].MustMerge(key, many)
+		req.Keys = append(req.Keys, purge.Key{Ref: key, Action: purge.Prune})
 	}
-	owners[0].setActors(many...)
-	reply, err := owners[0].server.HandleVerify(t.Context(), w.asked(ref, o, purge.Prune))
+	reply, err := owners[0].server.HandleVerify(t.Context(), req)
 	if err != nil || len(reply.Actors) > 0 || reply.Holdings[0] != purge.Unknown {
 		t.Errorf("with too many actors: holding %d, %d actors, %v", reply.Holdings[0], len(reply.Actors), err)
 	}
@@ -213,7 +231,7 @@ func TestPurgeAtOneNode(t *testing.T) {
 				x = others[0]
 			}
 			if !tc.holds.Absent() {
-				x.objects[ref] = tc.holds
+				x.MustMerge(ref, tc.holds)
 			}
 			q := w.asked(ref, tc.of, tc.action)
 			if tc.spoil != nil {
@@ -221,12 +239,12 @@ func TestPurgeAtOneNode(t *testing.T) {
 			}
 			for range 2 { // a repetition changes nothing
 				done, err := x.server.HandlePurge(t.Context(), q)
-				if err != nil || done != tc.done || !x.get(ref).Equal(tc.left) {
-					t.Errorf("done with %d keys, %v; left %v", done, err, x.get(ref))
+				if err != nil || done != tc.done || !x.MustGet(ref).Equal(tc.left) {
+					t.Errorf("done with %d keys, %v; left %v", done, err, x.MustGet(ref))
 				}
 			}
-			if tc.done > 0 && x.synced != 2 {
-				t.Errorf("%d waits for durability", x.synced)
+			if tc.done > 0 && x.Count(store.CallSync) != 2 {
+				t.Errorf("%d waits for durability", x.Count(store.CallSync))
 			}
 			if len(w.held) == 0 {
 				t.Error("exchanges were not held")
@@ -242,14 +260,14 @@ func TestPurgeWhileTheEpochIsBumped(t *testing.T) {
 	q := w.asked(ref, w.deleted(ref), purge.Delete)
 	owners, _ := w.owners(ref)
 	once := sync.OnceFunc(func() { w.setEpoch(5) })
-	if done, err := owners[0].server.HandlePurge(looked{t.Context(), once}, q); done != 1 || err != nil || !owners[0].get(ref).Absent() {
+	if done, err := owners[0].server.HandlePurge(looked{t.Context(), once}, q); done != 1 || err != nil || !owners[0].MustGet(ref).Absent() {
 		t.Errorf("purged %d keys, %v", done, err)
 	}
 }
 
 func TestCandidatesInPages(t *testing.T) {
 	w := newPurgeWorld(t, 5)
-	x := w.nodes[w.ids[2]]
+	x := w.nodes[w.IDs[2]]
 	odd := []uint32{}
 	for p := uint32(1); p < partitions; p += 2 {
 		odd = append(odd, p)
@@ -257,7 +275,7 @@ func TestCandidatesInPages(t *testing.T) {
 	want := 0
 	for n := range 100 {
 		ref := purgeRef(n)
-		x.set(ref, purgeWritten(t, purgeTombstone(1, 1)))
+		x.MustMerge(ref, purgeWritten(t, purgeTombstone(1, 1)))
 		want += int(ref.Partition % 2)
 	}
 	var got, after object.Ref
@@ -281,7 +299,7 @@ func TestCandidatesInPages(t *testing.T) {
 	if count != want || want < 20 {
 		t.Errorf("%d candidates, want %d", count, want)
 	}
-	x.broken = errors.New("corrupt")
+	x.Fail(store.ErrCorrupt, store.CallScan)
 	if _, _, err := x.server.candidates(t.Context(), odd, object.Ref{}, 7, 1<<20); err == nil {
 		t.Error("left out what cannot be read")
 	}
@@ -289,10 +307,10 @@ func TestCandidatesInPages(t *testing.T) {
 
 func TestCandidatesOfManyBytes(t *testing.T) {
 	w := newPurgeWorld(t, 1)
-	x := w.nodes[w.ids[0]]
+	x := w.nodes[w.IDs[0]]
 	o := purgeWritten(t, purgeTombstone(1, 1))
 	for n := range 150 {
-		x.objects[object.Ref{Bucket: "b", Key: fmt.Sprintf("%01000d", n)}] = o
+		x.MustMerge(object.Ref{Bucket: "b", Key: fmt.Sprintf("%01000d", n)}, o)
 	}
 	keys, next, err := x.server.candidates(t.Context(), []uint32{0}, object.Ref{}, 1000, 100_000)
 	if n := len(keys); err != nil || next != keys[n-1].Ref || n*1000 > 100_000 || n < 90 {
@@ -302,7 +320,7 @@ func TestCandidatesOfManyBytes(t *testing.T) {
 
 func TestCandidatesThatAreDue(t *testing.T) {
 	w := newPurgeWorld(t, 1)
-	x := w.nodes[w.ids[0]]
+	x := w.nodes[w.IDs[0]]
 	ref := purgeRef(0)
 	w.deleted(ref)
 	now := time.UnixMilli(1).Add(time.Minute)
@@ -325,7 +343,7 @@ func TestCandidatesThatAreDue(t *testing.T) {
 
 func TestPurgeServerOptions(t *testing.T) {
 	w := newPurgeWorld(t, 1)
-	x := w.nodes[w.ids[0]]
+	x := w.nodes[w.IDs[0]]
 	good := x.server.opts
 	for name, spoil := range map[string]func(*PurgeServerOptions){
 		"no copies":    func(o *PurgeServerOptions) { o.Replica = nil },

@@ -9,21 +9,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/store"
 )
 
 // leaverView is a placement in which the first node leaves. settled says who
 // is, of the others and the first node.
 func (w *parted) leaverView(epoch uint64, settled func(targets []ring.NodeID, id ring.NodeID) bool) *ring.View {
 	w.t.Helper()
-	var members []ring.Member
-	for _, id := range w.ids {
-		members = append(members, ring.Member{ID: id, Weight: 100, Draining: id == w.old.id})
-	}
-	r, err := ring.New(ring.Config{Partitions: partitions, Replicas: 3}, members)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), w.old.id)
 	return ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
 }
 
@@ -33,7 +29,7 @@ func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testin
 	t.Helper()
 	inParted(t, change, func(t *testing.T, w *parted) {
 		w.everybody(w.leaverView(0, slices.Contains[[]ring.NodeID]))
-		w.old.dropping = func(p uint32) error { t.Errorf("partition %d was dropped", p); return nil }
+		w.old.beforeDrop(func(p uint32) error { t.Errorf("partition %d was dropped", p); return nil })
 		test(t, w)
 	})
 }
@@ -46,9 +42,9 @@ func (w *parted) wantGiven() (given int) {
 			continue
 		}
 		given++
-		for _, e := range w.old.entries(p) {
+		for _, e := range w.old.Entries(p) {
 			for _, owner := range w.ownersNow(p) {
-				if !owner.get(e.Ref).Vector.Descends(e.Object.Vector) {
+				if !owner.MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
 					w.t.Errorf("%v counts as handed over, and %v lacks it", e.Ref, owner.id)
 				}
 			}
@@ -72,17 +68,17 @@ func TestALeaverHandsOverAndDropsNothing(t *testing.T) {
 				for epoch := range uint64(8) {
 					views = append(views, w.leaverView(epoch+1, slices.Contains[[]ring.NodeID]))
 				}
-				w.delay = time.Millisecond
+				w.Net.SetDelay(time.Millisecond)
 				w.before = func(to ring.NodeID, _ string) {
 					w.mu.Lock()
 					defer w.mu.Unlock()
 					switch rng.IntN(30) {
 					case 0:
-						w.broken[to] = errLost
+						w.Net.SetFault(rpctest.Down, to)
 					case 1:
 						w.views[rng.IntN(5)].set(views[rng.IntN(len(views))])
 					default:
-						delete(w.broken, to)
+						w.Reconnect(to)
 					}
 				}
 				for range 10 {
@@ -91,7 +87,7 @@ func TestALeaverHandsOverAndDropsNothing(t *testing.T) {
 					w.everybody(views[rng.IntN(len(views))])
 				}
 				w.before = nil
-				clear(w.broken)
+				w.Reconnect(w.IDs...)
 				w.run(10 * time.Second)
 				if n := w.wantGiven(); n != partitions || w.p.Remaining() != 0 {
 					t.Errorf("%d handed over, %d remain", n, w.p.Remaining())
@@ -122,7 +118,7 @@ func TestALeaverWaits(t *testing.T) {
 		},
 		"for others to go": func(w *parted, _ []ring.NodeID, id ring.NodeID) bool { return id != w.old.id },
 		"for an owner": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
-			w.dead[targets[2]] = true
+			w.Disconnect(targets[2])
 			return slices.Contains(targets, id)
 		},
 	} {
@@ -134,7 +130,7 @@ func TestALeaverWaits(t *testing.T) {
 				if n := w.wantGiven(); n > 0 || w.p.Remaining() != partitions {
 					t.Errorf("%d handed over, %d remain", n, w.p.Remaining())
 				}
-				clear(w.dead)
+				w.Reconnect(w.IDs...)
 				w.everybody(w.leaverView(0, slices.Contains[[]ring.NodeID]))
 				w.run(2 * leaveInterval)
 				if n := w.wantGiven(); n != partitions || w.p.Remaining() != 0 {
@@ -181,14 +177,9 @@ func TestHandingOverAnEmptyCopy(t *testing.T) {
 		if err := w.p.HandOver(t.Context(), claim, pl.Owners); err != nil || w.seen.calls["keys"] == 0 || len(w.seen.pushed) == 0 {
 			t.Errorf("a copy: %v, %v", err, w.seen.calls)
 		}
-		w.old.view.Store = unreadable{w.old}
+		w.old.Fail(store.ErrCorrupt, store.CallScan)
 		if err := w.p.HandOver(t.Context(), claim, pl.Owners); err == nil {
 			t.Error("an unreadable copy was handed over")
 		}
 	})
 }
-
-// unreadable copies may hold something.
-type unreadable struct{ *member }
-
-func (unreadable) Holds(uint32) (bool, error) { return false, errLost }

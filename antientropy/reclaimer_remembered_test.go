@@ -4,30 +4,32 @@ import (
 	"fmt"
 	"testing"
 
+	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
 // countedStore counts what is read of a copy.
 type countedStore struct {
-	*exStore
+	*storetest.Store
 	leafReads int
 }
 
 func (s *countedStore) Leaves(p uint32) ([]merkle.Node, error) {
 	s.leafReads++
-	return s.exStore.Leaves(p)
+	return s.Store.Leaves(p)
 }
 
 // fewLeaves puts keys until some leaves have several, and lists those.
-func fewLeaves(t *testing.T, s *exStore) map[uint16]int {
+func fewLeaves(t *testing.T, s *storetest.Store) map[uint16]int {
 	t.Helper()
 	keys := map[uint16]int{}
 	for i := range 3000 {
 		ref := object.Ref{Partition: 1, Bucket: "b", Key: fmt.Sprint(i)}
 		dot := version.Dot{Actor: 1, Seq: uint64(i + 1)}
-		if _, err := s.merge(ref, object.Object{Vector: version.Vector{}.With(dot), Siblings: []object.Sibling{{Dot: dot}}}); err != nil {
+		if _, err := s.Merge(ref, object.Object{Vector: version.Vector{}.With(dot), Siblings: []object.Sibling{{Dot: dot}}}); err != nil {
 			t.Fatal(err)
 		}
 		keys[exLeaf(ref)]++
@@ -52,9 +54,11 @@ func digestsOf(t *testing.T, s copyReader, leaf uint16, after object.Ref, most i
 // What was read whole once is not read again, from the beginning or from behind
 // a key; what was not is read from the store.
 func TestACopyIsRememberedAsItWasFirstRead(t *testing.T) {
-	store := &countedStore{exStore: newExStore()}
-	keys := fewLeaves(t, store.exStore)
-	r := newRemembered(store)
+	s := &countedStore{Store: storetest.Open(t)}
+	keys := fewLeaves(t, s.Store)
+	r := newRemembered(s)
+	reads := 0
+	s.Before(store.CallDigest, func(object.Ref) error { reads++; return nil })
 	for leaf, n := range keys {
 		if n < 3 {
 			continue
@@ -62,15 +66,15 @@ func TestACopyIsRememberedAsItWasFirstRead(t *testing.T) {
 		if part := digestsOf(t, r, leaf, object.Ref{}, 1); len(part) != 1 {
 			t.Fatalf("%d keys of a page of one", len(part))
 		}
-		store.reads = 0
+		reads = 0
 		all := digestsOf(t, r, leaf, object.Ref{}, n+1)
-		if len(all) != n || store.reads != n {
-			t.Fatalf("leaf %d: %d of %d keys, %d read: a page that was broken off is not a whole leaf", leaf, len(all), n, store.reads)
+		if len(all) != n || reads != n {
+			t.Fatalf("leaf %d: %d of %d keys, %d read: a page that was broken off is not a whole leaf", leaf, len(all), n, reads)
 		}
-		store.reads = 0
+		reads = 0
 		again, rest := digestsOf(t, r, leaf, object.Ref{}, n+1), digestsOf(t, r, leaf, all[0], n+1)
-		if len(again) != n || len(rest) != n-1 || rest[0] != all[1] || store.reads != 0 {
-			t.Fatalf("leaf %d: %d of %d keys again, %d of %d behind the first, %d read", leaf, len(again), n, len(rest), n-1, store.reads)
+		if len(again) != n || len(rest) != n-1 || rest[0] != all[1] || reads != 0 {
+			t.Fatalf("leaf %d: %d of %d keys again, %d of %d behind the first, %d read", leaf, len(again), n, len(rest), n-1, reads)
 		}
 	}
 	for range 3 {
@@ -80,16 +84,16 @@ func TestACopyIsRememberedAsItWasFirstRead(t *testing.T) {
 		}
 		leaves[0].Keys++ // the caller keeps them
 	}
-	if store.leafReads != 1 {
-		t.Errorf("the leaves were read %d times", store.leafReads)
+	if s.leafReads != 1 {
+		t.Errorf("the leaves were read %d times", s.leafReads)
 	}
 }
 
 // A copy with more keys than are remembered is read from the store again.
 func TestMemoryOfACopyIsBounded(t *testing.T) {
-	store := newExStore()
-	keys := fewLeaves(t, store)
-	r := newRemembered(store)
+	s := storetest.Open(t)
+	keys := fewLeaves(t, s)
+	r := newRemembered(s)
 	r.room = 2
 	for leaf, n := range keys {
 		for range 2 {

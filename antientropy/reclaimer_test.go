@@ -11,8 +11,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -29,25 +30,25 @@ func TestOldCopiesGoWhenNobodyLacksThem(t *testing.T) {
 				kept := map[int]int{}
 				for p := range partitions {
 					if !slices.Contains(w.away, p) {
-						kept[p] = len(w.old.entries(uint32(p)))
+						kept[p] = len(w.old.Entries(uint32(p)))
 					}
 				}
 				if n := w.p.Remaining(); n != len(w.away) {
 					t.Errorf("%d copies remain, want %d", n, len(w.away))
 				}
-				w.delay = time.Millisecond
+				w.Net.SetDelay(time.Millisecond)
 				// Not the reclaimer's alone: what happens in a request is by chance.
 				w.before = func(to ring.NodeID, _ string) {
 					w.mu.Lock()
 					defer w.mu.Unlock()
 					switch rng.IntN(60) {
 					case 0:
-						w.broken[to] = errLost
+						w.Net.SetFault(rpctest.Down, to)
 					case 1:
 						w.epoch++
 						w.views[rng.IntN(5)].set(w.restingView(w.epoch))
 					default:
-						delete(w.broken, to)
+						w.Reconnect(to)
 					}
 				}
 				for range 20 { // the others learn of an epoch a while later
@@ -57,13 +58,13 @@ func TestOldCopiesGoWhenNobodyLacksThem(t *testing.T) {
 					w.mu.Unlock()
 				}
 				w.before = nil
-				clear(w.broken)
+				w.Reconnect(w.IDs...)
 				w.run(time.Minute)
 				if parts := w.left(); len(parts) > 0 || w.p.Remaining() != 0 {
 					t.Errorf("copies of %v are left, %d remain", parts, w.p.Remaining())
 				}
 				for p, n := range kept {
-					if got := len(w.old.entries(uint32(p))); got < n {
+					if got := len(w.old.Entries(uint32(p))); got < n {
 						t.Errorf("%d of %d keys are left of partition %d, which is to be kept", got, n, p)
 					}
 				}
@@ -96,14 +97,14 @@ func TestNothingIsOverlookedByChance(t *testing.T) {
 
 func TestAnOwnerThatIsAwayKeepsTheCopy(t *testing.T) {
 	for name, fail := range map[string]func(w *parted, id ring.NodeID){
-		"down": func(w *parted, id ring.NodeID) { w.dead[id] = true },
-		"hung": func(w *parted, id ring.NodeID) { w.hang[id] = true },
+		"down": func(w *parted, id ring.NodeID) { w.Disconnect(id) },
+		"hung": func(w *parted, id ring.NodeID) { w.Net.SetFault(rpctest.Hung, id) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inParted(t, func(o *ReclaimerOptions) { o.CallTimeout = time.Second }, func(t *testing.T, w *parted) {
 				w.scatter(rand.New(rand.NewPCG(1, 2)), 200)
 				w.nothingIsLost()
-				away := w.ids[4]
+				away := w.IDs[4]
 				var stays []int
 				for _, p := range w.away {
 					if contains(w.old.view.View().Placement(p).Owners, away) {
@@ -122,8 +123,7 @@ func TestAnOwnerThatIsAwayKeepsTheCopy(t *testing.T) {
 				if looks := 10; w.seen.calls["keys"] > 100+looks*len(stays) {
 					t.Errorf("%d calls", w.seen.calls["keys"])
 				}
-				clear(w.dead)
-				clear(w.hang)
+				w.Reconnect(away)
 				w.run(10 * time.Second)
 				if left := w.left(); len(left) > 0 {
 					t.Errorf("copies of %v are left", left)
@@ -177,11 +177,12 @@ func TestThePlacementChangesBeforeTheDrop(t *testing.T) {
 						change(w)
 					}
 				}
-				w.old.dropping = func(uint32) error { t.Error("it was dropped"); return nil }
+				w.old.beforeDrop(func(uint32) error { t.Error("it was dropped"); return nil })
 				if err := w.p.reclaim(t.Context(), p, newReclaimRound(w.p)); !errors.Is(err, replica.ErrStaleRing) {
 					t.Errorf("part: %v", err)
 				}
-				w.forgeKeys, w.old.dropping = nil, nil
+				w.forgeKeys = nil
+				w.old.Before(store.CallDrop, nil)
 				w.everybody(w.restingView(2))
 				w.run(10 * time.Second)
 				if left := w.left(); len(left) > 0 {
@@ -195,7 +196,7 @@ func TestThePlacementChangesBeforeTheDrop(t *testing.T) {
 func TestTheGateRefusesALateDrop(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 5)), 200)
-		w.old.dropping = func(uint32) error { return replica.ErrStaleRing } // the placement changed after the last look at it
+		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing }) // the placement changed after the last look at it
 		w.run(5 * time.Second)
 		if left := w.left(); len(left) != len(w.away) || w.kept(waitPlacement) != len(w.away) {
 			t.Errorf("%v left of %v, %d wait for the placement", left, w.away, w.kept(waitPlacement))
@@ -216,14 +217,14 @@ func TestAnOldCopyBringsNothingBackThatWasPurged(t *testing.T) {
 					ref = object.Ref{Partition: uint32(ring.Partition("b", key, partitions)), Bucket: "b", Key: key}
 				}
 				stale := purgeWritten(t, purgeValue(1, 1))
-				_, _ = w.old.merge(ref, stale)
+				w.old.MustMerge(ref, stale)
 				for _, owner := range w.ownersNow(p) {
-					_, _ = owner.merge(ref, purgeWritten(t, purgeValue(1, 1), purgeTombstone(1, 2)))
+					owner.MustMerge(ref, purgeWritten(t, purgeValue(1, 1), purgeTombstone(1, 2)))
 				}
 				purge := func() {
-					w.old.remove(ref)
+					w.old.Remove(ref)
 					for _, owner := range w.ownersNow(p) {
-						owner.remove(ref)
+						owner.Remove(ref)
 					}
 				}
 				if when == "after" {
@@ -237,7 +238,7 @@ func TestAnOldCopyBringsNothingBackThatWasPurged(t *testing.T) {
 				}
 				_ = w.p.reclaim(t.Context(), p, newReclaimRound(w.p))
 				for _, owner := range w.ownersNow(p) {
-					if o := owner.get(ref); !o.Absent() {
+					if o := owner.MustGet(ref); !o.Absent() {
 						t.Errorf("%v has %v again", owner.id, o.Vector)
 					}
 				}
@@ -256,7 +257,7 @@ func TestDropsArePaced(t *testing.T) {
 			inParted(t, func(o *ReclaimerOptions) { o.Pressure = func() float64 { return pressure } }, func(t *testing.T, w *parted) {
 				w.scatter(rand.New(rand.NewPCG(1, 6)), 50)
 				var drops []time.Time
-				w.old.dropping = func(uint32) error { drops = append(drops, time.Now()); return nil }
+				w.old.beforeDrop(func(uint32) error { drops = append(drops, time.Now()); return nil })
 				w.run(30 * time.Second)
 				if len(drops) != len(w.away) {
 					t.Fatalf("%d of %d copies dropped", len(drops), len(w.away))
@@ -277,29 +278,24 @@ func TestAnOwnerThatKeepsNothing(t *testing.T) {
 		w.scatter(rand.New(rand.NewPCG(1, 7)), 100)
 		for _, r := range w.stores[1:] {
 			for p := range uint32(partitions) {
-				for _, e := range r.entries(p) {
-					r.remove(e.Ref)
+				for _, e := range r.Entries(p) {
+					r.Remove(e.Ref)
 				}
 			}
 		}
-		w.p.opts.Peers = forgetful{w}
-		w.p.opts.Peers = forgetful{w}
+		// The owners acknowledge what is pushed, and keep nothing.
+		w.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if q, ok := call.Request.(*PushRequest); ok {
+				*call.Reply.(*uint32) = uint32(len(q.Entries))
+				return nil
+			}
+			return next(ctx, call)
+		})
 		w.run(10 * time.Second)
 		if left := w.left(); len(left) != len(w.away) || w.kept(waitFailed) != len(w.away) {
 			t.Errorf("%v left of %v, %d failed", left, w.away, w.kept(waitFailed))
 		}
 	})
-}
-
-// forgetful owners take what they are pushed and keep nothing.
-type forgetful struct{ *parted }
-
-func (f forgetful) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	if q, ok := request.(*PushRequest); ok {
-		*reply.(*uint32) = uint32(len(q.Entries))
-		return nil
-	}
-	return f.parted.Call(ctx, to, method, request, reply)
 }
 
 func TestReclaimerOptions(t *testing.T) {

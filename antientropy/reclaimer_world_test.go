@@ -1,10 +1,8 @@
 package antientropy
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -28,8 +27,7 @@ type parted struct {
 }
 
 func (w *world) restingView(epoch uint64) *ring.View {
-	r := w.ringOf(len(w.ids))
-	return ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+	return clustertest.SettledView(w.Ring, epoch)
 }
 
 func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *parted)) {
@@ -46,7 +44,7 @@ func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing
 		if len(w.away) < 3 {
 			t.Fatal("the node keeps nearly everything: the test is empty")
 		}
-		o := ReclaimerOptions{Replica: w.old.view.Replica, Streams: 1, Peers: w, PageBytes: MinPageBytes, Metrics: w.reg}
+		o := ReclaimerOptions{Replica: w.old.view.Replica, Streams: 1, Peers: w.Net.Caller(w.old.id), PageBytes: MinPageBytes, Metrics: w.reg}
 		if change != nil {
 			change(&o)
 		}
@@ -83,7 +81,7 @@ func (w *parted) scatter(rng *rand.Rand, keys int) {
 		nodes := append(w.ownersNow(ref.Partition), w.old)
 		for seq := range 1 + rng.IntN(3) {
 			from := nodes[rng.IntN(len(nodes))]
-			old := from.get(ref)
+			old := from.MustGet(ref)
 			var c version.Vector
 			if rng.IntN(2) == 0 {
 				c = old.Vector
@@ -95,7 +93,7 @@ func (w *parted) scatter(rng *rand.Rand, keys int) {
 			}
 			for _, to := range nodes {
 				if to == from || rng.IntN(2) == 0 {
-					_, _ = to.merge(ref, o)
+					to.MustMerge(ref, o)
 				}
 			}
 		}
@@ -104,16 +102,16 @@ func (w *parted) scatter(rng *rand.Rand, keys int) {
 
 // nothingIsLost fails the test if a copy is dropped that has what an owner lacks.
 func (w *parted) nothingIsLost() {
-	w.old.dropping = func(p uint32) error {
-		for _, e := range w.old.entries(p) {
+	w.old.beforeDrop(func(p uint32) error {
+		for _, e := range w.old.Entries(p) {
 			for _, owner := range w.ownersIn(w.old.view.View(), p) {
-				if !owner.get(e.Ref).Vector.Descends(e.Object.Vector) {
-					w.t.Errorf("%v is dropped with %v, and %v has %v", e.Ref, e.Object.Vector, owner.id, owner.get(e.Ref).Vector)
+				if !owner.MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
+					w.t.Errorf("%v is dropped with %v, and %v has %v", e.Ref, e.Object.Vector, owner.id, owner.MustGet(e.Ref).Vector)
 				}
 			}
 		}
 		return nil
-	}
+	})
 }
 
 func (w *parted) left() (parts []int) {
@@ -127,14 +125,8 @@ func (w *parted) left() (parts []int) {
 
 // run runs the reclaimer for a while.
 func (w *parted) run(d time.Duration) {
-	ctx, cancel := context.WithCancel(w.t.Context())
-	done := make(chan error, 1)
-	go func() { done <- w.p.Run(ctx) }()
+	defer w.Run(w.p.Run)()
 	time.Sleep(d)
-	cancel()
-	if err := <-done; err != nil {
-		w.t.Errorf("Run: %v", err)
-	}
 }
 
 func (w *parted) kept(reason waiting) int {

@@ -26,7 +26,7 @@ func TestCompareListsWhatDiffersIfThatIsLittle(t *testing.T) {
 			if len(leaves) == 4 && keys < 40 && !leaves[exLeaf(ref)] {
 				continue // many keys in few leaves
 			}
-			n.store.set(ref, object.Object{}, exPut(t, object.Object{}, 1, 1, 10))
+			n.store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 			leaves[exLeaf(ref)] = true
 			keys++
 			answers, err := s.HandleCompare(t.Context(), req)
@@ -59,8 +59,9 @@ func TestCompareListsWhatDiffersIfThatIsLittle(t *testing.T) {
 // The room for keys is that of all partitions of an answer together.
 func TestListsShareTheirRoom(t *testing.T) {
 	s, n, _, claim := answering(t)
-	long := strings.Repeat("k", MaxListedBytes*2/5)
-	n.store.set(object.Ref{Partition: 0, Bucket: "b", Key: long}, object.Object{}, exPut(t, object.Object{}, 1, 1, 10))
+	for _, letter := range []string{"a", "b", "c", "d"} { // together, two fifths of the room
+		n.store.MustMerge(object.Ref{Bucket: "b", Key: strings.Repeat(letter, MaxListedBytes/10)}, exPut(t, object.Object{}, 1, 1, 10))
+	}
 	req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Roots: make([]RootClaim, 4), Sketches: make([]merkle.Sketch, 4)}
 	for i := range req.Roots {
 		req.Roots[i].Claim = claim

@@ -8,7 +8,9 @@ import (
 	"slices"
 	"testing"
 
+	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -32,7 +34,7 @@ func (h *heard) Admits(_ ring.NodeID, _ uint32, begins bool) bool {
 // answering is one node's server on a store in memory, and its meter.
 func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.Claim) {
 	t.Helper()
-	c := newExCluster(t, 4, 8, 3, ExchangerOptions{})
+	c := newExCluster(t, clustertest.Options{Nodes: 4, Partitions: 8, Sync: true}, ExchangerOptions{})
 	n := c.owners(0)[0]
 	h := &heard{}
 	s, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, Meter: h})
@@ -54,7 +56,7 @@ func refIn(partition uint32, i int) object.Ref {
 func TestCompareTellsEqualFromDifferent(t *testing.T) {
 	s, n, h, claim := answering(t)
 	other := n.c.owners(0)[1].id
-	_, _ = n.store.merge(refIn(0, 1), exPut(t, object.Object{}, 1, 1, 10))
+	n.store.MustMerge(refIn(0, 1), exPut(t, object.Object{}, 1, 1, 10))
 	root, _ := n.store.Root(0)
 	strange := claim
 	strange.Stamp++
@@ -99,7 +101,7 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooMuch) {
 		t.Errorf("too many roots: %v", err)
 	}
-	n.store.fail = errors.New("corrupt")
+	n.store.Fail(store.ErrCorrupt, allCalls...)
 	req.Roots, req.From = []RootClaim{{claim, root}}, other
 	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictRefused {
 		t.Errorf("a partition that cannot be read: %v", answers[0])
@@ -124,7 +126,7 @@ func TestStepsNeedTheStampInForce(t *testing.T) {
 			}
 		}
 	}
-	if len(n.store.all()) != 0 {
+	if len(n.all()) != 0 {
 		t.Fatal("a refused step had an effect")
 	}
 	for i, err := range steps(claim) {
@@ -132,8 +134,8 @@ func TestStepsNeedTheStampInForce(t *testing.T) {
 			t.Errorf("step %d: %v", i+1, err)
 		}
 	}
-	if len(n.store.all()) != 1 {
-		t.Errorf("%d objects", len(n.store.all()))
+	if len(n.all()) != 1 {
+		t.Errorf("%d objects", len(n.all()))
 	}
 }
 
@@ -144,7 +146,7 @@ func TestKeysComeInBoundedPages(t *testing.T) {
 	keys := map[object.Ref]bool{}
 	for i := range 6000 {
 		ref := refIn(0, i)
-		n.store.set(ref, object.Object{}, exPut(t, object.Object{}, 1, 1, 10))
+		n.store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 		keys[ref] = true
 	}
 	empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
@@ -161,9 +163,13 @@ func TestKeysComeInBoundedPages(t *testing.T) {
 		req := KeysRequest{Claim: claim, Salt: 3, Inner: inner, Leaves: empty.LeafDigests(3, inner), MaxKeys: size}
 		got := 0
 		for more := true; more; {
+			before := n.store.Count(store.CallDigest)
 			page, err := s.HandleKeys(t.Context(), req)
 			if err != nil {
 				t.Fatal(err)
+			}
+			if read := n.store.Count(store.CallDigest) - before; read > MaxKeysPage {
+				t.Errorf("%d digests were read for one page", read)
 			}
 			l, err := req.list(&page)
 			if err != nil || len(l.keys) > bound {
@@ -189,9 +195,6 @@ func TestKeysComeInBoundedPages(t *testing.T) {
 			t.Errorf("pages of %d have %d keys, want %d", bound, got, want)
 		}
 	}
-	if n.store.reads > MaxKeysPage {
-		t.Errorf("%d digests were read of one leaf", n.store.reads)
-	}
 	req := KeysRequest{Claim: claim, Inner: 1, Leaves: make([]merkle.Digest, 5)}
 	if _, err := s.HandleKeys(t.Context(), req); !errors.Is(err, merkle.ErrShape) {
 		t.Errorf("digests missing: %v", err)
@@ -204,7 +207,7 @@ func TestPagesOfKeysAreBoundedInBytes(t *testing.T) {
 	long := string(make([]byte, 1000))
 	for i := range 3000 {
 		ref := object.Ref{Partition: 0, Bucket: "b", Key: fmt.Sprintf("%s%d", long, i)}
-		n.store.set(ref, object.Object{}, exPut(t, object.Object{}, 1, 1, 1))
+		n.store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 1))
 	}
 	empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
 	const all = 1<<32 - 1
@@ -226,7 +229,7 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	for i := range 10 {
 		refs = append(refs, refIn(0, i))
 		if i != 4 {
-			_, _ = n.store.merge(refs[i], exPut(t, object.Object{}, 1, 1, 1500))
+			n.store.MustMerge(refs[i], exPut(t, object.Object{}, 1, 1, 1500))
 		}
 	}
 	got, fetches := 0, 0
@@ -254,48 +257,38 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	}
 }
 
-// slowDisk is a store whose writes become durable when it says so.
-type slowDisk struct {
-	*exStore
-	refuseAfter int
-	waited      int
-	err         error
-}
-
-func (d *slowDisk) Merge(ref object.Ref, o object.Object) (object.Written, error) {
-	if d.refuseAfter--; d.refuseAfter < 0 {
-		return object.Written{}, replica.ErrStaleRing
-	}
-	w, err := d.merge(ref, o)
-	w.Wait = func() error { d.waited++; return d.err }
-	return w, err
-}
-
 // The answer to a push comes when all that was merged is durable, and counts
 // what was news; also when one object was refused.
 func TestPushWaitsForTheDisk(t *testing.T) {
 	s, n, _, claim := answering(t)
-	disk := &slowDisk{exStore: n.store, refuseAfter: 100}
-	n.Store = disk
+	var waited int
+	var syncErr error
+	n.store.Before(store.CallSync, func(object.Ref) error { waited++; return syncErr })
 	req := PushRequest{Claim: claim}
 	for i := range 4 {
 		req.Entries = append(req.Entries, object.Entry{Ref: refIn(0, i), Object: exPut(t, object.Object{}, 1, 1, 10)})
 	}
-	_, _ = n.store.merge(req.Entries[2].Ref, req.Entries[2].Object)
-	if news, err := s.HandlePush(t.Context(), req); err != nil || news != 3 || disk.waited != 4 {
-		t.Fatalf("%d news of 3, %d of 4 waited for: %v", news, disk.waited, err)
+	n.store.MustMerge(req.Entries[2].Ref, req.Entries[2].Object)
+	if news, err := s.HandlePush(t.Context(), req); err != nil || news != 3 || waited != 4 {
+		t.Fatalf("%d news of 3, %d of 4 waited for: %v", news, waited, err)
 	}
-	disk.waited, disk.err = 0, errors.New("disk gone")
-	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, disk.err) {
+	waited, syncErr = 0, errors.New("disk gone")
+	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, syncErr) {
 		t.Errorf("not durable: %v", err)
 	}
-	disk.waited, disk.err, disk.refuseAfter = 0, nil, 2
-	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) || disk.waited != 2 {
-		t.Errorf("refused in the middle: %v, %d of 2 waited for", err, disk.waited)
+	waited, syncErr = 0, nil
+	n.store.Before(store.CallWrite, func(ref object.Ref) error {
+		if ref == req.Entries[2].Ref {
+			return replica.ErrStaleRing
+		}
+		return nil
+	})
+	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) || waited != 2 {
+		t.Errorf("refused in the middle: %v, %d of 2 waited for", err, waited)
 	}
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if _, err := s.HandlePush(ended, req); !errors.Is(err, context.Canceled) || disk.waited != 2 {
+	if _, err := s.HandlePush(ended, req); !errors.Is(err, context.Canceled) || waited != 2 {
 		t.Errorf("past its end: %v", err)
 	}
 }
@@ -318,8 +311,8 @@ func TestPushMergesUnderTheStampItCameWith(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.x = &Exchanger{} // to kick
 	req := PushRequest{Claim: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
-	if _, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req); !errors.Is(err, replica.ErrStaleRing) || len(n.store.all()) != 0 {
-		t.Errorf("%v, %d objects merged", err, len(n.store.all()))
+	if _, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req); !errors.Is(err, replica.ErrStaleRing) || len(n.all()) != 0 {
+		t.Errorf("%v, %d objects merged", err, len(n.all()))
 	}
 }
 
@@ -336,7 +329,7 @@ func TestPushIsBounded(t *testing.T) {
 	if _, err := s.HandlePush(t.Context(), PushRequest{Claim: claim, Entries: []object.Entry{{Ref: refIn(1, 0), Object: big}}}); !errors.Is(err, errPage) {
 		t.Errorf("another partition: %v", err)
 	}
-	if len(n.store.all()) != 0 {
+	if len(n.all()) != 0 {
 		t.Error("something was merged")
 	}
 	if _, err := s.HandlePush(t.Context(), PushRequest{Claim: claim, Entries: entries[:1]}); err != nil {
@@ -350,7 +343,7 @@ func TestPushOfADroppedBucket(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.SetBuckets(bucket.Registry{bucket.Record{Name: "b"}.Drop([16]byte{1})})
 	req := PushRequest{Claim: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
-	if news, err := s.HandlePush(t.Context(), req); news != 0 || err != nil || len(n.store.all()) != 0 {
-		t.Errorf("%d news, %v, %d objects merged", news, err, len(n.store.all()))
+	if news, err := s.HandlePush(t.Context(), req); news != 0 || err != nil || len(n.all()) != 0 {
+		t.Errorf("%d news, %v, %d objects merged", news, err, len(n.all()))
 	}
 }

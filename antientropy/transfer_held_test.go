@@ -72,7 +72,7 @@ func TestAHeldOwnerGivesOneObjectAtATime(t *testing.T) {
 		tried := false
 		for p, n := range byPartition {
 			pl := w.views[0].View().Placement(int(p))
-			if n < 2 || !contains(pl.Owners, w.ids[0]) {
+			if n < 2 || !contains(pl.Owners, w.IDs[0]) {
 				continue
 			}
 			tried = true

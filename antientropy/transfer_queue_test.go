@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -125,20 +126,20 @@ func TestBootstrapperOptions(t *testing.T) {
 func TestSizes(t *testing.T) {
 	w := newWorld(t, 4)
 	ref := w.stores[0].add(t, "k", 1000, version.Dot{Actor: 1, Seq: 1})
-	got, err := w.server(w.ids[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition, ref.Partition ^ 1, 1 << 30}})
+	got, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition, ref.Partition ^ 1, 1 << 30}})
 	if err != nil || len(got.Bytes) != 3 || got.Bytes[0] < 1000 || got.Bytes[0] > 2000 || got.Bytes[1] != 0 || got.Bytes[2] != 0 {
 		t.Errorf("%v, %v", got, err)
 	}
-	if _, err := w.server(w.ids[0]).HandleSizes(t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)}); !errors.Is(err, ErrTooMuch) {
+	if _, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)}); !errors.Is(err, ErrTooMuch) {
 		t.Errorf("too many: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := w.server(w.ids[0]).HandleSizes(ctx, SizesRequest{Partitions: []uint32{1}}); err == nil {
+	if _, err := w.server(w.IDs[0]).HandleSizes(ctx, SizesRequest{Partitions: []uint32{1}}); err == nil {
 		t.Error("no error after the end")
 	}
-	w.stores[0].fail = errors.New("broken")
-	if got, err := w.server(w.ids[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition}}); err != nil || got.Bytes[0] != 0 {
+	w.stores[0].Fail(store.ErrCorrupt, allCalls...)
+	if got, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition}}); err != nil || got.Bytes[0] != 0 {
 		t.Errorf("what cannot be read: %v, %v", got, err)
 	}
 }

@@ -23,7 +23,7 @@ func TestRoundsEndInTime(t *testing.T) {
 				refs := w.crowd(uint32(w.current().PendingFor(w.self())[0]), keys)
 				if half {
 					for _, ref := range refs[:len(refs)/2] {
-						_, _ = w.newcomer().merge(ref, w.owners(ref.Partition)[0].get(ref))
+						w.newcomer().MustMerge(ref, w.owners(ref.Partition)[0].MustGet(ref))
 					}
 				}
 				w.settlesWithEverything()
@@ -64,7 +64,7 @@ func (w *world) crowd(p uint32, keys int) (refs []object.Ref) {
 		ref := object.Ref{Partition: p, Bucket: "b", Key: key}
 		o := written(w.t, 10, version.Dot{Actor: 1, Seq: uint64(k + 1)})
 		for _, r := range owners {
-			_, _ = r.merge(ref, o)
+			r.MustMerge(ref, o)
 		}
 		refs = append(refs, ref)
 	}
@@ -77,13 +77,17 @@ func TestOnePartitionIsLeftOut(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(200, 10)
 		for _, p := range w.current().PendingFor(w.self()) {
-			w.newcomer().refuse = map[uint32]int{uint32(p): 1000}
+			w.newcomer().refuse(p, 1000)
 			w.fill(1)
 			if n := w.pending(); n != 1 || w.settled[p] {
 				t.Fatalf("%d partitions are pending, of which one refuses", n)
 			}
 			clear(w.settled)
-			w.newcomer().exStore = newExStore()
+			for p := range uint32(partitions) {
+				if err := w.newcomer().DropPartition(p); err != nil {
+					t.Fatal(err)
+				}
+			}
 			w.spread()
 		}
 	})
@@ -95,7 +99,7 @@ func TestAnOwnerThatHangsIsLeftAlone(t *testing.T) {
 		w.load(400, 500)
 		calls := 0
 		w.fail = func(to ring.NodeID, method string) error {
-			if to != w.ids[1] || method == "confirm" {
+			if to != w.IDs[1] || method == "confirm" {
 				return nil
 			}
 			calls++

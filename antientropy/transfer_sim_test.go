@@ -1,7 +1,6 @@
 package antientropy
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -9,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -86,7 +86,7 @@ func (s *sim) mint(r *member, ref object.Ref, stamp uint64) (object.Object, bool
 	dot := version.Dot{Actor: version.Actor(r.id[0]) + 1, Seq: s.seq}
 	replaces := s.rng.IntN(3) > 0
 	s.mu.Unlock()
-	old := r.get(ref)
+	old := r.MustGet(ref)
 	var c version.Vector
 	if replaces || len(old.Siblings) > 3 {
 		c = old.Vector
@@ -130,12 +130,12 @@ func (s *sim) check(p int) {
 		if int(e.Ref.Partition) != p {
 			continue
 		}
-		if i < s.before && !s.w.newcomer().get(e.Ref).Vector.Descends(e.Object.Vector) {
+		if i < s.before && !s.w.newcomer().MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
 			s.w.t.Errorf("partition %d settles without %v at %v, which was acknowledged before", p, e.Object.Vector, e.Ref)
 		}
 		lack := 0
 		for _, id := range owners {
-			if !s.w.stores[s.w.index(id)].get(e.Ref).Vector.Descends(e.Object.Vector) {
+			if !s.w.stores[s.w.index(id)].MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
 				lack++
 			}
 		}
@@ -162,7 +162,8 @@ func TestNoWriteIsLostWhilePartitionsAreFilled(t *testing.T) {
 					s.put(key)
 				}
 				s.before = len(s.acked)
-				w.lag, w.delay = s.short, 3*time.Millisecond
+				w.lag = s.short
+				w.Net.SetDelay(3 * time.Millisecond)
 				w.onSettle = func(parts []int) {
 					for _, p := range parts {
 						s.check(p)
@@ -195,7 +196,7 @@ func (s *sim) simulate() {
 	stop := w.run(w.bootstrapper(slow))
 	for range 6 {
 		time.Sleep(10 * s.short())
-		switch victim := w.ids[s.intN(3)]; s.intN(4) {
+		switch victim := w.IDs[s.intN(3)]; s.intN(4) {
 		case 0:
 			stop()
 			time.Sleep(s.short())
@@ -204,13 +205,13 @@ func (s *sim) simulate() {
 			w.count(func(*worldSeen) { w.epoch++ })
 			w.spreadLate()
 		case 2:
-			w.count(func(*worldSeen) { w.broken[victim] = errors.New("connection reset") })
+			w.Net.SetFault(rpctest.Down, victim)
 			time.Sleep(10 * s.short())
-			w.count(func(*worldSeen) { delete(w.broken, victim) })
+			w.Reconnect(victim)
 		default: // seen dead, by mistake: it goes on taking writes
-			w.count(func(*worldSeen) { w.dead[victim] = true })
+			w.Disconnect(victim)
 			time.Sleep(10 * s.short())
-			w.count(func(*worldSeen) { delete(w.dead, victim) })
+			w.Reconnect(victim)
 		}
 	}
 	w.await(time.Minute) // while the writes go on

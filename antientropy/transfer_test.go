@@ -2,14 +2,15 @@ package antientropy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -34,7 +35,7 @@ func (w *world) load(keys, bytes int) (refs []object.Ref, sum int) {
 		ref := w.everywhere(fmt.Sprintf("key-%05d", k), bytes, version.Dot{Actor: 1, Seq: uint64(k + 1)})
 		if slices.Contains(pending, int(ref.Partition)) {
 			refs = append(refs, ref)
-			sum += sizeOf(ref, w.owners(ref.Partition)[0].get(ref))
+			sum += sizeOf(ref, w.owners(ref.Partition)[0].MustGet(ref))
 		}
 	}
 	return refs, sum
@@ -58,7 +59,7 @@ func TestASnapshotComesFromOneOwner(t *testing.T) {
 		if c := w.seen.calls; c["keys"]+c["fetch"]+c["push"] > 0 {
 			t.Errorf("%v though the owners were equal", c)
 		}
-		for _, id := range w.ids[:3] {
+		for _, id := range w.IDs[:3] {
 			if pages := w.seen.from[id]; pages < w.seen.calls["pull"]/4 {
 				t.Errorf("%d of %d pages came from %v", pages, w.seen.calls["pull"], id)
 			}
@@ -91,12 +92,12 @@ func TestATransferThatBreaksOffGoesOn(t *testing.T) {
 			r.stop = r.w.run(r.f)
 		},
 		"an owner dies": func(r *run) {
-			r.w.count(func(*worldSeen) { r.w.dead[r.w.ids[1]] = true })
+			r.w.Disconnect(r.w.IDs[1])
 		},
 		"an owner fails and comes back": func(r *run) {
-			r.w.count(func(*worldSeen) { r.w.broken[r.w.ids[1]] = errors.New("connection reset") })
+			r.w.Net.SetFault(rpctest.Down, r.w.IDs[1])
 			time.Sleep(time.Second)
-			r.w.count(func(*worldSeen) { delete(r.w.broken, r.w.ids[1]) })
+			r.w.Reconnect(r.w.IDs[1])
 		},
 		"the epoch is bumped": func(r *run) { r.w.bump() },
 		"the epoch is bumped at an owner": func(r *run) {
@@ -104,17 +105,16 @@ func TestATransferThatBreaksOffGoesOn(t *testing.T) {
 			r.w.views[1].set(r.w.current()) // the others learn of it when they are refused
 		},
 		"a disk is full for a while": func(r *run) {
-			s := r.w.newcomer()
-			fail := func(err error) { s.mu.Lock(); s.fail = err; s.mu.Unlock() }
-			fail(errors.New("disk full"))
+			// The transfer would be over before the store had measured its free space.
+			r.w.newcomer().Fail(store.ErrDiskFull, store.CallWrite)
 			time.Sleep(time.Second)
-			fail(nil)
+			r.w.newcomer().Fail(nil, store.CallWrite)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 4, func(t *testing.T, w *world) {
 				refs, _ := w.load(700, 1000)
-				w.delay = 20 * time.Millisecond
+				w.Net.SetDelay(20 * time.Millisecond)
 				w.settlesWithEverything()
 				r := &run{w: w, f: w.bootstrapper()}
 				r.stop = w.run(r.f)
@@ -157,7 +157,7 @@ func TestWhatIsHereIsNotStreamedAgain(t *testing.T) {
 		lacking := map[object.Ref]bool{}
 		for i, ref := range refs {
 			if i%2 == 0 {
-				_, _ = w.newcomer().merge(ref, w.owners(ref.Partition)[0].get(ref))
+				w.newcomer().MustMerge(ref, w.owners(ref.Partition)[0].MustGet(ref))
 			} else {
 				lacking[ref] = true
 			}
@@ -194,14 +194,14 @@ func TestProofsEndWithTheirStamp(t *testing.T) {
 		if got := f.fill.of(p); w.settled[int(p)] || got.caughtUp[owners[2].id] || !got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
 			t.Fatalf("settled %v, caught up with %v", w.settled[int(p)], got.caughtUp)
 		}
-		changed := owners[0].entries(p)[0]
+		changed := owners[0].Entries(p)[0]
 		for _, r := range owners[:2] {
-			_, _ = r.merge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1}))
+			r.MustMerge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1}))
 		}
 		w.bump()
 		w.fail = nil
 		_, _ = f.round(t.Context())
-		if got := w.newcomer().get(changed.Ref); w.pending() != 0 || len(got.Siblings) != 2 {
+		if got := w.newcomer().MustGet(changed.Ref); w.pending() != 0 || len(got.Siblings) != 2 {
 			t.Errorf("%d pending, %d siblings", w.pending(), len(got.Siblings))
 		}
 	})
@@ -212,7 +212,7 @@ func TestFewWritesBeforeTheSnapshot(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(800, 300)
 		for i := 0; i < len(refs); i += 40 {
-			_, _ = w.newcomer().merge(refs[i], written(t, 10, version.Dot{Actor: 9, Seq: uint64(i + 1)}))
+			w.newcomer().MustMerge(refs[i], written(t, 10, version.Dot{Actor: 9, Seq: uint64(i + 1)}))
 		}
 		w.fill(1)
 		if w.pending() != 0 || len(w.seen.streamed) < len(refs)*9/10 {
@@ -230,8 +230,8 @@ func TestWhatOneOwnerKnowsIsFound(t *testing.T) {
 				w.load(100, 100)
 				p := uint32(w.current().PendingFor(w.self())[0])
 				holder := w.owners(p)[owner]
-				changed := holder.entries(p)[0]
-				if _, err := holder.merge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1})); err != nil { // a sibling
+				changed := holder.Entries(p)[0]
+				if _, err := holder.Merge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1})); err != nil { // a sibling
 					t.Fatal(err)
 				}
 				chance := true
@@ -246,7 +246,7 @@ func TestWhatOneOwnerKnowsIsFound(t *testing.T) {
 				if _, err := f.round(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				if got := w.newcomer().get(changed.Ref); len(got.Siblings) != 2 || w.pending() != 0 {
+				if got := w.newcomer().MustGet(changed.Ref); len(got.Siblings) != 2 || w.pending() != 0 {
 					t.Errorf("%d siblings, %d pending", len(got.Siblings), w.pending())
 				}
 			})
@@ -259,10 +259,12 @@ func TestReceiverMemoryIsBounded(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		const streams, size = 3, 1000
 		w.load(700, size)
-		w.delay = 5 * time.Millisecond
-		w.newcomer().applying = func(e object.Entry) {
-			w.count(func(s *worldSeen) { s.held -= sizeOf(e.Ref, e.Object) })
-		}
+		w.Net.SetDelay(5 * time.Millisecond)
+		w.newcomer().Before(store.CallWrite, func(ref object.Ref) error {
+			bytes := sizeOf(ref, w.owners(ref.Partition)[0].MustGet(ref))
+			w.count(func(s *worldSeen) { s.held -= bytes })
+			return nil
+		})
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.Streams = streams })
 		stop := w.run(f)
 		w.await(time.Minute)
@@ -301,6 +303,14 @@ func TestTransfersKeepTheirPace(t *testing.T) {
 func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		_, sum := w.load(1000, 1000)
+		var estimate int64 // A store estimates the size of a partition from a sample.
+		for _, p := range w.current().PendingFor(w.self()) {
+			bytes, err := w.owners(uint32(p))[0].PartitionBytes(uint32(p))
+			if err != nil {
+				t.Fatal(err)
+			}
+			estimate += bytes
+		}
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.Pace = NewLimit(100_000) })
 		if p := f.Progress(); p != (Progress{}) {
 			t.Errorf("progress before the start: %+v", p)
@@ -321,8 +331,8 @@ func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
 		}
 		took := time.Since(start)
 		stop()
-		if d := last.BytesTotal - int64(sum); d != 0 || last.BytesDone < int64(sum)*8/10 || last.Settled < targets/2 {
-			t.Errorf("the last progress was %+v, of %d bytes and %d partitions", last, sum, targets)
+		if last.BytesTotal != estimate || last.BytesDone < int64(sum)*8/10 || last.Settled < targets/2 {
+			t.Errorf("the last progress was %+v, of %d bytes (estimated %d) and %d partitions", last, sum, estimate, targets)
 		}
 		if p := f.Progress(); p != (Progress{}) {
 			t.Errorf("progress after the end: %+v", p)
@@ -344,7 +354,7 @@ func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
 func TestABootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
-		w.hang[w.ids[0]] = true
+		w.Net.SetFault(rpctest.Hung, w.IDs[0])
 		var settled atomic.Bool
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.OnSettled = func() { settled.Store(true) } })
 		stop := w.run(f)

@@ -1,7 +1,6 @@
 package antientropy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,8 +12,8 @@ import (
 	"time"
 
 	"starling/gossip/state"
-	"starling/internal/rpc"
-	"starling/internal/sleep"
+	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store/object"
@@ -24,7 +23,7 @@ import (
 
 const partitions = 16
 
-func nodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
+var nodeID = clustertest.NodeID
 
 // view is one node's replica, which says how it places keys.
 type view struct {
@@ -47,14 +46,13 @@ func (v *view) set(n *ring.View) {
 // it counts and is told is guarded by mu; a test that has nothing under way need
 // not lock.
 type world struct {
+	*clustertest.Cluster
 	t      *testing.T
-	ids    []ring.NodeID
 	stores []*member
 	views  []*view
 	rings  map[int]*ring.Ring // those that were made, by nodes
 
 	mu      sync.Mutex
-	dead    map[ring.NodeID]bool
 	settled map[int]bool // bits of the node being filled
 	epoch   uint64
 	refresh int
@@ -62,13 +60,8 @@ type world struct {
 	unsettled bool
 	// unannounced: no node has announced the partitions that it is filling.
 	unannounced bool
-	// broken makes calls to a node fail.
-	broken map[ring.NodeID]error
 	// fail makes single requests fail; may be nil.
 	fail func(to ring.NodeID, method string) error
-	// delay is how long a request takes, and an answer; hang: it never comes.
-	delay time.Duration
-	hang  map[ring.NodeID]bool
 	// forge changes a page, forgeKeys a page of keys; before is called with
 	// each request before it is handled, without mu.
 	forge     func(*PullPage)
@@ -97,14 +90,14 @@ type worldSeen struct {
 }
 
 func newWorld(t *testing.T, n int) *world {
-	w := &world{t: t, rings: map[int]*ring.Ring{}, dead: map[ring.NodeID]bool{}, settled: map[int]bool{}, broken: map[ring.NodeID]error{}, hang: map[ring.NodeID]bool{}}
-	for i := range n {
-		m := &member{exStore: newExStore(), id: nodeID(i)}
-		m.view = &view{Replica: replica.New(m.id, m)}
-		w.ids = append(w.ids, m.id)
+	w := &world{Cluster: clustertest.New(t, clustertest.Options{Nodes: n, Partitions: partitions}), t: t, rings: map[int]*ring.Ring{}, settled: map[int]bool{}}
+	for _, node := range w.Nodes {
+		m := &member{Store: node.Store, id: node.ID, view: &view{Replica: node.Replica}}
 		w.views = append(w.views, m.view)
 		w.stores = append(w.stores, m)
+		w.Net.Serve(m.id, append(w.server(m.id).Handlers(), w.replicaServer(m.id).Handlers()...)...)
 	}
+	w.Net.Intercept(w.intercept)
 	w.forget()
 	w.spread()
 	return w
@@ -116,25 +109,16 @@ func (w *world) forget() {
 		pushed: map[object.Ref]int{}, from: map[ring.NodeID]int{}}
 }
 
-func (w *world) self() ring.NodeID { return w.ids[len(w.ids)-1] }
+func (w *world) self() ring.NodeID { return w.IDs[len(w.IDs)-1] }
 
 func (w *world) newcomer() *member { return w.stores[len(w.stores)-1] }
 
 // ringOf is that of the first n nodes.
 func (w *world) ringOf(n int) *ring.Ring {
-	if r := w.rings[n]; r != nil {
-		return r
+	if w.rings[n] == nil {
+		w.rings[n] = clustertest.NewRing(w.t, w.Ring.Config(), n)
 	}
-	var members []ring.Member
-	for _, id := range w.ids[:n] {
-		members = append(members, ring.Member{ID: id, Weight: 100})
-	}
-	r, err := ring.New(ring.Config{Partitions: partitions, Replicas: 3}, members)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.rings[n] = r
-	return r
+	return w.rings[n]
 }
 
 // current is the placement with the bits as they are: everybody but the last
@@ -146,7 +130,7 @@ func (w *world) current() *ring.View {
 	if w.unannounced {
 		makeView = ring.NewViewIn
 	}
-	return makeView(w.ringOf(len(w.ids)), w.epoch, func(id ring.NodeID, p int) bool {
+	return makeView(w.ringOf(len(w.IDs)), w.epoch, func(id ring.NodeID, p int) bool {
 		if id == w.self() {
 			return w.settled[p]
 		}
@@ -194,27 +178,17 @@ func (w *world) bump() {
 	w.spread()
 }
 
-func (w *world) index(id ring.NodeID) int { return slices.Index(w.ids, id) }
+func (w *world) index(id ring.NodeID) int { return slices.Index(w.IDs, id) }
 
-// call is one request to a node.
-func (w *world) call(ctx context.Context, to ring.NodeID, method string) error {
+// admit counts a request, and runs the hooks that come before its delivery.
+func (w *world) admit(to ring.NodeID, method string) (err error) {
 	w.mu.Lock()
 	w.seen.calls[method]++
-	err, delay, hang, before, n := w.broken[to], w.delay, w.hang[to], w.before, w.seen.calls[method]
-	if w.dead[to] {
-		err = errors.New("unreachable")
-	}
+	before, n := w.before, w.seen.calls[method]
 	if w.fail != nil {
-		err = cmp.Or(err, w.fail(to, method))
+		err = w.fail(to, method)
 	}
 	w.mu.Unlock()
-	if hang {
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	if delay > 0 && err == nil {
-		err = sleep.For(ctx, delay)
-	}
 	if before != nil {
 		before(to, method)
 	}
@@ -242,8 +216,9 @@ func (w *world) replicaServer(id ring.NodeID) *ReplicaServer {
 	return s
 }
 
-// Call has a node answer, and counts what passes.
-func (w *world) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
+// intercept counts what passes the network, and forges replies.
+func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	to, method := call.To, call.Method
 	if method == pullMethod.Endpoint {
 		w.count(func(s *worldSeen) {
 			s.pulling++
@@ -252,16 +227,18 @@ func (w *world) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, 
 		})
 		defer w.count(func(s *worldSeen) { s.pulling-- })
 	}
-	if err := w.call(ctx, to, method.Name); err != nil {
+	if err := w.admit(to, method.Name); err != nil {
 		return err
 	}
-	if q, ok := request.(*PushRequest); ok {
+	if err := next(ctx, call); err != nil {
+		return err
+	}
+	if q, ok := call.Request.(*PushRequest); ok {
 		for _, e := range q.Entries {
 			w.count(func(s *worldSeen) { s.pushed[e.Ref]++ })
 		}
 	}
-	err := rpc.Answer(ctx, append(w.server(to).Handlers(), w.replicaServer(to).Handlers()...), method, request, reply)
-	switch page := reply.(type) {
+	switch page := call.Reply.(type) {
 	case *PullPage:
 		bytes := 0
 		for _, e := range page.Entries {
@@ -284,19 +261,13 @@ func (w *world) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, 
 			w.count(func(s *worldSeen) { s.fetched[e.Ref]++ })
 		}
 	}
-	return err
+	return nil
 }
 
 func (w *world) count(do func(*worldSeen)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	do(&w.seen)
-}
-
-func (w *world) Alive(id ring.NodeID) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return !w.dead[id]
 }
 
 func (w *world) Refresh(_ context.Context, id ring.NodeID) error {
@@ -350,7 +321,7 @@ func (w *world) spreadLate() {
 
 // bootstrapper makes one for the last node.
 func (w *world) bootstrapper(change ...func(*BootstrapperOptions)) *Bootstrapper {
-	o := BootstrapperOptions{Replica: w.newcomer().view.Replica, Peers: w, Membership: w, PageBytes: MinPageBytes, Logger: slog.New(slog.DiscardHandler)}
+	o := BootstrapperOptions{Replica: w.newcomer().view.Replica, Peers: w.Net.Caller(w.self()), Membership: w, PageBytes: MinPageBytes, Logger: slog.New(slog.DiscardHandler)}
 	for _, c := range change {
 		c(&o)
 	}
@@ -385,7 +356,7 @@ func (w *world) everywhere(key string, bytes int, d version.Dot) object.Ref {
 	ref := object.Ref{Partition: uint32(ring.Partition("b", key, partitions)), Bucket: "b", Key: key}
 	o := written(w.t, bytes, d)
 	for _, r := range w.owners(ref.Partition) {
-		_, _ = r.merge(ref, o)
+		r.MustMerge(ref, o)
 	}
 	return ref
 }
@@ -393,8 +364,8 @@ func (w *world) everywhere(key string, bytes int, d version.Dot) object.Ref {
 // lacks lists what an owner of a partition holds and the newcomer does not know.
 func (w *world) lacks(p uint32) (refs []object.Ref) {
 	for _, r := range w.owners(p) {
-		for _, e := range r.entries(p) {
-			if !w.newcomer().get(e.Ref).Vector.Descends(e.Object.Vector) {
+		for _, e := range r.Entries(p) {
+			if !w.newcomer().MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
 				refs = append(refs, e.Ref)
 			}
 		}
@@ -410,19 +381,11 @@ func inWorld(t *testing.T, n int, test func(t *testing.T, w *world)) {
 
 // run runs a bootstrapper until stop is called.
 func (w *world) run(f *Bootstrapper) (stop func()) {
-	ctx, cancel := context.WithCancel(w.t.Context())
-	done := make(chan error, 1)
 	v := w.newcomer().view
 	v.mu.Lock()
 	v.changed = f.Kick
 	v.mu.Unlock()
-	go func() { done <- f.Run(ctx) }()
-	return func() {
-		cancel()
-		if err := <-done; err != nil {
-			w.t.Errorf("Run: %v", err)
-		}
-	}
+	return w.Run(f.Run)
 }
 
 // await waits until nothing is pending, and answers how long it took.

@@ -13,19 +13,17 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/version"
 )
 
-// batchNet carries messages of batches through the network of a cluster.
-type batchNet struct {
-	netPeers
-	messages, entries *atomic.Int64
-}
+// batchNet counts the messages of batches, and delays the messages that could have been batched.
+type batchNet struct{ messages, entries *atomic.Int64 }
 
-func (n batchNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	switch reqs := request.(type) {
+func (n batchNet) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	switch reqs := call.Request.(type) {
 	case *[]ReadRequest:
 		n.count(len(*reqs))
 	case *[]ReplicateRequest:
@@ -35,7 +33,7 @@ func (n batchNet) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint
 	case *ReadRequest, *ReplicateRequest, *ForwardRequest:
 		n.travel()
 	}
-	return n.netPeers.Call(ctx, to, method, request, reply)
+	return next(ctx, call)
 }
 
 func (n batchNet) count(entries int) {
@@ -53,9 +51,7 @@ func (n batchNet) travel() { time.Sleep(messageLinger / 2) }
 func newBatchCluster(t *testing.T, n int) (*cluster, batchNet) {
 	c := newCluster(t, n, nil).withHints()
 	net := batchNet{messages: new(atomic.Int64), entries: new(atomic.Int64)}
-	for _, id := range c.ids {
-		c.nodes[id].opts.Peers = batchNet{netPeers{c, id}, net.messages, net.entries}
-	}
+	c.Net.Intercept(net.intercept)
 	return c, net
 }
 
@@ -95,7 +91,7 @@ func TestABatchTravelsInFewMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 5)
 		const n = 200
-		wantDone(t, c.batch(c.ids[0], puts("k", n, Consistency{})...))
+		wantDone(t, c.batch(c.IDs[0], puts("k", n, Consistency{})...))
 		time.Sleep(time.Second) // of the bubble's clock: until the last copies
 		// Some 80 are forwarded, each is sent to two replicas: at most 4 forward
 		// queues and 5 × 4 queues of copies.
@@ -107,7 +103,7 @@ func TestABatchTravelsInFewMessages(t *testing.T) {
 		for i := range n {
 			gets = append(gets, getOp(fmt.Sprint("k", i), Consistency{}))
 		}
-		for i, r := range c.batch(c.ids[1], gets...) {
+		for i, r := range c.batch(c.IDs[1], gets...) {
 			if live := r.Get.Object.Live(0); r.Err != nil || len(live) != 1 || string(live[0].Value) != fmt.Sprint("value ", i) {
 				t.Fatalf("get %d: %+v, %v", i, live, r.Err)
 			}
@@ -136,7 +132,7 @@ func compareBatches(t *testing.T, seed uint64) {
 	old := settledView(t, 4)
 	seen := [2]map[string]version.Vector{{}, {}}
 	for range 12 {
-		at, odd := single.ids[rng.IntN(5)], single.ids[rng.IntN(5)]
+		at, odd := single.IDs[rng.IntN(5)], single.IDs[rng.IntN(5)]
 		kind := rng.IntN(3)
 		for _, c := range both {
 			switch {
@@ -169,7 +165,7 @@ func compareBatches(t *testing.T, seed uint64) {
 		for _, c := range both {
 			c.setFault(odd, healthy)
 			c.nodes[odd].replica.SetView(c.latest)
-			for _, id := range c.ids {
+			for _, id := range c.IDs {
 				c.untilUsable(id)
 			}
 			// Whether a put left hints beyond those that it owed is chance, and
@@ -179,8 +175,8 @@ func compareBatches(t *testing.T, seed uint64) {
 	}
 	for k := range 40 {
 		req := GetRequest{Key: fmt.Sprint("key-", k), Consistency: all}
-		a, err1 := single.get(single.ids[0], req)
-		b, err2 := batched.get(single.ids[0], req)
+		a, err1 := single.get(single.IDs[0], req)
+		b, err2 := batched.get(single.IDs[0], req)
 		x, y := outcomeOfOp(BatchResult{Get: a, Err: err1}), outcomeOfOp(BatchResult{Get: b, Err: err2})
 		if x != y {
 			t.Errorf("%s in the end: alone %s, in batches %s", req.Key, x, y)
@@ -247,11 +243,11 @@ func TestABatchWithAReplicaDownLeavesHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, f := range []fault{refused, lostReply, hung} {
 			c, _ := newBatchCluster(t, 5)
-			down := c.ids[2]
+			down := c.IDs[2]
 			c.credulous.Store(true) // the first messages are sent to it
 			c.setFault(down, f)
 			ops := puts("k", 100, Consistency{})
-			wantDone(t, c.batch(c.ids[0], ops...))
+			wantDone(t, c.batch(c.IDs[0], ops...))
 			time.Sleep(3 * time.Second) // of the bubble's clock: until the last hint
 			owned := 0
 			for _, op := range ops {
@@ -263,9 +259,9 @@ func TestABatchWithAReplicaDownLeavesHints(t *testing.T) {
 				t.Errorf("fault %d: %d hints for %d keys", f, held, owned)
 			}
 			c.setFault(down, healthy)
-			c.untilUsable(c.ids[0])
+			c.untilUsable(c.IDs[0])
 			for _, op := range ops {
-				c.wantValues(c.ids[0], GetRequest{Key: op.Put.Key}, string(op.Put.Sibling().Value))
+				c.wantValues(c.IDs[0], GetRequest{Key: op.Put.Key}, string(op.Put.Sibling().Value))
 			}
 		}
 	})
@@ -280,9 +276,9 @@ func TestABadOperationIsAlone(t *testing.T) {
 		ops[7] = getOp("k7", Consistency{Level: LevelQuorum})
 		full := ops[9].Put
 		for _, id := range c.owners(full.Key) {
-			c.stores[id].fail = errors.New("disk on fire")
+			c.stores[id].SetDiskFull(true)
 		}
-		results := c.batch(c.ids[0], ops...)
+		results := c.batch(c.IDs[0], ops...)
 		for i, r := range results {
 			owners := c.owners(fmt.Sprint("k", i))
 			switch {
@@ -290,7 +286,7 @@ func TestABadOperationIsAlone(t *testing.T) {
 				if !errors.Is(r.Err, rpc.ErrInvalid) {
 					t.Errorf("operation %d: %v", i, r.Err)
 				}
-			case slices.ContainsFunc(owners, func(id ring.NodeID) bool { return c.stores[id].fail != nil }):
+			case slices.ContainsFunc(owners, func(id ring.NodeID) bool { return c.stores[id].Stats().Full }):
 			case r.Err != nil:
 				t.Errorf("operation %d: %v", i, r.Err)
 			}
@@ -306,10 +302,10 @@ func TestABadOperationIsAlone(t *testing.T) {
 func TestAForwardedPutThatHangsIsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 5)
-		at := c.ids[0]
+		at := c.IDs[0]
 		var ops []BatchOp
 		stuck := map[int]bool{}
-		hangs := c.ids[4]
+		hangs := c.IDs[4]
 		for i := range 60 {
 			cons := Consistency{PW: 1}
 			op := putOp(fmt.Sprint("k", i), "v", cons)
@@ -348,13 +344,13 @@ func TestReadsOfMuch(t *testing.T) {
 			ops = append(ops, putOp(fmt.Sprint("k", i), large, all))
 			gets = append(gets, getOp(fmt.Sprint("k", i), Consistency{Level: LevelTwo}))
 		}
-		wantDone(t, c.batch(c.ids[0], ops...))
+		wantDone(t, c.batch(c.IDs[0], ops...))
 		if m := net.messages.Load(); m > 0 {
 			t.Errorf("%d messages with more than one entry of %d bytes", m, len(large))
 		}
-		reader := c.nodes[c.ids[1]]
+		reader := c.nodes[c.IDs[1]]
 		for i := range 40 { // nothing here to compare with: the others must send theirs
-			c.stores[reader.self].objects[refOf(fmt.Sprint("k", i))] = c.stores[reader.self].objects[refOf("none")]
+			c.stores[reader.self].Remove(refOf(fmt.Sprint("k", i)))
 		}
 		for i, r := range c.batch(reader.self, gets...) {
 			if live := r.Get.Object.Live(0); r.Err != nil || len(live) != 1 || len(live[0].Value) != len(large) {
@@ -371,13 +367,13 @@ func TestReadsOfMuch(t *testing.T) {
 func TestABatchReadsSoMuch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 3)
-		c.mustPut(c.ids[0], putReq("k", strings.Repeat("x", 1<<20), all))
+		c.mustPut(c.IDs[0], putReq("k", strings.Repeat("x", 1<<20), all))
 		var gets []BatchOp
 		for range 200 {
 			gets = append(gets, getOp("k", Consistency{}))
 		}
 		read := 0
-		for i, r := range c.batch(c.ids[0], gets...) {
+		for i, r := range c.batch(c.IDs[0], gets...) {
 			switch {
 			case r.Err == nil:
 				read++
@@ -394,11 +390,11 @@ func TestABatchReadsSoMuch(t *testing.T) {
 func TestABatchWaitsForAPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 3)
-		node := c.nodes[c.ids[0]]
+		node := c.nodes[c.IDs[0]]
 		node.batches.own = make(chan struct{}, 1)
-		wantDone(t, c.batch(c.ids[0], puts("k", 10, Consistency{})...)) // one after the other
+		wantDone(t, c.batch(c.IDs[0], puts("k", 10, Consistency{})...)) // one after the other
 		node.batches.own <- struct{}{}
-		for i, r := range c.batch(c.ids[0], puts("l", 3, Consistency{})...) {
+		for i, r := range c.batch(c.IDs[0], puts("l", 3, Consistency{})...) {
 			if !errors.Is(r.Err, rpc.ErrOverloaded) {
 				t.Errorf("operation %d without a place: %v", i, r.Err)
 			}
@@ -410,12 +406,12 @@ func TestABatchWaitsForAPlace(t *testing.T) {
 func TestAnEntryIsWithdrawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 3)
-		c.setFault(c.ids[1], delayed)
-		node := c.nodes[c.ids[0]]
+		c.setFault(c.IDs[1], delayed)
+		node := c.nodes[c.IDs[0]]
 		batched := context.WithValue(t.Context(), batchKey{}, newBatch(node))
 		pl := c.placement("k")
 		read := func(ctx context.Context) error {
-			_, err := node.sendRead(ctx, c.ids[1], ReadRequest{Ref: refOf("k"), Stamp: pl.Stamp})
+			_, err := node.sendRead(ctx, c.IDs[1], ReadRequest{Ref: refOf("k"), Stamp: pl.Stamp})
 			return err
 		}
 		first := make(chan error, 1)
@@ -431,7 +427,7 @@ func TestAnEntryIsWithdrawn(t *testing.T) {
 		if err := read(late); !errors.Is(err, rpc.ErrUnknown) {
 			t.Errorf("given up after it was sent: %v", err)
 		}
-		close(c.letGo)
+		c.Net.Release()
 		if err := <-first; err != nil {
 			t.Error(err)
 		}

@@ -49,20 +49,14 @@ func dropped() bucket.Registry {
 // rowsOf counts the copies and hints of a key over all nodes.
 func (c *cluster) rowsOf(key string) (n int) {
 	for _, s := range c.stores {
-		s.mu.Lock()
-		if !s.objects[refOf(key)].Absent() {
+		if !s.MustGet(refOf(key)).Absent() {
 			n++
 		}
-		s.mu.Unlock()
-	}
-	for _, h := range c.hints {
-		h.mu.Lock()
-		for row := range h.rows {
-			if row.ref == refOf(key) {
+		for _, h := range s.AllHints() {
+			if h.Ref == refOf(key) {
 				n++
 			}
 		}
-		h.mu.Unlock()
 	}
 	return n
 }
@@ -72,10 +66,10 @@ var atAll = Consistency{Level: LevelAll}
 func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := learningCluster(t, 5)
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			c.nodes[id].replica.SetBuckets(dropped())
 		}
-		for _, at := range c.ids { // owners and others
+		for _, at := range c.IDs { // owners and others
 			if _, err := c.put(at, putReq("k", "v", Consistency{Level: LevelAny})); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a put at %s: %v", at, err)
 			}
@@ -103,7 +97,7 @@ func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
 		// The next incarnation has a name of its own.
 		next := putReq("k", "v", atAll)
 		next.Bucket = "b~1"
-		if _, err := c.put(c.ids[0], next); err != nil {
+		if _, err := c.put(c.IDs[0], next); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -135,7 +129,7 @@ func TestWhoHasNotHeardOfADropLearnsOfIt(t *testing.T) {
 					}
 					c.mustPut(c.owners("k")[1], putReq("k", "old", atAll))
 					synctest.Wait()
-					for _, id := range c.ids {
+					for _, id := range c.IDs {
 						if id != at {
 							c.nodes[id].replica.SetBuckets(dropped())
 						}
@@ -169,9 +163,9 @@ func TestAPutAmongThoseWhoHaveNotHeardOfTheDrop(t *testing.T) {
 		c.setFault(knows, delayed)
 		c.credulous.Store(true)
 		c.mustPut(c.owners("k")[0], putReq("k", "v", Consistency{W: 2}))
-		close(c.letGo)
+		c.Net.Release()
 		synctest.Wait()
-		if !c.stores[knows].objects[refOf("k")].Absent() {
+		if !c.stores[knows].MustGet(refOf("k")).Absent() {
 			t.Error("who knows of the drop has a copy")
 		}
 		if n := c.held(knows); n != 0 {
@@ -195,7 +189,7 @@ func TestAHintOfABucketThatIsGoneIsDone(t *testing.T) {
 					t.Fatalf("%d hints, want 1", c.held(away))
 				}
 				c.setFault(away, healthy)
-				for _, id := range c.ids {
+				for _, id := range c.IDs {
 					c.untilUsable(id)
 					if (id == away) == (known == "target") {
 						c.nodes[id].replica.SetBuckets(dropped())
@@ -205,7 +199,7 @@ func TestAHintOfABucketThatIsGoneIsDone(t *testing.T) {
 				if c.held(away) != 0 {
 					t.Fatalf("%d hints are left", c.held(away))
 				}
-				if !c.stores[away].objects[refOf("k")].Absent() {
+				if !c.stores[away].MustGet(refOf("k")).Absent() {
 					t.Error("the target has a copy")
 				}
 			})
@@ -219,10 +213,10 @@ func TestABucketBoundsSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		few := bucket.Record{Name: "b"}.Declare(bucket.Properties{MaxSiblings: 2}, [16]byte{1})
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			c.nodes[id].replica.SetBuckets(bucket.Registry{few})
 		}
-		at := c.ids[0]
+		at := c.IDs[0]
 		c.mustPut(at, putReq("k", "one", atAll))
 		c.mustPut(at, putReq("k", "two", atAll))
 		if _, err := c.put(at, putReq("k", "three", atAll)); !errors.Is(err, object.ErrTooManySiblings) {
@@ -269,10 +263,10 @@ func TestAClosedBucket(t *testing.T) {
 			c := learningCluster(t, 3)
 			by := [16]byte{1}
 			closed := dropped().Close(map[string]bool{"b": true}, by)
-			for _, id := range c.ids {
+			for _, id := range c.IDs {
 				c.nodes[id].replica.SetBuckets(closed)
 			}
-			owner, ref, stamp := c.nodes[c.ids[0]], refOf("k"), c.placement("k").Stamp
+			owner, ref, stamp := c.nodes[c.IDs[0]], refOf("k"), c.placement("k").Stamp
 			if _, err := owner.replica.Merge(ref, stamp, oneValue("old")); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatalf("a copy of before the drop: %v", err)
 			}
@@ -282,12 +276,12 @@ func TestAClosedBucket(t *testing.T) {
 			next := putReq("k", "v", atAll)
 			next.Bucket = "b~1"
 			begun := time.Now()
-			if _, err := c.put(c.ids[0], next); !errors.Is(err, rpc.ErrNotReady) || time.Since(begun) == 0 {
+			if _, err := c.put(c.IDs[0], next); !errors.Is(err, rpc.ErrNotReady) || time.Since(begun) == 0 {
 				t.Fatalf("a put while it is closed: %v after %v", err, time.Since(begun))
 			}
 			put := make(chan error, 1)
 			go func() {
-				_, err := c.put(c.ids[0], next)
+				_, err := c.put(c.IDs[0], next)
 				put <- err
 			}()
 			synctest.Wait()
@@ -295,12 +289,12 @@ func TestAClosedBucket(t *testing.T) {
 			if forgotten {
 				after, want = closed.Forget(by, closed.Last(), func(string) bool { return false }), replica.ErrGone // who asked looks up its name again
 			}
-			c.nodes[c.ids[0]].replica.SetBuckets(after) // the others learn of it from this one
+			c.nodes[c.IDs[0]].replica.SetBuckets(after) // the others learn of it from this one
 			if err := <-put; !errors.Is(err, want) {
 				t.Fatalf("forgotten %v: %v, want %v", forgotten, err, want)
 			}
 			if forgotten {
-				if _, err := c.put(c.ids[0], putReq("k", "new", atAll)); err != nil {
+				if _, err := c.put(c.IDs[0], putReq("k", "new", atAll)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -37,7 +37,7 @@ func (c *cluster) putWithout(at ring.NodeID, req Write, deaf ...ring.NodeID) {
 	for _, id := range deaf {
 		c.setFault(id, healthy)
 	}
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
 }
@@ -107,14 +107,14 @@ func TestEditsOfAKeyGoToOneOwner(t *testing.T) {
 		var clients sync.WaitGroup
 		for i := range 50 {
 			clients.Go(func() {
-				res, err := c.put(c.ids[i%5], editReq(incrementCell))
+				res, err := c.put(c.IDs[i%5], editReq(incrementCell))
 				if _, twice := counts.LoadOrStore(res.Edited.N, true); twice || res.Coordinator != c.owners("k")[0] {
 					t.Errorf("count %d from %s: %v", res.Edited.N, res.Coordinator, err)
 				}
 			})
 		}
 		clients.Wait()
-		c.wantCell(c.ids[0], "50")
+		c.wantCell(c.IDs[0], "50")
 	})
 }
 
@@ -149,29 +149,29 @@ func TestADeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 func TestABucketsLimitStopsACellFromGrowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Redis, MaxValueBytes: 10})
-		_, err := c.put(c.ids[0], editReq(crdt.Edit{Verb: crdt.Add, Kind: crdt.Set, Fields: []crdt.Field{{Name: "a long member"}}}))
+		_, err := c.put(c.IDs[0], editReq(crdt.Edit{Verb: crdt.Add, Kind: crdt.Set, Fields: []crdt.Field{{Name: "a long member"}}}))
 		if !errors.Is(err, object.ErrTooLarge) {
 			t.Errorf("error %v, want ErrTooLarge", err)
 		}
-		c.mustPut(c.ids[0], putReq("k", "0123456789", Consistency{}))
-		c.mustPut(c.ids[0], editReq(crdt.Edit{Verb: crdt.Expire}))
+		c.mustPut(c.IDs[0], putReq("k", "0123456789", Consistency{}))
+		c.mustPut(c.IDs[0], editReq(crdt.Edit{Verb: crdt.Expire}))
 	})
 }
 
 // isolate makes all nodes but the given ones unreachable, and returns a function that heals
 // the network. Requests must be sent only through the given nodes in between.
 func (c *cluster) isolate(side ...ring.NodeID) (heal func()) {
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		if !slices.Contains(side, id) {
 			c.setFault(id, refused)
 		}
 	}
 	return func() {
 		synctest.Wait()
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			c.setFault(id, healthy)
 		}
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			c.untilUsable(id)
 		}
 	}
@@ -206,8 +206,8 @@ func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: test.mode})
 						if deletedBefore {
-							c.mustPut(c.ids[0], putReq("k", "first", all))
-							c.mustPut(c.ids[0], test.del())
+							c.mustPut(c.IDs[0], putReq("k", "first", all))
+							c.mustPut(c.IDs[0], test.del())
 							synctest.Wait()
 						}
 						putSide, deleteSide := c.sides()
@@ -243,7 +243,7 @@ func TestAFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := cellCluster(t, nil).withHints()
 			strict := Consistency{Strict: true}
-			c.mustPut(c.ids[0], putReq("k", "10", all))
+			c.mustPut(c.IDs[0], putReq("k", "10", all))
 			minority, majority := c.sides()
 			c.credulous.Store(!knowsOfPartition)
 			heal := c.isolate(minority...)
@@ -291,12 +291,12 @@ func TestGetDelReturnsEachValueOnce(t *testing.T) {
 		for i := range 20 {
 			clients.Go(func() {
 				for j := range 50 {
-					res, err := c.put(c.ids[(i+j)%5], putReq("k", fmt.Sprint(i, "-", j), Consistency{}))
+					res, err := c.put(c.IDs[(i+j)%5], putReq("k", fmt.Sprint(i, "-", j), Consistency{}))
 					if err != nil || res.Coordinator != c.owners("k")[0] {
 						t.Errorf("SET was coordinated by %s, want the first owner: %v", res.Coordinator, err)
 						return
 					}
-					res, err = c.put(c.ids[i%5], editReq(crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true}))
+					res, err = c.put(c.IDs[i%5], editReq(crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true}))
 					if _, twice := taken.LoadOrStore(string(res.Edited.Old), true); err != nil || twice && res.Edited.Existed {
 						t.Errorf("GETDEL returned %q again: %v", res.Edited.Old, err)
 					}

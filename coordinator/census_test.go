@@ -30,7 +30,7 @@ func newCensus(t *testing.T, keys map[string]int) *Census {
 			}
 		}
 	}
-	return NewCensus(c.nodes[c.ids[0]], s)
+	return NewCensus(c.nodes[c.IDs[0]], s)
 }
 
 func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {

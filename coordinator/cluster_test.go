@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,18 +12,21 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
-	"starling/store/version"
+	"starling/store/storetest"
 )
 
 // withHints gives every node its hints.
 func (c *cluster) withHints() *cluster {
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.nodes[id].opts.Hints = true
 	}
 	return c
@@ -32,14 +34,12 @@ func (c *cluster) withHints() *cluster {
 
 // held counts the hints for a target over all nodes.
 func (c *cluster) held(target ring.NodeID) (n int) {
-	for _, h := range c.hints {
-		h.mu.Lock()
-		for row := range h.rows {
-			if row.target == target {
+	for _, s := range c.stores {
+		for _, h := range s.AllHints() {
+			if h.Target == target {
 				n++
 			}
 		}
-		h.mu.Unlock()
 	}
 	return n
 }
@@ -47,54 +47,48 @@ func (c *cluster) held(target ring.NodeID) (n int) {
 // deliverAll drains every hint whose target is usable, as the drainer does.
 func (c *cluster) deliverAll() {
 	c.t.Helper()
-	for id, h := range c.hints {
-		h.mu.Lock()
-		rows := maps.Clone(h.rows)
-		h.mu.Unlock()
-		for row, o := range rows {
-			if !c.nodes[id].Usable(row.target) {
+	for id, s := range c.stores {
+		for _, h := range s.AllHints() {
+			if !c.nodes[id].Usable(h.Target) {
 				continue
 			}
-			if err := c.nodes[id].Deliver(c.t.Context(), row.target, row.ref, o); err != nil {
-				c.t.Fatalf("delivering to %s: %v", ring.NodeID(row.target), err)
+			if err := c.nodes[id].Deliver(c.t.Context(), h.Target, h.Ref, h.Object); err != nil {
+				c.t.Fatalf("delivering to %s: %v", ring.NodeID(h.Target), err)
 			}
-			h.mu.Lock()
-			delete(h.rows, row)
-			h.mu.Unlock()
+			s.RemoveHint(h)
 		}
 	}
 }
 
 // fault is what the network does to the requests to one node.
-type fault int
+type fault = rpctest.Fault
 
 const (
-	healthy    fault = iota
-	refused          // connection refused
-	hung             // no answer before the deadline
-	lostReply        // carried out, and the answer is lost
-	delayed          // carried out once the test lets it
-	lostCopies       // copies and hints do not arrive; all else does
+	healthy   = rpctest.Healthy
+	refused   = rpctest.Down
+	hung      = rpctest.Hung
+	lostReply = rpctest.LostReply
+	delayed   = rpctest.Held
+	// lostCopies loses copies and hints, and delivers everything else. The network does not know
+	// this fault: interceptCopies implements it.
+	lostCopies = rpctest.Held + 1
 )
 
-// cluster is a set of coordinators joined by a network in memory.
+// cluster runs a coordinator on every node.
 type cluster struct {
+	*clustertest.Cluster
 	t      *testing.T
-	ids    []ring.NodeID
 	nodes  map[ring.NodeID]*Coordinator
-	stores map[ring.NodeID]*memStore
-	hints  map[ring.NodeID]*memHints
-	latest *ring.View    // what Refresh brings
-	letGo  chan struct{} // closed: delayed requests go on
+	stores map[ring.NodeID]*storetest.Store
 
 	replicated atomic.Int64 // copies sent
 	credulous  atomic.Bool  // the failure detector calls everybody alive
 
 	mu     sync.Mutex
-	faults map[ring.NodeID]fault
+	latest *ring.View // what Refresh brings
 }
 
-func nodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
+var nodeID = clustertest.NodeID
 
 const testPartitions = 64
 
@@ -102,105 +96,74 @@ func ringOf(t *testing.T, n int) *ring.Ring { return ringWith(t, n, 3) }
 
 func ringWith(t *testing.T, n, replicas int) *ring.Ring {
 	t.Helper()
-	var members []ring.Member
-	for i := range n {
-		members = append(members, ring.Member{ID: nodeID(i), Weight: 100})
-	}
-	r, err := ring.New(ring.Config{Partitions: testPartitions, Replicas: replicas}, members)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return r
+	return clustertest.NewRing(t, ring.Config{Partitions: testPartitions, Replicas: replicas}, n)
 }
 
 // settledView is the view of n nodes that came to rest: the targets are settled.
-func settledView(t *testing.T, n int) *ring.View { return settled(ringOf(t, n)) }
-
-func settled(r *ring.Ring) *ring.View {
-	return ring.NewView(r, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
-}
+func settledView(t *testing.T, n int) *ring.View { return clustertest.SettledView(ringOf(t, n), 0) }
 
 // newCluster starts n coordinators; they stop with the test.
 func newCluster(t *testing.T, n int, set func(*Options)) *cluster {
 	t.Helper()
-	c := &cluster{t: t, nodes: map[ring.NodeID]*Coordinator{}, stores: map[ring.NodeID]*memStore{},
-		hints: map[ring.NodeID]*memHints{}, faults: map[ring.NodeID]fault{}}
-	c.letGo = make(chan struct{})
-	c.latest = settledView(t, n)
-	ctx, stop := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	t.Cleanup(func() { stop(); running.Wait() })
-	for i := range n {
-		id := nodeID(i)
-		c.ids = append(c.ids, id)
-		c.stores[id] = newMemStore(version.Actor(100 + i))
-		o := Options{Replica: replica.New(id, c.stores[id]), Peers: netPeers{c, id}, Membership: netMembers{c, id},
-			Logger: slog.New(slog.DiscardHandler)}
-		c.hints[id] = c.stores[id].memHints
+	return newClusterOf(t, clustertest.Options{Nodes: n, Partitions: testPartitions}, set)
+}
+
+func newClusterOf(t *testing.T, shape clustertest.Options, set func(*Options)) *cluster {
+	t.Helper()
+	c := &cluster{
+		Cluster: clustertest.New(t, shape),
+		t:       t, nodes: map[ring.NodeID]*Coordinator{}, stores: map[ring.NodeID]*storetest.Store{},
+	}
+	c.latest = c.Nodes[0].Replica.View()
+	c.Net.Intercept(c.interceptCopies)
+	for _, node := range c.Nodes {
+		o := Options{Replica: node.Replica, Peers: node.Peers, Membership: netMembers{c, node.ID}, Logger: slog.New(slog.DiscardHandler)}
 		if set != nil {
 			set(&o)
 		}
-		node, err := New(o)
+		coordinator, err := New(o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		node.replica.SetView(c.latest)
-		c.nodes[id] = node
-		running.Go(func() { _ = node.Run(ctx) })
+		c.nodes[node.ID], c.stores[node.ID] = coordinator, node.Store
+		c.Net.Serve(node.ID, append(coordinator.Handlers(), coordinator.Diagnosis()...)...)
+		c.Run(coordinator.Run)
 	}
 	return c
 }
 
-func (c *cluster) setFault(id ring.NodeID, f fault) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.faults[id] = f
-}
-
-func (c *cluster) faultOf(id ring.NodeID) fault {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.faults[id]
-}
-
-// call carries one request through the network.
-func (c *cluster) call(ctx context.Context, to ring.NodeID, do func(context.Context, *Coordinator) error) error {
-	switch c.faultOf(to) {
-	case refused:
-		return rpc.ErrUnreachable
-	case hung:
-		<-ctx.Done()
-		return fmt.Errorf("%w: %w", rpc.ErrUnknown, ctx.Err())
-	case delayed:
-		select {
-		case <-c.letGo:
-			return do(ctx, c.nodes[to])
-		case <-ctx.Done():
-			return rpc.ErrUnknown
-		}
-	case lostReply:
-		_ = do(ctx, c.nodes[to])
-		return rpc.ErrUnknown
-	default:
-		return do(ctx, c.nodes[to])
+// newLoneCoordinator returns a coordinator that has no view and is not running, and its store.
+func newLoneCoordinator(t *testing.T) (*Coordinator, *storetest.Store) {
+	t.Helper()
+	s := storetest.Open(t)
+	c, err := New(Options{Replica: replica.New(nodeID(0), s.Store), Peers: rpctest.NewNetwork().Caller(nodeID(0)), Membership: netMembers{}})
+	if err != nil {
+		t.Fatal(err)
 	}
+	return c, s
 }
 
-type netPeers struct {
-	c    *cluster
-	from ring.NodeID
-}
-
-func (p netPeers) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	if _, ok := request.(*ReplicateRequest); ok {
-		p.c.replicated.Add(1)
-		if p.c.faultOf(to) == lostCopies {
+// interceptCopies counts the copies that are sent, and implements the fault lostCopies.
+func (c *cluster) interceptCopies(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	if call.Method == replicateMethod.Endpoint {
+		c.replicated.Add(1)
+		if c.Net.Fault(call.To) == lostCopies {
 			return rpc.ErrUnreachable
 		}
 	}
-	return p.c.call(ctx, to, func(ctx context.Context, n *Coordinator) error {
-		return rpc.Answer(ctx, append(n.Handlers(), n.Diagnosis()...), method, request, reply)
-	})
+	return next(ctx, call)
+}
+
+func (c *cluster) setFault(id ring.NodeID, f fault) { c.Net.SetFault(f, id) }
+
+// failWrites makes a node's store reject all objects with err from this instant on; nil ends that.
+// With spare, the store still has room for records of operations.
+func (c *cluster) failWrites(id ring.NodeID, err error, spare bool) {
+	c.stores[id].Fail(err, store.CallWrite)
+	if spare {
+		err = nil
+	}
+	c.stores[id].Fail(err, store.CallWriteOperations)
 }
 
 type netMembers struct {
@@ -209,11 +172,11 @@ type netMembers struct {
 }
 
 func (m netMembers) Alive(id ring.NodeID) bool {
-	return m.c.credulous.Load() || m.c.faultOf(id) == healthy
+	return m.c.credulous.Load() || m.c.Net.Fault(id) == healthy
 }
 
 func (m netMembers) Refresh(_ context.Context, id ring.NodeID) error {
-	if m.c.faultOf(id) != healthy {
+	if m.c.Net.Fault(id) != healthy {
 		return rpc.ErrUnreachable
 	}
 	m.c.mu.Lock()
@@ -256,7 +219,7 @@ func (c *cluster) owners(key string) []ring.NodeID { return c.placement(key).Own
 
 func (c *cluster) others(key string) (ids []ring.NodeID) {
 	pl := c.placement(key)
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		if !pl.Keeps(id) {
 			ids = append(ids, id)
 		}

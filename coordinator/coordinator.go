@@ -66,9 +66,6 @@ type Options struct {
 	// Verified reports whether this node's copy of a partition is known not to be an older one.
 	// Until it is, the node's votes are provisional. Default: every copy is verified.
 	Verified func(partition uint32) bool
-	// IsLost reports whether this node may have lost its copy of a key to disk damage. The node
-	// does not vote on such a key. IsLost may be nil.
-	IsLost func(object.Ref) bool
 	// MaxObjectBytes bounds what edits may grow a register to, and the previous values that an lww key
 	// keeps; 0 is no bound.
 	MaxObjectBytes int
@@ -105,9 +102,6 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.NextEpoch == nil {
 		o.NextEpoch = func(uint64) error { return errors.New("coordinator: the epoch cannot be raised") }
-	}
-	if o.IsLost == nil {
-		o.IsLost = func(object.Ref) bool { return false }
 	}
 	if o.Verified == nil {
 		o.Verified = func(uint32) bool { return true }

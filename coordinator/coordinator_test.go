@@ -11,10 +11,7 @@ import (
 )
 
 func TestWithoutAViewNothingIsServed(t *testing.T) {
-	c, err := New(Options{Replica: replica.New(nodeID(0), newMemStore(1)), Peers: netPeers{}, Membership: netMembers{}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c, _ := newLoneCoordinator(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if _, err := c.Put(ctx, putReq("k", "v", one)); !errors.Is(err, rpc.ErrNotReady) {
@@ -32,10 +29,7 @@ func TestWithoutAViewNothingIsServed(t *testing.T) {
 }
 
 func TestAStoppedCoordinatorRefuses(t *testing.T) {
-	c, err := New(Options{Replica: replica.New(nodeID(0), newMemStore(1)), Peers: netPeers{}, Membership: netMembers{}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c, _ := newLoneCoordinator(t)
 	c.replica.SetView(settledView(t, 1))
 	stopped, stop := context.WithCancel(t.Context())
 	stop()

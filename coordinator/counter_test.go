@@ -11,8 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -90,7 +91,7 @@ func TestIncrementsByAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		want := int64(0)
-		for i, at := range c.ids {
+		for i, at := range c.IDs {
 			delta := int64(10*i - 15)
 			want += delta
 			if res := c.mustPut(at, addReq("k", delta)); res.Count != want || res.Acked < 2 {
@@ -106,8 +107,8 @@ func TestIncrementsByAnyNode(t *testing.T) {
 		}
 		del := putReq("k", "", atAll)
 		del.Op, del.Scope = &datatype.Delete{}, datatype.SupersedeRead
-		c.mustPut(c.ids[3], del)
-		if res := c.mustPut(c.ids[4], addReq("k", 5)); res.Count != 5 {
+		c.mustPut(c.IDs[3], del)
+		if res := c.mustPut(c.IDs[4], addReq("k", 5)); res.Count != 5 {
 			t.Errorf("%d after a delete and 5", res.Count)
 		}
 	})
@@ -133,7 +134,7 @@ func countRetries(t *testing.T, seed uint64) {
 	meddling.Go(func() {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		for {
-			id, f := c.ids[rng.IntN(5)], fault(1+rng.IntN(3))
+			id, f := c.IDs[rng.IntN(5)], fault(1+rng.IntN(3))
 			c.setFault(id, f)
 			select {
 			case <-done:
@@ -151,7 +152,7 @@ func countRetries(t *testing.T, seed uint64) {
 			for range adds {
 				req := addReq("k", 1)
 				for {
-					_, err := c.put(c.ids[rng.IntN(5)], req)
+					_, err := c.put(c.IDs[rng.IntN(5)], req)
 					if err == nil && rng.IntN(8) > 0 {
 						break
 					}
@@ -164,10 +165,10 @@ func countRetries(t *testing.T, seed uint64) {
 	running.Wait()
 	close(done)
 	meddling.Wait()
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
-	for _, at := range c.ids {
+	for _, at := range c.IDs {
 		if n := c.count(at, "k", Consistency{}); n != clients*adds {
 			t.Fatalf("%d at %s, want %d", n, at, clients*adds)
 		}
@@ -192,7 +193,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 				c := newCluster(t, 5, nil).withHints().inMode(counting)
 				full := c.owners("k")[0]
 				began, want := time.Now(), int64(0)
-				for _, at := range c.ids {
+				for _, at := range c.IDs {
 					req := addReq("k", 1)
 					switch before {
 					case "claimed":
@@ -205,15 +206,15 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 						c.mustPut(full, req)
 					}
 					synctest.Wait()
-					c.stores[full].setFull(errFull, false)
+					c.failWrites(full, store.ErrDiskFull, false)
 					want++
-					for _, again := range append([]ring.NodeID{at}, c.ids...) {
+					for _, again := range append([]ring.NodeID{at}, c.IDs...) {
 						if res := c.mustPut(again, req); res.Count != want {
 							t.Fatalf("%d by %s and then %s, want %d", res.Count, at, again, want)
 						}
 						synctest.Wait()
 					}
-					c.stores[full].setFull(nil, false)
+					c.failWrites(full, nil, false)
 				}
 				if took := time.Since(began); took > 0 {
 					t.Errorf("%v were waited for", took)
@@ -235,13 +236,13 @@ func TestAnIncrementThatTooFewCanWriteDown(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
 		for _, id := range owners[:2] {
-			c.stores[id].setFull(errFull, false)
+			c.stores[id].SetDiskFull(true)
 		}
 		began := time.Now()
-		for _, at := range c.ids {
+		for _, at := range c.IDs {
 			_, err := c.put(at, addReq("k", 1))
 			wantQuorumError(t, err, 2, 1, false)
-			if !errors.Is(err, errFull) {
+			if !errors.Is(err, store.ErrDiskFull) {
 				t.Errorf("%v does not say why", err)
 			}
 		}
@@ -269,7 +270,7 @@ func TestAnIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 			for _, id := range c.owners("k") {
 				c.setFault(id, healthy)
 			}
-			for _, id := range c.ids {
+			for _, id := range c.IDs {
 				c.untilUsable(id)
 			}
 			if f == lostReply {
@@ -347,11 +348,11 @@ func TestACounterForgets(t *testing.T) {
 					}
 				}
 				c.setFault(gone, healthy)
-				for _, id := range c.ids {
+				for _, id := range c.IDs {
 					c.untilUsable(id)
 				}
 				c.deliverAll()
-				for _, at := range c.ids {
+				for _, at := range c.IDs {
 					if got := c.count(at, "k", atAll); got != n+1 {
 						t.Errorf("%d at %s, want %d", got, at, n+1)
 					}
@@ -380,7 +381,7 @@ func comeBackWith(t *testing.T, lost int) {
 	owners := c.owners("k")
 	// It gets no answer to its copies, and its clients none from it.
 	c.credulous.Store(true)
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.setFault(id, lostCopies)
 	}
 	var reqs []Write
@@ -397,11 +398,11 @@ func comeBackWith(t *testing.T, lost int) {
 		}
 	}
 	c.credulous.Store(false)
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.setFault(id, healthy)
 	}
 	c.setFault(owners[0], refused)
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.untilUsableBut(id, owners[0])
 	}
 	n := int64(lost)
@@ -416,7 +417,7 @@ func comeBackWith(t *testing.T, lost int) {
 		n++
 	}
 	later.Add(int64(24 * time.Hour))
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		if err := c.nodes[id].prune(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -429,7 +430,7 @@ func comeBackWith(t *testing.T, lost int) {
 		t.Errorf("%d bytes for %d in doubt", b, lost)
 	}
 	c.setFault(owners[0], healthy)
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
 	for range 100 { // they go one after the other now
@@ -438,7 +439,7 @@ func comeBackWith(t *testing.T, lost int) {
 		n++
 	}
 	c.deliverAll()
-	for _, at := range c.ids {
+	for _, at := range c.IDs {
 		if got := c.count(at, "k", atAll); got != n {
 			t.Errorf("%d at %s, want %d", got, at, n)
 		}
@@ -491,21 +492,6 @@ func TestOneOwnerClosesNothing(t *testing.T) {
 	})
 }
 
-// handing is a network in which a hint is delivered, and dropped, while its holder
-// is being asked for it: just before.
-type handing struct {
-	rpc.Caller
-	c    *cluster
-	from ring.NodeID
-}
-
-func (h handing) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	if _, ok := request.(*ReadRequest); ok && to == h.from {
-		h.c.deliverAll()
-	}
-	return h.Caller.Call(ctx, to, method, request, reply)
-}
-
 // What nobody but a hint knows of goes to its owner while the copies are read, and
 // is seen all the same: a retry of it counts once.
 func TestAHintThatMovesWhileCopiesAreRead(t *testing.T) {
@@ -523,18 +509,23 @@ func TestAHintThatMovesWhileCopiesAreRead(t *testing.T) {
 		// Another owner ran the last of them first. It is lost for good, and what it
 		// had is with who keeps a hint.
 		lost := addTo(t, object.Object{}, 2, ops[n-1:], deltas[n-1:])
-		if _, err := c.hints[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
+		if _, err := c.stores[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(datatype.RunForMS * time.Millisecond)
-		at := c.nodes[owners[0]]
-		at.opts.Peers = handing{at.opts.Peers, c, holder}
+		// The hint is delivered just before its holder is read.
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.Method == readMethod.Endpoint && call.From == owners[0] && call.To == holder {
+				c.deliverAll()
+			}
+			return next(ctx, call)
+		})
 		c.mustPut(owners[0], addReq("k", 1))
 		synctest.Wait()
 		if c.held(owners[2]) != 0 {
 			t.Fatal("the hint was not delivered")
 		}
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			if got := c.count(id, "k", atAll); got != n+1 {
 				t.Errorf("%d at %s, want %d", got, id, n+1)
 			}
@@ -609,8 +600,8 @@ func TestPaceOfCompactions(t *testing.T) {
 func TestAClaimDecodesItsCounterOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(counting)
-		owner, ref := c.nodes[c.ids[0]], refOf("k")
-		if w, err := c.stores[c.ids[0]].Merge(ref, remembering(t, 1024)); err != nil || w.Wait() != nil {
+		owner, ref := c.nodes[c.IDs[0]], refOf("k")
+		if w, err := c.stores[c.IDs[0]].Merge(ref, remembering(t, 1024)); err != nil || w.Wait() != nil {
 			t.Fatal(err)
 		}
 		allocations := func(closings int) float64 {

@@ -6,7 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -15,14 +17,7 @@ import (
 // holds every partition, and those who leave hold what held says.
 func leavingView(t *testing.T, n int, held func(id ring.NodeID, p int) bool, leavers ...ring.NodeID) *ring.View {
 	t.Helper()
-	members := ringOf(t, n).Members()
-	for i := range members {
-		members[i].Draining = slices.Contains(leavers, members[i].ID)
-	}
-	r, err := ring.New(ring.Config{Partitions: testPartitions, Replicas: 3}, members)
-	if err != nil {
-		t.Fatal(err)
-	}
+	r := clustertest.NewRing(t, ring.Config{Partitions: testPartitions, Replicas: 3}, n, leavers...)
 	return ring.NewView(r, func(id ring.NodeID, p int) bool {
 		if slices.Contains(leavers, id) {
 			return held(id, p)
@@ -32,20 +27,6 @@ func leavingView(t *testing.T, n int, held func(id ring.NodeID, p int) bool, lea
 }
 
 func nothing(ring.NodeID, int) bool { return false }
-
-// hookedStore runs a hook in the midst of its next read.
-type hookedStore struct {
-	*memStore
-	hook func()
-}
-
-func (s *hookedStore) Get(ref object.Ref) (object.Object, error) {
-	if hook := s.hook; hook != nil {
-		s.hook = nil
-		hook()
-	}
-	return s.memStore.Get(ref)
-}
 
 // drop deletes a node's copy of a key's partition.
 func (c *cluster) drop(id ring.NodeID, key string) error {
@@ -57,42 +38,38 @@ func (c *cluster) drop(id ring.NodeID, key string) error {
 // is gone, must not say that the key was never written.
 func TestAReadDoesNotTakeADropForAnAbsence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hooked := map[ring.NodeID]*hookedStore{}
-		c := newCluster(t, 4, func(o *Options) {
-			hooked[o.Replica.Self()] = &hookedStore{memStore: o.Replica.Store.(*memStore)}
-			o.Replica.Store = hooked[o.Replica.Self()]
-		})
+		c := newCluster(t, 4, nil)
 		leaver, before := c.owners("k")[0], c.placement("k")
 		c.mustPut(leaver, putReq("k", "v", all))
-		c.stores[c.others("k")[0]].objects[refOf("k")] = c.stores[leaver].objects[refOf("k")]
+		c.stores[c.others("k")[0]].MustMerge(refOf("k"), c.stores[leaver].MustGet(refOf("k")))
 		c.latest = leavingView(t, 4, nothing, leaver)
-		leaves := func() {
-			for _, id := range c.ids {
-				c.nodes[id].replica.SetView(c.latest)
-			}
+		left := 0
+		leaves := func(object.Ref) error {
+			c.stores[leaver].Before(store.CallGet, nil)
+			left++
+			c.SetView(c.latest)
 			if err := c.drop(leaver, "k"); err != nil {
 				t.Error(err)
 			}
+			return nil
 		}
 		old := c.nodes[leaver].replica.View()
 
-		hooked[leaver].hook = leaves
+		c.stores[leaver].Before(store.CallGet, leaves)
 		reply, err := c.nodes[leaver].HandleRead(t.Context(), ReadRequest{Ref: refOf("k"), Stamp: before.Stamp})
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("another node's read: %+v, %v", reply, err)
 		}
 
 		// The node's own read is placed anew.
-		for _, id := range c.ids {
-			c.nodes[id].replica.SetView(old)
-		}
+		c.SetView(old)
 		c.mustPut(leaver, putReq("k", "v", all))
-		hooked[leaver].hook = leaves
+		c.stores[leaver].Before(store.CallGet, leaves)
 		res, err := c.get(leaver, GetRequest{Key: "k", Consistency: one})
 		if err != nil || len(res.Object.Siblings) == 0 {
 			t.Fatalf("its own read: %+v, %v", res, err)
 		}
-		if hooked[leaver].hook != nil {
+		if left != 2 {
 			t.Fatal("the read did not ask the copy that was to be dropped")
 		}
 	})

@@ -57,10 +57,10 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 func TestStatusesOfThoseThatAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
-		c.nodes[c.ids[1]].Drain()
-		c.setFault(c.ids[2], hung)
-		all := c.nodes[c.ids[0]].Statuses(t.Context())
-		if len(all) != 2 || all[c.ids[0]].Draining || !all[c.ids[1]].Draining {
+		c.nodes[c.IDs[1]].Drain()
+		c.setFault(c.IDs[2], hung)
+		all := c.nodes[c.IDs[0]].Statuses(t.Context())
+		if len(all) != 2 || all[c.IDs[0]].Draining || !all[c.IDs[1]].Draining {
 			t.Fatalf("%+v", all)
 		}
 	})
@@ -77,10 +77,10 @@ func TestStatusOfANodeThatMoves(t *testing.T) {
 			}
 		})
 		r := ringOf(t, 4)
-		c.nodes[c.ids[0]].replica.SetView(ring.NewView(r, func(id ring.NodeID, _ int) bool { return id != nodeID(0) }))
-		all := c.nodes[c.ids[1]].Statuses(t.Context())
+		c.nodes[c.IDs[0]].replica.SetView(ring.NewView(r, func(id ring.NodeID, _ int) bool { return id != nodeID(0) }))
+		all := c.nodes[c.IDs[1]].Statuses(t.Context())
 		want := NodeStatus{Pending: r.Load(nodeID(0)), TransferDone: 5, TransferTotal: 7, Leaving: waits}
-		if want.Pending == 0 || all[c.ids[0]] != want || all[c.ids[2]] != (NodeStatus{}) {
+		if want.Pending == 0 || all[c.IDs[0]] != want || all[c.IDs[2]] != (NodeStatus{}) {
 			t.Fatalf("got %+v, want %+v and nothing of the others", all, want)
 		}
 	})

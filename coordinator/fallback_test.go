@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
@@ -88,7 +89,7 @@ func TestTwoOwnersDown(t *testing.T) {
 
 		c.setFault(owners[0], healthy)
 		c.setFault(owners[1], healthy)
-		for _, at := range c.ids {
+		for _, at := range c.IDs {
 			c.untilUsable(at)
 		}
 		c.deliverAll()
@@ -134,7 +135,7 @@ func TestNoOwnerLeft(t *testing.T) {
 		for _, id := range owners {
 			c.setFault(id, healthy)
 		}
-		for _, at := range c.ids {
+		for _, at := range c.IDs {
 			c.untilUsable(at)
 		}
 		c.deliverAll()
@@ -149,17 +150,17 @@ func TestNoOwnerLeft(t *testing.T) {
 func TestTheCoordinatorKeepsTheHintWhereNobodyElseCan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
-		c.setFault(c.ids[1], refused)
-		res := c.mustPut(c.ids[0], putReq("k", "v", Consistency{}))
+		c.setFault(c.IDs[1], refused)
+		res := c.mustPut(c.IDs[0], putReq("k", "v", Consistency{}))
 		if res.Acked != 2 || res.Hinted != 1 {
 			t.Fatalf("%+v", res)
 		}
-		_, err := c.put(c.ids[0], putReq("k", "v", all))
+		_, err := c.put(c.IDs[0], putReq("k", "v", all))
 		wantQuorumError(t, err, 3, 0, false)
-		c.setFault(c.ids[1], healthy)
-		c.untilUsable(c.ids[0])
+		c.setFault(c.IDs[1], healthy)
+		c.untilUsable(c.IDs[0])
 		c.deliverAll()
-		c.wantValues(c.ids[1], GetRequest{Key: "k", Consistency: one}, "v")
+		c.wantValues(c.IDs[1], GetRequest{Key: "k", Consistency: one}, "v")
 	})
 }
 
@@ -208,7 +209,7 @@ func TestACopyThatMeetsANewStampIsSentAgain(t *testing.T) {
 		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
 		synctest.Wait()
 		c.bumpEpoch()
-		close(c.letGo)
+		c.Net.Release()
 		synctest.Wait()
 		c.wantValues(owners[1], GetRequest{Key: "k", Consistency: one}, "v")
 	})
@@ -216,10 +217,8 @@ func TestACopyThatMeetsANewStampIsSentAgain(t *testing.T) {
 
 func (c *cluster) bumpEpoch() {
 	r := c.latest.Ring()
-	c.latest = ring.NewViewIn(r, c.latest.Epoch()+1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
-	for _, id := range c.ids {
-		c.nodes[id].replica.SetView(c.latest)
-	}
+	c.latest = clustertest.SettledView(r, c.latest.Epoch()+1)
+	c.SetView(c.latest)
 }
 
 func TestWithoutRoomForHintsOnlyPutsThatNeedThemFail(t *testing.T) {
@@ -229,8 +228,8 @@ func TestWithoutRoomForHintsOnlyPutsThatNeedThemFail(t *testing.T) {
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
 		c.untilGivenUp(owners[0], owners[2])
-		for _, h := range c.hints {
-			h.setFull(true)
+		for _, s := range c.stores {
+			s.Fail(store.ErrHintsFull, store.CallWriteHint)
 		}
 		c.mustPut(owners[0], putReq("k", "sloppy", Consistency{}))
 		c.mustPut(owners[0], putReq("k", "strict", Consistency{Strict: true}))
@@ -246,12 +245,12 @@ func TestWithoutRoomForHintsOnlyPutsThatNeedThemFail(t *testing.T) {
 		c.wantValues(owners[0], GetRequest{Key: "k"}, "sloppy", "strict")
 		// Hints are placed again once a node has room.
 		time.Sleep(fullPause)
-		c.hints[owners[0]].setFull(false)
+		c.stores[owners[0]].Fail(nil, store.CallWriteHint)
 		if res := c.mustPut(owners[0], putReq("k", "x", Consistency{})); res.Hinted != 1 {
 			t.Errorf("%s, want one hint", outcomes(res))
 		}
 		// When the owner is back nothing needs a hint.
-		c.hints[owners[0]].setFull(true)
+		c.stores[owners[0]].Fail(store.ErrHintsFull, store.CallWriteHint)
 		c.setFault(owners[2], healthy)
 		c.untilUsable(owners[0])
 		c.mustPut(owners[0], putReq("k", "y", all))
@@ -307,7 +306,7 @@ func TestHintsOfARemovedMemberGoToThePresentOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		gone := ring.NodeID{0: 99}
-		holder := c.ids[0]
+		holder := c.IDs[0]
 		if !c.nodes[holder].Usable(gone) {
 			t.Fatal("hints for a node that is no member wait for it")
 		}
@@ -350,7 +349,7 @@ func TestADrainingNodeCoordinatesForNobody(t *testing.T) {
 		}
 		synctest.Wait()
 		for _, id := range owners {
-			c.wantValues(id, GetRequest{Key: "k", Consistency: one}, "v", "w")
+			c.wantValues(id, GetRequest{Key: "k", Consistency: one}, "w", "v") // in the order of their actors
 		}
 	})
 }

@@ -4,10 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
+	"starling/store"
+	"starling/store/datatype/crdt"
+	"starling/store/object"
 	"starling/store/replica"
 )
 
@@ -25,7 +31,7 @@ func TestForwardTriesTheNextOwnerWithTheSameOperation(t *testing.T) {
 				}
 				c.mustPut(at, putReq(key, "v", Consistency{}))
 				c.setFault(id, healthy)
-				for _, other := range c.ids {
+				for _, other := range c.IDs {
 					c.untilUsable(other)
 				}
 				c.wantValues(at, GetRequest{Key: key, Consistency: all}, "v")
@@ -62,4 +68,64 @@ func TestAForwardIsNotForwarded(t *testing.T) {
 			t.Fatalf("error %v, want replica.ErrStaleRing", err)
 		}
 	})
+}
+
+// The connection to the first owner breaks while that owner is about to lock the key for a forwarded
+// delete. Another owner acknowledges the retry, and the client writes the key again. Whenever the
+// first attempt gets the lock, it must not delete the new value.
+func TestALateAttemptDoesNotUndoALaterWrite(t *testing.T) {
+	for _, stall := range []time.Duration{forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
+		t.Run(fmt.Sprint("stalled for ", stall), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := cellCluster(t, nil)
+				at := c.others("k")[0]
+				c.mustPut(at, putReq("k", "old", all))
+				attempt := c.loseFirstForward(stall)
+
+				// The deadline is far away, so only forwardWindow limits the first attempt.
+				ctx, cancel := context.WithTimeout(t.Context(), 20*forwardWindow)
+				defer cancel()
+				if _, err := c.nodes[at].Put(ctx, editReq(crdt.Edit{Verb: crdt.Delete})); err != nil {
+					t.Fatal(err)
+				}
+				c.mustPut(at, putReq("k", "new", Consistency{}))
+
+				if err := <-attempt; errors.Is(err, errStaleForward) != (stall >= forwardWindow) {
+					t.Errorf("the first attempt returned %v", err)
+				}
+				c.untilUsable(at)
+				c.wantCell(at, "new")
+			})
+		})
+	}
+}
+
+// loseFirstForward breaks the connection of the next forwarded write when its owner is about to lock
+// the key. The owner continues after stall, and the channel receives its result.
+func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
+	result := make(chan error, 1)
+	var lost atomic.Bool
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		if call.Method != forwardMethod.Endpoint || lost.Swap(true) {
+			return next(ctx, call)
+		}
+		owner, stalled := c.stores[call.To], make(chan struct{})
+		owner.Before(store.CallWrite, func(object.Ref) error {
+			owner.Before(store.CallWrite, nil)
+			close(stalled)
+			time.Sleep(stall)
+			return nil
+		})
+		// The handler outlives the call: it keeps the deadline, but not the cancellation or the reply.
+		deadline, _ := ctx.Deadline()
+		detached, cancel := rpc.Until(ctx, deadline)
+		call.Reply = new(PutResult)
+		go func() {
+			defer cancel()
+			result <- next(detached, call)
+		}()
+		<-stalled
+		return rpc.ErrUnknown
+	})
+	return result
 }

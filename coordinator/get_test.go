@@ -4,19 +4,21 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"starling/store"
 )
 
 func TestGetAsksAnotherWhenOneHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.mustPut(c.ids[0], putReq("k", "v", all))
+		c.mustPut(c.IDs[0], putReq("k", "v", all))
 		// Both peers may be asked first; only the failure detector's opinion
 		// would steer away from the hung one, so it is told lies.
 		c.credulous.Store(true)
-		c.setFault(c.ids[1], hung)
+		c.setFault(c.IDs[1], hung)
 		for range 4 {
 			start := time.Now()
-			c.wantValues(c.ids[0], GetRequest{Key: "k"}, "v")
+			c.wantValues(c.IDs[0], GetRequest{Key: "k"}, "v")
 			if took := time.Since(start); took > 150*time.Millisecond {
 				t.Fatalf("the get took %v", took)
 			}
@@ -28,18 +30,19 @@ func TestGetAsksAnotherWhenOneHangs(t *testing.T) {
 func TestEqualReplicasDoNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		at, other := c.ids[0], c.stores[c.ids[1]]
-		other.recalls = true
+		at, other := c.IDs[0], c.stores[c.IDs[1]]
 		put := func(value string) {
 			req := putReq("k", value, all)
-			req.Context = c.stores[at].objects[refOf("k")].Vector
+			req.Context = c.stores[at].MustGet(refOf("k")).Vector
 			c.mustPut(at, req)
 		}
 		put("first")
 		put("second")
 		c.wantValues(at, GetRequest{Key: "k", Consistency: all}, "second")
-		if other.reads != 0 {
-			t.Errorf("another replica has read the key %d times", other.reads)
+		// The second put and the get are each served from the cache of hashes.
+		reads, recalled := other.Count(store.CallGet), other.Counter("starling_store_hash_cache_hits_total")
+		if reads != 0 || recalled != 2 {
+			t.Errorf("another replica has read the key %d times, and recalled its hash %v times", reads, recalled)
 		}
 		if _, err := other.Merge(refOf("k"), objectOf("beside")); err != nil {
 			t.Fatal(err)
@@ -54,18 +57,18 @@ func TestReadRepair(t *testing.T) {
 	for _, on := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 3, func(o *Options) { o.ReadRepair = on })
-			c.setFault(c.ids[0], refused)
-			c.mustPut(c.ids[1], putReq("k", "v", Consistency{}))
+			c.setFault(c.IDs[0], refused)
+			c.mustPut(c.IDs[1], putReq("k", "v", Consistency{}))
 			synctest.Wait() // the copy to the refusing node has failed
-			c.setFault(c.ids[0], healthy)
-			c.wantValues(c.ids[0], GetRequest{Key: "k", Consistency: all}, "v")
+			c.setFault(c.IDs[0], healthy)
+			c.wantValues(c.IDs[0], GetRequest{Key: "k", Consistency: all}, "v")
 			synctest.Wait()
-			if o, _ := c.stores[c.ids[0]].Get(refOf("k")); o.Absent() == on {
+			if o, _ := c.stores[c.IDs[0]].Get(refOf("k")); o.Absent() == on {
 				t.Fatalf("read repair %v: the stale replica holds %v", on, o)
 			}
 			before := c.replicated.Load()
-			c.mustPut(c.ids[0], putReq("even", "v", all))
-			c.wantValues(c.ids[0], GetRequest{Key: "even", Consistency: all}, "v")
+			c.mustPut(c.IDs[0], putReq("even", "v", all))
+			c.wantValues(c.IDs[0], GetRequest{Key: "even", Consistency: all}, "v")
 			synctest.Wait()
 			if sent := c.replicated.Load() - before; sent != 2 {
 				t.Fatalf("%d copies were sent for a put at all and a get of equal replicas, want 2", sent)

@@ -3,40 +3,27 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
-// delays makes nodes answer late, and counts the reads that they were asked.
+// delays counts the delayed reads that each node was sent.
 type delays struct {
-	netPeers
-	of    func(ring.NodeID) time.Duration
+	mu    sync.Mutex
 	reads map[ring.NodeID]int
-}
-
-func (d *delays) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	if _, ok := request.(*ReadRequest); !ok {
-		return d.netPeers.Call(ctx, to, method, request, reply)
-	}
-	d.c.mu.Lock()
-	d.reads[to]++
-	d.c.mu.Unlock()
-	select {
-	case <-time.After(d.of(to)):
-		return d.netPeers.Call(ctx, to, method, request, reply)
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", rpc.ErrUnknown, ctx.Err())
-	}
 }
 
 func TestReadsGoToTheQuickestOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
-		at, quick, slow := c.ids[0], c.ids[1], c.ids[2]
+		at, quick, slow := c.IDs[0], c.IDs[1], c.IDs[2]
 		d := c.delay(at, func(id ring.NodeID) time.Duration {
 			if id == slow {
 				return 50 * time.Millisecond
@@ -56,7 +43,7 @@ func TestReadsGoToTheQuickestOwner(t *testing.T) {
 func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
-		at := c.ids[0]
+		at := c.IDs[0]
 		hangs := false
 		d := c.delay(at, func(ring.NodeID) time.Duration {
 			if hangs {
@@ -68,7 +55,7 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 		for range 400 {
 			c.wantValues(at, GetRequest{Key: "k"}, "v")
 		}
-		asked := func() int { return d.reads[c.ids[1]] + d.reads[c.ids[2]] }
+		asked := func() int { return d.reads[c.IDs[1]] + d.reads[c.IDs[2]] }
 		if n := asked(); n > 400+20 {
 			t.Fatalf("%d replica reads for 400 gets of equally quick owners", n)
 		}
@@ -93,7 +80,18 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 
 // delay puts delays between a node and its peers.
 func (c *cluster) delay(at ring.NodeID, of func(ring.NodeID) time.Duration) *delays {
-	d := &delays{netPeers{c, at}, of, map[ring.NodeID]int{}}
-	c.nodes[at].opts.Peers = d
+	d := &delays{reads: map[ring.NodeID]int{}}
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		if call.From != at || call.Method != readMethod.Endpoint {
+			return next(ctx, call)
+		}
+		d.mu.Lock()
+		d.reads[call.To]++
+		d.mu.Unlock()
+		if err := sleep.For(ctx, of(call.To)); err != nil {
+			return fmt.Errorf("%w: %w", rpc.ErrUnknown, err)
+		}
+		return next(ctx, call)
+	})
 	return d
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
@@ -18,9 +19,7 @@ import (
 func newLeavingCluster(t *testing.T, n int, leavers ...ring.NodeID) *cluster {
 	c := newSloppyCluster(t, n)
 	c.latest = leavingView(t, n, nothing, leavers...)
-	for _, id := range c.ids {
-		c.nodes[id].replica.SetView(c.latest)
-	}
+	c.SetView(c.latest)
 	return c
 }
 
@@ -28,7 +27,7 @@ func newLeavingCluster(t *testing.T, n int, leavers ...ring.NodeID) *cluster {
 // and that has the same owners by the ring in which nobody leaves.
 func (c *cluster) firstFallback(id ring.NodeID) string {
 	c.t.Helper()
-	before := ringOf(c.t, len(c.ids))
+	before := ringOf(c.t, len(c.IDs))
 	for i := range 1000 {
 		key := fmt.Sprint("k", i)
 		if !slices.Equal(before.Targets(int(refOf(key).Partition)), c.owners(key)) {
@@ -46,11 +45,7 @@ func (c *cluster) firstFallback(id ring.NodeID) string {
 }
 
 // hintsAt counts the hints that a node keeps.
-func (c *cluster) hintsAt(id ring.NodeID) int {
-	c.hints[id].mu.Lock()
-	defer c.hints[id].mu.Unlock()
-	return len(c.hints[id].rows)
-}
+func (c *cluster) hintsAt(id ring.NodeID) int { return len(c.stores[id].AllHints()) }
 
 func TestANodeThatLeavesKeepsNoNewHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -115,7 +110,7 @@ func TestANodeThatLeavesAnswersFromItsHints(t *testing.T) {
 		c := newLeavingCluster(t, 6, leaver)
 		key := c.firstFallback(leaver)
 		pl := c.placement(key)
-		if _, err := c.hints[leaver].MergeHint(pl.Owners[0], refOf(key), objectOf("v")); err != nil {
+		if _, err := c.stores[leaver].MergeHint(pl.Owners[0], refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
 		c.setFault(pl.Owners[0], refused)
@@ -138,9 +133,7 @@ func TestAnOwnerThatLeavesKeepsTheHintsOfItsOwnPuts(t *testing.T) {
 		filling := ring.NewView(r, func(id ring.NodeID, _ int) bool { return id != newcomer })
 		done := c.latest
 		c.latest = filling
-		for _, id := range c.ids {
-			c.nodes[id].replica.SetView(filling)
-		}
+		c.SetView(filling)
 		pl := c.placement("k")
 		if ownerIndex(pl, leaver) < 0 || !slices.Contains(pl.Pending, newcomer) {
 			t.Fatalf("%+v", pl)
@@ -173,13 +166,14 @@ func TestAnOwnerThatLeavesKeepsTheHintsOfItsOwnPuts(t *testing.T) {
 }
 
 // moveAll hands a node's hints on, as its drainer does.
-func (c *cluster) moveAll(from, target ring.NodeID, key string) error {
-	o := c.hints[from].rows[hintRow{target, refOf(key)}]
-	err := c.nodes[from].Move(c.t.Context(), target, refOf(key), o)
-	if err == nil {
-		delete(c.hints[from].rows, hintRow{target, refOf(key)})
+func (c *cluster) moveAll(from ring.NodeID) error {
+	for _, h := range c.stores[from].AllHints() {
+		if err := c.nodes[from].Move(c.t.Context(), h.Target, h.Ref, h.Object); err != nil {
+			return err
+		}
+		c.stores[from].RemoveHint(h)
 	}
-	return err
+	return nil
 }
 
 func TestHintsOfANodeThatLeavesMove(t *testing.T) {
@@ -187,7 +181,7 @@ func TestHintsOfANodeThatLeavesMove(t *testing.T) {
 		leavers := []ring.NodeID{nodeID(5), nodeID(6)}
 		leaver := leavers[0]
 		c := newLeavingCluster(t, 7, leavers...)
-		if !c.nodes[leaver].replica.Leaving() || c.nodes[c.ids[0]].replica.Leaving() {
+		if !c.nodes[leaver].replica.Leaving() || c.nodes[c.IDs[0]].replica.Leaving() {
 			t.Fatal("who leaves is not known")
 		}
 		key := c.firstFallback(leavers[1])
@@ -203,39 +197,39 @@ func TestHintsOfANodeThatLeavesMove(t *testing.T) {
 		holders = append(holders, owners[1], owners[2])
 		for i, holder := range holders {
 			value := fmt.Sprint("v", i)
-			if _, err := c.hints[leaver].MergeHint(target, refOf(key), objectOf(value)); err != nil {
+			if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf(value)); err != nil {
 				t.Fatal(err)
 			}
-			if err := c.moveAll(leaver, target, key); err != nil {
+			if err := c.moveAll(leaver); err != nil {
 				t.Fatal(err)
 			}
 			if c.hintsAt(holder) != 1 || c.held(target) != 1 {
 				t.Fatalf("%d hints, %d of them at %s", c.held(target), c.hintsAt(holder), holder)
 			}
-			clear(c.hints[holder].rows)
-			c.hints[holder].setFull(true) // the next has it to take
+			c.stores[holder].RemoveHint(c.stores[holder].AllHints()[0])
+			c.stores[holder].Fail(store.ErrHintsFull, store.CallWriteHint) // the next has it to take
 		}
-		if _, err := c.hints[leaver].MergeHint(target, refOf(key), objectOf("v")); err != nil {
+		if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.moveAll(leaver, target, key); !errors.Is(err, store.ErrHintsFull) || c.hintsAt(leaver) != 1 {
+		if err := c.moveAll(leaver); !errors.Is(err, store.ErrHintsFull) || c.hintsAt(leaver) != 1 {
 			t.Fatalf("nobody has room: %v, %d hints here", err, c.hintsAt(leaver))
 		}
 		for _, id := range holders {
 			c.setFault(id, refused)
 			c.untilGivenUp(leaver, id)
 		}
-		if err := c.moveAll(leaver, target, key); !errors.Is(err, rpc.ErrUnreachable) || c.hintsAt(leaver) != 1 {
+		if err := c.moveAll(leaver); !errors.Is(err, rpc.ErrUnreachable) || c.hintsAt(leaver) != 1 {
 			t.Fatalf("nobody is up: %v, %d hints here", err, c.hintsAt(leaver))
 		}
 
 		// Once moved, a hint is as any other.
 		for _, id := range holders {
-			c.hints[id].setFull(false)
+			c.stores[id].Fail(nil, store.CallWriteHint)
 			c.setFault(id, healthy)
 		}
 		c.untilUsableBut(leaver, target)
-		if err := c.moveAll(leaver, target, key); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 1 {
+		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 1 {
 			t.Fatalf("%v, %d hints", err, c.held(target))
 		}
 		c.setFault(target, healthy)
@@ -256,8 +250,8 @@ func TestAMovedHintObeysThePlacement(t *testing.T) {
 		target := c.owners("k")[0]
 		c.setFault(target, refused)
 		r := c.latest.Ring()
-		c.latest = ring.NewViewIn(r, 1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
-		for _, id := range c.ids {
+		c.latest = clustertest.SettledView(r, 1)
+		for _, id := range c.IDs {
 			if id != leaver {
 				c.nodes[id].replica.SetView(c.latest)
 			}

@@ -15,6 +15,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -36,82 +37,45 @@ type readCount struct{ calls, seeks, rows atomic.Int64 }
 func newListCluster(t *testing.T, n int, set func(*Options)) *listCluster {
 	t.Helper()
 	c := &listCluster{cluster: newCluster(t, n, set), listers: map[ring.NodeID]*Lister{}, reads: map[ring.NodeID]*readCount{}}
-	for _, id := range c.ids {
+	for _, id := range c.IDs {
 		c.reads[id] = &readCount{}
-		c.nodes[id].opts.Peers = listPeers{netPeers{c.cluster, id}, c}
 		l, err := NewLister(ListerOptions{Coordinator: c.nodes[id], Store: func(bucket, prefix string) (ListReader, error) {
 			c.reads[id].calls.Add(1)
-			return &memReader{c: c, at: id, rows: sortedRows(c.stores[id], bucket, prefix)}, nil
+			list, err := c.stores[id].List(bucket, prefix)
+			return &countingReader{list, c, id}, err
 		}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.listers[id] = l
+		c.Net.Serve(id, l.Handlers()...)
 	}
 	return c
 }
 
-// listPeers has listers answer too.
-type listPeers struct {
-	netPeers
-	c *listCluster
+// countingReader counts what a listing reads from a store, and runs the cluster's hook.
+type countingReader struct {
+	*store.KeyList
+	c  *listCluster
+	at ring.NodeID
 }
 
-func (p listPeers) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	if method != listMethod.Endpoint {
-		return p.netPeers.Call(ctx, to, method, request, reply)
-	}
-	return p.c.call(ctx, to, func(ctx context.Context, n *Coordinator) error {
-		return rpc.Answer(ctx, p.c.listers[to].Handlers(), method, request, reply)
-	})
-}
-
-// sortedRows are a store's rows of a bucket by partition, without values.
-func sortedRows(s *memStore, bucket, prefix string) map[uint32][]object.Entry {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	rows := map[uint32][]object.Entry{}
-	for ref, o := range s.objects {
-		if ref.Bucket != bucket || len(ref.Key) < len(prefix) || ref.Key[:len(prefix)] != prefix {
-			continue
-		}
-		bare := object.Object{Vector: o.Vector}
-		for _, sib := range o.Siblings {
-			sib.Value = nil
-			bare.Siblings = append(bare.Siblings, sib)
-		}
-		rows[ref.Partition] = append(rows[ref.Partition], object.Entry{Ref: ref, Object: bare})
-	}
-	for _, list := range rows {
-		slices.SortFunc(list, compareKeys)
-	}
-	return rows
-}
-
-// memReader reads sorted rows and counts.
-type memReader struct {
-	c    *listCluster
-	at   ring.NodeID
-	rows map[uint32][]object.Entry
-}
-
-func (r *memReader) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
+func (r *countingReader) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
 	if hook := r.c.hook.Swap(nil); hook != nil {
 		(*hook)(r.at)
-		r.rows = sortedRows(r.c.stores[r.at], "b", "")
+		// A list is a snapshot. Take a new one, as if the hook had run just before the list was opened.
+		list, err := r.c.stores[r.at].List("b", "")
+		if err != nil {
+			return nil, err
+		}
+		_ = r.Close()
+		r.KeyList = list
 	}
-	list := r.rows[partition]
-	i, found := slices.BinarySearchFunc(list, after, func(e object.Entry, key string) int { return compareKeys(e, object.Entry{Ref: object.Ref{Key: key}}) })
-	if found {
-		i++
-	}
-	list = list[i:min(len(list), i+limit)]
+	rows, err := r.KeyList.Read(partition, after, limit)
 	r.c.reads[r.at].seeks.Add(1)
-	r.c.reads[r.at].rows.Add(int64(len(list)))
-	return list, nil
+	r.c.reads[r.at].rows.Add(int64(len(rows)))
+	return rows, err
 }
-
-func (r *memReader) Close() error { return nil }
 
 // list gives one page.
 func (c *listCluster) list(at ring.NodeID, req ListRequest) (ListPage, error) {
@@ -211,7 +175,7 @@ func TestPagesTogetherAreTheModel(t *testing.T) {
 				req.Prefix = randomKey(rng)[:1]
 			}
 			bounds := listBounds{rows: 1 + rng.IntN(400), bytes: 1 + rng.IntN(4000), rounds: 1 + rng.IntN(4)}
-			at := c.ids[rng.IntN(len(c.ids))]
+			at := c.IDs[rng.IntN(len(c.IDs))]
 			c.listers[at].bounds = bounds
 			got, _ := c.listAll(at, req)
 			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool { return req.Prefix != "" && k[0] != req.Prefix[0] })
@@ -244,12 +208,12 @@ func TestWorkAmongDeletedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
 		c.deleteMost(5000)
-		page, err := c.list(c.ids[0], ListRequest{Limit: 100})
+		page, err := c.list(c.IDs[0], ListRequest{Limit: 100})
 		if err != nil || len(page.Entries) != 100 || !page.More || page.Next != "key-000990" {
 			t.Fatalf("%d keys, more %v after %q, %v", len(page.Entries), page.More, page.Next, err)
 		}
 		total := int64(0)
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			n := c.reads[id]
 			total += n.rows.Load()
 			if n.calls.Load() > 1 {
@@ -271,14 +235,14 @@ func TestAPageReadsNoMoreThanItMay(t *testing.T) {
 		for i := range 3000 {
 			c.store(fmt.Sprintf("key-%06d", i), written(1, "", true), 0, 1, 2)
 		}
-		l := c.listers[c.ids[0]]
+		l := c.listers[c.IDs[0]]
 		l.bounds.rows = 300
-		page, err := c.list(c.ids[0], ListRequest{Limit: 100})
+		page, err := c.list(c.IDs[0], ListRequest{Limit: 100})
 		if err != nil || len(page.Entries) != 0 || !page.More || page.Next < "key-000300" {
 			t.Fatalf("%+v, %v", page, err)
 		}
 		total := int64(0)
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			n := c.reads[id]
 			total += n.rows.Load()
 			if n.calls.Load() > maxListRounds {
@@ -288,7 +252,7 @@ func TestAPageReadsNoMoreThanItMay(t *testing.T) {
 		if most := int64(maxListRounds * 2 * 300); total > most {
 			t.Errorf("%d rows were read, at most %d may be", total, most)
 		}
-		if got, pages := c.listAll(c.ids[0], ListRequest{Limit: 100}); len(got) != 0 || pages < 4 {
+		if got, pages := c.listAll(c.IDs[0], ListRequest{Limit: 100}); len(got) != 0 || pages < 4 {
 			t.Errorf("%q in %d pages", names(got), pages)
 		}
 	})
@@ -303,21 +267,21 @@ func TestListWithOneOwnerDown(t *testing.T) {
 					c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), i%3, (i+1)%3)
 				}
 				c.credulous.Store(true) // the failure detector has not noticed
-				c.setFault(c.ids[3], f)
+				c.setFault(c.IDs[3], f)
 				start := time.Now()
-				got, _ := c.listAll(c.ids[0], ListRequest{Limit: 1000})
+				got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000})
 				if len(got) != 500 {
 					t.Errorf("%d keys", len(got))
 				}
 				if took := time.Since(start); took > 2*listSlowAfter {
 					t.Errorf("it took %v", took)
 				}
-				_, err := c.list(c.ids[0], ListRequest{Limit: 10, Consistency: all})
+				_, err := c.list(c.IDs[0], ListRequest{Limit: 10, Consistency: all})
 				var q *QuorumError
 				if !errors.As(err, &q) || q.Op != "list" || q.Required != 3 || q.Received != 2 || q.Timeout != (f == hung) {
 					t.Errorf("at all: %v", err)
 				}
-				got, _ = c.listAll(c.ids[0], ListRequest{Limit: 1000, Consistency: Consistency{R: 2}})
+				got, _ = c.listAll(c.IDs[0], ListRequest{Limit: 1000, Consistency: Consistency{R: 2}})
 				if len(got) != 500 {
 					t.Errorf("with r=2: %d keys", len(got))
 				}
@@ -330,12 +294,12 @@ func TestListWithOneOwnerDown(t *testing.T) {
 func TestListAsksFewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
-		c.listAll(c.ids[0], ListRequest{Limit: 10, Consistency: Consistency{Level: LevelOne}})
+		c.listAll(c.IDs[0], ListRequest{Limit: 10, Consistency: Consistency{Level: LevelOne}})
 		asked := 0
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			asked += int(c.reads[id].calls.Load())
 		}
-		if asked > 3 || c.reads[c.ids[0]].calls.Load() != 1 {
+		if asked > 3 || c.reads[c.IDs[0]].calls.Load() != 1 {
 			t.Errorf("%d nodes were asked", asked)
 		}
 	})
@@ -344,12 +308,12 @@ func TestListAsksFewNodes(t *testing.T) {
 func TestListNeedsEnoughOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 2, nil)
-		_, err := c.list(c.ids[0], ListRequest{Limit: 1, Consistency: Consistency{Level: LevelThree}})
+		_, err := c.list(c.IDs[0], ListRequest{Limit: 1, Consistency: Consistency{Level: LevelThree}})
 		if !errors.Is(err, ErrTooFewOwners) {
 			t.Errorf("%v", err)
 		}
 		for _, req := range []ListRequest{{}, {Limit: MaxListLimit + 1}, {Limit: -1}} {
-			if _, err := c.list(c.ids[0], req); !errors.Is(err, rpc.ErrInvalid) {
+			if _, err := c.list(c.IDs[0], req); !errors.Is(err, rpc.ErrInvalid) {
 				t.Errorf("limit %d: %v", req.Limit, err)
 			}
 		}
@@ -370,18 +334,18 @@ func TestListUnderAnotherRing(t *testing.T) {
 			targets := r.Targets(p)
 			return slices.Contains(targets, id) && (p%2 == 0 || id != targets[0])
 		})
-		for _, id := range c.ids[1:] {
+		for _, id := range c.IDs[1:] {
 			c.nodes[id].replica.SetView(next)
 		}
 		c.latest = next
-		got, _ := c.listAll(c.ids[0], ListRequest{Limit: 1000})
-		if len(got) != 200 || c.nodes[c.ids[0]].replica.View() != next {
+		got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000})
+		if len(got) != 200 || c.nodes[c.IDs[0]].replica.View() != next {
 			t.Errorf("%d keys", len(got))
 		}
 		// And one that is asked by a ring that it does not know yet.
 		c.latest = settledView(t, 5)
-		c.nodes[c.ids[0]].replica.SetView(c.latest)
-		if got, _ := c.listAll(c.ids[0], ListRequest{Limit: 1000}); len(got) != 200 {
+		c.nodes[c.IDs[0]].replica.SetView(c.latest)
+		if got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000}); len(got) != 200 {
 			t.Errorf("%d keys by the newer ring", len(got))
 		}
 	})
@@ -418,7 +382,7 @@ func TestACopyDroppedWhileItIsListed(t *testing.T) {
 			})
 		}
 		c.hook.Store(&hook)
-		got, _ := c.listAll(c.ids[1], ListRequest{Limit: 1000, Consistency: Consistency{Level: LevelOne}})
+		got, _ := c.listAll(c.IDs[1], ListRequest{Limit: 1000, Consistency: Consistency{Level: LevelOne}})
 		if len(got) != 200 {
 			t.Errorf("%d keys", len(got))
 		}
@@ -428,7 +392,7 @@ func TestACopyDroppedWhileItIsListed(t *testing.T) {
 func TestScansOutOfBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3, nil)
-		l := c.listers[c.ids[0]]
+		l := c.listers[c.IDs[0]]
 		claim := func(p uint32) ring.Claim { return ring.Claim{Partition: p, Stamp: c.latest.Placement(int(p)).Stamp} }
 		good := ScanRequest{Bucket: "b", Claims: []ring.Claim{claim(1), claim(2)}, Limit: 1, MaxRows: 1, MaxBytes: 1}
 		for name, change := range map[string]func(*ScanRequest){
@@ -496,7 +460,7 @@ func TestListOmitsACellThatLostToADelete(t *testing.T) {
 			c.store(key, tombstone, 0, 1, 2)
 		}
 		for _, values := range []bool{false, true} {
-			got, _ := c.listAll(c.ids[0], ListRequest{Limit: 10, Values: values})
+			got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: values})
 			if !slices.Equal(names(got), []string{"after"}) {
 				t.Errorf("with values=%v the listing has %q, want only the key that was written after the delete", values, names(got))
 			}

@@ -18,7 +18,7 @@ import (
 // inMode declares bucket "b" at some nodes, all if none are named.
 func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 	if len(at) == 0 {
-		at = c.ids
+		at = c.IDs
 	}
 	r := bucket.Record{Name: "b"}.Declare(p, [16]byte{1})
 	for _, id := range at {
@@ -112,7 +112,7 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 				c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: test.mode})
 				begun := time.Now()
 				put := func(at ring.NodeID, req Write, ttl time.Duration) {
-					for _, id := range c.ids {
+					for _, id := range c.IDs {
 						if id != at {
 							c.setFault(id, refused)
 						}
@@ -126,13 +126,13 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 					}
 					c.mustPut(at, req)
 					synctest.Wait()
-					for _, id := range c.ids {
+					for _, id := range c.IDs {
 						c.setFault(id, healthy)
 					}
 				}
-				put(c.ids[0], test.first, 8*time.Second)
-				put(c.ids[1], test.second, 5*time.Minute)
-				for _, id := range c.ids {
+				put(c.IDs[0], test.first, 8*time.Second)
+				put(c.IDs[1], test.second, 5*time.Minute)
+				for _, id := range c.IDs {
 					c.untilUsable(id)
 				}
 				for _, at := range []struct {
@@ -140,7 +140,7 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 					want  string
 				}{{7 * time.Second, test.want}, {10 * time.Second, test.want}, {5*time.Minute - time.Second, test.want}, {5 * time.Minute, ""}} {
 					time.Sleep(time.Until(begun.Add(at.after)))
-					got, seen := c.show(c.ids[2], test.mode, GetRequest{Key: "k", Consistency: atAll})
+					got, seen := c.show(c.IDs[2], test.mode, GetRequest{Key: "k", Consistency: atAll})
 					if got != at.want || len(seen.Object.Siblings) != 2 {
 						t.Errorf("after %v: %s of %d siblings, want %s of 2", at.after, got, len(seen.Object.Siblings), at.want)
 					}
@@ -225,16 +225,16 @@ func (c *cluster) everywhere(key string, o object.Object) {
 func TestANodeThatDoesNotKnowTheMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.inMode(bucket.Properties{Mode: datatype.Max}, c.ids[0])
+		c.inMode(bucket.Properties{Mode: datatype.Max}, c.IDs[0])
 		for i, value := range []string{"3", "9", "5"} {
-			c.mustPut(c.ids[i], putReq("k", value, atAll))
+			c.mustPut(c.IDs[i], putReq("k", value, atAll))
 		}
-		got, seen := c.show(c.ids[1], datatype.Max, GetRequest{Key: "k"})
+		got, seen := c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 3 {
 			t.Fatalf("%s of %d siblings, want 9 of 3", got, len(seen.Object.Siblings))
 		}
-		c.mustPut(c.ids[0], putReq("k", "1", atAll)) // which does, and folds them
-		got, seen = c.show(c.ids[1], datatype.Max, GetRequest{Key: "k"})
+		c.mustPut(c.IDs[0], putReq("k", "1", atAll)) // which does, and folds them
+		got, seen = c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 1 {
 			t.Fatalf("%s of %d siblings, want 9 of one", got, len(seen.Object.Siblings))
 		}
@@ -246,18 +246,18 @@ func TestANodeThatDoesNotKnowTheMode(t *testing.T) {
 func TestABucketBoundsWhatAModeMakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Union, MaxValueBytes: 12})
-		c.mustPut(c.ids[0], putReq("k", `["a","b"]`, atAll))
-		if _, err := c.put(c.ids[1], putReq("k", `["c","d"]`, atAll)); !errors.Is(err, object.ErrTooLarge) {
+		c.mustPut(c.IDs[0], putReq("k", `["a","b"]`, atAll))
+		if _, err := c.put(c.IDs[1], putReq("k", `["c","d"]`, atAll)); !errors.Is(err, object.ErrTooLarge) {
 			t.Errorf("a set that would be too large: %v", err)
 		}
-		if got, _ := c.show(c.ids[2], datatype.Union, GetRequest{Key: "k"}); got != `["a","b"]` {
+		if got, _ := c.show(c.IDs[2], datatype.Union, GetRequest{Key: "k"}); got != `["a","b"]` {
 			t.Errorf("the set is %s", got)
 		}
 		c.inMode(bucket.Properties{Mode: datatype.Counter, MaxValueBytes: 12})
 		for range 20 {
-			c.mustPut(c.ids[0], addReq("n", 1))
+			c.mustPut(c.IDs[0], addReq("n", 1))
 		}
-		if got, _ := c.show(c.ids[2], datatype.Counter, GetRequest{Key: "n"}); got != "20" {
+		if got, _ := c.show(c.IDs[2], datatype.Counter, GetRequest{Key: "n"}); got != "20" {
 			t.Errorf("the counter is %s", got)
 		}
 	})
@@ -268,9 +268,9 @@ func TestWhatLostIsNoSibling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW, MaxSiblings: 1})
 		for i := range 6 {
-			c.mustPut(c.ids[i%3], putReq("k", fmt.Sprint(i), atAll))
+			c.mustPut(c.IDs[i%3], putReq("k", fmt.Sprint(i), atAll))
 		}
-		if got, _ := c.show(c.ids[0], datatype.LWW, GetRequest{Key: "k"}); got != "5 after 4 | 3 | 2" {
+		if got, _ := c.show(c.IDs[0], datatype.LWW, GetRequest{Key: "k"}); got != "5 after 4 | 3 | 2" {
 			t.Errorf("%s", got)
 		}
 	})
@@ -288,20 +288,20 @@ func TestWhoReadsThenWritesWins(t *testing.T) {
 		for k := range 12 {
 			key := fmt.Sprint("k", k)
 			for i := range 10 {
-				away := c.ids[(k+i)%5] // so that some owners have not seen what the writer has
+				away := c.IDs[(k+i)%5] // so that some owners have not seen what the writer has
 				c.setFault(away, refused)
-				at, reader := c.ids[(i+k)%5], c.ids[(3*i+k)%5]
+				at, reader := c.IDs[(i+k)%5], c.IDs[(3*i+k)%5]
 				if i%2 == 1 {
 					at = behind
 				}
 				if at == away || reader == away {
-					at, reader = c.ids[(k+i+1)%5], c.ids[(k+i+1)%5]
+					at, reader = c.IDs[(k+i+1)%5], c.IDs[(k+i+1)%5]
 				}
 				_, seen := c.show(reader, datatype.LWW, GetRequest{Key: key})
 				req := putReq(key, fmt.Sprint(i), Consistency{})
 				req.Context = seen.Object.Vector
 				c.mustPut(at, req)
-				for _, id := range c.ids {
+				for _, id := range c.IDs {
 					if id == away {
 						continue
 					}
@@ -310,7 +310,7 @@ func TestWhoReadsThenWritesWins(t *testing.T) {
 					}
 				}
 				c.setFault(away, healthy)
-				for _, id := range c.ids {
+				for _, id := range c.IDs {
 					c.untilUsable(id)
 				}
 			}

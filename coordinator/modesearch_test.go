@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -76,15 +77,15 @@ func newModeSearch(t *testing.T, m datatype.Mode, seed uint64) *modeSearch {
 		o.Now = func() time.Time { return time.Now().Add(skew + time.Duration(s.later.Load())) }
 	}).withHints()
 	s.credulous.Store(s.rng.IntN(2) == 0)
-	knowing := s.ids
+	knowing := s.IDs
 	if s.rng.IntN(4) == 0 { // some have not heard of the mode
-		knowing = s.ids[s.rng.IntN(5):]
+		knowing = s.IDs[s.rng.IntN(5):]
 	}
 	s.inMode(bucket.Properties{Mode: m}, knowing...)
 	return s
 }
 
-func (s *modeSearch) node() ring.NodeID { return s.ids[s.rng.IntN(5)] }
+func (s *modeSearch) node() ring.NodeID { return s.IDs[s.rng.IntN(5)] }
 
 func (s *modeSearch) step() {
 	switch s.rng.IntN(16) {
@@ -106,7 +107,7 @@ func (s *modeSearch) step() {
 			s.night()
 		}
 	case 8, 9:
-		s.stores[s.node()].setFull([]error{errFull, nil}[s.rng.IntN(2)], s.rng.IntN(2) == 0)
+		s.failWrites(s.node(), []error{store.ErrDiskFull, nil}[s.rng.IntN(2)], s.rng.IntN(2) == 0)
 	case 10:
 		s.standStill(s.node())
 	default:
@@ -124,7 +125,7 @@ func (s *modeSearch) restart(id ring.NodeID) {
 // night passes while faults stay, and with it what operations are known for.
 func (s *modeSearch) night() {
 	s.later.Add(int64(12 * time.Hour))
-	for _, id := range s.ids {
+	for _, id := range s.IDs {
 		if err := s.nodes[id].prune(s.t.Context()); err != nil {
 			s.t.Fatal(err)
 		}
@@ -175,12 +176,12 @@ func (s *modeSearch) value(n int) string {
 // exchange makes the copies of two owners equal, as anti-entropy does.
 func (s *modeSearch) exchange(a, b ring.NodeID) {
 	pl := s.placement(modeKey)
-	if !slices.Contains(pl.Owners, a) || !slices.Contains(pl.Owners, b) || s.faultOf(a) != healthy || s.faultOf(b) != healthy {
+	if !slices.Contains(pl.Owners, a) || !slices.Contains(pl.Owners, b) || s.Net.Fault(a) != healthy || s.Net.Fault(b) != healthy {
 		return
 	}
 	for _, pair := range [][2]ring.NodeID{{a, b}, {b, a}} {
 		o, _ := s.stores[pair[0]].Get(refOf(modeKey))
-		if _, err := s.nodes[pair[1]].replica.Merge(refOf(modeKey), pl.Stamp, o); err != nil && !errors.Is(err, errFull) {
+		if _, err := s.nodes[pair[1]].replica.Merge(refOf(modeKey), pl.Stamp, o); err != nil && !errors.Is(err, store.ErrDiskFull) {
 			s.t.Fatal(err)
 		}
 	}
@@ -189,17 +190,17 @@ func (s *modeSearch) exchange(a, b ring.NodeID) {
 // end heals the cluster, has the copies become equal in one of the ways, and
 // holds them against what everything that anyone held comes to.
 func (s *modeSearch) end() {
-	for _, id := range s.ids {
+	for _, id := range s.IDs {
 		s.setFault(id, healthy)
-		s.stores[id].setFull(nil, false)
+		s.failWrites(id, nil, false)
 	}
-	for _, id := range s.ids {
+	for _, id := range s.IDs {
 		s.untilUsable(id)
 	}
 	synctest.Wait()
 	time.Sleep(hintGrace)
 	var all object.Object
-	for _, id := range s.ids {
+	for _, id := range s.IDs {
 		o, err := s.nodes[id].read(refOf(modeKey), s.placement(modeKey), true)
 		if err != nil {
 			s.t.Fatal(err)
@@ -222,7 +223,7 @@ func (s *modeSearch) converge() {
 	switch s.rng.IntN(3) {
 	case 0: // hints, then reads that repair
 		s.deliverAll()
-		for _, id := range s.ids {
+		for _, id := range s.IDs {
 			s.nodes[id].opts.ReadRepair = true
 		}
 		for range 2 {
@@ -239,7 +240,7 @@ func (s *modeSearch) converge() {
 		s.exchange(owners[0], owners[1])
 	default: // a view of another ring: everything is delivered to everybody, twice
 		for range 2 {
-			for _, from := range s.ids {
+			for _, from := range s.IDs {
 				o, _ := s.nodes[from].read(refOf(modeKey), s.placement(modeKey), true)
 				if o.Absent() {
 					continue

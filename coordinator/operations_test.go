@@ -8,7 +8,6 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
-	"starling/store/datatype"
 	"starling/store/object"
 )
 
@@ -25,7 +24,7 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 			synctest.Wait()
 		}
 		// The third owner lost its disk, and got the objects back.
-		c.stores[owners[2]].records = map[tryID][]byte{}
+		c.forgetOperations(owners[2], "k")
 		pl := c.placement("k")
 		want := []ring.Claim{pl.Claim()}
 		other := ring.Claim{Partition: (uint32(pl.Partition) + 1) % testPartitions, Stamp: 1} // seen under another stamp
@@ -39,7 +38,7 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 		if _, err := c.nodes[owners[2]].LearnOperations(ctx, owners[1], want); err != nil {
 			t.Fatal(err)
 		}
-		c.stores[owners[0]].records = map[tryID][]byte{}
+		c.forgetOperations(owners[0], "k")
 		c.setFault(owners[1], refused)
 		for i, req := range reqs {
 			if res := c.mustPut(owners[2], req); res.Count != int64(len(reqs)) {
@@ -54,6 +53,14 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 	})
 }
 
+// forgetOperations deletes a node's records of the operations in a key's partition.
+func (c *cluster) forgetOperations(id ring.NodeID, key string) {
+	c.t.Helper()
+	if err := c.stores[id].PruneOperations(refOf(key).Partition, func(object.Ref, uint64, []byte) bool { return true }); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // pages answers with pages of its own.
 type pages []OperationsPage
 
@@ -64,14 +71,19 @@ func (p *pages) Call(_ context.Context, _ ring.NodeID, _ *rpc.Endpoint, _, reply
 
 func TestPagesOfOperations(t *testing.T) {
 	c := newCluster(t, 3, nil).inMode(counting)
-	node, from := c.nodes[c.ids[0]], c.ids[1]
-	for i := range MaxOperations + 10 {
-		c.stores[from].records[tryID{refOf("k"), datatype.Tag(i + 1)}] = []byte{2, 0, 0}
+	node, from := c.nodes[c.IDs[0]], c.IDs[1]
+	tags := make([]uint64, MaxOperations+10)
+	for i := range tags {
+		tags[i] = uint64(i + 1)
+	}
+	if _, err := c.stores[from].UpdateOperations(refOf("k"), tags, func(int, []byte) []byte { return []byte{2, 0, 0} }); err != nil {
+		t.Fatal(err)
 	}
 	pl := c.placement("k")
 	learned, err := node.LearnOperations(t.Context(), from, []ring.Claim{pl.Claim()})
-	if err != nil || len(learned) != 1 || len(c.stores[c.ids[0]].records) != MaxOperations+10 {
-		t.Errorf("learned %v, %d records, %v", learned, len(c.stores[c.ids[0]].records), err)
+	records := len(c.stores[c.IDs[0]].Operations(refOf("k").Partition))
+	if err != nil || len(learned) != 1 || records != MaxOperations+10 {
+		t.Errorf("learned %v, %d records, %v", learned, records, err)
 	}
 	for _, bad := range []OperationsPage{
 		{}, {Done: 2},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -21,13 +22,13 @@ func TestOldRingsAreRefusedAndRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		old := settledView(t, 4)
-		for i, stale := range c.ids {
+		for i, stale := range c.IDs {
 			for k := range 30 {
 				c.nodes[stale].replica.SetView(old)
 				key := fmt.Sprintf("k%d-%d", i, k)
-				c.mustPut(c.ids[k%5], putReq(key, "v", Consistency{}))
+				c.mustPut(c.IDs[k%5], putReq(key, "v", Consistency{}))
 				c.nodes[stale].replica.SetView(old)
-				c.wantValues(c.ids[(k+1)%5], GetRequest{Key: key}, "v")
+				c.wantValues(c.IDs[(k+1)%5], GetRequest{Key: key}, "v")
 				synctest.Wait()
 				for _, id := range c.others(key) {
 					if o, _ := c.stores[id].Get(refOf(key)); !o.Absent() && id != stale {
@@ -43,15 +44,13 @@ func TestOldRingsAreRefusedAndRefreshed(t *testing.T) {
 func TestPendingReplicasRaiseTheBar(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
-		newcomer := c.ids[3]
+		newcomer := c.IDs[3]
 		r := ringOf(t, 4)
 		v := ring.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != newcomer && (slices.Contains(r.Targets(p), id) || slices.Contains(r.Targets(p), newcomer))
 		})
 		c.latest = v
-		for _, id := range c.ids {
-			c.nodes[id].replica.SetView(v)
-		}
+		c.SetView(v)
 		key := "k"
 		for len(c.placement(key).Pending) == 0 {
 			key += "k"
@@ -81,9 +80,7 @@ func TestOutgoingReplicasRaiseTheBar(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		r := ringOf(t, 4)
 		c.latest = ring.NewView(r, func(ring.NodeID, int) bool { return true })
-		for _, id := range c.ids {
-			c.nodes[id].replica.SetView(c.latest)
-		}
+		c.SetView(c.latest)
 		outgoing := c.placement("k").Outgoing
 		if len(outgoing) != 1 {
 			t.Fatalf("%d outgoing nodes, want 1", len(outgoing))
@@ -107,11 +104,13 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 	for old.Placement(part()).Stamp == next.Placement(part()).Stamp {
 		key += "k"
 	}
-	store := &slowStore{memStore: newMemStore(1), entered: make(chan struct{}), leave: make(chan struct{})}
-	c, err := New(Options{Replica: replica.New(nodeID(0), store), Peers: netPeers{}, Membership: netMembers{}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c, s := newLoneCoordinator(t)
+	entered, leave := make(chan struct{}), make(chan struct{})
+	s.Before(store.CallWrite, func(object.Ref) error {
+		close(entered)
+		<-leave
+		return nil
+	})
 	c.replica.SetView(old)
 	write := func() error {
 		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{Ref: refOf(key), Stamp: old.Placement(part()).Stamp})
@@ -123,7 +122,7 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 			t.Errorf("a write under the view in force: %v", err)
 		}
 	})
-	<-store.entered
+	<-entered
 	set := make(chan struct{})
 	others.Go(func() { c.replica.SetView(next); close(set) })
 	select {
@@ -131,23 +130,11 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 		t.Error("SetView returned while a write of the old view was being applied")
 	case <-time.After(20 * time.Millisecond): // it waits: nothing to wait for but time
 	}
-	close(store.leave)
+	close(leave)
 	others.Wait()
 	if err := write(); !errors.Is(err, replica.ErrStaleRing) {
 		t.Fatalf("a write of the old view after SetView: %v, want replica.ErrStaleRing", err)
 	}
-}
-
-// slowStore stays in its first merge until it may leave.
-type slowStore struct {
-	*memStore
-	entered, leave chan struct{}
-}
-
-func (s *slowStore) MergeOver(ref object.Ref, o, _ object.Object) (object.Written, error) {
-	close(s.entered)
-	<-s.leave
-	return s.memStore.Merge(ref, o)
 }
 
 // churn is a ring that goes on changing. The first node learns of each change
@@ -166,7 +153,7 @@ func (h *churn) change() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.epoch++
-	for _, id := range h.c.ids[1:] {
+	for _, id := range h.c.IDs[1:] {
 		h.c.nodes[id].replica.SetView(h.view())
 	}
 }
@@ -206,12 +193,12 @@ func TestRequestsOutlastChangesInARow(t *testing.T) {
 					h.change()
 				}
 				time.Sleep(h.lag)
-				h.c.nodes[h.c.ids[0]].replica.SetView(h.view())
+				h.c.nodes[h.c.IDs[0]].replica.SetView(h.view())
 			})
 			request()
 			changing.Wait()
 		}
-		self := h.c.ids[0]
+		self := h.c.IDs[0]
 		during(func() { h.c.mustPut(self, putReq("k", "v", Consistency{})) })
 		during(func() { h.c.wantValues(self, GetRequest{Key: "k", Consistency: Consistency{R: 3}}, "v") })
 	})

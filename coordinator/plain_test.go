@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
@@ -39,9 +40,9 @@ func deleteReq(key string) Write {
 func TestPlainPutsLeaveOneValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
-		for i, at := range append(c.ids, c.ids...) {
+		for i, at := range append(c.IDs, c.IDs...) {
 			c.mustPut(at, plainReq("k", fmt.Sprint(i)))
-			c.wantValues(c.ids[(i+1)%5], GetRequest{Key: "k"}, fmt.Sprint(i))
+			c.wantValues(c.IDs[(i+1)%5], GetRequest{Key: "k"}, fmt.Sprint(i))
 		}
 	})
 }
@@ -53,16 +54,16 @@ func TestAPlainPutFindsWhatItsOwnerLacks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
-				c.nodes[c.ids[1]].opts.Now = func() time.Time { return time.Now().Add(ahead) }
-				c.setFault(c.ids[0], refused)
-				c.mustPut(c.ids[1], plainReq("k", "before"))
-				c.setFault(c.ids[0], healthy)
-				c.mustPut(c.ids[0], plainReq("k", "after"))
-				c.wantValues(c.ids[2], GetRequest{Key: "k", Consistency: all}, "after")
+				c.nodes[c.IDs[1]].opts.Now = func() time.Time { return time.Now().Add(ahead) }
+				c.setFault(c.IDs[0], refused)
+				c.mustPut(c.IDs[1], plainReq("k", "before"))
+				c.setFault(c.IDs[0], healthy)
+				c.mustPut(c.IDs[0], plainReq("k", "after"))
+				c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "after")
 
 				synctest.Wait()
 				c.replicated.Store(0)
-				c.mustPut(c.ids[0], plainReq("k", "last"))
+				c.mustPut(c.IDs[0], plainReq("k", "last"))
 				synctest.Wait()
 				if n := c.replicated.Load(); n != 2 {
 					t.Errorf("%d copies were sent where nothing differed", n)
@@ -76,14 +77,14 @@ func TestAPlainPutFindsWhatItsOwnerLacks(t *testing.T) {
 func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.setFault(c.ids[0], refused)
-		c.mustPut(c.ids[1], plainReq("k", "before"))
-		c.setFault(c.ids[0], healthy)
-		ref, pl, err := c.nodes[c.ids[0]].place("b", "k")
+		c.setFault(c.IDs[0], refused)
+		c.mustPut(c.IDs[1], plainReq("k", "before"))
+		c.setFault(c.IDs[0], healthy)
+		ref, pl, err := c.nodes[c.IDs[0]].place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := c.nodes[c.ids[0]].newPut(ref, pl, plainReq("k", "mine"), ownerIndex(pl, c.ids[0]), false)
+		p := c.nodes[c.IDs[0]].newPut(ref, pl, plainReq("k", "mine"), ownerIndex(pl, c.IDs[0]), false)
 		p.blind = true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -95,14 +96,14 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 		}
 		next := putReq("k", "next", Consistency{Strict: true})
 		next.Context = res.Context
-		c.mustPut(c.ids[2], next)
+		c.mustPut(c.IDs[2], next)
 		synctest.Wait()
-		o, _ := c.stores[c.ids[2]].Get(ref)
+		o, _ := c.stores[c.IDs[2]].Get(ref)
 		p.beside = []object.Object{o.Bare()}
 		if _, err := p.replaceOthers(ctx, res); err != nil {
 			t.Fatal(err)
 		}
-		got, err := c.get(c.ids[1], GetRequest{Key: "k", Consistency: all})
+		got, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: all})
 		if err != nil || !slices.ContainsFunc(got.Object.Siblings, func(s object.Sibling) bool { return string(s.Value) == "next" }) {
 			t.Errorf("%v is left, error %v", got.Object.Siblings, err)
 		}
@@ -114,36 +115,36 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.mustPut(c.ids[1], plainReq("k", "old"))
+		c.mustPut(c.IDs[1], plainReq("k", "old"))
 		time.Sleep(time.Hour)
-		for _, id := range c.ids[1:] {
+		for _, id := range c.IDs[1:] {
 			c.setFault(id, refused)
 		}
 		first := plainReq("k", "mine")
 		first.Run = object.RunFirst
-		if _, err := c.put(c.ids[0], first); err == nil {
+		if _, err := c.put(c.IDs[0], first); err == nil {
 			t.Fatal("a put at one of three was acknowledged")
 		}
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			c.setFault(id, healthy)
 		}
-		c.setFault(c.ids[0], refused)
+		c.setFault(c.IDs[0], refused)
 		time.Sleep(10 * time.Second)
-		c.mustPut(c.ids[1], plainReq("k", "newer"))
+		c.mustPut(c.IDs[1], plainReq("k", "newer"))
 		time.Sleep(10 * time.Second)
 		again := first
 		again.Run, again.Age = object.RunAgain, 20*time.Second
-		c.mustPut(c.ids[2], again)
-		res, err := c.get(c.ids[1], GetRequest{Key: "k"})
+		c.mustPut(c.IDs[2], again)
+		res, err := c.get(c.IDs[1], GetRequest{Key: "k"})
 		if err != nil || len(res.Object.Live(0)) != 2 {
 			t.Fatalf("%v is left, error %v", res.Object.Siblings, err)
 		}
 		next := putReq("k", "next", Consistency{Strict: true})
 		next.Context = res.Object.Vector
-		c.mustPut(c.ids[1], next)
-		c.setFault(c.ids[0], healthy)
+		c.mustPut(c.IDs[1], next)
+		c.setFault(c.IDs[0], healthy)
 		time.Sleep(10 * time.Second)
-		c.wantValues(c.ids[2], GetRequest{Key: "k", Consistency: all}, "next")
+		c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "next")
 	})
 }
 
@@ -151,17 +152,17 @@ func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 func TestARepeatedPutThatTakesLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.mustPut(c.ids[1], plainReq("k", "old"))
+		c.mustPut(c.IDs[1], plainReq("k", "old"))
 		time.Sleep(time.Minute)
-		c.delay(c.ids[0], func(ring.NodeID) time.Duration { return 400 * time.Millisecond })
+		c.delay(c.IDs[0], func(ring.NodeID) time.Duration { return 400 * time.Millisecond })
 		again := plainReq("k", "mine")
 		again.Run, again.Age = object.RunAgain, 100*time.Millisecond
 		var done sync.WaitGroup
-		done.Go(func() { c.mustPut(c.ids[0], again) })
+		done.Go(func() { c.mustPut(c.IDs[0], again) })
 		time.Sleep(200 * time.Millisecond)
-		c.mustPut(c.ids[1], plainReq("k", "newer"))
+		c.mustPut(c.IDs[1], plainReq("k", "newer"))
 		done.Wait()
-		res, err := c.get(c.ids[2], GetRequest{Key: "k", Consistency: all})
+		res, err := c.get(c.IDs[2], GetRequest{Key: "k", Consistency: all})
 		if err != nil || !slices.ContainsFunc(res.Object.Live(0), func(s object.Sibling) bool { return string(s.Value) == "newer" }) {
 			t.Errorf("%v is left, error %v", res.Object.Live(0), err)
 		}
@@ -196,10 +197,10 @@ func TestARepeatedDeleteDeletes(t *testing.T) {
 					}
 				})
 				if tc.down {
-					c.setFault(c.ids[0], refused)
+					c.setFault(c.IDs[0], refused)
 				}
 				time.Sleep(max(0, tc.put))
-				c.mustPut(c.ids[1], plainReq("k", "value"))
+				c.mustPut(c.IDs[1], plainReq("k", "value"))
 				time.Sleep(max(0, -tc.put))
 				del := deleteReq("k")
 				del.Run = object.RunAgain
@@ -208,10 +209,10 @@ func TestARepeatedDeleteDeletes(t *testing.T) {
 					del.Age = max(0, tc.put) + 300*time.Millisecond
 				}
 				if tc.woke {
-					c.standStill(c.ids[2]) // since a minute ago
+					c.standStill(c.IDs[2]) // since a minute ago
 				}
-				c.mustPut(c.ids[2], del)
-				res, err := c.get(c.ids[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
+				c.mustPut(c.IDs[2], del)
+				res, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
 				if n := len(res.Object.Live(0)); err != nil || n != tc.left {
 					t.Errorf("%d values are left, want %d; error %v", n, tc.left, err)
 				}
@@ -227,22 +228,22 @@ func TestADeleteAfterOneThatFailed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
-				c.mustPut(c.ids[0], putReq("k", "old", all))
-				for _, id := range c.ids[1:] {
+				c.mustPut(c.IDs[0], putReq("k", "old", all))
+				for _, id := range c.IDs[1:] {
 					c.setFault(id, lostCopies)
 				}
 				del := deleteReq("k")
 				del.Consistency = cons
-				_, err := c.put(c.ids[0], del)
+				_, err := c.put(c.IDs[0], del)
 				wantQuorumError(t, err, required(cons.W, cons.Level, 3), 1, true)
-				for _, id := range c.ids[1:] {
+				for _, id := range c.IDs[1:] {
 					c.setFault(id, healthy)
 				}
-				c.untilUsable(c.ids[0])
+				c.untilUsable(c.IDs[0])
 				del.ID = object.OpID{1}
-				c.mustPut(c.ids[0], del)
-				c.setFault(c.ids[0], refused)
-				c.wantValues(c.ids[1], GetRequest{Key: "k", Consistency: cons})
+				c.mustPut(c.IDs[0], del)
+				c.setFault(c.IDs[0], refused)
+				c.wantValues(c.IDs[1], GetRequest{Key: "k", Consistency: cons})
 			})
 		})
 	}
@@ -255,9 +256,9 @@ func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, func(o *Options) { o.ReadRepair = false })
-				c.mustPut(c.ids[1], plainReq("k", "old"))
+				c.mustPut(c.IDs[1], plainReq("k", "old"))
 				synctest.Wait()
-				ref, pl, err := c.nodes[c.ids[0]].place("b", "k")
+				ref, pl, err := c.nodes[c.IDs[0]].place("b", "k")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -268,15 +269,15 @@ func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
 					s.ModifiedMS = time.Now().UnixMilli()
 					return o.Vector, s, nil
 				}
-				if _, err := c.stores[c.ids[0]].Update(ref, first.ID, supersedeAll); err != nil {
+				if _, err := c.stores[c.IDs[0]].Update(ref, first.ID, supersedeAll); err != nil {
 					t.Fatal(err)
 				}
 				again := write
 				again.Run, again.Age = object.RunAgain, time.Second
 				c.mustPut(pl.Owners[1], again)
 				synctest.Wait()
-				c.setFault(c.ids[0], refused)
-				res, err := c.get(c.ids[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
+				c.setFault(c.IDs[0], refused)
+				res, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
 				for _, s := range res.Object.Live(0) {
 					if string(s.Value) == "old" {
 						t.Error("the old value is back")
@@ -322,7 +323,7 @@ func (s *plainSearch) write(seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s.mu.Lock()
 	p := &plainPut{value: fmt.Sprint(len(s.puts)), began: s.tick()}
-	p.repeated = slices.ContainsFunc(s.ids, func(id ring.NodeID) bool { return s.faultOf(id) >= hung })
+	p.repeated = slices.ContainsFunc(s.IDs, func(id ring.NodeID) bool { return s.Net.Fault(id) >= hung })
 	s.puts = append(s.puts, p)
 	s.mu.Unlock()
 	req, began, tries := plainReq("k", p.value), time.Now(), s.tries
@@ -331,8 +332,8 @@ func (s *plainSearch) write(seed uint64) {
 	}
 	req.Run = object.RunFirst
 	for range tries {
-		at := rng.IntN(len(s.ids))
-		_, err := s.put(s.ids[at], req)
+		at := rng.IntN(len(s.IDs))
+		_, err := s.put(s.IDs[at], req)
 		s.t.Logf("put %s at %d, run %d: %v", p.value, at, req.Run, err)
 		if err == nil {
 			s.mu.Lock()
@@ -384,16 +385,16 @@ func (s *plainSearch) check(t *testing.T) {
 
 func (s *plainSearch) healthyNode() ring.NodeID {
 	for {
-		if id := s.ids[s.rng.IntN(len(s.ids))]; s.faultOf(id) == healthy {
+		if id := s.IDs[s.rng.IntN(len(s.IDs))]; s.Net.Fault(id) == healthy {
 			return id
 		}
 	}
 }
 
 func (s *plainSearch) heal() {
-	for _, id := range s.ids {
+	for _, id := range s.IDs {
 		s.setFault(id, healthy)
-		s.stores[id].setFull(nil, false)
+		s.failWrites(id, nil, false)
 	}
 }
 
@@ -418,18 +419,18 @@ func TestPlainPutsUnderFaults(t *testing.T) {
 				switch s.rng.IntN(10) {
 				case 0:
 					s.heal()
-					at := s.rng.IntN(len(s.ids))
+					at := s.rng.IntN(len(s.IDs))
 					s.t.Logf("full disk at %d", at)
-					s.stores[s.ids[at]].setFull(errFull, false)
+					s.failWrites(s.IDs[at], store.ErrDiskFull, false)
 				case 1:
-					at := s.rng.IntN(len(s.ids))
+					at := s.rng.IntN(len(s.IDs))
 					s.t.Logf("%d stood still", at)
-					s.standStill(s.ids[at])
+					s.standStill(s.IDs[at])
 				case 2, 3:
 					s.heal()
-					at, f := s.rng.IntN(len(s.ids)), fault(s.rng.IntN(4))
+					at, f := s.rng.IntN(len(s.IDs)), fault(s.rng.IntN(4))
 					s.t.Logf("fault %d at %d", f, at)
-					s.setFault(s.ids[at], f)
+					s.setFault(s.IDs[at], f)
 				case 4:
 					time.Sleep(time.Duration(s.rng.IntN(5000)) * time.Millisecond)
 				case 5:

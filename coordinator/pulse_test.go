@@ -72,7 +72,7 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		time.Sleep(time.Second) // the nodes run
 		owner := c.owners("k")[0]
-		ref, pl, err := c.nodes[owner].place("", "k")
+		ref, pl, err := c.nodes[owner].place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,16 +112,16 @@ func TestWhoWaitsForAStandstillIsServed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
-				c.mustPut(c.ids[1], plainReq("k", "old"))
+				c.mustPut(c.IDs[1], plainReq("k", "old"))
 				time.Sleep(time.Minute)
-				c.mustPut(c.ids[1], plainReq("k", "new"))
-				c.standStill(c.ids[0]) // since a minute ago
-				c.mustPut(c.ids[0], write)
+				c.mustPut(c.IDs[1], plainReq("k", "new"))
+				c.standStill(c.IDs[0]) // since a minute ago
+				c.mustPut(c.IDs[0], write)
 				want := []string{"late"}
 				if write.Deletes() {
 					want = nil
 				}
-				c.wantValues(c.ids[2], GetRequest{Key: "k", Consistency: all}, want...)
+				c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, want...)
 			})
 		})
 	}
@@ -135,7 +135,7 @@ func TestAStandstillBeforeTheCommit(t *testing.T) {
 		time.Sleep(time.Second)
 		owner := c.owners("k")[0]
 		n := c.nodes[owner]
-		ref, pl, err := n.place("", "k")
+		ref, pl, err := n.place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -157,27 +157,16 @@ func TestAStandstillBeforeTheCommit(t *testing.T) {
 	})
 }
 
-// leaving has the caller of a put go away as its copy is written.
-type leaving struct {
-	*memStore
-	leave func()
-}
-
-func (s leaving) Update(ref object.Ref, op object.OpID, make store.Maker) (object.Written, error) {
-	s.leave()
-	return s.memStore.Update(ref, op, make)
-}
-
 // A put that has begun is done, whatever becomes of its caller.
 func TestAPutOutlivesItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		ctx, leave := context.WithTimeout(t.Context(), time.Second)
-		c.nodes[c.ids[0]].replica.Store = leaving{c.stores[c.ids[0]], leave}
-		if _, err := c.nodes[c.ids[0]].Put(ctx, putReq("k", "v", all)); err != nil || ctx.Err() == nil {
+		c.stores[c.IDs[0]].Before(store.CallWrite, func(object.Ref) error { leave(); return nil })
+		if _, err := c.nodes[c.IDs[0]].Put(ctx, putReq("k", "v", all)); err != nil || ctx.Err() == nil {
 			t.Errorf("error %v; of the caller %v", err, ctx.Err())
 		}
-		c.wantValues(c.ids[2], GetRequest{Key: "k", Consistency: all}, "v")
+		c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "v")
 	})
 }
 
@@ -187,7 +176,7 @@ func TestPingsInALargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const turns = 10
 		c := newCluster(t, 3, nil)
-		self, dead, back := c.nodes[c.ids[0]], nodeID(100), c.ids[1]
+		self, dead, back := c.nodes[c.IDs[0]], nodeID(100), c.IDs[1]
 		c.setFault(dead, refused)
 		self.replica.SetView(settledView(t, turns*checksPerBeat+1))
 		time.Sleep(turns*pulseEvery + pulseEvery/2)

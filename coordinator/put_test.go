@@ -8,7 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/version"
 )
@@ -16,10 +18,9 @@ import (
 // The coordinating copy must be durable even when W others are.
 func TestPutWaitsForItsOwnDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil)
-		at := c.ids[0]
-		release := make(chan error)
-		c.stores[at].wait = func() error { return <-release }
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil)
+		at := c.IDs[0]
+		release := c.stores[at].HoldSyncs()
 		done := make(chan error, 1)
 		go func() {
 			_, err := c.put(at, putReq("k", "v", Consistency{Level: LevelOne}))
@@ -31,22 +32,18 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 			t.Fatalf("answered (%v) before the coordinating copy was durable", err)
 		default:
 		}
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			if o, _ := c.stores[id].Get(refOf("k")); o.Absent() {
 				t.Fatalf("%s has no copy: the fan-out waited for the local disk", id)
 			}
 		}
-		release <- nil
+		release()
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
 		// A disk that fails leaves the outcome open.
-		go func() {
-			_, err := c.put(at, putReq("k", "w", Consistency{Level: LevelOne}))
-			done <- err
-		}()
-		release <- errors.New("disk died")
-		err := <-done
+		c.stores[at].Fail(errors.New("disk died"), store.CallSync)
+		_, err := c.put(at, putReq("k", "w", Consistency{Level: LevelOne}))
 		var q *QuorumError
 		if !errors.As(err, &q) || !q.MaybeApplied {
 			t.Fatalf("error %v, want maybe applied", err)
@@ -58,10 +55,9 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 func TestAnOwnerThatCannotWriteIsPassedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
-		full := errors.New("store: disk full")
-		c.stores[c.ids[0]].fail = full
+		c.stores[c.IDs[0]].SetDiskFull(true)
 		for i := range 20 {
-			for _, at := range c.ids[:2] { // the one with the full disk, and a healthy one
+			for _, at := range c.IDs[:2] { // the one with the full disk, and a healthy one
 				if _, err := c.put(at, putReq(fmt.Sprint(i, at), "v", Consistency{})); err != nil {
 					t.Fatalf("put %d at %v: %v", i, at, err)
 				}
@@ -73,18 +69,17 @@ func TestAnOwnerThatCannotWriteIsPassedOver(t *testing.T) {
 func TestRefusalOfAllStoresLeavesNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		full := errors.New("store: disk full")
-		for _, id := range c.ids {
-			c.stores[id].fail = full
+		for _, id := range c.IDs {
+			c.stores[id].SetDiskFull(true)
 		}
 		var q *QuorumError
-		if _, err := c.put(c.ids[0], putReq("k", "v", Consistency{})); !errors.Is(err, full) || errors.As(err, &q) && q.MaybeApplied {
+		if _, err := c.put(c.IDs[0], putReq("k", "v", Consistency{})); !errors.Is(err, store.ErrDiskFull) || errors.As(err, &q) && q.MaybeApplied {
 			t.Fatalf("error %v, want the stores' own", err)
 		}
-		for _, id := range c.ids {
-			c.stores[id].fail = nil
+		for _, id := range c.IDs {
+			c.stores[id].SetDiskFull(false)
 		}
-		c.wantValues(c.ids[1], GetRequest{Key: "k", Consistency: all})
+		c.wantValues(c.IDs[1], GetRequest{Key: "k", Consistency: all})
 	})
 }
 
@@ -92,17 +87,17 @@ func TestRefusalOfAllStoresLeavesNothingBehind(t *testing.T) {
 func TestFanOutGoesOnAfterTheAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		slow := c.ids[2]
+		slow := c.IDs[2]
 		c.credulous.Store(true)
 		c.setFault(slow, delayed)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		res, err := c.nodes[c.ids[0]].Put(ctx, putReq("k", "v", Consistency{}))
+		res, err := c.nodes[c.IDs[0]].Put(ctx, putReq("k", "v", Consistency{}))
 		cancel() // as a handler does when it returns
 		if err != nil || res.Acked != 2 {
 			t.Fatalf("acked %d, %v", res.Acked, err)
 		}
 		synctest.Wait()
-		close(c.letGo)
+		c.Net.Release()
 		synctest.Wait()
 		if o, _ := c.stores[slow].Get(refOf("k")); o.Absent() {
 			t.Fatal("the third replica never got its copy")
@@ -123,16 +118,16 @@ func TestDeleteDeletesWhatAReadSees(t *testing.T) {
 			req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
 			return c.mustPut(at, req)
 		}
-		if res := del(c.ids[0]); res.Dot != (version.Dot{}) {
+		if res := del(c.IDs[0]); res.Dot != (version.Dot{}) {
 			t.Fatal("deleting nothing wrote a tombstone")
 		}
-		c.mustPut(c.ids[0], putReq("k", "v", Consistency{}))
-		c.mustPut(c.ids[1], putReq("k", "w", Consistency{}))
-		res := del(c.ids[2])
-		c.wantValues(c.ids[3], GetRequest{Key: "k"})
+		c.mustPut(c.IDs[0], putReq("k", "v", Consistency{}))
+		c.mustPut(c.IDs[1], putReq("k", "w", Consistency{}))
+		res := del(c.IDs[2])
+		c.wantValues(c.IDs[3], GetRequest{Key: "k"})
 		again := putReq("k", "x", Consistency{})
 		again.Context = res.Context
-		c.mustPut(c.ids[4], again)
-		c.wantValues(c.ids[0], GetRequest{Key: "k"}, "x")
+		c.mustPut(c.IDs[4], again)
+		c.wantValues(c.IDs[0], GetRequest{Key: "k"}, "x")
 	})
 }

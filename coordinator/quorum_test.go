@@ -20,14 +20,14 @@ var (
 func TestAnyNodeTakesAnyKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
-		for i, at := range c.ids {
+		for i, at := range c.IDs {
 			for k := range 20 {
 				key := fmt.Sprintf("k%d-%d", i, k)
 				res := c.mustPut(at, putReq(key, "v", Consistency{}))
 				if !c.placement(key).Keeps(res.Coordinator) {
 					t.Fatalf("%s was coordinated by %s, no owner", key, res.Coordinator)
 				}
-				for _, reader := range c.ids {
+				for _, reader := range c.IDs {
 					c.wantValues(reader, GetRequest{Key: key}, "v")
 				}
 			}
@@ -40,7 +40,7 @@ func TestOneOwnerDown(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		down := c.owners("k")[1]
 		c.setFault(down, refused)
-		for _, at := range c.ids {
+		for _, at := range c.IDs {
 			if at == down {
 				continue
 			}
@@ -83,10 +83,10 @@ func TestNumbersWinOverLevels(t *testing.T) {
 func TestMoreReplicasThanOwnersIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
-		_, err := c.put(c.ids[0], putReq("k", "v", Consistency{Level: LevelThree}))
+		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{Level: LevelThree}))
 		wantQuorumError(t, err, 3, 0, false)
-		c.wantValues(c.ids[0], GetRequest{Key: "k", Consistency: all})
-		_, err = c.get(c.ids[0], GetRequest{Key: "k", Consistency: Consistency{Level: LevelThree}})
+		c.wantValues(c.IDs[0], GetRequest{Key: "k", Consistency: all})
+		_, err = c.get(c.IDs[0], GetRequest{Key: "k", Consistency: Consistency{Level: LevelThree}})
 		wantQuorumError(t, err, 3, 0, false)
 	})
 }
@@ -95,16 +95,16 @@ func TestDeadlineEndsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.credulous.Store(true)
-		c.setFault(c.ids[1], hung)
-		c.setFault(c.ids[2], hung)
+		c.setFault(c.IDs[1], hung)
+		c.setFault(c.IDs[2], hung)
 		start := time.Now()
-		_, err := c.put(c.ids[0], putReq("k", "v", Consistency{}))
+		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{}))
 		wantQuorumError(t, err, 2, 1, true)
 		var q *QuorumError
 		if errors.As(err, &q); !q.Timeout {
 			t.Fatalf("%v is not called a timeout", err)
 		}
-		_, err = c.get(c.ids[0], GetRequest{Key: "k"})
+		_, err = c.get(c.IDs[0], GetRequest{Key: "k"})
 		wantQuorumError(t, err, 2, 1, false)
 		if took := time.Since(start); took != 4*time.Second {
 			t.Fatalf("two requests of 2 s took %v", took)
@@ -124,13 +124,13 @@ func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 			acked := map[string][]version.Dot{}
 			failed, read := 0, 0
 			for range 300 {
-				for _, id := range c.ids {
+				for _, id := range c.IDs {
 					c.setFault(id, healthy)
 				}
 				for range rng.IntN(3) {
-					c.setFault(c.ids[rng.IntN(5)], fault(1+rng.IntN(3)))
+					c.setFault(c.IDs[rng.IntN(5)], fault(1+rng.IntN(3)))
 				}
-				at, key := c.ids[rng.IntN(5)], fmt.Sprint("k", rng.IntN(4))
+				at, key := c.IDs[rng.IntN(5)], fmt.Sprint("k", rng.IntN(4))
 				if rng.IntN(2) == 0 {
 					req := putReq(key, fmt.Sprint(rng.Uint64()), Consistency{})
 					if res, err := c.put(at, req); err == nil {

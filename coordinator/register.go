@@ -204,7 +204,7 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
 		return reply, w, err
 	}
-	if c.opts.IsLost(req.Ref) {
+	if c.replica.IsLost(req.Ref) {
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
 	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read

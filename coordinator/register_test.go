@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/coordinator/breaker"
+	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -32,7 +33,7 @@ func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ri
 func withRegistersOf(t *testing.T, replicas int, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints()
-		c.latest = settled(ringWith(t, 5, replicas))
+		c.latest = clustertest.SettledView(ringWith(t, 5, replicas), 0)
 		for _, n := range c.nodes {
 			n.replica.SetView(c.latest)
 			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.Linearizable}}})
@@ -189,7 +190,7 @@ func TestContentionEnds(t *testing.T) {
 		for i := range register.Remembered {
 			all.Go(func() {
 				req := Write{Bucket: "b", Key: "k", Consistency: agreed, Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}}
-				if _, err := c.put(c.ids[i%len(c.ids)], req); err != nil {
+				if _, err := c.put(c.IDs[i%len(c.IDs)], req); err != nil {
 					t.Error(err)
 				}
 			})
@@ -219,7 +220,7 @@ func TestARegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		n, r := c.nodes[owners[0]], c.latest.Ring()
 		n.opts.NextEpoch = func(above uint64) error {
-			c.latest = ring.NewViewIn(r, above+1, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+			c.latest = clustertest.SettledView(r, above+1)
 			n.replica.SetView(c.latest)
 			return nil
 		}

@@ -17,12 +17,12 @@ import (
 
 // gatedVotes passes each vote request through a function that may delay, drop or deliver it.
 type gatedVotes struct {
-	netPeers
+	rpc.Caller
 	gate func(to ring.NodeID, req voteRequest, deliver func() error) error
 }
 
 func (g gatedVotes) Call(ctx context.Context, to ring.NodeID, m *rpc.Endpoint, request, reply any) error {
-	deliver := func() error { return g.netPeers.Call(ctx, to, m, request, reply) }
+	deliver := func() error { return g.Caller.Call(ctx, to, m, request, reply) }
 	if m == voteMethod.Endpoint {
 		return g.gate(to, *request.(*voteRequest), deliver)
 	}
@@ -32,8 +32,8 @@ func (g gatedVotes) Call(ctx context.Context, to ring.NodeID, m *rpc.Endpoint, r
 // gateVotes installs a gate for the vote requests that a node sends. A nil gate removes it.
 func (c *cluster) gateVotes(from ring.NodeID, gate func(to ring.NodeID, req voteRequest, deliver func() error) error) {
 	synctest.Wait()
-	if c.nodes[from].opts.Peers = (netPeers{c, from}); gate != nil {
-		c.nodes[from].opts.Peers = gatedVotes{netPeers{c, from}, gate}
+	if c.nodes[from].opts.Peers = c.Net.Caller(from); gate != nil {
+		c.nodes[from].opts.Peers = gatedVotes{c.Net.Caller(from), gate}
 	}
 }
 

@@ -16,13 +16,13 @@ import (
 func TestSessionReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		at, holder := c.ids[0], c.ids[1]
+		at, holder := c.IDs[0], c.IDs[1]
 		c.setFault(at, refused)
-		c.setFault(c.ids[2], refused)
+		c.setFault(c.IDs[2], refused)
 		res := c.mustPut(holder, putReq("k", "v", one))
 		synctest.Wait() // the copies to the others have failed
 		c.setFault(at, healthy)
-		c.setFault(c.ids[2], healthy)
+		c.setFault(c.IDs[2], healthy)
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one}) // this node's own empty copy
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one, Session: res.Context}, "v")
 		c.setFault(holder, refused)
@@ -41,7 +41,7 @@ func TestASessionOutlivesAPurge(t *testing.T) {
 		c.mustPut(at, putReq("k", "v", all))
 		purged := version.Vector{{Actor: 9999, Seq: 3}}
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: purged}
-		for _, id := range c.ids {
+		for _, id := range c.IDs {
 			c.wantValues(id, session, "v")
 		}
 		for _, missing := range []int{0, 1} {
@@ -103,7 +103,7 @@ func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 		}()
 		synctest.Wait()
 		c.deliverAll()
-		close(c.letGo)
+		c.Net.Release()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}

@@ -14,7 +14,7 @@ import (
 func TestSpansOfAHedgedGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
-		at := c.ids[0]
+		at := c.IDs[0]
 		c.delay(at, func(ring.NodeID) time.Duration { return time.Second })
 		tracer, err := trace.New(trace.Options{})
 		if err != nil {

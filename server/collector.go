@@ -26,7 +26,7 @@ const (
 func (n *Node) assembleCollector() (err error) {
 	n.purges, err = antientropy.NewPurgeServer(antientropy.PurgeServerOptions{
 		Replica: n.copies, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpEvery: n.cfg.AntientropyInterval / bumpsPerInterval,
-		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.Verified, Hold: n.exchanger.Hold, Persist: n.store.Persist,
+		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.Verified, Hold: n.exchanger.Hold,
 	})
 	if err != nil {
 		return err

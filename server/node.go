@@ -226,7 +226,6 @@ func (n *Node) assemble() (err error) {
 		Replica: n.copies, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
 		Transfer: n.transferred, LeaveWaits: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
 		NextEpoch: n.nextEpoch, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
-		IsLost:      n.store.IsLost,
 		Verified:    func(partition uint32) bool { return n.exchanger.Verified(partition) },
 		HintDropped: func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
 		Tracer:      n.tracer, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,

@@ -9,7 +9,7 @@ import (
 // and dropped buckets.
 func (n *Node) assembleUpkeep() (err error) {
 	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
-		Store: n.store, Replica: n.copies, Peers: n.transport, Liveness: members{n}, Damage: n.damage, TakesPart: n.takesPart.Load,
+		Replica: n.copies, Peers: n.transport, Liveness: members{n}, Damage: n.damage, TakesPart: n.takesPart.Load,
 		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
 	})
 	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.Verified, Pressure: n.pressure, Logger: n.log}

@@ -55,6 +55,9 @@ func (s *Store) applyLazily(b *pebble.Batch) (seq uint64) {
 // nothing waits for the last commit to its stripe: what the key holds may be in the
 // memtable alone, put there by a writer that is still waiting for its sync, or never will.
 func (s *Store) waitFor(seq uint64) func() error {
+	if s.opts.TestHook != nil {
+		return s.interceptedWait(seq)
+	}
 	if s.syncer.reaches(seq) {
 		return durable
 	}
@@ -64,6 +67,9 @@ func (s *Store) waitFor(seq uint64) func() error {
 // Sync returns when all that the store holds now is on disk, whatever the
 // durability of puts. The error is [ErrClosed].
 func (s *Store) Sync() error {
+	if err := s.intercept(CallSync, object.Ref{}); err != nil {
+		return err
+	}
 	if !s.gate.enter() {
 		return ErrClosed
 	}

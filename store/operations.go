@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -55,7 +56,7 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 		_ = b.Close()
 		return s.waitFor(stripe.last), nil
 	}
-	if err := s.mayDelete(); err != nil {
+	if err := cmp.Or(s.intercept(CallWriteOperations, ref), s.mayDelete()); err != nil {
 		_ = b.Close()
 		return nil, err
 	}

@@ -139,6 +139,8 @@ type Options struct {
 	// held and must neither return nor unwind its goroutine. nil logs the
 	// error and exits the process with status 1.
 	OnFatal func(err error)
+	// TestHook is nil outside tests. Package storetest sets it.
+	TestHook TestHook
 
 	// blockBytes is the size of a block in a table; 0 is 16 KiB. Tests of damage take
 	// less: the engine tries out every bit of a damaged block.

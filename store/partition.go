@@ -21,6 +21,9 @@ import (
 // other nodes', and may be the only copy of a write. The disk space comes back
 // in the background. Like [Store.Purge] it works on a full disk.
 func (s *Store) DropPartition(partition uint32) error {
+	if err := s.intercept(CallDrop, object.Ref{Partition: partition}); err != nil {
+		return err
+	}
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
@@ -210,6 +213,9 @@ func (p *partitionStates) changed() iter.Seq[uint32] {
 // and a drop included; one that is under way it has wholly or not at all. The
 // errors are [ErrInvalid], [ErrCorrupt] and [ErrClosed].
 func (s *Store) Root(partition uint32) (merkle.Node, error) {
+	if err := s.intercept(CallRoot, object.Ref{Partition: partition}); err != nil {
+		return merkle.Node{}, err
+	}
 	if err := checkPartitionNumber(partition); err != nil {
 		return merkle.Node{}, err
 	}

@@ -125,6 +125,9 @@ func decode(b []byte) (object.Object, error) {
 // object. Rows that cannot be read are [ErrCorrupt] or another error, never an
 // absent object. The values may be shared with other readers and must not be changed.
 func (s *Store) Get(ref object.Ref) (object.Object, error) {
+	if err := s.intercept(CallGet, ref); err != nil {
+		return object.Object{}, err
+	}
 	if !s.gate.enter() {
 		return object.Object{}, ErrClosed
 	}
@@ -225,6 +228,9 @@ func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter
 			if len(key) < leafBytes {
 				return fmt.Errorf("%w: index key %x", ErrCorrupt, key)
 			}
+			if err := s.intercept(CallDigest, object.Ref{Partition: partition}); err != nil {
+				return err
+			}
 			dataKey = append(appendPrefix(dataKey[:0], kindData, partition), key[leafBytes:]...)
 			d, _, err := s.digest(dataKey)
 			// A key that was purged since the loop began has no hash.
@@ -274,6 +280,10 @@ var errStop = errors.New("store: stop")
 // scan calls visit for every row in a range of a partition's rows, in order
 // and as they are now, until it returns an error. It calls fail at most once.
 func (s *Store) scan(partition uint32, start, end []byte, visit func(key, value []byte) error, fail func(error)) {
+	if err := s.intercept(CallScan, object.Ref{Partition: partition}); err != nil {
+		fail(err)
+		return
+	}
 	if !s.gate.enter() {
 		fail(ErrClosed)
 		return

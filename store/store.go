@@ -106,6 +106,9 @@ func Open(o Options) (*Store, error) {
 	s.syncer = newSyncer(s.syncLog, s.synced)
 	s.unlisted.slots = map[object.Ref]byte{}
 	s.thenSynced = s.syncer.after
+	if o.TestHook != nil {
+		s.thenSynced = s.interceptedThen
+	}
 	s.actors = actors{
 		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
 		held: make(map[uint32]tenancy), hinted: make(map[uint64]version.Dot), purgeServer: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),

@@ -67,6 +67,9 @@ func (s *Store) lock(ref object.Ref) (*row, error) { return s.lockExpecting(ref,
 // lockExpecting is lock, but takes base for the row's object if the hash cache knows it to be that.
 // base is bare, or absent.
 func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) {
+	if err := s.intercept(CallWrite, ref); err != nil {
+		return nil, err
+	}
 	r := rows.Get().(*row)
 	r.ref, r.key = ref, appendDataKey(r.key[:0], ref)
 	return s.lockRow(r, nameHash(r.key), base)

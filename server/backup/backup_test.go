@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/clustertest"
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/server/backup/archive"
 	"starling/store"
@@ -26,6 +28,7 @@ import (
 // world is five members with one partition, of which the first three are the owners, and a node
 // beside them that runs jobs. Requests are answered one at a time, and an event may come between.
 type world struct {
+	*clustertest.Cluster
 	t       *testing.T
 	members []*Service
 	runner  *Service
@@ -39,18 +42,19 @@ type world struct {
 
 func inWorld(t *testing.T, story func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t}
+		w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1})}
+		w.Net.Intercept(w.intercept)
 		o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
-			Replica: replica.New(ring.NodeID{9}, nil), Peers: w, Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
+			Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
 			PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
 		w.runner = New(o)
 		w.runner.setOpen(true)
-		for id := range w.ring(ring.NodeID{}).Order(0) {
-			s, err := store.Open(store.Options{Dir: t.TempDir(), Durability: store.None, CacheBytes: 1 << 20, FreeFloorBytes: -1, HintsMaxBytes: 1 << 30, HintsMaxTargetBytes: 1 << 30})
-			w.must(s, err)
-			defer s.Close()
-			o.Store, o.Replica = s, replica.New(id, s)
-			w.members = append(w.members, New(o))
+		for id := range w.Ring.Order(0) {
+			node := w.Nodes[slices.Index(w.IDs, id)]
+			o.Replica, o.Peers = node.Replica, node.Peers
+			member := New(o)
+			w.Net.Serve(id, member.handlers...)
+			w.members = append(w.members, member)
 		}
 		w.newEpoch(ring.NodeID{})
 		story(w)
@@ -65,41 +69,31 @@ func (w *world) must(_ any, err error) {
 }
 
 func (w *world) id(i int) ring.NodeID     { return w.members[i].opts.Replica.Self() }
-func (w *world) store(i int) *store.Store { return w.members[i].opts.Store }
-
-func (w *world) ring(leaving ring.NodeID) *ring.Ring {
-	var members []ring.Member
-	for i := range byte(5) {
-		members = append(members, ring.Member{ID: ring.NodeID{i + 1}, Weight: 100, Draining: leaving[0] == i+1})
-	}
-	r, err := ring.New(ring.Config{Partitions: 1, Replicas: 3}, members)
-	w.must(r, err)
-	return r
-}
+func (w *world) store(i int) *store.Store { return w.members[i].opts.Replica.Store }
 
 func (w *world) newEpoch(leaving ring.NodeID) {
 	w.epoch++
-	v := ring.NewViewIn(w.ring(leaving), w.epoch, func(id ring.NodeID, _ int) bool { return id != w.id(3) && id != w.id(4) })
+	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), leaving)
+	v := ring.NewViewIn(r, w.epoch, func(id ring.NodeID, _ int) bool { return id != w.id(3) && id != w.id(4) })
 	for _, s := range append(w.members, w.runner) {
 		s.opts.Replica.SetView(v)
 	}
 }
 
-func (w *world) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	i := slices.IndexFunc(w.members, func(s *Service) bool { return s.opts.Replica.Self() == to })
+func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+	i := slices.IndexFunc(w.members, func(s *Service) bool { return s.opts.Replica.Self() == call.To })
 	time.Sleep(time.Duration(1+i) * time.Millisecond) // so that requests sent together come in one order
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.calls--; w.calls == 0 {
 		w.event()
 	}
-	if err := w.fails[to]; err != nil && method != surveyMethod.Endpoint {
+	if err := w.fails[call.To]; err != nil && call.Method != surveyMethod.Endpoint {
 		return err
 	}
-	return rpc.Answer(ctx, w.members[i].handlers, method, request, reply)
+	return next(ctx, call)
 }
 
-func (*world) Alive(ring.NodeID) bool                     { return true }
 func (*world) Refresh(context.Context, ring.NodeID) error { return nil }
 
 func (*world) ChangeBuckets(_ context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, []ring.NodeID, error) {

@@ -33,7 +33,7 @@ func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err
 	}
 	for p := range uint32(v.Ring().Config().Partitions) {
 		// What cannot be read counts as there, and fails when it is asked for.
-		if hinted, err := s.opts.Store.HintsIn(p); hinted || err != nil {
+		if hinted, err := s.opts.Replica.HintsIn(p); hinted || err != nil {
 			h.Hints = append(h.Hints, p)
 		}
 		if s.holds(v.Placement(int(p))) {
@@ -52,7 +52,7 @@ func (s *Service) holds(pl ring.Placement) bool {
 	if pl.Keeps(s.opts.Replica.Self()) {
 		return true
 	}
-	held, err := s.opts.Store.Holds(uint32(pl.Partition))
+	held, err := s.opts.Replica.Holds(uint32(pl.Partition))
 	return held || err != nil
 }
 
@@ -87,7 +87,7 @@ func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.C
 
 func (s *Service) handleRoot(_ context.Context, layout ring.Claim) (sum uint64, err error) {
 	err = s.under(s.forHashes, []ring.Claim{layout}, func() error {
-		root, err := s.opts.Store.Root(layout.Partition)
+		root, err := s.opts.Replica.Root(layout.Partition)
 		sum = root.Sum
 		return err
 	})
@@ -108,7 +108,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		return true
 	}
 	err := s.under(s.forHashes, []ring.Claim{q.Layout}, func() (err error) {
-		page.ReadBytes, err = s.opts.Store.KeyHashes(q.Layout.Partition, &q.Known, q.First, add)
+		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.First, add)
 		return err
 	})
 	return page, err
@@ -116,14 +116,14 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 
 func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
 	err = s.under(forHints, []ring.Claim{q.Claim}, func() error {
-		for _, t := range s.opts.Store.HintTotals() {
+		for _, t := range s.opts.Replica.HintTotals() {
 			after := object.Ref{Partition: q.Claim.Partition}
 			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
 				continue
 			} else if order == 0 {
 				after = q.After
 			}
-			for h, err := range s.opts.Store.Hints(t.Target, after) {
+			for h, err := range s.opts.Replica.Hints(t.Target, after) {
 				if err != nil {
 					return err
 				}
@@ -139,7 +139,7 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 }
 
 func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error) {
-	holds, objects := s.forRows, s.opts.Store.Objects(q.Refs)
+	holds, objects := s.forRows, s.opts.Replica.Objects(q.Refs)
 	if q.Hints {
 		holds, objects = forHints, s.hinted(q.Refs)
 	}
@@ -161,7 +161,7 @@ func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
 	return func(yield func(object.Object, error) bool) {
 		for _, ref := range refs {
 			var o object.Object
-			hints, err := s.opts.Store.Hinted(ref)
+			hints, err := s.opts.Replica.Hinted(ref)
 			for _, h := range hints {
 				o = object.Merge(o, h.Object)
 			}

@@ -18,7 +18,6 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/backup/archive"
-	"starling/store"
 	"starling/store/bucket"
 	"starling/store/replica"
 )
@@ -44,8 +43,6 @@ type Options struct {
 	BytesPerSecond int64
 	Pressure       func() float64
 
-	// Store is that of Replica.
-	Store      *store.Store
 	Replica    *replica.Replica
 	Peers      rpc.Caller
 	Membership Membership

@@ -11,7 +11,6 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
-	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -33,48 +32,11 @@ var (
 	ErrLeaving = errors.New("replica: the node is leaving the cluster and keeps no new hints")
 )
 
-// Store is what this node has on disk: a [store.Store], whose documentation is that
-// of the methods, or one in memory, in tests.
-type Store interface {
-	Get(ref object.Ref) (object.Object, error)
-	Recalls(ref object.Ref, hash uint64) bool
-	Update(ref object.Ref, op object.OpID, make store.Maker) (object.Written, error)
-	Merge(ref object.Ref, o object.Object) (object.Written, error)
-	MergeOver(ref object.Ref, o, base object.Object) (object.Written, error)
-
-	Root(partition uint32) (merkle.Node, error)
-	Leaves(partition uint32) ([]merkle.Node, error)
-	LeafOf(ref object.Ref) (leaf int, node merkle.Node, err error)
-	KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error]
-	Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error]
-	Holds(partition uint32) (bool, error)
-	PartitionBytes(partition uint32) (int64, error)
-	DropPartition(partition uint32) error
-
-	PutHint(target [16]byte, ref object.Ref, c version.Vector, s object.Sibling) (object.Written, error)
-	MergeHint(target [16]byte, ref object.Ref, o object.Object) (object.Written, error)
-	Hinted(ref object.Ref) ([]object.Hint, error)
-	HintsIn(partition uint32) (bool, error)
-	HintTotals() []object.HintTotals
-	HintWrites(partition uint32) uint64
-
-	UpdateOperations(ref object.Ref, ops []uint64, change func(i int, record []byte) []byte) (wait func() error, err error)
-	ScanOperations(partition uint32, after object.Operation) iter.Seq2[object.Operation, error]
-	PruneOperations(partition uint32, stale func(ref object.Ref, op uint64, record []byte) bool) error
-
-	Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[store.Candidate, error]
-	Tombstones() (int64, error)
-	Actors(partition uint32) []version.Actor
-	Purge(ref object.Ref, hash uint64) (gone bool, wait func() error, err error)
-	Prune(ref object.Ref, dead version.Vector) (pruned bool, wait func() error, err error)
-	Sync() error
-}
-
-// Replica is this node's copies. Reads of the [Store] that have no other meaning
-// here are those of the store. Make it with [New]; its methods are safe for
-// concurrent use.
+// Replica is this node's copies of keys. It embeds the store, and overrides the methods whose
+// result depends on the placement or on dropped buckets. Create it with [New]. Its methods are
+// safe for concurrent use.
 type Replica struct {
-	Store
+	*store.Store
 	self ring.NodeID
 
 	// gate is held for reading while a placement is compared and a copy written,
@@ -88,7 +50,7 @@ type Replica struct {
 }
 
 // New makes the replica of a node. It takes nothing before it has a view.
-func New(self ring.NodeID, s Store) *Replica { return &Replica{Store: s, self: self} }
+func New(self ring.NodeID, s *store.Store) *Replica { return &Replica{Store: s, self: self} }
 
 // Self is the node.
 func (r *Replica) Self() ring.NodeID { return r.self }

@@ -3,16 +3,17 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/object"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -39,20 +40,19 @@ func resting(r *ring.Ring) *ring.View {
 	return ring.NewView(r, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
 
-// dropping is a store of which copies are dropped, and no more.
-type dropping struct {
-	Store
-	drop func() error
+// dropping returns a store that calls drop before it drops a partition.
+func dropping(t *testing.T, drop func() error) *store.Store {
+	s := storetest.Open(t)
+	s.Before(store.CallDrop, func(object.Ref) error { return drop() })
+	return s.Store
 }
-
-func (s dropping) DropPartition(uint32) error { return s.drop() }
 
 func TestOnlyACopyOfNoOwnerIsDropped(t *testing.T) {
 	v := resting(ringOf(t, 5))
 	pl := v.Placement(0)
 	ran, failure := false, error(nil)
 	for i := range 5 {
-		r := New(nodeID(i), dropping{drop: func() error { ran = true; return failure }})
+		r := New(nodeID(i), dropping(t, func() error { ran = true; return failure }))
 		r.SetView(v)
 		if slices.Contains(pl.Owners, nodeID(i)) {
 			if err := r.DropPartition(0, pl.Stamp); !errors.Is(err, ErrStaleRing) || ran {
@@ -88,7 +88,7 @@ func TestACopyThatIsWrittenIsNotDropped(t *testing.T) {
 		}
 		for _, id := range ids {
 			dropped := false
-			r := New(id, dropping{drop: func() error { dropped = true; return nil }})
+			r := New(id, dropping(t, func() error { dropped = true; return nil }))
 			r.SetView(v)
 			if err := r.DropPartition(0, pl.Stamp); !errors.Is(err, ErrStaleRing) || dropped {
 				t.Errorf("%s: %v, dropped %v", name, err, dropped)
@@ -100,7 +100,7 @@ func TestACopyThatIsWrittenIsNotDropped(t *testing.T) {
 // A drop and a change of the view exclude each other.
 func TestNoViewComesDuringADrop(t *testing.T) {
 	entered, leave, set := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	r := New(nodeID(3), dropping{drop: func() error { close(entered); <-leave; return nil }})
+	r := New(nodeID(3), dropping(t, func() error { close(entered); <-leave; return nil }))
 	if err := r.DropPartition(0, 1); !errors.Is(err, ErrNoView) {
 		t.Fatalf("without a view: %v", err)
 	}
@@ -139,69 +139,68 @@ func TestAKeyIsOfItsPartition(t *testing.T) {
 	}
 }
 
-// listing is a store with a few objects, and a row that cannot be read.
-type listing struct{ Store }
-
 var errDamaged = errors.New("a row is damaged")
-
-func (listing) Scan(uint32, object.Ref) iter.Seq2[object.Entry, error] {
-	return func(yield func(object.Entry, error) bool) {
-		for _, b := range []string{"a", "gone", "b", "gone"} {
-			if !yield(object.Entry{Ref: object.Ref{Bucket: b}}, nil) {
-				return
-			}
-		}
-		yield(object.Entry{}, errDamaged)
-	}
-}
 
 // What is of a bucket that is gone is not there for exchanges and transfers.
 func TestNobodyReadsWhatIsGone(t *testing.T) {
-	r := New(nodeID(0), listing{})
+	s := storetest.Open(t)
+	for _, ref := range []object.Ref{{Bucket: "a", Key: "k"}, {Bucket: "gone", Key: "k"}, {Bucket: "gone", Key: "l"}, {Bucket: "z", Key: "k"}} {
+		if _, err := s.Put(ref, nil, object.Sibling{Value: []byte("v")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := New(nodeID(0), s.Store)
 	r.SetBuckets(bucket.Registry{bucket.Record{Name: "gone"}.Drop([16]byte{1})})
-	var got []string
-	for e, err := range r.Scan(0, object.Ref{}) {
-		got = append(got, fmt.Sprint(e.Ref.Bucket, " ", err))
+	wantScan := func(want ...string) {
+		t.Helper()
+		var got []string
+		for e, err := range r.Scan(0, object.Ref{}) {
+			got = append(got, fmt.Sprint(e.Ref.Bucket, " ", err))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
-	if want := []string{"a <nil>", "b <nil>", " a row is damaged"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	wantScan("a <nil>", "z <nil>")
+	s.Fail(errDamaged, store.CallScan)
+	wantScan(" a row is damaged")
 	if o, err := r.Get(object.Ref{Bucket: "gone", Key: "k"}); err != nil || !o.Absent() {
 		t.Errorf("a key: %+v, %v", o, err)
 	}
 }
 
-// unsynced is a store whose one register is not on disk before somebody waits for that.
-type unsynced struct {
-	Store
-	synced bool
-}
-
 var promise = object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: 1}}}
 
-func (s *unsynced) Sync() error                           { s.synced = true; return nil }
-func (s *unsynced) Get(object.Ref) (object.Object, error) { return promise, nil }
-
-func (s *unsynced) Merge(object.Ref, object.Object) (object.Written, error) {
-	return object.Written{Object: promise, Wait: s.Sync}, nil
-}
-
-func (s *unsynced) Scan(uint32, object.Ref) iter.Seq2[object.Entry, error] {
-	return func(yield func(object.Entry, error) bool) { yield(object.Entry{Object: promise}, nil) }
-}
-
 func TestARegisterIsOnDiskBeforeItIsCopied(t *testing.T) {
-	s := &unsynced{}
-	r := New(nodeID(0), s)
-	if o, err := r.Get(object.Ref{}); err != nil || !o.Equal(promise) || !s.synced {
-		t.Errorf("Get: %v, %v, synced: %v", o, err, s.synced)
-	}
-	s.synced = false
-	var synced []bool
-	for range r.Scan(0, object.Ref{}) {
-		synced = append(synced, s.synced)
-	}
-	if !slices.Equal(synced, []bool{true}) {
-		t.Errorf("Scan: synced: %v", synced)
+	ref := object.Ref{Bucket: "b", Key: "k"}
+	for name, read := range map[string]func(*Replica) (object.Object, error){
+		"Get": func(r *Replica) (object.Object, error) { return r.Get(ref) },
+		"Scan": func(r *Replica) (object.Object, error) {
+			for e, err := range r.Scan(0, object.Ref{}) {
+				return e.Object, err
+			}
+			return object.Object{}, nil
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := storetest.Open(t)
+			release := s.HoldSyncs()
+			s.MustMerge(ref, promise)
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				if o, err := read(New(nodeID(0), s.Store)); err != nil || !o.Equal(promise) {
+					t.Errorf("%s: %v, %v", name, o, err)
+				}
+			}()
+			synctest.Wait()
+			select {
+			case <-done:
+				t.Errorf("%s returned before the register was synced", name)
+			default:
+			}
+			release()
+			<-done
+		})
 	}
 }

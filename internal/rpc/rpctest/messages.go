@@ -1,4 +1,5 @@
-// Package rpctest checks the messages that a package declares with package rpc.
+// Package rpctest supports the tests of packages that use package rpc. It checks the messages that
+// they declare, and provides a [Network] in memory with faults.
 package rpctest
 
 import (

@@ -1,0 +1,174 @@
+// Package clustertest builds small clusters for the tests of one component, such as the coordinator.
+//
+// Each node has a real store in memory, a replica with a view of the ring, and a place on an
+// [rpctest.Network]. The test creates its component on every node, registers the handlers with
+// Net.Serve, and starts it with [Cluster.Run]. There is no gossip: the test sets the views, and
+// decides which nodes the failure detector reports as alive. For whole nodes, see test/sim.
+package clustertest
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
+	"starling/ring"
+	"starling/store/replica"
+	"starling/store/storetest"
+)
+
+// Options describe a cluster.
+type Options struct {
+	// Nodes is the number of nodes.
+	Nodes int
+	// Partitions is a power of two. Replicas is the number of copies of each; the default is 3.
+	Partitions, Replicas int
+	// Image is what every store holds at first. By default the stores are empty.
+	Image storetest.Image
+	// Sync makes writes wait for the disk; see [storetest.Options].
+	Sync bool
+}
+
+// Node is one member of a cluster.
+type Node struct {
+	ID      ring.NodeID
+	Store   *storetest.Store
+	Replica *replica.Replica
+	// Peers sends this node's requests.
+	Peers rpc.Caller
+}
+
+// Cluster is a set of nodes on one network. Its methods are safe for concurrent use.
+type Cluster struct {
+	// IDs and Nodes are in the same order: IDs[i] is NodeID(i).
+	IDs   []ring.NodeID
+	Nodes []*Node
+	// Ring has all nodes as members.
+	Ring *ring.Ring
+	Net  *rpctest.Network
+
+	t        testing.TB
+	mu       sync.Mutex
+	dead     map[ring.NodeID]bool
+	restarts map[ring.NodeID]uint64
+}
+
+// New builds a cluster whose nodes all have the [SettledView] of epoch 0. It ends with the test.
+func New(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	c := &Cluster{t: t, Net: rpctest.NewNetwork(), dead: map[ring.NodeID]bool{}, restarts: map[ring.NodeID]uint64{}}
+	c.Ring = NewRing(t, ring.Config{Partitions: o.Partitions, Replicas: cmp.Or(o.Replicas, 3)}, o.Nodes)
+	for i := range o.Nodes {
+		id, s := NodeID(i), storetest.Options{Image: o.Image, Sync: o.Sync, Rand: newActorSource(i)}.Open(t)
+		c.IDs = append(c.IDs, id)
+		c.Nodes = append(c.Nodes, &Node{ID: id, Store: s, Replica: replica.New(id, s.Store), Peers: c.Net.Caller(id)})
+	}
+	c.SetView(SettledView(c.Ring, 0))
+	return c
+}
+
+// actorSource replaces the random source of a store with a counter. Siblings are ordered by actor, so
+// this orders them by node, and a seeded test sees the same order in every run.
+type actorSource struct{ last atomic.Uint64 }
+
+func newActorSource(node int) *actorSource {
+	s := new(actorSource)
+	s.last.Store(uint64(node+1) << 32)
+	return s
+}
+
+func (s *actorSource) Read(p []byte) (int, error) {
+	return copy(p, binary.BigEndian.AppendUint64(nil, s.last.Add(1))), nil
+}
+
+// NodeID returns the ID of the i-th node, for i from 0 to 255.
+func NodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
+
+// NewRing returns a ring of the first n nodes with equal weights, of which some may be leaving.
+func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *ring.Ring {
+	t.Helper()
+	var members []ring.Member
+	for i := range n {
+		members = append(members, ring.Member{ID: NodeID(i), Weight: 100, Draining: slices.Contains(leaving, NodeID(i))})
+	}
+	r, err := ring.New(config, members)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// SettledView returns the view in which no data moves: exactly the targets of a partition own it.
+func SettledView(r *ring.Ring, epoch uint64) *ring.View {
+	return ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+}
+
+// SetView gives every node the same view.
+func (c *Cluster) SetView(v *ring.View) {
+	for _, n := range c.Nodes {
+		n.Replica.SetView(v)
+	}
+}
+
+// Run runs a component in a goroutine until stop is called or the test ends. Stopping waits for run
+// to return, and reports its error.
+func (c *Cluster) Run(run func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- run(ctx) }()
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-done; err != nil {
+			c.t.Errorf("Run: %v", err)
+		}
+	})
+	c.t.Cleanup(stop)
+	return stop
+}
+
+// Alive is the opinion of the failure detector, which all nodes share.
+func (c *Cluster) Alive(id ring.NodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.dead[id]
+}
+
+// SetAlive sets the opinion of the failure detector. It does not change the network.
+func (c *Cluster) SetAlive(alive bool, ids ...ring.NodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, id := range ids {
+		c.dead[id] = !alive
+	}
+}
+
+// Disconnect makes nodes unreachable, and has the failure detector notice.
+func (c *Cluster) Disconnect(ids ...ring.NodeID) {
+	c.Net.SetFault(rpctest.Down, ids...)
+	c.SetAlive(false, ids...)
+}
+
+// Reconnect ends any fault of the nodes, and has the failure detector notice.
+func (c *Cluster) Reconnect(ids ...ring.NodeID) {
+	c.Net.SetFault(rpctest.Healthy, ids...)
+	c.SetAlive(true, ids...)
+}
+
+// Boot returns the boot counter that gossip reports for a node. It starts at 1.
+func (c *Cluster) Boot(id ring.NodeID) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return 1 + c.restarts[id]
+}
+
+// RaiseBoot raises the boot counter of a node, as a restart does.
+func (c *Cluster) RaiseBoot(id ring.NodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.restarts[id]++
+}
