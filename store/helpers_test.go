@@ -243,6 +243,12 @@ func filesWith(t testing.TB, fs vfs.FS, suffix string) []string {
 // damage flips bits of one byte of a file.
 func damage(t testing.TB, fs vfs.FS, name string, at int64) {
 	t.Helper()
+	flipBits(t, fs, name, at, 0x55)
+}
+
+// flipBits inverts the bits of mask in one byte of a file.
+func flipBits(t testing.TB, fs vfs.FS, name string, at int64, mask byte) {
+	t.Helper()
 	f, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
@@ -251,7 +257,7 @@ func damage(t testing.TB, fs vfs.FS, name string, at int64) {
 	if _, err := f.ReadAt(b[:], at); err != nil {
 		t.Fatal(err)
 	}
-	b[0] ^= 0x55
+	b[0] ^= mask
 	_, err = f.WriteAt(b[:], at)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		t.Fatal(err)

@@ -137,7 +137,14 @@ func TestScrubReadsEveryByte(t *testing.T) {
 	stop := errors.New("stop")
 	_, err = s.VerifyTable(f.Number, func(int) error { return stop })
 	wantError(t, err, stop)
-	damage(t, vfs.Default, s.tableFilePath(f.Number), 2*scrubChunkBytes)
+	// Damage the block that takes several reads. After a checksum mismatch Pebble searches the block for
+	// a flipped bit, and computes the whole checksum for each candidate. With any damage other than one
+	// bit near the start, that search takes many seconds.
+	long := slices.MaxFunc(extentsOf(layout, nil), func(a, b extent) int { return int((a.end - a.start) - (b.end - b.start)) })
+	if long.end-long.start < 3*scrubChunkBytes {
+		t.Fatalf("the longest block has only %d bytes", long.end-long.start)
+	}
+	flipBits(t, vfs.Default, s.tableFilePath(f.Number), long.start, 1)
 	if n := scrubAll(t, s); n != 1 {
 		t.Errorf("the scrub finds %d damaged files", n)
 	}
