@@ -133,7 +133,7 @@ fuzz: ## run every fuzz target for FUZZTIME (30s)
 		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
 		| while read -r package target; do \
 			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
-			CGO_ENABLED=0 $(GO) test "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
+			CGO_ENABLED=0 $(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
 		done
 
 COVER = -coverpkg=$(MODULE)/... $(TESTFLAGS)
