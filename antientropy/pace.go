@@ -62,8 +62,8 @@ func (l *Limit) Rate() int64 {
 // exchangeClass is the share of the time that an exchange may work.
 var exchangeClass = throttle.Class{Busy: 0.125, Floor: 0.01}
 
-// pageBytes returns the size of a page, up to limit. It is what l admits in a second, so that
-// rounds end in time.
+// pageBytes returns the size of a page, up to limit. A page is no larger than l allows in one
+// second, so that a round does not overrun its time.
 func pageBytes(l *throttle.Limiter, limit int) int {
 	return max(min(limit, int(l.Rate())), MinPageBytes)
 }
@@ -130,7 +130,7 @@ func reclaimRest(worked time.Duration, pressure float64, streams int) time.Durat
 // share a machine or disks with the owner.
 var sendClass = throttle.Class{Busy: sendShare, Floor: leastSendShare}
 
-// pageCost returns what a page counts for against an owner's rate.
+// pageCost returns the bytes that a page is charged against an owner's rate limit.
 func pageCost(bytes, objects int) int { return bytes + objects*objectCost/runtime.GOMAXPROCS(0) }
 
 // maxPageCost returns the largest pageCost of the next page. An idle owner has no limit. While

@@ -319,9 +319,9 @@ func (l *queue[Q, A]) carry(m []*entry[Q, A]) (answers []Answer[A], err error) {
 	return answers, err
 }
 
-// messageContext ends with the last of the entries' deadlines, when nobody waits for the message
-// any more. A forwarded put must not be applied after its own deadline (see [forwardWindow]), so
-// useFirst selects the first deadline instead.
+// messageContext returns the context for a message that carries the entries m. Its deadline is the
+// latest of the entries' deadlines, or the earliest if useFirst is true. Forwarded writes need the
+// earliest, because none of them may be applied after its own deadline; see [forwardWindow].
 func messageContext[Q, A any](m []*entry[Q, A], useFirst bool) (context.Context, context.CancelFunc) {
 	var end time.Time
 	for _, e := range m {

@@ -46,7 +46,7 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 type getEvent struct {
 	node int
 	copy object.Object
-	// shared: copy is this node's own, and takes no further memory.
+	// shared is true if copy aliases this node's own object, and so takes no further memory.
 	shared bool
 	err    error
 }
@@ -70,7 +70,7 @@ type get struct {
 	late    bool  // a node could not answer before the deadline
 	gone    error // ends the get: a replica knows that the bucket was dropped, or memory is used up
 	rows    admit.Hold
-	needed  int // replicas
+	needed  int // the number of replicas that must respond
 	// hedgeAt is when one of the nodes under way will have taken longer than
 	// it almost always does; zero: there is nobody to hedge for.
 	hedgeAt time.Time

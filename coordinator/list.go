@@ -182,7 +182,7 @@ type Lister struct {
 	c       *Coordinator
 	opts    ListerOptions
 	scans   chan struct{} // an element for each scan under way
-	readers chan struct{} // an element for each of those that has a reader
+	readers chan struct{} // an element for each scan that has a reader open
 	bounds  listBounds
 }
 

@@ -53,7 +53,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	rows := p.c.opts.Admission.Hold()
 	defer rows.Release()
 	if size := max(q.reply.Object.Size(), q.merged.Object.Size()); kind == roundAccept {
-		rows.Add(size) // this node has accepted the value, so the round must go on
+		rows.Add(size) // This node has accepted the value, so the round must continue.
 	} else if !rows.TryAdd(size) {
 		return errNoMemory
 	}

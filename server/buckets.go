@@ -34,7 +34,7 @@ const exchangeTime = 2 * time.Second
 // registryChange computes the next registry from the current one, which it must not modify.
 type registryChange = func(bucket.Registry) (bucket.Registry, error)
 
-// ChangeBuckets implements [api.Buckets]. A member that exchanged maps with this
+// ChangeBuckets implements [httpapi.Buckets]. A member that exchanged maps with this
 // node obeys the change. One that seems down is not asked: it learns of the
 // change when it is back, before it serves.
 func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange) (bucket.Registry, []ring.NodeID, error) {
@@ -84,7 +84,7 @@ func (b bucketChanges) tryChange(ctx context.Context, change registryChange, sil
 	return next, started, err
 }
 
-// AcceptLoss implements [api.Buckets].
+// AcceptLoss implements [httpapi.Buckets].
 func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error) {
 	if b.n.copies.View() == nil {
 		return 0, nil, rpc.ErrNotReady

@@ -57,8 +57,8 @@ func hasReplicas(record func(name string) []byte) bool {
 	return err == nil && m.Settings.Replicas > 1 && holders > 1
 }
 
-// shareOfMemory returns how many things of a size fit into one part in so many of the memory
-// limit, and at least floor. Without a limit it returns 0.
+// shareOfMemory returns how many items of size bytes fit into 1/parts of the memory limit, but at
+// least floor. Without a limit it returns 0.
 func (n *Node) shareOfMemory(parts, size, floor int) int {
 	if n.cfg.MemoryLimit == 0 {
 		return 0
@@ -72,7 +72,8 @@ func (n *Node) newAdmission() *admit.Controller {
 	if cfg.MemoryLimit == 0 {
 		return nil
 	}
-	// Most of a request's time is left for the work, and that time is several times the target.
+	// A request spends at most a quarter of its timeout in the queue. The rest is several times the
+	// target latency, so an admitted request is likely to finish in time.
 	wait := min(time.Second, cfg.DefaultTimeout/4)
 	return admit.New(admit.Options{
 		Bytes: cfg.MaxInflightBytes, MinWindowBytes: int64(cfg.MaxObjectBytes() / 2),

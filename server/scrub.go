@@ -29,10 +29,10 @@ import (
 const (
 	// scrubRecordName is the name of the scrubState among the store's records.
 	scrubRecordName = "scrub"
-	// scrubCheckpoint is the least time between two saves of the position in a pass.
+	// scrubCheckpoint is the minimum time between two saves of the position in a pass.
 	scrubCheckpoint = 10 * time.Second
 	// scrubWindowShare divides the interval to give the window, which is one day by default. A pass
-	// begins one window before the interval ends, is paced to take half a window, and is overdue
+	// begins one window before the interval ends, is throttled to take half a window, and is overdue
 	// one window after the interval has ended.
 	scrubWindowShare = 7
 	// scrubClockSlack is how far a saved time may lie in the future before it is discarded.
@@ -122,7 +122,7 @@ func (s *scrubber) open(r prometheus.Registerer) error {
 	return errors.Join(err, r.Register(s.bytes), r.Register(s.passes), r.Register(age))
 }
 
-// restore derives the state from the saved one.
+// restore sets s.state from s.saved, and converts its times to the monotonic clock.
 func (s *scrubber) restore() {
 	now := time.Now()
 	st := s.saved.shift(s.now(), now)
@@ -161,7 +161,7 @@ func (s *scrubber) save() {
 
 // Run scrubs until ctx ends. It always returns nil.
 func (s *scrubber) Run(ctx context.Context) error {
-	_ = s.awaitClock(ctx) // without the other members, the node's own clock has to do
+	_ = s.awaitClock(ctx) // If no other member responds, the scrub uses this node's clock.
 	s.restore()
 	if s.saved.Since.IsZero() {
 		s.save()
@@ -185,9 +185,8 @@ func (s *scrubber) Run(ctx context.Context) error {
 // awaitPass returns true when a pass is to be started or resumed, and false when ctx ends.
 func (s *scrubber) awaitPass(ctx context.Context) bool {
 	for ctx.Err() == nil {
-		// The second term delays the retry after a pass that ended with an error.
 		wait := max(s.interval-s.window()-time.Since(s.state.Since), 0)
-		if s.state.Error != "" {
+		if s.state.Error != "" { // A pass that failed is not retried at once.
 			wait = max(wait, s.window()/2-time.Since(s.state.Began))
 		}
 		s.mu.Lock()

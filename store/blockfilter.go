@@ -68,7 +68,8 @@ func prefixInterval(start, end []byte) sstable.BlockInterval {
 			i.Upper = prefixNumber([]byte{kindHint + 1})
 		}
 	}
-	// Keys with the number of end can precede it, if end is longer or they are padded.
+	// A key that sorts before end can still have the same prefixNumber. That happens if end is
+	// longer than the prefix, or if the key is shorter and is padded with zeros.
 	if len(end) != endPrefix || end[len(end)-1] == 0 {
 		i.Upper++
 	}

@@ -127,7 +127,8 @@ type rebuild struct {
 	// keys are the keys that have a data row, in the order of the rows.
 	keys      []object.Ref
 	recovered int
-	// losesKeys is true if the repair adds to the lost keys. overflow are those whose names did not fit.
+	// losesKeys is true if the repair adds to the lost keys. overflow holds the lost keys whose
+	// names did not fit into the list.
 	losesKeys bool
 	overflow  []object.Ref
 }

@@ -61,8 +61,8 @@ func (l *lostKeys) clone() *lostKeys {
 	return c
 }
 
-// add records a lost key, and reports whether there was room for its name. Only a key that is
-// absent can do without, because an unnamed partition does not cover keys that have a row.
+// add records a lost key, and reports whether there was room for its name. A key that still
+// has a row is always named, because marking its partition as unnamed only covers absent keys.
 func (l *lostKeys) add(ref object.Ref, absent bool) (named bool) {
 	switch {
 	case l.named[ref]:
@@ -134,7 +134,7 @@ func (s *Store) IsLost(ref object.Ref) bool {
 	return err != nil
 }
 
-// keepTables saves the tables that overlap the gaps before a repair gives keys up. A single bad
+// keepTables saves the tables that overlap the gaps before a repair discards keys. A single bad
 // block can hide intact rows, in its own table and in the levels below it. The result is a Pebble
 // checkpoint, whose tables are hard links.
 func (s *Store) keepTables(gaps []gap) error {
@@ -150,7 +150,7 @@ func (s *Store) keepTables(gaps []gap) error {
 		err = s.db.Checkpoint(dir, pebble.WithRestrictToSpans(spans))
 	}
 	if err == nil {
-		s.log.Warn("a repair gives keys up; the damaged tables are kept until the loss is accepted", "dir", dir)
+		s.log.Warn("a repair could not recover all keys; the damaged tables are kept until the loss is accepted", "dir", dir)
 	}
 	return wrap("keeping the damaged tables", err)
 }

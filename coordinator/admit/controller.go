@@ -23,7 +23,8 @@ type Options struct {
 	// MinWindowBytes is the size below which the window does not shrink.
 	MinWindowBytes int64
 	// MaxWaiters bounds the queue, and MaxWait the time that a request spends in it. MaxWait is the
-	// same for all protocols: in a full queue only the most patient requests would reach the front.
+	// same for all protocols: otherwise only the requests with the longest timeouts would reach the
+	// front of a full queue.
 	MaxWaiters int
 	MaxWait    time.Duration
 	// TargetLatency is the service time above which a request shrinks the window.

@@ -53,7 +53,7 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 	c.used -= t.bytes
 	t.bytes = 0
 	switch {
-	case c.used < c.window: // nobody is waiting, unless this ticket's own bytes were in the way
+	case c.used < c.window: // The queue is empty, unless this ticket's own bytes had filled the window.
 		c.take(n)
 	case t.ReadOnly && c.isStalled():
 		c.take(n)

@@ -254,7 +254,7 @@ func (p *pass) width() int {
 	return min(p.t.window.size, widthUnder(p.d.opts.Pressure(), p.d.opts.MaxWindow))
 }
 
-// meter waits until the rate allows so many more bytes, and reports whether they may be sent. A
+// meter waits until the rate limit allows the given bytes, and reports whether they may be sent. A
 // failed delivery ends the wait, so that the target's pause begins when it fails.
 func (p *pass) meter(ctx context.Context, bytes int64) bool {
 	return p.err == nil && throttle.WaitHandling(ctx, p.d.limiter, int(bytes), p.results, func(r result) error {

@@ -37,7 +37,7 @@ type creation struct {
 	registry  bucket.Registry
 	only      []string
 	inventory archive.Inventory
-	filling   chan struct{} // an element for each partition whose objects are being copied
+	filling   chan struct{} // a semaphore that bounds the partitions whose objects are being copied
 
 	mu       sync.Mutex // guards what follows
 	manifest archive.Manifest
@@ -270,7 +270,7 @@ func worthKeeping(parts []oldPart) []oldPart {
 	return parts
 }
 
-// copyObjects fills the draft and writes its last part, once it is among the workers that may.
+// copyObjects waits for a free slot in d.filling, and then fills the draft and writes its last part.
 func (d *draft) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
 	if len(keys) == 0 {
 		return nil

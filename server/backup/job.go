@@ -24,7 +24,8 @@ const (
 	// workers is how many partitions or parts a job works on at a time.
 	workers = 4
 	// savers is how many partitions a backup has in progress. Listing a partition takes several round
-	// trips, which are slow on a busy cluster. Only workers of the partitions hold objects in memory.
+	// trips, which are slow on a busy cluster. At most workers of these partitions copy objects
+	// at a time, which bounds the memory in use.
 	savers = 3 * workers
 	// patience is how long a step is tried, with pauses that grow from firstPause to lastPause.
 	patience              = 5 * time.Minute
@@ -172,7 +173,7 @@ func (j *job) each(ctx context.Context, n int, do func(ctx context.Context, i in
 	return j.eachUpTo(ctx, workers, n, do)
 }
 
-// eachUpTo is each with limit calls at a time.
+// eachUpTo is like [job.each], but runs up to limit steps concurrently.
 func (j *job) eachUpTo(ctx context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
 	return concurrentlyUpTo(ctx, limit, n, func(ctx context.Context, i int) error {
 		err := do(ctx, i)

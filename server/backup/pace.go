@@ -19,7 +19,7 @@ const (
 	// indexCost is what a byte of leaves and index counts for: their rows are small.
 	indexCost = 4
 	// The bytes of an object beyond bulkFrom take far less CPU time than those of small objects, so
-	// only one in bulkDivisor counts while the job gives way to clients. Even then the job stays
+	// only one in bulkDivisor counts while the job yields to clients. Even then the job stays
 	// below its full rate, because busyShare*bulkDivisor is below 1.
 	bulkFrom, bulkDivisor = 64 << 10, 4
 )
@@ -57,7 +57,8 @@ func (p *pacer) heard(pressure float64) {
 // pay waits until the rate allows so many more bytes.
 func (p *pacer) pay(ctx context.Context, bytes int) error { return p.payBulk(ctx, bytes, 0) }
 
-// payBulk is pay for bytes of which bulk lie beyond bulkFrom in their objects.
+// payBulk is like [pacer.pay]. bulk is the part of bytes that lies after the first bulkFrom bytes of
+// each object. It is charged at a discount while clients are active.
 func (p *pacer) payBulk(ctx context.Context, bytes, bulk int) error {
 	if p.pressure() > 0 {
 		bytes -= bulk - bulk/bulkDivisor

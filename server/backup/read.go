@@ -139,7 +139,7 @@ type reading struct {
 	// uneven marks those of which the replicas hold different objects.
 	uneven []bool
 	// cost is for the pacer, and is to be paid outside the step, or the stamp would grow old.
-	// bulk is the part of cost that lies beyond bulkFrom in its objects.
+	// bulk is the part of cost that lies after the first bulkFrom bytes of each object.
 	cost, bulk int
 }
 

@@ -45,7 +45,7 @@ func (s *Server) enter(q *keyRequest) *problem {
 	return nil
 }
 
-// awaitTurn queues a request, before its body is read, for the cost that its headers suggest.
+// awaitTurn queues a request, before its body is read, with a cost estimated from its headers.
 func (s *Server) awaitTurn(q *keyRequest) *problem {
 	if s.opts.Admission == nil || q.op == opList { // a listing queues for each page
 		return nil
@@ -71,8 +71,8 @@ func (s *Server) awaitTurn(q *keyRequest) *problem {
 	return s.queue(q, batchCopies*body)
 }
 
-// queue waits until n bytes of the admission window are the request's. Meanwhile the request gives
-// up its place in MaxInflight, so that large requests that wait do not shut out small ones.
+// queue waits until the request has acquired n more bytes of the admission window. A waiting request
+// does not count towards MaxInflight, so that queued large requests do not block small ones.
 func (s *Server) queue(q *keyRequest, n int64) *problem {
 	if s.opts.Admission == nil {
 		return nil
@@ -86,7 +86,7 @@ func (s *Server) queue(q *keyRequest, n int64) *problem {
 	return nil
 }
 
-// receive reads a request's body. If the request is in the way of others, a slow client is cut off.
+// receive reads a request's body. It disconnects a slow client if other requests are waiting.
 func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 	b.admitted = q.ticket.Bytes() >= int64(b.size)
 	q.ticket.Transfer(func() { body, err = b.read() }, func() {
@@ -95,7 +95,7 @@ func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 	return body, err
 }
 
-// Write writes to the response. If the request is in the way of others, a slow client is cut off.
+// Write writes to the response. It disconnects a slow client if other requests are waiting.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
 	if q.ticket.Bytes() == 0 {
 		return q.recorder.Write(b)

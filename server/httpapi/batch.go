@@ -28,7 +28,8 @@ import (
 // leastBatchBytes is the bound of a batch's body where values are small.
 const leastBatchBytes = 8 << 20
 
-// batchCopies is how often a value of a batch is in memory: as it is, in base64, and in the document.
+// batchCopies estimates the memory that a batch needs as a multiple of its values' size. Each value
+// exists as raw bytes, in base64, and in the JSON document.
 const batchCopies = 4
 
 // maxBatchBytes bounds the body of a batch: there is room for the largest object

@@ -167,7 +167,8 @@ func (c *conn) dispatch(args [][]byte) error {
 	if err := c.check(args); err != nil {
 		return err
 	}
-	if err := c.awaitTurn(args); err != nil { // first, because waiting would outdate the next two checks
+	// Wait first, because the results of the next two checks could change during the wait.
+	if err := c.awaitTurn(args); err != nil {
 		return err
 	}
 	if c.cmd.writes() && c.abandoned() {
@@ -188,7 +189,7 @@ func (c *conn) awaitTurn(args [][]byte) error {
 	for range c.cmd.keys(args) {
 		rows++
 	}
-	if c.cmd.name != "mget" { // the other commands do not keep the rows that they are done with
+	if c.cmd.name != "mget" { // Only MGET holds all of its rows at once.
 		rows = min(rows, c.opts.Queue.Parallelism(fanOut))
 	}
 	if c.socket.ticket.Bytes() > 0 { // reserve has counted one row
@@ -198,7 +199,7 @@ func (c *conn) awaitTurn(args [][]byte) error {
 	return c.queue(c.opts.Queue.RowBytes(rows))
 }
 
-// queue waits until n more bytes of the admission window are the current command's.
+// queue waits until the current command has acquired n more bytes of the admission window.
 func (c *conn) queue(n int64) error {
 	if !c.socket.ticket.Wait(c.ctx, n, c.opts.Timeout) {
 		c.opts.Admission.CountRejection()
@@ -300,7 +301,8 @@ type socket struct {
 	flush         func() error
 	readBy, wrote time.Time
 	idle, stopped atomic.Bool // idle: between two commands
-	// ticket is the current command's. It calls abort if a slow client is in the way of others.
+	// ticket belongs to the current command. It calls abort if the client is slow while other
+	// requests are waiting for admission.
 	ticket admit.Ticket
 	abort  func()
 }

@@ -43,8 +43,7 @@ func (c counter) Apply(m Mutation, at Target) (u Update, err error) {
 	return u, err
 }
 
-// Read returns the count in decimal digits, exact even
-// beyond 64 bits.
+// Read returns the count in decimal digits. The count is exact even if it exceeds 64 bits.
 func (counter) Read(o object.Object, nowMS int64) View {
 	t, newest, others, ok := tallyOf(o, nowMS)
 	others = distinct(others)

@@ -105,8 +105,8 @@ func merge[E any](a, b []E, order func(x, y E) int, join func(x, y E) E) []E {
 	return append(append(out, a...), b...)
 }
 
-// Read joins the values that fit the mode. Every stamping of a put
-// takes part, for each may have had other values folded into it.
+// Read joins the values that fit the mode. It includes every stored attempt of a retried put,
+// because each attempt may have had different values folded into it.
 func (f fold) Read(o object.Object, nowMS int64) View {
 	var value node
 	var shown object.Sibling

@@ -51,8 +51,8 @@ func (t lastWriteWins) Restore(r Restoration) []object.Sibling {
 	return restored
 }
 
-// Read shows only the winner, which is the sibling with the greatest
-// stamp, of equal ones that with the greater dot.
+// Read shows only the winner, which is the sibling with the latest timestamp. The greater dot
+// breaks a tie.
 func (lastWriteWins) Read(o object.Object, nowMS int64) View {
 	if len(o.Siblings) == 0 {
 		return View{}

@@ -223,5 +223,5 @@ func (linearizable) Read(o object.Object, nowMS int64) View {
 func (linearizable) MergesValues() bool { return false }
 
 func (linearizable) Plan(Mutation) (Plan, error) {
-	return Plan{}, fmt.Errorf("%w: a register changes only by agreement", ErrUnfit)
+	return Plan{}, fmt.Errorf("%w: a key of a linearizable bucket can only be written through consensus", ErrUnfit)
 }

@@ -30,7 +30,7 @@ type Sample struct {
 	LostKeys, UnnamedLosses int
 	LostKeyNames            string
 	// ScrubAge is the time since its last complete scrub began, or 0 if there was none. ScrubOverdue
-	// is how late the next one is, or 0 if that is no reason for an alarm. ScrubError says why the
+	// is how late the next one is, or 0 if the delay is still tolerated. ScrubError says why the
 	// latest scrub could not verify a file.
 	ScrubAge, ScrubOverdue time.Duration
 	ScrubError             string

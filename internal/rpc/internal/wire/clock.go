@@ -15,7 +15,7 @@ const maxDrift = 1000
 // The clock is the server's monotonic time since it sent its preface, and every frame of the server
 // carries a reading. The caller advances the best reading that it has received by its own monotonic
 // time. That gives a lower bound of the server's clock, which the caller sends with each request.
-// The server therefore never takes a request to be younger than it is. It takes it to be older by
+// The server therefore never underestimates the age of a request. It overestimates the age by
 // about the shortest delay from the server to the caller, which the response would also need.
 type clock struct {
 	origin   time.Time
