@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/store"
@@ -98,6 +99,53 @@ func TestALateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Two owners reject a forwarded delete because they know a newer ring, and the connection to the last
+// owner breaks. The delete is then retried under the new ring, so the attempt at the last owner must
+// not delete a later write either.
+func TestALateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		at, last := c.others("k")[0], c.owners("k")[2]
+		c.mustPut(at, putReq("k", "old", all))
+		attempt := c.loseFirstForward(2 * forwardWindow)
+		var ringChanged atomic.Bool
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.Method != forwardMethod.Endpoint || ringChanged.Load() {
+				return next(ctx, call)
+			}
+			if call.To != last {
+				return replica.ErrStaleRing
+			}
+			err := next(ctx, call)
+			c.setFault(last, refused)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.latest = clustertest.SettledView(c.Ring, 1)
+			for id, node := range c.nodes {
+				if id != last {
+					node.replica.SetView(c.latest)
+				}
+			}
+			ringChanged.Store(true)
+			return err
+		})
+
+		ctx, cancel := context.WithTimeout(t.Context(), 20*forwardWindow)
+		defer cancel()
+		if _, err := c.nodes[at].Put(ctx, editReq(crdt.Edit{Verb: crdt.Delete})); err != nil {
+			t.Fatal(err)
+		}
+		c.mustPut(at, putReq("k", "new", Consistency{}))
+
+		if err := <-attempt; !errors.Is(err, errStaleForward) {
+			t.Errorf("the first attempt returned %v, want errStaleForward", err)
+		}
+		c.setFault(last, healthy)
+		c.untilUsable(at)
+		c.wantCell(at, "new")
+	})
 }
 
 // loseFirstForward breaks the connection of the next forwarded write when its owner is about to lock
