@@ -75,6 +75,9 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		if !plan.FirstOwner && !o.Absent() && !p.rows.TryAdd(o.Size()) {
 			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
 		}
+		if plan.ClockUnderLock {
+			p.nowMS = c.nowMS()
+		}
 		return p.update(t, o, dot)
 	})
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {

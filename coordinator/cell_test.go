@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -48,6 +49,25 @@ func (c *cluster) wantCell(at ring.NodeID, want string) {
 	if got, _ := c.show(at, datatype.Redis, GetRequest{Key: "k"}); got != want {
 		c.t.Errorf("the key holds %q, want %q", got, want)
 	}
+}
+
+// A key expires while a PERSIST waits for its lock. Readers have seen that the key is gone, so the
+// PERSIST must not bring it back.
+func TestAnEditDoesNotReviveAKeyThatExpiredWhileItWaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		first := c.owners("k")[0]
+		c.mustPut(first, editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte("v"), ExpiresMS: time.Now().UnixMilli() + 100}))
+		c.stores[first].Before(store.CallWrite, func(object.Ref) error {
+			c.stores[first].Before(store.CallWrite, nil)
+			time.Sleep(200 * time.Millisecond)
+			return nil
+		})
+		if res := c.mustPut(first, editReq(crdt.Edit{Verb: crdt.Expire})); res.Edited.N != 0 {
+			t.Errorf("PERSIST of an expired key returned %d, want 0", res.Edited.N)
+		}
+		c.wantCell(first, "")
+	})
 }
 
 func TestAPutOfACellWinsDespiteASlowClock(t *testing.T) {

@@ -59,6 +59,7 @@ func (redis) Plan(m Mutation) (Plan, error) {
 		// A removal takes only the fields that it has seen. It sees every acknowledged addition
 		// only if the quorums of the two overlap.
 		plan.Strict, plan.Repeatable = e.ChangesFields(), e.Repeatable()
+		plan.ClockUnderLock = true
 	default:
 		return Plan{}, unsupported(op)
 	}

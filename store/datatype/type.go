@@ -67,6 +67,10 @@ type Plan struct {
 	Repeatable bool
 	// UsesClock means that the write must wait until its node knows the time.
 	UsesClock bool
+	// ClockUnderLock means that [Target.NowMS] is read under the key's lock, so that the write sees
+	// a value as expired if it expired during the wait. Otherwise the time is read before the wait,
+	// which keeps a stalled write from getting a later timestamp than the writes that overtook it.
+	ClockUnderLock bool
 }
 
 // PriorRead is a kind of read before a write.
