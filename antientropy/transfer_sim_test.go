@@ -31,6 +31,8 @@ type sim struct {
 	// refused counts writes that a node refused for their stamp.
 	refused int
 	settled map[int]bool
+	// minting takes the place of the key's lock, so that an actor's dots are applied in order.
+	minting sync.Mutex
 }
 
 func (s *sim) intN(n int) int {
@@ -81,6 +83,8 @@ func (s *sim) put(key int) {
 // mint makes a new version at the coordinator, one that replaces what is there
 // or one beside it.
 func (s *sim) mint(r *member, ref object.Ref, stamp uint64) (object.Object, bool) {
+	s.minting.Lock()
+	defer s.minting.Unlock()
 	s.mu.Lock()
 	s.seq++
 	dot := version.Dot{Actor: version.Actor(r.id[0]) + 1, Seq: s.seq}
