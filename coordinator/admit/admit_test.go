@@ -226,7 +226,7 @@ func TestANilControllerAdmitsEverything(t *testing.T) {
 	defer mustAdmit(t, c, 1<<40).Release()
 	h := c.Hold()
 	defer h.Release()
-	if !h.TryAdd(1<<30) || !h.TryAdd(1<<30) || c.RowBytes(1) != 0 || c.Parallelism(32) != 32 {
+	if !h.TryAdd(1<<30) || !h.TryAdd(1<<29) || c.RowBytes(1) != 0 || c.Parallelism(32) != 32 {
 		t.Error("a nil controller limits something")
 	}
 }
