@@ -46,7 +46,7 @@ SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt s
 PLAIN := $(addprefix $(MODULE)/,$(SEQUENTIAL))
 
 # All other packages of this module, the slowest first.
-WATCHED = $(addprefix $(MODULE)/,server store test/sim server/httpapi coordinator) \
+WATCHED = $(addprefix $(MODULE)/,store coordinator antientropy server test/sim server/httpapi) \
 	$(filter-out $(PLAIN),$(shell $(GO) list -e ./...))
 
 # Results are never taken from the cache, because the go command does not know that a test depends
