@@ -77,12 +77,15 @@ func (e *Error) Error() string {
 	}
 	fmt.Fprintf(&b, ": %v", e.Err)
 	p, answered := errors.AsType[*Problem](e.Err)
+	saysNotApplied := answered && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
 	switch {
 	case e.MaybeApplied && e.Bucket == "":
 		b.WriteString(" (the change may have been made; asking again does no harm)")
+	case e.MaybeApplied && saysNotApplied: // The node's text describes only the last attempt.
+		b.WriteString(" (but an earlier attempt may have been applied)")
 	case e.MaybeApplied:
 		b.WriteString(" (the write may have been applied)")
-	case answered && strings.Contains(strings.ToLower(p.Detail), "nothing was "): // the node has said so
+	case saysNotApplied: // the node has said so
 	case e.Op == "put" || e.Op == "delete":
 		b.WriteString(" (nothing was written)")
 	case e.Op == "add":

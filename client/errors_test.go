@@ -13,7 +13,11 @@ func TestAnErrorSaysOnceThatNothingWasWritten(t *testing.T) {
 				t.Errorf("said %d times: %v", n, e)
 			}
 			e.MaybeApplied = true // by an earlier attempt
-			if !strings.HasSuffix(e.Error(), "(the write may have been applied)") {
+			want := "(but an earlier attempt may have been applied)"
+			if detail == "The key is busy." {
+				want = "(the write may have been applied)"
+			}
+			if !strings.HasSuffix(e.Error(), want) {
 				t.Errorf("the doubt is missing: %v", e)
 			}
 		}
