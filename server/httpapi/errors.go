@@ -177,7 +177,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	switch {
 	case q.Timeout:
 		k = &kindDeadline
-	case allDisksFull(q.Causes):
+	case allFailedWith(q.Causes, store.ErrDiskFull):
 		k = &kindDiskFull
 	case errors.Is(q, store.ErrHintsFull):
 		k = &kindHintsFull
@@ -201,15 +201,19 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 		fmt.Fprintf(&b, " %s: %s.", r.Node, r.Error)
 	}
 	b.WriteString(outcome(write, maybe))
-	if !write {
+	switch {
+	case allFailedWith(q.Causes, store.ErrCorrupt):
+		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
+	case !write:
 		b.WriteString(" Try again, or ask for a lower consistency.")
 	}
 	return &problem{kind: k, detail: b.String(), maybeApplied: &maybe, quorum: report}
 }
 
-func allDisksFull(causes []coordinator.ReplicaError) bool {
+// allFailedWith reports whether there is at least one cause, and every cause wraps target.
+func allFailedWith(causes []coordinator.ReplicaError, target error) bool {
 	for _, c := range causes {
-		if !errors.Is(c.Err, store.ErrDiskFull) {
+		if !errors.Is(c.Err, target) {
 			return false
 		}
 	}
@@ -219,6 +223,9 @@ func allDisksFull(causes []coordinator.ReplicaError) bool {
 // causeText is what a caller may know of a replica's error: the text of those
 // that the table lists, and no more than that it failed of any other.
 func causeText(err error) string {
+	if errors.Is(err, store.ErrCorrupt) {
+		return "data is damaged on disk" // The error's own text contains file paths.
+	}
 	row := rowOf(err)
 	if row == nil || row.kind.status == 500 {
 		return "internal error"
