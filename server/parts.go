@@ -37,9 +37,9 @@ func (n *Node) openStore() (*store.Store, error) {
 	if errors.Is(err, store.ErrCorrupt) {
 		// Which of its actors' dots and which starts others have seen is lost with these
 		// records, so the directory must not take part again: nothing heals it.
-		err = fmt.Errorf("node: %s is damaged where the node keeps what it must know to start. Where other members have copies of its data, replace it: "+
-			"start it with an empty --data-dir, --join with another member, and --replace %s. "+
-			"If it has the only copy, accept the loss of its data with \"mv %s %s\", start it again, and restore a backup: %w",
+		err = fmt.Errorf("node: cannot start, because the data directory %s is damaged. If other members have replicas of its data, replace this node: "+
+			"start it with an empty --data-dir, --join with the address of another member, and --replace %s. "+
+			"If it has the only replica, accept the loss of its data with \"mv %s %s\", start it again, and restore a backup. Cause: %w",
 			cfg.DataDir, cfg.Name, words.Shell(cfg.DataDir), words.Shell(filepath.Clean(cfg.DataDir)+".damaged"), err)
 	}
 	return s, err

@@ -141,12 +141,12 @@ func newBucketDropCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drop BUCKET",
 		Short: "Drop a bucket with all that is in it",
-		Long: `Drop a bucket: all that is in it is gone for good, and so are its properties. It
-may be used again at once, and is empty then. The keys are deleted in the
-background.
+		Long: `Permanently delete all keys and the properties of a bucket. The name can be used
+again at once, for an empty bucket. Disk space is freed in the background.
 
-A majority of the owners of every partition must be reachable. Members that are
-down learn of the drop when they are back and bring nothing back. They are named.`,
+A majority of the owners of every partition must be reachable. The command lists the
+members that are down. They learn of the drop when they return, and their old keys
+do not reappear.`,
 		Example: `  starling bucket drop sessions --dry-run
   starling bucket drop sessions --yes`,
 		Args: exactly("BUCKET"),
@@ -156,7 +156,7 @@ down learn of the drop when they are back and bring nothing back. They are named
 	cmd.ValidArgsFunction = a.completeBucket
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, name := cmd.Context(), args[0]
-		question := "all that is in the bucket " + name + " is gone for good"
+		question := "all keys in the bucket " + name + " will be deleted permanently"
 		if dryRun {
 			b, err := a.bucket(ctx, name)
 			if err != nil {
@@ -198,7 +198,7 @@ func (a *app) printDropped(d *dropped) error {
 	if err := a.printLine(plain, "%s is dropped", d.Bucket); err != nil || len(d.Pending) == 0 {
 		return err
 	}
-	return a.printLine(amber, "%s will hear of it when back", strings.Join(d.Pending, ", "))
+	return a.printLine(amber, "%s will learn of the change after reconnecting", strings.Join(d.Pending, ", "))
 }
 
 func (a *app) bucket(ctx context.Context, name string) (*client.Bucket, error) {
@@ -275,7 +275,7 @@ func (a *app) printBucket(b *client.Bucket) error {
 	if err := a.printBuckets(*b); err != nil || len(b.Pending) == 0 {
 		return err
 	}
-	return a.printLine(amber, "%s will hear of it when back", strings.Join(b.Pending, ", "))
+	return a.printLine(amber, "%s will learn of the change after reconnecting", strings.Join(b.Pending, ", "))
 }
 
 func (a *app) printBuckets(list ...client.Bucket) error {

@@ -131,14 +131,20 @@ func newAcceptLossCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "accept-loss",
 		Short: "Serve keys again that may have lost writes",
-		Long: `Where a partition has lost two owners at once, its keys in linearizable buckets are
-unavailable, because their latest writes may be gone. Where most owners, or the only
-one, have lost their write-ahead log, the keys of all buckets are. So are keys that
-were damaged on the disks of all their replicas. This command has them go on from what
-is left: a key may show an older value or none, and a lease may be forgotten while it
-is held. Versions and fencing numbers still grow.
+		Long: `Make keys available again that are blocked because their latest writes may be lost.
+"starling status" reports such keys with one of three findings:
 
-First make sure that the removed nodes are stopped, and that nothing moves any more.`,
+  KeysLost     The keys were damaged on the disks of all their replicas.
+  WritesLost   Most owners of a partition, or its only owner, lost their write-ahead log.
+  KeysInDoubt  Two owners of a partition were removed or replaced at once. This blocks
+               only the keys of linearizable buckets.
+
+The cluster then serves the data that is left. A key may have an older value or none,
+and a lease may be forgotten while it is held. Versions and fencing numbers still grow.
+This cannot be undone.
+
+If you removed or replaced nodes, first make sure that they are stopped, and wait until
+"starling status" shows no pending partitions.`,
 		Example: `  starling cluster accept-loss --yes`,
 		Args:    exactly(),
 	}

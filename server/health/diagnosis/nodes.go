@@ -183,7 +183,7 @@ func (j *judge) damage(n *node, r *Report) {
 		f = j.find(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
 			means(j.reassure("Reads and writes go on."), "Until it is done, it does not count towards read quorums.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
-		outcome, impact := "has repaired it from the other owners", "Clients notice nothing now, but a disk that has damaged data once may do so again."
+		outcome, impact := "has repaired the damaged files", "Clients notice nothing now, but a disk that has damaged data once may do so again."
 		if lost {
 			outcome, impact = "could not repair all of it", "A disk that has damaged data once may do so again."
 		}
@@ -212,7 +212,7 @@ func (j *judge) lostKeys(n *node, r *Report) {
 	}
 	j.find(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(what)).
 		means("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
-		do("Write the keys again, or restore them from a backup. Then, or to do without them:", "starling cluster accept-loss")
+		do("Accept the loss, and then write the keys again or restore them from a backup:", "starling cluster accept-loss")
 }
 
 // scrub reports a node whose data has gone unverified for too long. A node that was down for days
