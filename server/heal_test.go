@@ -14,6 +14,7 @@ import (
 
 	"starling/antientropy"
 	"starling/internal/waittest"
+	"starling/ring"
 	"starling/store"
 	"starling/store/object"
 )
@@ -201,12 +202,8 @@ func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
 	}
 }
 
-// Without its own records a store cannot be used again, and the node says what to do.
-func TestDamagedRecordsOfTheStoreItself(t *testing.T) {
-	dir := t.TempDir()
-	p := launch(t, dir, "n1")
-	waittest.Eventually(t, "the node to be ready", p.ready)
-	p.shut()
+// damageTables flips a bit in the first block of every table in a data directory.
+func damageTables(t *testing.T, dir string) {
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("tables %v, %v", tables, err)
@@ -216,16 +213,47 @@ func TestDamagedRecordsOfTheStoreItself(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range b[:len(b)/2] {
-			b[i] ^= 0x55
-		}
+		b[20] ^= 1
 		if err := os.WriteFile(table, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// In a small store, the node's own records share a block with its keys.
+func TestANodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=16")
+	if status, text := nodes[0].insist("PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); status != 204 {
+		t.Fatal(status, text)
+	}
+	old := nodes[2]
+	old.shut()
+	damageTables(t, old.cfg.DataDir)
+	p := launch(t, old.cfg.DataDir, old.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_JOIN="+nodes[0].RPCAddr())
+	ref := object.Ref{Partition: uint32(ring.Partition("b", "k", 16)), Bucket: "b", Key: "k"}
+	waittest.Eventually(t, "the key to be recovered", func() bool {
+		o, err := p.store.Get(ref)
+		return err == nil && len(o.Siblings) == 1 && len(p.store.Damaged()) == 0
+	})
+	if p.id != old.id {
+		t.Errorf("the node was %v, and is now %v", old.id, p.id)
+	}
+}
+
+// Without a table that the manifest names, a store cannot be used, and the node says what to do.
+func TestAMissingTable(t *testing.T) {
+	dir := t.TempDir()
+	p := launch(t, dir, "n1")
+	waittest.Eventually(t, "the node to be ready", p.ready)
+	p.shut()
+	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
+	if err != nil || len(tables) == 0 || os.Remove(tables[0]) != nil {
+		t.Fatalf("tables %v, %v", tables, err)
+	}
 	_, err = New(Options{Config: configure(t, dir, "n1")})
 	if !errors.Is(err, store.ErrCorrupt) {
-		t.Fatalf("a start with damaged records: %v", err)
+		t.Fatalf("a start without a table: %v", err)
 	}
 	wantAll(t, err.Error(), dir, "empty --data-dir", "--replace n1", "mv "+dir)
 }

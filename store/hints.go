@@ -417,11 +417,45 @@ func totalsValue(t hintTotals) []byte {
 	return appendLeaf(nil, merkle.Node{Sum: uint64(t.bytes), Keys: uint64(t.hints)})
 }
 
+// restoreHintTotals replaces damaged totals by counting the hints. If no hint can be
+// read, as in a small store that has a single block, it discards the hints, as a repair would. If only
+// some can be read, it fails: a hint that the totals omit could bring a purged key back.
+func (s *Store) restoreHintTotals(b *pebble.Batch) error {
+	all := gap{[]byte{kindHint}, []byte{kindHint + 1}}
+	totals := map[[targetBytes]byte]hintTotals{}
+	it, err := s.db.NewIter(rangeOptions(all.start, all.end))
+	if err == nil {
+		err = visitAll(it, func(key, value []byte) error {
+			target := [targetBytes]byte(key[1:])
+			totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
+			return nil
+		})
+	}
+	discard := pebble.IsCorruptionError(err) && len(totals) == 0 && len(s.hintsIn([]gap{all})) == 0
+	if err != nil && !discard {
+		return wrap("counting the hints, whose totals are damaged", err)
+	}
+	// The batch is not indexed, so its operations cannot fail.
+	if discard {
+		_ = b.DeleteRange(all.start, all.end, nil)
+	}
+	_ = b.DeleteRange([]byte{kindTotals}, []byte{kindTotals + 1}, nil)
+	for target, t := range totals {
+		_ = b.Set(totalsKey(target), totalsValue(t), nil)
+		s.hints.add(target, t)
+	}
+	s.log.Error("the totals of the hints were damaged, and have been counted again", "hints_discarded", discard)
+	return nil
+}
+
 // loadHints reads the totals of all targets, without the hints themselves. It
 // adds to the batch the deletion of the totals that have come to nothing,
 // which is safe only while no hint is written.
 func (s *Store) loadHints(b *pebble.Batch) error {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kindTotals}, UpperBound: []byte{kindTotals + 1}})
+	if s.isDamaged(kindTotals) {
+		return s.restoreHintTotals(b)
+	}
+	it, err := s.db.NewIter(rangeOptions([]byte{kindTotals}, []byte{kindTotals + 1}))
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error { return s.loadTotals(b, key, value) })
 	}

@@ -302,21 +302,36 @@ func (s *Store) copyRecords() error {
 	return wrap("writing "+recordsName, err)
 }
 
-// restoreRecords takes the records from their copy if the log was lost. It also removes the mark
-// of a clean stop, so that no actor which may have forgotten a write mints again.
+// isDamaged reports whether some rows of a kind lie in a block that cannot be read.
+func (s *Store) isDamaged(kind byte) bool {
+	it, err := s.db.NewIter(rangeOptions([]byte{kind}, []byte{kind + 1}))
+	if err == nil {
+		err = visitAll(it, func(_, _ []byte) error { return nil })
+	}
+	return pebble.IsCorruptionError(err)
+}
+
+// restoreRecords takes the records from their copy if the log was lost or their block is damaged. It
+// also removes the mark of a clean stop, so that no actor which may have forgotten a write mints again.
 func (s *Store) restoreRecords() error {
 	saved := s.savedRecords
 	s.savedRecords = nil
-	if s.LogLoss() == "" {
+	damaged := saved != nil && s.isDamaged(kindMeta)
+	if !damaged && s.LogLoss() == "" {
 		return nil
 	}
 	b := s.db.NewBatch()
+	if damaged {
+		// The tombstone keeps reads of the records away from the block until a repair has replaced it.
+		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // fails for indexed batches alone
+		s.log.Error("the store's own records are damaged, and are restored from their copy")
+	}
 	for r := batchrepr.Read(saved); ; {
 		_, key, value, ok, _ := r.Next() // the slotFile has verified the checksum
 		if !ok {
 			break
 		}
-		if name := string(key[2:]); key[1] == scopeStore && (name == metaBoot || name == metaSequence) {
+		if name := string(key[2:]); !damaged && key[1] == scopeStore && (name == metaBoot || name == metaSequence) {
 			stored, err := s.meta(scopeStore, name)
 			if err != nil {
 				return errors.Join(err, b.Close())

@@ -1,8 +1,10 @@
 package store
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -351,5 +353,64 @@ func TestTablesOutliveAnUnknownManifest(t *testing.T) {
 			}
 			wantError(t, err, ErrCorrupt)
 		})
+	}
+}
+
+// In a small store, the store's own records share a block with everything else.
+func TestDamagedRecordsAreRestoredFromTheirCopy(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	s := mustOpen(t, small(fs))
+	mustPut(t, s, testRef(1, "k"), nil, "v")
+	if err := errors.Join(s.SaveMeta("map", []byte("peers")), s.flush()); err != nil {
+		t.Fatal(err)
+	}
+	before := s.Identity()
+	mustClose(t, s)
+	for _, table := range filesWith(t, fs, ".sst") {
+		damage(t, fs, table, 20)
+	}
+	for range 2 {
+		s = mustOpen(t, small(fs))
+		record, _ := s.LoadMeta("map")
+		if id := s.Identity(); id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" {
+			t.Fatalf("the identity is %+v, and the record %q", id, record)
+		}
+		_, err := s.Get(testRef(1, "k"))
+		wantError(t, err, ErrCorrupt)
+		before = s.Identity()
+		mustClose(t, s)
+	}
+}
+
+func TestHintsAreCountedAgainIfTheirTotalsAreDamaged(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	o := small(fs)
+	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.blockBytes = 1<<20, 1<<20, 1 // a block for each row
+	s := mustOpen(t, o)
+	target := [16]byte{7}
+	for i := range 3 {
+		if _, err := s.PutHint(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte("v")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := s.HintTotals()
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
+	mustClose(t, s)
+	for _, table := range filesWith(t, fs, ".sst") {
+		if at := bytes.Index(content(t, fs, table), totalsKey(target)[:2]); at >= 0 {
+			damage(t, fs, table, int64(at))
+		}
+	}
+	var log strings.Builder
+	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	s = mustOpen(t, o)
+	got := s.HintTotals()
+	mustClose(t, s)
+	if !slices.Equal(got, want) || !strings.Contains(log.String(), "counted again") {
+		t.Errorf("the totals are %v, want %v; the log has:\n%s", got, want, &log)
 	}
 }
