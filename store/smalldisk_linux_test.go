@@ -61,15 +61,14 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	}
 	keys := 0
 	waittest.Eventually(t, "the disk is full of values", func() bool {
-		quiet := settled()
+		quiet, before := settled(), keys
 		err := put(keys)
-		if err == nil {
+		for ; err == nil; err = put(keys) {
 			keys++
-			return false
 		}
 		wantError(t, err, ErrDiskFull)
 		usage, err := o.FS.GetDiskUsage(disk)
-		return quiet && err == nil && usage.AvailBytes < uint64(o.FreeFloorBytes)*5/4
+		return quiet && keys == before && err == nil && usage.AvailBytes < uint64(o.FreeFloorBytes)*5/4
 	})
 	if keys < 100 {
 		t.Fatalf("%d values of 100 kB were taken", keys)
