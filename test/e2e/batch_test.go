@@ -160,6 +160,8 @@ func TestABatchDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 		c.run("kill", "1")
 		time.Sleep(time.Second) // of virtual time, so that the delete has a later timestamp
 		c.onEach("start", 2, 3)
+		// A restarted node is ready a moment before it serves the other members.
+		c.patiently(404, "GET", 2, "absent", "?sloppy=false", "")
 		results := c.batch(2, "", map[string]any{"op": "delete", "key": "session"}, map[string]any{"op": "delete", "key": "absent"})
 		for _, r := range results {
 			if r["status"] != 204.0 {
