@@ -2,11 +2,13 @@ package store
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -59,17 +61,20 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		m := s.db.Metrics()
 		return m.Compact.NumInProgress == 0 && m.Table.ObsoleteCount == 0
 	}
+	// Each check writes, and so drives the store towards the condition.
+	often := waittest.Every(time.Millisecond)
 	keys := 0
 	waittest.Eventually(t, "the disk is full of values", func() bool {
-		quiet, before := settled(), keys
+		quiet := settled()
 		err := put(keys)
-		for ; err == nil; err = put(keys) {
+		if err == nil {
 			keys++
+			return false
 		}
 		wantError(t, err, ErrDiskFull)
 		usage, err := o.FS.GetDiskUsage(disk)
-		return quiet && keys == before && err == nil && usage.AvailBytes < uint64(o.FreeFloorBytes)*5/4
-	})
+		return quiet && err == nil && usage.AvailBytes < uint64(o.FreeFloorBytes)*5/4
+	}, often)
 	if keys < 100 {
 		t.Fatalf("%d values of 100 kB were taken", keys)
 	}
@@ -92,7 +97,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		taken += n
 		// A delete that came before the store has looked would wait for space, which only this test can give.
 		return quiet && n == 0 && s.space.checkDelete() != nil && taken > little
-	})
+	}, often)
 	wantError(t, remove(0), ErrDiskFull)
 	wantError(t, put(keys), ErrDiskFull)
 
@@ -101,7 +106,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	if err := other.Truncate(taken - little); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Eventually(t, "deletes are taken", func() bool { return remove(0) == nil })
+	waittest.Eventually(t, "deletes are taken", func() bool { return remove(0) == nil }, often)
 	wantError(t, put(keys), ErrDiskFull)
 	for i := range keys {
 		if i%4 == 0 {
@@ -111,7 +116,10 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 			t.Fatalf("delete %d of %d: %v", i, keys, err)
 		}
 	}
-	waittest.Eventually(t, "values are taken", func() bool { return put(keys) == nil })
+	waittest.Eventually(t, "values are taken", func() bool { return put(keys) == nil }, often,
+		waittest.Reason(func() string {
+			return fmt.Sprintf("%d keys, %d bytes of garbage\n%v", keys, s.garbage.total(), s.db.Metrics())
+		}))
 
 	mustClose(t, s)
 	s = mustOpen(t, o)
