@@ -52,6 +52,9 @@ func (f Fault) String() string {
 
 func parse(line string) (f Fault, err error) {
 	kind, rest, _ := strings.Cut(line, " ")
+	if kind == "clock" { // the name that the demo and "lab chaos --faults" use
+		kind = string(fault.Ahead)
+	}
 	if f.Kind = fault.Kind(kind); !slices.Contains(supported, f.Kind) {
 		return f, fmt.Errorf("want one of %v", supported)
 	}
