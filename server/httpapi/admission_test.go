@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -450,4 +451,15 @@ func heapInUse() int64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapInuse)
+}
+
+func TestRequestsAreRejectedWhileMemoryIsLow(t *testing.T) {
+	var low atomic.Bool
+	f := serve(t, func(o *Options) { o.LowMemory = low.Load })
+	low.Store(true)
+	f.do("PUT", testKey, "v").wantProblem(503, "overloaded", "memory limit")
+	low.Store(false)
+	if a := f.do("PUT", testKey, "v"); a.status != 204 {
+		t.Errorf("a put returned %d after memory was freed", a.status)
+	}
 }
