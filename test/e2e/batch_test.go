@@ -160,8 +160,10 @@ func TestABatchDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 		c.run("kill", "1")
 		time.Sleep(time.Second) // of virtual time, so that the delete has a later timestamp
 		c.onEach("start", 2, 3)
-		// A restarted node is ready a moment before it serves the other members.
-		c.patiently(404, "GET", 2, "absent", "?sloppy=false", "")
+		// A restarted node is ready before it serves the other members, and their breakers close later still.
+		waittest.Eventually(t, "n2 to replicate to n3", func() bool {
+			return c.batch(2, "", map[string]any{"op": "delete", "key": "probe"})[0]["status"] == 204.0
+		}, waittest.Every(5*time.Second))
 		results := c.batch(2, "", map[string]any{"op": "delete", "key": "session"}, map[string]any{"op": "delete", "key": "absent"})
 		for _, r := range results {
 			if r["status"] != 204.0 {
