@@ -331,7 +331,7 @@ func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept 
 
 // whileKeeping runs read, and fails unless this node keeps the partition throughout.
 func (h *Healer) whileKeeping(partition uint32, read func() error) error {
-	return h.opts.Replica.Undisturbed(func() error {
+	return h.opts.Replica.RetryIfDropped(func() error {
 		if pl, ok := h.opts.Replica.View().At(partition); !ok || !pl.Keeps(h.opts.Replica.Self()) {
 			return replica.StaleRing(partition)
 		}

@@ -142,7 +142,7 @@ func codeCompareRequest(c *rpc.Codec, q *CompareRequest) {
 		rpc.Array(c, 5, q.Sketches[i][:])
 	}
 	if n := len(q.Sketches); n > 0 && n != len(q.Roots) {
-		c.Refuse("%d sketches of %d trees", n, len(q.Roots))
+		c.FailMessage("%d sketches of %d trees", n, len(q.Roots))
 	}
 }
 
@@ -179,7 +179,7 @@ func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 		c.Fail("leaves of a tree that is not listed")
 	}
 	if differ > 0 || listed > 0 {
-		c.Refuse("no digests of the last %d trees that differ, no leaves of the last %d listed", differ, listed)
+		c.FailMessage("no digests of the last %d trees that differ, no leaves of the last %d listed", differ, listed)
 	}
 }
 
@@ -222,7 +222,7 @@ func codeKeysRequest(c *rpc.Codec, q *KeysRequest) {
 	rpc.Optional(c, 6, &q.After, codePosition)
 	rpc.Number(c, 7, &q.MaxKeys, maxKeys)
 	if want := merkle.Fanout * bits.OnesCount32(q.Inner); len(q.Leaves) != want {
-		c.Refuse("digests of %d leaves, want %d", len(q.Leaves), want)
+		c.FailMessage("digests of %d leaves, want %d", len(q.Leaves), want)
 	}
 }
 
@@ -255,7 +255,7 @@ func codeKeyDigest(c *rpc.Codec, x *object.Digest) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
 	if c.Vector(5, &x.Vector); len(x.Vector) == 0 {
-		c.Refuse("key without a vector")
+		c.FailMessage("key without a vector")
 	}
 }
 
@@ -268,7 +268,7 @@ func codeFetchRequest(c *rpc.Codec, q *FetchRequest) {
 // codeWanted insists on a key, see codeKeyDigest.
 func codeWanted(c *rpc.Codec, x *object.Ref) {
 	if c.Ref(x); x.Key == "" {
-		c.Refuse("reference without a key")
+		c.FailMessage("reference without a key")
 	}
 }
 
@@ -301,7 +301,7 @@ func codePair(c *rpc.Codec, x *Pair) {
 		x.Age = time.Duration(age) * time.Millisecond
 	}
 	if c.Flag(5, &x.Holds); x.Peer == (ring.NodeID{}) {
-		c.Refuse("pair without a peer")
+		c.FailMessage("pair without a peer")
 	}
 }
 
@@ -341,7 +341,7 @@ func codePurgeKey(c *rpc.Codec, x *purge.Key) {
 	c.Fixed(4, &x.Hash)
 	rpc.Number(c, 5, &x.Action, uint64(purge.Prune))
 	if c.Vector(6, &x.Vector); x.Action == 0 || len(x.Vector) == 0 {
-		c.Refuse("key to action without a vector, or what to do")
+		c.FailMessage("key to action without a vector, or what to do")
 	}
 }
 

@@ -225,21 +225,21 @@ func rootsAlone() CompareRequest {
 
 // An answer that is not about what was asked is not taken.
 func TestRepliesOfAnotherLength(t *testing.T) {
-	misfits(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, asked for 2")
+	misfits(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
 	misfits(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects of 3 references, asked for 2")
 	misfits(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects of 1 references")
 	for _, of := range []int{0, 2, 4} {
-		misfits(t, SizesMethod, fullSizes, SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, asked for 3", of))
+		misfits(t, SizesMethod, fullSizes, SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, want 3", of))
 	}
 	for _, c := range []struct {
 		holdings, writes, states int
 		want                     string
 	}{
-		{1, 2, 2, "1 holdings, asked for 2"},
-		{2, 2, 1, "1 states, asked for 2"},
-		{2, 2, 3, "3 states, asked for 2"},
-		{2, 1, 2, "1 counts of hint writes, asked for 2"},
-		{2, 3, 2, "3 counts of hint writes, asked for 2"},
+		{1, 2, 2, "1 holdings, want 2"},
+		{2, 2, 1, "1 states, want 2"},
+		{2, 2, 3, "3 states, want 2"},
+		{2, 1, 2, "1 counts of hint writes, want 2"},
+		{2, 3, 2, "3 counts of hint writes, want 2"},
 	} {
 		misfits(t, verifyMethod, fullPurge(), purge.Verification{
 			Holdings: make([]purge.Holding, c.holdings), States: make([]purge.State, c.states), HintWrites: make([]uint64, c.writes),
@@ -324,7 +324,7 @@ func TestPushTooLarge(t *testing.T) {
 		big.Entries = append(big.Entries, object.Entry{Ref: fullRef, Object: o})
 	}
 	_, err := pushMethod.Call(t.Context(), caller, to, big)
-	if want := fmt.Sprintf("bytes, at most %d", rpctest.MaxPayload); !errors.Is(err, rpc.ErrInvalid) || errors.Is(err, rpc.ErrUnknown) || !strings.Contains(err.Error(), want) {
+	if want := fmt.Sprintf("bytes, limit is %d", rpctest.MaxPayload); !errors.Is(err, rpc.ErrInvalid) || errors.Is(err, rpc.ErrUnknown) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 	if news, err := pushMethod.Call(t.Context(), caller, to, fullPush()); err != nil || news != 2 {
@@ -345,17 +345,17 @@ func TestLongReportIsCut(t *testing.T) {
 }
 
 func TestMalformedMessages(t *testing.T) {
-	compare := rpctest.Refusal(compareMethod.Request)
-	comparisons := rpctest.Refusal(compareMethod.Reply)
-	keys := rpctest.Refusal(keysMethod.Request)
-	page := rpctest.Refusal(keysMethod.Reply)
-	fetch := rpctest.Refusal(fetchMethod.Request)
-	push := rpctest.Refusal(pushMethod.Request)
-	count := rpctest.Refusal(pushMethod.Reply)
-	report := rpctest.Refusal(ReportMethod.Reply)
-	purges := rpctest.Refusal(purgeMethod.Request)
-	verified := rpctest.Refusal(verifyMethod.Reply)
-	bumped := rpctest.Refusal(bumpMethod.Reply)
+	compare := rpctest.DecodeError(compareMethod.Request)
+	comparisons := rpctest.DecodeError(compareMethod.Reply)
+	keys := rpctest.DecodeError(keysMethod.Request)
+	page := rpctest.DecodeError(keysMethod.Reply)
+	fetch := rpctest.DecodeError(fetchMethod.Request)
+	push := rpctest.DecodeError(pushMethod.Request)
+	count := rpctest.DecodeError(pushMethod.Reply)
+	report := rpctest.DecodeError(ReportMethod.Reply)
+	purges := rpctest.DecodeError(purgeMethod.Request)
+	verified := rpctest.DecodeError(verifyMethod.Reply)
+	bumped := rpctest.DecodeError(bumpMethod.Reply)
 
 	text := func(num protowire.Number, b []byte) []byte { return rpctest.Text(nil, num, b) }
 	join := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
@@ -369,11 +369,11 @@ func TestMalformedMessages(t *testing.T) {
 	}
 	pairOf := func(rest []byte) []byte { return text(1, append(text(2, nodeA[:]), rest...)) }
 	action := text(3, rpc.Message(codePurgeKey).Append(nil, fullPurge().Keys[0]))
-	refuses := rpctest.Refuses(t)
+	refuses := rpctest.ExpectMalformed(t)
 	refuses("too many roots", compare, bytes.Repeat(text(4, rpctest.Uint(nil, 4, 1)), maxRoots+1), "more than 1024 times")
 	refuses("short asker", compare, text(1, digest(3)), "3 bytes, want 16")
-	refuses("root of a partition too high", compare, text(4, rpctest.Uint(nil, 1, 65536)), "at most 65535")
-	refuses("too many verdicts", comparisons, text(1, digest(maxRoots+1)), "1025 bytes, at most 1024")
+	refuses("root of a partition too high", compare, text(4, rpctest.Uint(nil, 1, 65536)), "limit is 65535")
+	refuses("too many verdicts", comparisons, text(1, digest(maxRoots+1)), "1025 bytes, limit is 1024")
 	refuses("unknown verdict", comparisons, text(1, []byte{5}), "verdict 5, at most 4")
 	refuses("digests of none", comparisons, text(2, digest(innerBytes)), "does not differ")
 	refuses("digests of an equal tree", comparisons, join(text(1, []byte{1}), text(2, digest(innerBytes))), "does not differ")
@@ -389,51 +389,51 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("more than is listed", comparisons, join(text(1, []byte{4}), text(3, rpctest.Uint(nil, 2, 1))), "more of them is true")
 	refuses("listed leaf again", comparisons, join(text(1, []byte{4}), text(3, join(leaf(5), leaf(5)))), "leaf 5 out of order")
 	refuses("digests are a number", comparisons, join(text(1, []byte{2}), rpctest.Uint(nil, 2, 1)), "wire type 0")
-	refuses("digests of zero written out", comparisons, join(text(1, []byte{2}), text(2, make([]byte, innerBytes))), "zero value of field 2")
+	refuses("digests of zero written out", comparisons, join(text(1, []byte{2}), text(2, make([]byte, innerBytes))), "field 2 has an explicit zero value")
 	refuses("leaves of no node", keys, text(5, digest(4)), "digests of 1 leaves, want 0")
 	refuses("too few leaves", keys, join(rpctest.Uint(nil, 4, 5), text(5, digest(innerBytes))), "digests of 32 leaves, want 64")
 	refuses("a leaf cut short", keys, join(rpctest.Uint(nil, 4, 1), text(5, digest(innerBytes-1))), "not a multiple of 4")
-	refuses("too many leaves", keys, join(rpctest.Uint(nil, 4, math.MaxUint32), text(5, digest(4*merkle.Leaves+4))), "4100 bytes, at most 4096")
-	refuses("too many nodes", keys, rpctest.Uint(nil, 4, math.MaxUint32+1), "at most 4294967295")
-	refuses("position in no leaf", keys, text(6, rpctest.Uint(nil, 4, merkle.Leaves)), "is 1024, at most 1023")
-	refuses("empty position written out", keys, text(6, nil), "zero value of field 6")
-	refuses("page too large", keys, rpctest.Uint(nil, 7, maxKeys+1), "at most 16384")
-	refuses("leaf too high", page, leaf(merkle.Leaves), "is 1024, at most 1023")
+	refuses("too many leaves", keys, join(rpctest.Uint(nil, 4, math.MaxUint32), text(5, digest(4*merkle.Leaves+4))), "4100 bytes, limit is 4096")
+	refuses("too many nodes", keys, rpctest.Uint(nil, 4, math.MaxUint32+1), "limit is 4294967295")
+	refuses("position in no leaf", keys, text(6, rpctest.Uint(nil, 4, merkle.Leaves)), "is 1024, limit is 1023")
+	refuses("empty position written out", keys, text(6, nil), "field 6 has an explicit zero value")
+	refuses("page too large", keys, rpctest.Uint(nil, 7, maxKeys+1), "limit is 16384")
+	refuses("leaf too high", page, leaf(merkle.Leaves), "is 1024, limit is 1023")
 	refuses("leaf again", page, join(leaf(5), leaf(5)), "leaf 5 out of order")
 	refuses("leaf before", page, join(leaf(5), leaf(4)), "leaf 4 out of order")
 	refuses("key without a vector", page, leaf(1, text(2, ref)), "without a vector")
 	refuses("too many keys", page, join(leaf(1, text(2, key)), leaf(2, bytes.Repeat(text(2, key), maxKeys))), "more than 16384 times")
 	refuses("too many refs", fetch, bytes.Repeat(text(3, ref), maxRefs+1), "more than 4096 times")
 	refuses("ref without a key", fetch, text(3, rpctest.Text(nil, 2, "b")), "without a key")
-	refuses("entry of nothing", push, text(3, nil), "without an object")
-	refuses("count too large", count, rpctest.Uint(nil, 1, math.MaxUint32+1), "at most 4294967295")
+	refuses("entry of nothing", push, text(3, nil), "has no object")
+	refuses("count too large", count, rpctest.Uint(nil, 1, math.MaxUint32+1), "limit is 4294967295")
 	refuses("pair without a peer", report, text(1, rpctest.Uint(nil, 1, 1)), "without a peer")
 	refuses("pair of nothing", report, text(1, nil), "without a peer")
-	refuses("age too long", report, pairOf(rpctest.Uint(nil, 4, maxAgeMS+1)), "at most")
-	refuses("holds of 2", report, pairOf(rpctest.Uint(nil, 5, 2)), "is 2, at most 1")
-	refuses("too many tombstones", report, rpctest.Uint(nil, 2, math.MaxInt64+1), "at most")
+	refuses("age too long", report, pairOf(rpctest.Uint(nil, 4, maxAgeMS+1)), "limit is")
+	refuses("holds of 2", report, pairOf(rpctest.Uint(nil, 5, 2)), "is 2, limit is 1")
+	refuses("too many tombstones", report, rpctest.Uint(nil, 2, math.MaxInt64+1), "limit is")
 	refuses("too many blockers", report, bytes.Repeat(text(4, nil), maxBlockers+1), "more than 4096 times")
-	refuses("reason too long", report, text(4, text(2, digest(rpc.MaxShort+1))), "at most 1024")
-	refuses("filling too much", report, rpctest.Uint(nil, 5, 65537), "at most 65536")
+	refuses("reason too long", report, text(4, text(2, digest(rpc.MaxShort+1))), "limit is 1024")
+	refuses("filling too much", report, rpctest.Uint(nil, 5, 65537), "limit is 65536")
 	refuses("key to purge without a vector", purges, text(3, rpctest.Uint(nil, 5, 1)), "without a vector, or what to do")
 	refuses("key to purge without a action", purges, text(3, text(6, vector)), "without a vector, or what to do")
-	refuses("unknown action", purges, text(3, rpctest.Uint(nil, 5, 3)), "is 3, at most 2")
+	refuses("unknown action", purges, text(3, rpctest.Uint(nil, 5, 3)), "is 3, limit is 2")
 	refuses("too many keys to purge", purges, bytes.Repeat(action, maxPurgeKeys+1), "more than 4096 times")
 	refuses("too many partitions to purge", purges, bytes.Repeat(text(2, nil), maxPurgeKeys+1), "more than 4096 times")
-	refuses("partition to purge too high", purges, text(2, rpctest.Uint(nil, 1, 65536)), "at most 65535")
-	refuses("unknown holding", verified, text(3, []byte{3}), "3 in field 3, at most 2")
-	refuses("unknown state", verified, text(5, []byte{5}), "5 in field 5, at most 4")
-	refuses("too many states", verified, text(5, make([]byte, maxPurgeKeys+1)), "4097 bytes, at most 4096")
+	refuses("partition to purge too high", purges, text(2, rpctest.Uint(nil, 1, 65536)), "limit is 65535")
+	refuses("unknown holding", verified, text(3, []byte{3}), "value 3 in field 3 exceeds the limit of 2")
+	refuses("unknown state", verified, text(5, []byte{5}), "value 5 in field 5 exceeds the limit of 4")
+	refuses("too many states", verified, text(5, make([]byte, maxPurgeKeys+1)), "4097 bytes, limit is 4096")
 	refuses("too many who block an epoch", bumped, bytes.Repeat(text(2, nil), maxBlockers+1), "more than 4096 times")
 	refuses("too many hint writes", verified, text(4, make([]byte, maxPurgeKeys+1)), "more than 4096 numbers")
-	refuses("long form of hint writes", verified, text(4, []byte{0x80, 0x00}), "bad number in field 4")
-	refuses("hint writes cut short", verified, text(4, []byte{0x80}), "bad number in field 4")
+	refuses("long form of hint writes", verified, text(4, []byte{0x80, 0x00}), "invalid number in field 4")
+	refuses("hint writes cut short", verified, text(4, []byte{0x80}), "invalid number in field 4")
 	refuses("an actor cut short", verified, text(6, digest(9)), "not a multiple of 8")
-	refuses("too many actors", verified, text(6, make([]byte, 8*maxActors+8)), "at most 8388608")
+	refuses("too many actors", verified, text(6, make([]byte, 8*maxActors+8)), "limit is 8388608")
 
-	sizes, sized := rpctest.Refusal(SizesMethod.Request), rpctest.Refusal(SizesMethod.Reply)
+	sizes, sized := rpctest.DecodeError(SizesMethod.Request), rpctest.DecodeError(SizesMethod.Reply)
 	refuses("half a partition", sizes, text(1, []byte("123")), "3 bytes, not a multiple of 4")
 	refuses("size of no partition", sizes, text(1, []byte{0, 0, 1, 0}), "partition 65536, at most 65535")
-	refuses("too many partitions", sizes, text(1, make([]byte, 4*maxSizes+4)), "at most")
+	refuses("too many partitions", sizes, text(1, make([]byte, 4*maxSizes+4)), "limit is")
 	refuses("too many sizes", sized, text(1, digest(maxSizes+1)), "more than 16384 numbers")
 }

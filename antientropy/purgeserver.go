@@ -301,7 +301,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 func (s *PurgeServer) forgetUnder(pl ring.Placement, k *purge.Key) (finished bool, wait func() error, err error) {
 	owner := contains(pl.Owners, s.opts.Replica.Self())
 	for {
-		err = s.opts.Replica.Under(k.Ref, pl.Stamp, func() (err error) {
+		err = s.opts.Replica.WithPlacement(k.Ref, pl.Stamp, func() (err error) {
 			finished, wait, err = s.forget(owner, k)
 			return err
 		})

@@ -9,14 +9,15 @@ import (
 	"time"
 )
 
-// s3Location is a bucket and a prefix. It has no room for credentials, because every operator
-// can read a node's settings.
+// s3Location matches a bucket name with an optional prefix. It does not match embedded credentials,
+// because every operator can read a node's settings.
 var s3Location = regexp.MustCompile(`^[\w.-]+(/[^?#@]*)?$`)
 
-// backupKey is what the key file holds.
+// backupKey matches the contents of a backup key file.
 var backupKey = regexp.MustCompile(`^\s*[[:xdigit:]]{64}(\s|$)`)
 
-// keyFile refuses the key itself, which would show wherever settings do.
+// keyFile accepts the path of a key file. It rejects a value that looks like the key itself, which
+// would be exposed wherever settings are displayed.
 func keyFile() kind[string] {
 	k := path()
 	parse := k.parse
@@ -45,7 +46,7 @@ func backupTargets() kind[[]string] {
 }
 
 func serverURL() kind[string] {
-	return kind[string]{label: "url", allowed: "http://HOST or https://HOST, perhaps with a port", format: verbatim,
+	return kind[string]{label: "url", allowed: "http://HOST or https://HOST, with an optional port", format: verbatim,
 		parse: func(s string) (string, bool) {
 			s = strings.TrimSuffix(s, "/")
 			u, err := url.Parse(s)
@@ -53,19 +54,20 @@ func serverURL() kind[string] {
 		}}
 }
 
-// deriveBackup fills in backup_max_age, and checks that the settings of the schedule agree.
+// deriveBackup computes the default of backup_max_age and checks that the backup schedule settings
+// are consistent.
 func (c *Config) deriveBackup() Problems {
 	if !c.IsSet("backup_max_age") {
 		c.BackupMaxAge = 2 * c.BackupEvery
 	}
 	switch {
 	case c.BackupEvery == 0 && c.BackupMaxAge > 0:
-		return Problems{c.problem("backup_max_age", "backup_every as well: without a schedule no node looks at the backups")}
+		return Problems{c.problem("backup_max_age", "backup_every to be set too, because the age of backups is only monitored when there is a schedule")}
 	case c.BackupEvery == 0:
 	case c.BackupEvery < 10*time.Second:
 		return Problems{c.problem("backup_every", "10s or more, or 0s for no schedule")}
 	case len(c.BackupTargets) == 0:
-		return Problems{c.problem("backup_every", "backup_targets as well")}
+		return Problems{c.problem("backup_every", "backup_targets to be set too")}
 	case c.BackupMaxAge <= c.BackupEvery:
 		return Problems{c.problem("backup_max_age", "more than backup_every")}
 	}

@@ -15,48 +15,50 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Config is everything that one node is told when it starts. Every field is
-// within the bounds that docs/configuration.md lists.
+// Config holds the settings that a node starts with. Every field is within the limits listed in
+// docs/configuration.md.
 type Config struct {
-	// Name is this node's label in answers and tables.
+	// Name identifies this node in API responses and command output.
 	Name string
-	// DataDir holds the store; it is made when missing.
+	// DataDir is the directory of the store. It is created if it does not exist.
 	DataDir string
 
-	// HTTP, RPC and Gossip are the host:port pairs to listen on. Port 0 asks
-	// for any free port.
+	// HTTP, RPC and Gossip are the host:port pairs to listen on. Port 0 selects any free port.
 	HTTP, RPC, Gossip string
-	// Redis is where the Redis protocol is served; empty: nowhere. RedisDatabases
-	// names the bucket of each of its databases, and RedisPrefixes the exceptions.
+	// Redis is the host:port pair that serves the Redis protocol, or empty to disable it.
+	// RedisDatabases maps each Redis database number to a bucket. RedisPrefixes overrides that
+	// mapping for keys with certain prefixes.
 	Redis          string
 	RedisDatabases []string
 	RedisPrefixes  []RedisPrefix
-	// AdvertiseHTTP, AdvertiseRPC and AdvertiseGossip are the host:port pairs
-	// that others use. The host is never empty or unspecified. Port 0 stands
-	// for the port that was bound.
+	// AdvertiseHTTP, AdvertiseRPC and AdvertiseGossip are the host:port pairs that clients and
+	// other nodes connect to. The host is never empty or a wildcard address. Port 0 means the port
+	// that the listener was bound to.
 	AdvertiseHTTP, AdvertiseRPC, AdvertiseGossip string
-	// Join has the RPC host:port pairs of members to ask for admission, or of all
-	// the first nodes of a new cluster.
+	// Join lists the RPC addresses of existing members to join through, or of all initial nodes of
+	// a new cluster.
 	Join []string
-	// Bootstrap has a node that other machines can reach create a cluster, where
-	// its directory belongs to none.
+	// Bootstrap allows a node that is reachable from other machines to create a new cluster if its
+	// data directory does not belong to a cluster yet.
 	Bootstrap bool
-	// Replace is the name or ID of the dead member whose place this node takes
-	// when it joins; empty for none.
+	// Replace is the name or ID of a dead member that this node replaces when it joins. It is empty
+	// for a normal join.
 	Replace string
-	// Zone is the failure domain; replicas are spread over distinct ones.
+	// Zone is the node's failure domain. The replicas of a key are spread across different zones.
 	Zone string
-	// Weight is this node's relative share of the data; 100 is normal.
+	// Weight is this node's share of the data relative to other nodes. The default is 100.
 	Weight uint32
 
-	// CertsDir holds this node's certificate, and Security says how strictly it is used.
+	// CertsDir is the directory of this node's certificate. Security determines whether TLS is
+	// accepted, preferred or required.
 	CertsDir string
 	Security certs.Level
-	// NodeNames are patterns for the names of nodes in the certificates of another CA.
+	// NodeNames holds the name patterns that identify node certificates issued by an external CA.
 	NodeNames []string
-	// Insecure allows listening beyond loopback below [certs.Require].
+	// Insecure allows the node to listen on non-loopback addresses when Security is lower than
+	// [certs.Require].
 	Insecure bool
-	// AuditLog is a file, "-" for standard output, or empty for no audit log.
+	// AuditLog is the path of the audit log, "-" for standard output, or empty to disable it.
 	AuditLog string
 
 	// Replicas (N) and Partitions (Q) are fixed when a cluster is created.
@@ -64,121 +66,127 @@ type Config struct {
 
 	// Durability is "sync", "interval" or "none".
 	Durability string
-	// DurabilityInterval is the time between two disk syncs of "interval".
+	// DurabilityInterval is the time between disk syncs when Durability is "interval".
 	DurabilityInterval time.Duration
-	// MaxValueBytes bounds one value, MaxSiblings the siblings of one key.
+	// MaxValueBytes limits the size of a value. MaxSiblings limits the number of siblings per key.
 	MaxValueBytes int64
 	MaxSiblings   int
-	// MemoryLimit is the memory that the process must stay within, in bytes; 0 is no limit.
+	// MemoryLimit is the memory limit of the process in bytes, or 0 for no limit.
 	MemoryLimit int64
-	// PeerBytes bounds the requests of other nodes that run at once. It is derived from
-	// MemoryLimit, and has no setting of its own.
+	// PeerBytes limits the total size of in-flight requests from other nodes. It is derived from
+	// MemoryLimit and cannot be set directly.
 	PeerBytes int64
-	// CacheBytes is the store's memory for blocks and memtables.
+	// CacheBytes is the amount of memory that the store uses for cached blocks and memtables.
 	CacheBytes int64
-	// FreeFloorBytes is the free disk space below which writes are refused.
+	// FreeFloorBytes is the amount of free disk space below which writes are rejected.
 	FreeFloorBytes int64
-	// TombstonesMinAge is the age at which purging a tombstone is first tried.
+	// TombstonesMinAge is the age that a tombstone must reach before the node tries to purge it.
 	TombstonesMinAge time.Duration
 
-	// MaxInflight bounds the client requests served at a time,
-	// MaxInflightBytes the values that these hold, MaxConnections the client
-	// connections, as far as there are file descriptors for them.
+	// MaxInflight limits the number of concurrent client requests, and MaxInflightBytes limits the
+	// total size of their values. MaxConnections limits the number of client connections. The file
+	// descriptor limit may lower it further.
 	MaxInflight      int
 	MaxInflightBytes int64
 	MaxConnections   int
-	// DefaultTimeout is the deadline of a request that names none, MaxTimeout
-	// the longest that a request may name.
+	// DefaultTimeout is the timeout of a request that does not specify one. MaxTimeout is the
+	// longest timeout that a request may specify.
 	DefaultTimeout, MaxTimeout time.Duration
-	// ShutdownGrace is how long a stop waits for running requests, DrainDelay
-	// how long it goes on taking them before that.
+	// During shutdown, the node keeps accepting requests for DrainDelay, and then waits up to
+	// ShutdownGrace for running requests to finish.
 	ShutdownGrace, DrainDelay time.Duration
 	// Readiness is "active" or "rollout".
 	Readiness string
 
 	ReadRepairEnabled bool
 	HintsEnabled      bool
-	// HintsMaxBytes bounds the hints kept for all other nodes together,
-	// HintsMaxTargetBytes those for one.
+	// HintsMaxBytes limits the total size of the hints stored on this node. HintsMaxTargetBytes
+	// limits the size of the hints for a single target node.
 	HintsMaxBytes, HintsMaxTargetBytes int64
-	// HintsBytesPerSecond is the pace of their delivery.
+	// HintsBytesPerSecond is the rate limit for hint delivery.
 	HintsBytesPerSecond int64
 	AntientropyEnabled  bool
 	AntientropyInterval time.Duration
-	// AntientropyBytesPerSecond is the pace of shipping objects between owners.
+	// AntientropyBytesPerSecond is the rate limit for objects that anti-entropy exchanges between
+	// owners.
 	AntientropyBytesPerSecond int64
 	// ScrubInterval is the time within which every block on disk is verified.
 	ScrubInterval time.Duration
-	// TransferBytesPerSecond is the pace at which this node takes over
-	// partitions, and parts with those that it is to keep no more.
+	// TransferBytesPerSecond is the rate limit for streaming in the partitions that this node
+	// acquires, and for handing off the partitions that it no longer owns.
 	TransferBytesPerSecond int64
 
-	// BackupTargets are where backups may go, and BackupKeyFile has their keys; empty for none.
+	// BackupTargets lists the locations that backups may be written to. BackupKeyFile is the path
+	// of the file with the encryption keys, or empty for unencrypted backups.
 	BackupTargets []string
 	BackupKeyFile string
-	// BackupS3Endpoint is the URL of the server of s3:// targets. The other two may be empty.
+	// BackupS3Endpoint is the URL of the server for s3:// targets. BackupS3Region and
+	// BackupS3CredentialsFile are optional.
 	BackupS3Endpoint, BackupS3Region, BackupS3CredentialsFile string
-	// BackupBytesPerSecond is the pace of backups and restores.
+	// BackupBytesPerSecond is the rate limit for backups and restores.
 	BackupBytesPerSecond int64
-	// BackupEvery is the period of the schedule, 0 for none, and BackupMaxAge when a backup is
-	// overdue. The latest BackupKeep stay, and those younger than BackupKeepFor.
+	// BackupEvery is the interval between scheduled backups, or 0 to disable them. A backup is
+	// overdue when the last one is older than BackupMaxAge. Pruning keeps the latest BackupKeep
+	// backups and all backups younger than BackupKeepFor.
 	BackupEvery, BackupMaxAge, BackupKeepFor time.Duration
 	BackupKeep                               int
 
-	// TraceEndpoint is the URL that spans are posted to; empty for none. TraceRatio is
-	// the share of requests without a traceparent that are sampled.
+	// TraceEndpoint is the URL that spans are exported to, or empty to disable export. TraceRatio
+	// is the sampling probability for requests without a traceparent header.
 	TraceEndpoint string
 	TraceRatio    float64
 
-	// HugePages asks the kernel to back the heap with huge pages.
+	// HugePages enables transparent huge pages for the heap.
 	HugePages bool
-	// ProfilesEnabled serves profiles of the process under /debug/pprof/.
+	// ProfilesEnabled enables the profiling endpoints under /debug/pprof/.
 	ProfilesEnabled bool
 	LogLevel        slog.Level
 	// LogFormat is "text" or "json".
 	LogFormat string
 
-	// TestClockOffset is added to this node's wall clock, TestReplicaDelay is
-	// waited before every replica answer.
+	// TestClockOffset is added to this node's wall clock. TestReplicaDelay delays every response
+	// that this node sends as a replica.
 	TestClockOffset, TestReplicaDelay time.Duration
 
-	// Ignored are STARLING_ variables that are no settings, and unlike any.
+	// Ignored lists the STARLING_ environment variables that were ignored because they do not
+	// resemble any setting.
 	Ignored []string
 
-	sources map[string]string // by setting name; a default has no entry
+	sources map[string]string // keyed by setting name; settings left at their default have no entry
 }
 
 // Setting is one line of `starling config show`.
 type Setting struct {
-	// Name is the key in the file. Flag and variable follow from it.
+	// Name is the key in the configuration file. The names of the flag and the environment variable
+	// are derived from it.
 	Name string `json:"name"`
-	// Value is the value in force, in a form that Load would take.
+	// Value is the effective value, in a format that Load accepts.
 	Value string `json:"value"`
 	// Source is "flag --x", "env STARLING_X", "file PATH" or "default".
 	Source string `json:"source"`
-	// Description is one sentence or two.
+	// Description explains the setting in one or two sentences.
 	Description string `json:"description"`
 }
 
-// Load reads the settings from the changed flags of fs (nil: none), the
-// STARLING_ variables of environ ("NAME=value", as [os.Environ] gives them)
-// and the file that one of the two names. The error is [Problems].
+// Load reads the settings from the flags that were set in fs, from the STARLING_ variables in
+// environ, and from the configuration file named by a flag or variable. fs may be nil. environ has
+// the format returned by [os.Environ]. A non-nil error is of type [Problems].
 func Load(fs *pflag.FlagSet, environ []string) (Config, error) {
 	return load(fs, environ, machine{hostname: os.Hostname, addrs: net.InterfaceAddrs, memoryLimit: cgroupMemoryLimit})
 }
 
-// Settings lists every setting with its value and source, in the order of
+// Settings returns every setting with its value and source, in the order used by
 // docs/configuration.md.
 func (c Config) Settings() []Setting {
 	out := make([]Setting, 0, len(fields))
 	for _, f := range fields {
-		out = append(out, Setting{Name: f.name, Value: f.get(&c), Source: c.source(f.name), Description: f.about})
+		out = append(out, Setting{Name: f.name, Value: f.get(&c), Source: c.source(f.name), Description: f.description})
 	}
 	return out
 }
 
-// IsSet says whether a flag, a variable or the file gave the setting, even if
-// it gave the default value.
+// IsSet reports whether the setting was specified by a flag, an environment variable or the file,
+// even if the specified value equals the default.
 func (c Config) IsSet(name string) bool {
 	_, ok := c.sources[name]
 	return ok
@@ -191,16 +199,17 @@ func (c Config) source(name string) string {
 	return "default"
 }
 
-// machine is what defaults depend on outside the settings.
+// machine provides the properties of the host that some defaults depend on. Tests replace it.
 type machine struct {
 	hostname func() (string, error)
 	addrs    func() ([]net.Addr, error)
-	// memoryLimit returns 0 if there is none. It may be nil.
+	// memoryLimit returns the memory limit in bytes, or 0 if there is no limit. The field may be
+	// nil.
 	memoryLimit func() int64
 }
 
-// derive fills the fields whose default is computed. Those in bad were given
-// with an unusable value, so nothing is derived from them.
+// derive computes the defaults that depend on other settings or on the host. bad holds the names of
+// settings with invalid values, from which nothing is derived.
 func (c *Config) derive(m machine, bad map[string]bool) Problems {
 	problems := append(c.deriveSecurity(), c.deriveBackup()...)
 	if len(bad) == 0 {
@@ -213,7 +222,7 @@ func (c *Config) derive(m machine, bad map[string]bool) Problems {
 		name, err := m.hostname()
 		checked, ok := label(false).parse(name)
 		if err != nil || !ok {
-			problems = append(problems, Problem{Setting: "name", Value: name, Source: "default", Want: "a name, because this machine's own cannot be used: " + label(false).allowed})
+			problems = append(problems, Problem{Setting: "name", Value: name, Source: "default", Want: "an explicit name, because the host name is not a valid node name: " + label(false).allowed})
 		}
 		c.Name = checked
 	}
@@ -228,18 +237,19 @@ func (c *Config) derive(m machine, bad map[string]bool) Problems {
 		if c.IsSet(a.advertise) || bad[a.listen] {
 			continue
 		}
-		addr, ok := reachable(*a.from, m)
+		addr, ok := advertiseAddress(*a.from, m)
 		if !ok {
 			problems = append(problems, Problem{Setting: a.advertise, Source: "default",
-				Want: "a value, because " + a.listen + " listens on every address and this machine has none but loopback"})
+				Want: "an explicit address, because " + a.listen + " listens on all interfaces and this machine has only loopback addresses"})
 		}
 		*a.to = addr
 	}
 	return problems
 }
 
-// reachable is the listen address with a host that others can use.
-func reachable(listen string, m machine) (string, bool) {
+// advertiseAddress returns the address to advertise for a listen address. It replaces a wildcard
+// host with one of the machine's addresses, and returns false if that is not possible.
+func advertiseAddress(listen string, m machine) (string, bool) {
 	host, port, ok := splitAddress(listen)
 	if !ok || !isUnspecified(host) {
 		return listen, ok
@@ -251,8 +261,8 @@ func reachable(listen string, m machine) (string, bool) {
 	return net.JoinHostPort(addr.String(), strconv.Itoa(int(port))), true
 }
 
-// firstAddress is the machine's first address that is neither loopback nor
-// bound to a link, one of IPv4 if there is any.
+// firstAddress returns the machine's first address that is neither loopback nor link-local. It
+// prefers IPv4.
 func firstAddress(m machine) (netip.Addr, bool) {
 	all, err := m.addrs()
 	if err != nil {
@@ -274,36 +284,39 @@ func firstAddress(m machine) (netip.Addr, bool) {
 	return found, found.IsValid()
 }
 
-// collide says whether two listeners would ask for one port.
-func collide(a, b string) bool {
+// portsConflict reports whether listeners on the addresses a and b would try to bind the same port.
+func portsConflict(a, b string) bool {
 	hostA, portA, _ := splitAddress(a)
 	hostB, portB, _ := splitAddress(b)
 	return portA == portB && portA != 0 && (hostA == hostB || isUnspecified(hostA) || isUnspecified(hostB))
 }
 
-// Problem is one thing that is wrong with what was given.
+// Problem describes one invalid or unknown setting.
 type Problem struct {
-	// Setting is the name of the setting, or the unknown name.
+	// Setting is the name of the setting as it was specified.
 	Setting string
-	// Value is what was given; Source says where, as [Setting] does.
+	// Value is the specified value. Source identifies where it came from, in the same format as in
+	// [Setting].
 	Value, Source string
-	// Want says what is allowed; empty for an unknown name.
+	// Want describes the allowed values. It is empty if the setting is unknown.
 	Want string
-	// Nearest is the known name that an unknown one resembles; empty if there is none.
+	// Nearest is the known setting that an unknown name most resembles, or empty if none is
+	// similar.
 	Nearest string
 }
 
 func (p Problem) String() string {
 	if p.Nearest != "" {
-		return fmt.Sprintf("%s (%s): no such setting; the nearest is %s", p.Setting, p.Source, p.Nearest)
+		return fmt.Sprintf("%s (%s): unknown setting; did you mean %s?", p.Setting, p.Source, p.Nearest)
 	}
 	if p.Want == "" {
-		return fmt.Sprintf(`%s (%s): no such setting; "starling serve --help" lists them`, p.Setting, p.Source)
+		return fmt.Sprintf(`%s (%s): unknown setting; run "starling serve --help" to list all settings`, p.Setting, p.Source)
 	}
 	return fmt.Sprintf("%s = %q (%s): want %s", p.Setting, p.Value, p.Source, p.Want)
 }
 
-// Problems is the error of [Load]: all that is wrong, at least one.
+// Problems is the error type returned by [Load]. It lists every problem that was found and is never
+// empty.
 type Problems []Problem
 
 func (p Problems) Error() string {
@@ -318,6 +331,6 @@ func (p Problems) Error() string {
 	return b.String()
 }
 
-// MaxObjectBytes is the most that one key may hold: all its siblings together, or a whole set or
-// hash. That is four values of the largest size, and at least 4 MiB.
+// MaxObjectBytes returns the size limit for all data under one key: the sum of its siblings, or an
+// entire set or hash. The limit is four times the maximum value size, and at least 4 MiB.
 func (c *Config) MaxObjectBytes() int { return 4 * int(max(c.MaxValueBytes, mib)) }

@@ -135,7 +135,7 @@ func TestFlagForms(t *testing.T) {
 	}
 }
 
-func TestUnknownNamesTheNearest(t *testing.T) {
+func TestUnknownSettingSuggestsNearestName(t *testing.T) {
 	path := file(t, "s.yaml", "data_dri: /x\nhints:\n  max_bytes: 1\nZone: a\nempty: {}\nauth: x\ncache: 1\n")
 	got := problems(t, flags(t, "--config", path), "STARLING_REPLICSA=3", "STARLING_ENDPOINT=x", "STARLING_HOME=y", "STARLING_PORT_BASE=1")
 	want := map[string]string{
@@ -154,7 +154,7 @@ func TestUnknownNamesTheNearest(t *testing.T) {
 		if want[p.Setting] != p.Nearest {
 			t.Errorf("%s: nearest is %q, want %q", p.Setting, p.Nearest, want[p.Setting])
 		}
-		if !strings.Contains(p.String(), p.Nearest) || !strings.Contains(p.String(), p.Source+"): no such setting") {
+		if !strings.Contains(p.String(), p.Nearest) || !strings.Contains(p.String(), p.Source+"): unknown setting") {
 			t.Errorf("%q does not name the nearest name and the source", p)
 		}
 	}
@@ -162,7 +162,7 @@ func TestUnknownNamesTheNearest(t *testing.T) {
 
 // Kubernetes gives every pod variables for the Services of its namespace. Whatever
 // of Starling's such a Service is called after, a node starts with them.
-func TestVariablesOfAKubernetesService(t *testing.T) {
+func TestIgnoresKubernetesServiceVariables(t *testing.T) {
 	for _, service := range []string{"STARLING", "STARLING_HEADLESS", "STARLING_CLIENT", "STARLING_HTTP", "STARLING_RPC", "STARLING_GOSSIP", "STARLING_0"} {
 		var environ []string
 		for _, v := range []string{"SERVICE_HOST=10.96.0.12", "SERVICE_PORT=4700", "SERVICE_PORT_HTTP=4700", "SERVICE_PORT_RPC=4701", "SERVICE_PORT_GOSSIP=4702",
@@ -196,7 +196,7 @@ func TestRPCAndGossipAreBothOrNeitherOnLoopback(t *testing.T) {
 	mustLoad(t, nil, "STARLING_HTTP=10.0.0.7:4700")
 }
 
-func TestAllProblemsAtOnce(t *testing.T) {
+func TestLoadReportsAllProblems(t *testing.T) {
 	path := file(t, "s.yaml", "partitions: 1000\nwieght: 3\nmax_value_bytes: 5MiB\n")
 	err := func() error {
 		_, err := load(flags(t, "--config", path, "--http", "nonsense", "--default-timeout=2m"),
@@ -212,10 +212,10 @@ func TestAllProblemsAtOnce(t *testing.T) {
 		`max_value_bytes = "5MiB" (file ` + path + `): want 1 to 4MiB, as bytes or with a unit such as KiB or MB`,
 		`durability = "always" (env STARLING_DURABILITY): want sync, interval or none`,
 		`replicas = "9" (env STARLING_REPLICAS): want 1 to 7`,
-		`join = "a:1,b" (env STARLING_JOIN): want at most 64 of host:port, separated by commas`,
-		`wieght (file ` + path + `): no such setting; the nearest is weight`,
-		`STARLING_NOPE (env STARLING_NOPE): no such setting; the nearest is STARLING_`,
-		`name = "bad host" (default): want a name, because`,
+		`join = "a:1,b" (env STARLING_JOIN): want at most 64 host:port pairs, separated by commas`,
+		`wieght (file ` + path + `): unknown setting; did you mean weight?`,
+		`STARLING_NOPE (env STARLING_NOPE): unknown setting; did you mean STARLING_`,
+		`name = "bad host" (default): want an explicit name, because`,
 		`default_timeout = "2m" (flag --default-timeout): want at most max_timeout, which is 1m`,
 		`config: 10 problems:`,
 	} {
@@ -304,7 +304,7 @@ func TestListenersMustDiffer(t *testing.T) {
 }
 
 // A node that creates a cluster has nobody to replace.
-func TestReplaceNeedsMembers(t *testing.T) {
+func TestReplaceRequiresJoin(t *testing.T) {
 	p := problems(t, nil, "STARLING_REPLACE=n3")
 	if len(p) != 1 || p[0].Setting != "replace" || !strings.Contains(p[0].Want, "join") {
 		t.Errorf("got %v, want replace to need join", p)
@@ -322,10 +322,10 @@ func TestUnusableFiles(t *testing.T) {
 	big := file(t, "big.yaml", "# "+strings.Repeat("x", maxFileLen))
 	for path, want := range map[string]string{
 		filepath.Join(dir, "missing.yaml"):            "no such file",
-		file(t, "s.json", "{}"):                       "ends in .yaml, .yml or .toml",
-		file(t, "s.yaml", "replicas: 3\n\tx: y"):      "table of settings",
-		file(t, "list.yaml", "- replicas\n"):          "table of settings",
-		file(t, "twice.toml", "weight=1\nweight=2\n"): "table of settings",
+		file(t, "s.json", "{}"):                       "ending in .yaml, .yml or .toml",
+		file(t, "s.yaml", "replicas: 3\n\tx: y"):      "valid mapping",
+		file(t, "list.yaml", "- replicas\n"):          "valid mapping",
+		file(t, "twice.toml", "weight=1\nweight=2\n"): "valid mapping",
 		big: "regular file",
 	} {
 		p := problems(t, flags(t, "--config", path), "STARLING_WEIGHT=0")

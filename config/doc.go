@@ -1,30 +1,29 @@
-// Package config turns flags, environment variables and a file into one
-// validated [Config].
+// Package config builds a validated [Config] from flags, environment variables and a configuration
+// file.
 //
-// # Where a value comes from
+// # Precedence
 //
-// A setting is looked up in this order, and the first that gives it wins:
+// Each setting is taken from the first of these sources that specifies it:
 //
-//  1. a flag of the command line (--data-dir),
-//  2. an environment variable (STARLING_DATA_DIR; an empty one gives nothing),
-//  3. the file named by --config or STARLING_CONFIG (data_dir in YAML or TOML),
+//  1. a command-line flag (--data-dir),
+//  2. a non-empty environment variable (STARLING_DATA_DIR),
+//  3. the file named by --config or STARLING_CONFIG (data_dir, in YAML or TOML),
 //  4. the default.
 //
-// Every value is the same text whichever way it came, so that the four ways
-// cannot read it differently.
+// Values from all four sources are converted to text and parsed by the same code, so a value means
+// the same in every source.
 //
 // # Invariants
 //
-//  1. The table in fields.go is the only list of settings. Flags, variables,
-//     keys of the file, [Config.Settings] and docs/configuration.md follow from
-//     it or are held equal to it by a test.
-//  2. [Load] never returns a Config that breaks a bound of that table.
-//  3. Nothing that was meant for a setting is ignored: an unknown key of the file,
-//     and an unknown STARLING_ variable that is like a known one, are errors that
-//     name the nearest. Other such variables come from elsewhere, as from Kubernetes
-//     for a Service named starling: [Config].Ignored has their names.
-//  4. One call reports every problem that it can see, not the first.
+//  1. The table in fields.go is the only list of settings. Flags, environment variables, file
+//     keys, [Config.Settings] and docs/configuration.md are generated from it or checked
+//     against it by a test.
+//  2. [Load] never returns a Config that violates a limit in that table.
+//  3. A misspelled setting is never silently ignored. An unknown key in the file is an error,
+//     and so is an unknown STARLING_ variable that resembles a known one. The error suggests
+//     the closest name. Other STARLING_ variables, such as the ones that Kubernetes defines
+//     for a Service named starling, are listed in [Config].Ignored.
+//  4. Load reports all the problems that it can detect, not just the first.
 //
-// The package is a leaf: it imports no other package of Starling, and no other
-// package imports viper.
+// This is the only package that imports viper. It depends only on utility packages under internal/.
 package config

@@ -33,12 +33,12 @@ func settingsTable() string {
 		case def == "":
 			def = "empty"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.name, def, f.allowed, f.about)
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.name, def, f.allowed, f.description)
 	}
 	return b.String()
 }
 
-func TestDocumentationHasTheTable(t *testing.T) {
+func TestDocumentationMatchesSettings(t *testing.T) {
 	page, err := os.ReadFile(docPath)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestDocumentationHasTheTable(t *testing.T) {
 
 // Every variable that a page or script names is known.
 func TestDocumentedVariablesExist(t *testing.T) {
-	known := slices.Clone(elsewhere)
+	known := slices.Clone(nonSettingVars)
 	for _, f := range fields {
 		known = append(known, f.env())
 	}

@@ -8,23 +8,23 @@ import (
 	"starling/internal/certs"
 )
 
-// field is one row of the table of settings.
+// field describes one setting in the settings table.
 type field struct {
-	name    string // key in the file
-	def     string // default, in the text form that set takes
-	derived string // what stands for the default where it is computed
-	about   string
-	label   string // kind of the value in --help
-	allowed string // what set takes, for errors and documentation
-	repeats bool   // the flag may be given more than once
-	set     func(c *Config, text string) bool
-	get     func(c *Config) string
+	name        string // key in the file
+	def         string // default value, in the text format that set accepts
+	derived     string // describes the default if it is computed; empty otherwise
+	description string
+	label       string // value placeholder shown by --help
+	allowed     string // describes the valid values, for errors and documentation
+	repeats     bool   // whether the flag may be repeated
+	set         func(c *Config, text string) bool
+	get         func(c *Config) string
 }
 
 func (f field) flag() string { return strings.ReplaceAll(f.name, "_", "-") }
 func (f field) env() string  { return envPrefix + strings.ToUpper(f.name) }
 
-// shownDefault is the default for people.
+// shownDefault returns the default as it is displayed in help and documentation.
 func (f field) shownDefault() string {
 	if f.derived != "" {
 		return f.derived
@@ -32,10 +32,11 @@ func (f field) shownDefault() string {
 	return f.def
 }
 
-// bind makes a row from a kind of value and the place where it is kept.
+// bind returns a field whose value is parsed and formatted by k, and stored in the Config field
+// that at points to.
 func bind[T any](name, def string, k kind[T], at func(*Config) *T, about string) field {
 	return field{
-		name: name, def: def, about: about, label: k.label, allowed: k.allowed,
+		name: name, def: def, description: about, label: k.label, allowed: k.allowed,
 		set: func(c *Config, text string) bool {
 			v, ok := k.parse(text)
 			if ok {
@@ -47,14 +48,14 @@ func bind[T any](name, def string, k kind[T], at func(*Config) *T, about string)
 	}
 }
 
-// derive marks a row whose default is computed.
-func derive(f field, from string) field {
+// withDerivedDefault marks the default of f as computed. from describes how it is computed.
+func withDerivedDefault(f field, from string) field {
 	f.derived = from
 	return f
 }
 
-// many marks a row whose flag may be repeated.
-func many(f field) field {
+// repeatable marks f as a setting whose flag may be repeated.
+func repeatable(f field) field {
 	f.repeats = true
 	return f
 }
@@ -71,149 +72,149 @@ const (
 	year = 365 * day
 )
 
-// fields is the table of settings, in the order of the documentation.
+// fields lists all settings, in the order in which they are documented.
 var fields = []field{
-	derive(bind("name", "", label(false), func(c *Config) *string { return &c.Name },
-		"Name of this node in answers and tables. No other member may have it. With certs_dir it is the name in the certificate, and cannot change."), "the host name"),
+	withDerivedDefault(bind("name", "", label(false), func(c *Config) *string { return &c.Name },
+		"Name of this node in API responses and command output. It must be unique in the cluster. If certs_dir is set, the name comes from the certificate and cannot be changed."), "the host name"),
 	bind("data_dir", "./starling-data", path(), func(c *Config) *string { return &c.DataDir },
-		"Directory of this node's data. It holds the node's identity: never copy it, never share it."),
+		"Directory for this node's data. It contains the node's identity, so never copy it or share it between nodes."),
 
 	bind("http", "127.0.0.1:4700", listenAddress(), func(c *Config) *string { return &c.HTTP },
-		"Address that serves clients. Like the other two, it must be on loopback unless certs_dir or insecure is set."),
+		"Listen address for HTTP clients. All listen addresses must be on loopback unless certs_dir or insecure is set."),
 	bind("rpc", "127.0.0.1:4701", listenAddress(), func(c *Config) *string { return &c.RPC },
-		"Address that serves other nodes."),
+		"Listen address for requests from other nodes."),
 	bind("gossip", "127.0.0.1:4702", listenAddress(), func(c *Config) *string { return &c.Gossip },
-		"Address of failure detection, TCP and UDP."),
+		"Listen address for gossip and failure detection (TCP and UDP)."),
 	bind("redis", "", optional(listenAddress()), func(c *Config) *string { return &c.Redis },
-		"Address that serves Redis clients, usually on port 6379. Empty: the Redis protocol is off."),
-	many(bind("redis_databases", "redis", bucketNames(), func(c *Config) *[]string { return &c.RedisDatabases },
-		"Buckets that are the Redis databases 0, 1 and so on. Each must be declared with conflicts=redis. Give all nodes the same list.")),
-	many(bind("redis_prefixes", "", redisPrefixes(), func(c *Config) *[]RedisPrefix { return &c.RedisPrefixes },
-		"Buckets for the Redis keys that begin with a prefix: sessions/sess: in database 0, or 1=limits/rate: in database 1. Give all nodes the same list.")),
-	derive(bind("advertise_http", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseHTTP },
-		"Client address that this node announces to others."), "from http"),
-	derive(bind("advertise_rpc", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseRPC },
-		"Node-to-node address that this node announces to others."), "from rpc"),
-	derive(bind("advertise_gossip", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseGossip },
-		"Failure detection address that this node announces to others."), "from gossip"),
-	many(bind("join", "", peerAddresses(), func(c *Config) *[]string { return &c.Join },
-		"RPC addresses of members to join through. If all of them belong to new nodes, this one included, these create a cluster together. A node that is already a member needs none.")),
+		"Listen address for Redis clients, usually on port 6379. If empty, the Redis protocol is disabled."),
+	repeatable(bind("redis_databases", "redis", bucketNames(), func(c *Config) *[]string { return &c.RedisDatabases },
+		"Buckets that store the Redis databases 0, 1 and so on. Each bucket must be declared with conflicts=redis. Use the same list on all nodes.")),
+	repeatable(bind("redis_prefixes", "", redisPrefixes(), func(c *Config) *[]RedisPrefix { return &c.RedisPrefixes },
+		"Rules that store Redis keys with a given prefix in another bucket. For example, sessions/sess: applies to database 0, and 1=limits/rate: to database 1. Use the same list on all nodes.")),
+	withDerivedDefault(bind("advertise_http", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseHTTP },
+		"HTTP address that this node advertises to clients and other nodes."), "from http"),
+	withDerivedDefault(bind("advertise_rpc", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseRPC },
+		"RPC address that this node advertises to other nodes."), "from rpc"),
+	withDerivedDefault(bind("advertise_gossip", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseGossip },
+		"Gossip address that this node advertises to other nodes."), "from gossip"),
+	repeatable(bind("join", "", peerAddresses(), func(c *Config) *[]string { return &c.Join },
+		"RPC addresses of members to join through. If the list includes this node and all listed nodes are new, they create a cluster together. Not needed once the node is a member.")),
 	bind("bootstrap", "false", boolean(), func(c *Config) *bool { return &c.Bootstrap },
-		"Whether a node without join creates a cluster if its directory belongs to none. Needed unless rpc is on loopback, because an empty directory may mean a lost disk."),
+		"Whether to create a new cluster if join is empty and the data directory does not belong to a cluster. Required unless rpc is on loopback, because an empty directory may be the result of a lost disk."),
 	bind("replace", "", label(true), func(c *Config) *string { return &c.Replace },
-		"Name or ID of a dead member whose place this node takes when it joins. Only used at the first start."),
+		"Name or ID of a dead member that this node replaces when it joins. Only used on the first start."),
 	bind("zone", "", label(true), func(c *Config) *string { return &c.Zone },
-		"Failure domain of this node. Replicas of a key go to different zones if there are enough."),
+		"Failure domain of this node. The replicas of a key are placed in different zones if there are enough zones."),
 	bind("weight", "100", number[uint32](1, 10000), func(c *Config) *uint32 { return &c.Weight },
-		"Share of the data relative to other nodes; 100 is normal."),
+		"This node's share of the data relative to other nodes. A node with weight 200 stores twice as much as a node with weight 100."),
 
 	bind("certs_dir", "", optional(path()), func(c *Config) *string { return &c.CertsDir },
-		"Directory with this node's ca.crt, tls.crt and tls.key. It turns on TLS, gossip encryption and authentication. Changed files take effect within a second."),
-	derive(bind("security", "", securityLevel(), func(c *Config) *certs.Level { return &c.Security },
-		"Step on the way from an open cluster to a closed one. accept: encrypted traffic is accepted. prefer: it is also sent. require: plain traffic and clients without credentials are refused."), "require with certs_dir, else off"),
-	many(bind("node_names", "", namePatterns(), func(c *Config) *[]string { return &c.NodeNames },
-		"Common or DNS names that make a certificate a node's. Needed with any CA but that of starling cert. Whoever can get such a certificate can join the cluster.")),
+		"Directory with this node's ca.crt, tls.crt and tls.key. Setting it enables TLS, gossip encryption and authentication. Changes to the files take effect within a second."),
+	withDerivedDefault(bind("security", "", securityLevel(), func(c *Config) *certs.Level { return &c.Security },
+		"Security level. Raise it one step at a time to secure a running cluster. accept: the node accepts encrypted traffic. prefer: it also encrypts the traffic that it sends. require: it rejects unencrypted traffic and clients without credentials."), "require with certs_dir, else off"),
+	repeatable(bind("node_names", "", namePatterns(), func(c *Config) *[]string { return &c.NodeNames },
+		"Patterns for the common names or DNS names that identify node certificates. Required unless the CA was created by starling cert. Anyone who can obtain a matching certificate can join the cluster.")),
 	bind("insecure", "false", boolean(), func(c *Config) *bool { return &c.Insecure },
-		"Whether the node may listen beyond loopback although security is not require. Anybody who reaches it can then read and change all data."),
-	derive(bind("audit_log", "", optional(path()), func(c *Config) *string { return &c.AuditLog },
-		"File that gets a JSON line for each administrative action and each refusal, or - for standard output. SIGHUP reopens it."), "- unless security is off"),
+		"Whether the node may listen on non-loopback addresses when security is not require. Anyone who can connect to it can then read and modify all data."),
+	withDerivedDefault(bind("audit_log", "", optional(path()), func(c *Config) *string { return &c.AuditLog },
+		"Path of the audit log, or - for standard output. The log has one JSON line for each administrative action and each denied request. SIGHUP reopens the file."), "- unless security is off"),
 
 	bind("replicas", "3", number[int](1, 7), func(c *Config) *int { return &c.Replicas },
-		"Copies of every key (N). Fixed when the cluster is created."),
+		"Number of replicas of each key (N). Fixed when the cluster is created."),
 	bind("partitions", "1024", powerOfTwo(65536), func(c *Config) *int { return &c.Partitions },
-		"Number of partitions of the key space (Q). Fixed when the cluster is created. Loads are even with 12 or more per node: 1024 suit up to 85 nodes, 4096 up to 341, 16384 up to the limit of 1024 nodes."),
+		"Number of partitions of the key space (Q). Fixed when the cluster is created. Load is balanced with at least 12 partitions per node: use 1024 for up to 85 nodes, 4096 for up to 341, and 16384 for up to the limit of 1024 nodes."),
 
 	bind("durability", "sync", choice("sync", "interval", "none"), func(c *Config) *string { return &c.Durability },
-		"When a replica acknowledges a write. sync: once it is on disk. interval: at once, and the log is synced periodically; a crash of the process or the machine loses up to one interval of acknowledged writes. none: at once; a crash of the process loses the last tens of KiB, one of the machine the last minutes."),
+		"When a replica acknowledges a write. sync: after the write is on disk. interval: immediately, and the log is synced periodically; a process or machine crash loses up to one interval of acknowledged writes. none: immediately; a process crash loses the last few tens of KiB of writes, and a machine crash loses the last few minutes."),
 	bind("durability_interval", "100ms", duration(time.Millisecond, time.Minute), func(c *Config) *time.Duration { return &c.DurabilityInterval },
-		"Longest time between two syncs when durability is interval."),
+		"Maximum time between log syncs when durability is interval."),
 	bind("max_value_bytes", "1MiB", size(1, 4*mib), func(c *Config) *int64 { return &c.MaxValueBytes },
-		"Largest value of one key. Larger ones are refused with 413."),
+		"Maximum size of a value. Larger values are rejected with status 413."),
 	bind("max_siblings", "100", number[int](1, 1000), func(c *Config) *int { return &c.MaxSiblings },
-		"Maximum siblings of one key. A put that would exceed it is refused with 409."),
-	derive(bind("memory_limit", "", size(0, maxMemoryLimit), func(c *Config) *int64 { return &c.MemoryLimit },
-		"Memory that the process must stay within; 0 is no limit. It lowers the defaults of cache_bytes, max_inflight, max_inflight_bytes and max_connections until they fit. The node does not start if the values that you set cannot fit."), "the control group's limit"),
+		"Maximum number of siblings per key. A put that would exceed it is rejected with status 409."),
+	withDerivedDefault(bind("memory_limit", "", size(0, maxMemoryLimit), func(c *Config) *int64 { return &c.MemoryLimit },
+		"Memory limit of the process, or 0 for no limit. The defaults of cache_bytes, max_inflight, max_inflight_bytes and max_connections are lowered to fit it. The node fails to start if explicitly set values do not fit."), "the control group's limit"),
 	bind("cache_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.CacheBytes },
-		"Memory for the store's caches and memtables. At least half of it is for the caches."),
+		"Memory for the store's caches and memtables. At least half of it is used for the caches."),
 	bind("huge_pages", "true", boolean(), func(c *Config) *bool { return &c.HugePages },
-		"Whether to ask Linux for transparent huge pages, which make requests cheaper. Ignored under a memory_limit or GOMEMLIMIT."),
+		"Whether to use transparent huge pages on Linux, which reduces the CPU time per request. Ignored if memory_limit or GOMEMLIMIT is in effect."),
 	bind("free_floor_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.FreeFloorBytes },
-		"Free disk space below which new values are refused with 507. Deletes are accepted down to a quarter of it, or 64MiB if that is less."),
+		"Free disk space below which writes of new values are rejected with status 507. Deletes are accepted until free space falls to a quarter of this value or 64MiB, whichever is less."),
 
 	bind("max_inflight", "1024", number[int](1, 65536), func(c *Config) *int { return &c.MaxInflight },
-		"Maximum client requests in progress. More are refused with 503."),
+		"Maximum number of concurrent client requests. Further requests are rejected with status 503."),
 	bind("max_inflight_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.MaxInflightBytes },
-		"Maximum bytes of values that client requests in progress hold together. More requests are refused with 503."),
+		"Maximum total size of the values held by concurrent client requests. Further requests are rejected with status 503."),
 	bind("max_connections", "8192", number[int](1, 1<<20), func(c *Config) *int { return &c.MaxConnections },
-		"Maximum open client connections, for each protocol. The limit of file descriptors may lower it; the node logs that when it starts. The longest idle connection makes room for a new one; if none is idle, more are refused with 503."),
+		"Maximum number of open client connections per protocol. If the file descriptor limit requires a lower value, the node logs it at startup. At the limit, a new connection replaces the connection that has been idle longest, or is rejected with status 503 if none is idle."),
 	bind("default_timeout", "5s", duration(time.Millisecond, time.Hour), func(c *Config) *time.Duration { return &c.DefaultTimeout },
-		"Deadline of a request that sets none."),
+		"Timeout for requests that do not specify one."),
 	bind("max_timeout", "1m", duration(time.Millisecond, time.Hour), func(c *Config) *time.Duration { return &c.MaxTimeout },
-		"Longest deadline that a request may set."),
+		"Maximum timeout that a request may specify."),
 	bind("shutdown_grace", "10s", duration(0, time.Hour), func(c *Config) *time.Duration { return &c.ShutdownGrace },
-		"How long a stop waits for running requests."),
+		"How long the node waits for running requests to finish during shutdown."),
 	bind("drain_delay", "0s", duration(0, time.Hour), func(c *Config) *time.Duration { return &c.DrainDelay },
-		"How long a stopping node still accepts client requests while /readyz reports that it is not ready, so that load balancers stop using it first."),
+		"How long a node that is shutting down keeps accepting client requests while /readyz fails. This gives load balancers time to stop routing to it."),
 	bind("readiness", "active", choice("active", "rollout"), func(c *Config) *string { return &c.Readiness },
-		"When /readyz succeeds. active: while the node is an active member. rollout, for tools that restart nodes by it: only once it has reached another member since its start, if there is one, and also while it is leaving."),
+		"When /readyz succeeds. active: while the node is an active member. rollout (for tools that use /readyz to drive rolling restarts): also while the node is leaving, but only after it has contacted another member since startup, if there is one."),
 
 	bind("read_repair_enabled", "true", boolean(), func(c *Config) *bool { return &c.ReadRepairEnabled },
-		"Whether a read that finds a stale replica updates it."),
+		"Whether reads repair the stale replicas that they find."),
 	bind("hints_enabled", "true", boolean(), func(c *Config) *bool { return &c.HintsEnabled },
-		"Whether this node keeps writes for owners that are down, and asks others to. If not, quorums are strict."),
+		"Whether to use hinted handoff: this node stores writes for owners that are down, and sends such writes to fallback nodes. If false, quorums are strict."),
 	bind("hints_max_bytes", "1GiB", size(0, 64*tib), func(c *Config) *int64 { return &c.HintsMaxBytes },
-		"Maximum bytes of hints that this node keeps for others. Beyond it, hints are dropped, and only writes that need one for their quorum are refused with 503."),
-	derive(bind("hints_max_target_bytes", "", size(0, 64*tib), func(c *Config) *int64 { return &c.HintsMaxTargetBytes },
-		"Maximum bytes of hints that this node keeps for one other node."), "half of hints_max_bytes"),
+		"Maximum total size of the hints stored on this node. Further hints are dropped. A write is rejected with status 503 only if it needs the hint to reach its quorum."),
+	withDerivedDefault(bind("hints_max_target_bytes", "", size(0, 64*tib), func(c *Config) *int64 { return &c.HintsMaxTargetBytes },
+		"Maximum size of the hints that this node stores for a single target node."), "half of hints_max_bytes"),
 	bind("hints_bytes_per_second", "8MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.HintsBytesPerSecond },
-		"Rate at which an otherwise idle node delivers hints. Client requests slow it down."),
+		"Rate limit for hint delivery on an idle node. The rate is reduced under client load."),
 	bind("antientropy_enabled", "true", boolean(), func(c *Config) *bool { return &c.AntientropyEnabled },
-		"Whether this node compares its partitions with their other owners in the background, and repairs differences. If not, it leads no purges either, and the deleted keys that it would purge stay."),
+		"Whether this node compares its partitions with their other owners in the background and repairs differences. If false, the node also stops coordinating purges, so the tombstones that it would purge remain."),
 	bind("antientropy_interval", "10s", duration(10*time.Millisecond, day), func(c *Config) *time.Duration { return &c.AntientropyInterval },
-		"Time within which every partition is compared with each of its other owners, and between attempts to purge deleted keys."),
+		"Time within which every partition is compared with each of its other owners. Also the interval between attempts to purge deleted keys."),
 	bind("antientropy_bytes_per_second", "32MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.AntientropyBytesPerSecond },
-		"Rate at which an otherwise idle node exchanges objects with other owners. Client requests slow it down."),
+		"Rate limit for the objects that anti-entropy exchanges with other owners, on an idle node. The rate is reduced under client load."),
 	bind("scrub_interval", "168h", duration(10*time.Second, 365*day), func(c *Config) *time.Duration { return &c.ScrubInterval },
 		"Time within which the background scrub verifies every block on this node's disk. The scrub derives its read rate from it."),
 	bind("transfer_bytes_per_second", "64MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.TransferBytesPerSecond },
-		"Rate at which an otherwise idle node copies the partitions that it becomes an owner of. Owners that serve clients send at an eighth of it, or at a tenth when they are very busy."),
+		"Rate limit for streaming in the partitions that this node acquires, on an idle node. Owners that are serving clients send at an eighth of this rate, or a tenth under heavy load."),
 	bind("tombstones_min_age", "1h", duration(0, 10*year), func(c *Config) *time.Duration { return &c.TombstonesMinAge },
-		"Age at which a purge of a deleted key is first attempted. It is a delay, not what makes a purge safe."),
+		"Minimum age of a tombstone before the node tries to purge it. This only delays purging: purges are safe with any value."),
 
-	many(bind("backup_targets", "", backupTargets(), func(c *Config) *[]string { return &c.BackupTargets },
-		"Where an admin may have this node write and read backups: these places, which must exist, and all below them. Give all nodes the same list.")),
+	repeatable(bind("backup_targets", "", backupTargets(), func(c *Config) *[]string { return &c.BackupTargets },
+		"Locations that an admin may use for backups and restores on this node, including everything below them. The locations must exist. Use the same list on all nodes.")),
 	bind("backup_key_file", "", optional(keyFile()), func(c *Config) *string { return &c.BackupKeyFile },
-		"File with the key that encrypts backups, 64 hexadecimal digits. Further lines are older keys. If empty, backups are not encrypted."),
+		"File with the backup encryption key as 64 hexadecimal digits. Additional lines hold older keys. If empty, backups are not encrypted."),
 	bind("backup_s3_endpoint", "https://s3.amazonaws.com", serverURL(), func(c *Config) *string { return &c.BackupS3Endpoint },
-		"Server of the s3:// targets."),
+		"URL of the S3 server for s3:// targets."),
 	bind("backup_s3_region", "", label(true), func(c *Config) *string { return &c.BackupS3Region },
-		"Region of the s3:// targets. If empty, the server is asked."),
+		"Region for s3:// targets. If empty, it is requested from the server."),
 	bind("backup_s3_credentials_file", "", optional(path()), func(c *Config) *string { return &c.BackupS3CredentialsFile },
-		"AWS credentials file whose default profile is used for s3:// targets. If empty, the AWS_ variables are used, or else the machine's IAM role."),
+		"AWS credentials file whose default profile is used for s3:// targets. If empty, the node uses the AWS_ environment variables, and then the machine's IAM role."),
 	bind("backup_bytes_per_second", "64MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.BackupBytesPerSecond },
-		"Rate of the backups and restores that this node runs in an otherwise idle cluster. While clients are served it is a twentieth of that for each core, and at most a fifth."),
+		"Rate limit for the backups and restores that this node runs, in an idle cluster. Under client load the limit is 5% of this value per CPU core, up to 20%."),
 	bind("backup_every", "0s", duration(0, year), func(c *Config) *time.Duration { return &c.BackupEvery },
-		"Period in which the cluster is backed up once to the first of backup_targets, which all nodes must share. 0s is no schedule."),
+		"Interval between scheduled backups of the cluster. They are written to the first of backup_targets, which all nodes must share. 0s disables scheduled backups."),
 	bind("backup_keep", "7", number[int](1, 1000), func(c *Config) *int { return &c.BackupKeep },
-		"How many of the latest scheduled backups are kept."),
+		"Number of most recent scheduled backups to keep."),
 	bind("backup_keep_for", "0s", duration(0, 10*year), func(c *Config) *time.Duration { return &c.BackupKeepFor },
-		"Age up to which scheduled backups are kept, however many they are."),
-	derive(bind("backup_max_age", "", duration(0, 10*year), func(c *Config) *time.Duration { return &c.BackupMaxAge },
-		"Age of the last complete backup at which the finding BackupOverdue is raised. It needs a schedule."), "twice backup_every"),
+		"Scheduled backups younger than this are kept even if there are more than backup_keep."),
+	withDerivedDefault(bind("backup_max_age", "", duration(0, 10*year), func(c *Config) *time.Duration { return &c.BackupMaxAge },
+		"The BackupOverdue health finding is raised when the last complete backup is older than this. Requires backup_every."), "twice backup_every"),
 
 	bind("trace_endpoint", "", collectorURL(), func(c *Config) *string { return &c.TraceEndpoint },
-		"OTLP/HTTP receiver that the spans of sampled requests are sent to. A URL without a path gets /v1/traces. If empty, nothing is sampled."),
+		"URL of the OTLP/HTTP receiver for the spans of sampled requests. If the URL has no path, /v1/traces is used. If empty, no requests are sampled."),
 	bind("trace_ratio", "0.001", ratio(), func(c *Config) *float64 { return &c.TraceRatio },
-		"Share of requests that are sampled for trace_endpoint. A request with a traceparent header follows that header's sampled flag instead."),
+		"Fraction of requests that are sampled and sent to trace_endpoint. For a request with a traceparent header, the header's sampled flag is used instead."),
 	bind("profiles_enabled", "true", boolean(), func(c *Config) *bool { return &c.ProfilesEnabled },
 		"Whether CPU and memory profiles are served under /debug/pprof/; starling diag --profiles collects them. They contain no keys or values."),
 	bind("log_level", "info", logLevel(), func(c *Config) *slog.Level { return &c.LogLevel },
-		"Lowest level of log records."),
+		"Minimum level of the messages that are logged."),
 	bind("log_format", "text", choice("text", "json"), func(c *Config) *string { return &c.LogFormat },
 		"Format of log records on standard error."),
 
 	bind("test_clock_offset", "0s", duration(-10*year, 10*year), func(c *Config) *time.Duration { return &c.TestClockOffset },
-		"For tests only: added to this node's wall clock."),
+		"For tests only: offset added to this node's wall clock."),
 	bind("test_replica_delay", "0s", duration(0, time.Hour), func(c *Config) *time.Duration { return &c.TestReplicaDelay },
-		"For tests only: waited before every replica answer."),
+		"For tests only: delay before every response that this node sends as a replica."),
 }

@@ -11,9 +11,11 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"starling/internal/words"
 )
 
-// kind is a type of value: how it is read from text and written back.
+// kind defines how values of one type are parsed, formatted and described in help text.
 type kind[T any] struct {
 	label, allowed string
 	parse          func(text string) (v T, ok bool)
@@ -22,31 +24,32 @@ type kind[T any] struct {
 
 const (
 	maxLabelBytes   = 64
-	maxAddressBytes = 128 // the addresses travel in one gossip packet
+	maxAddressBytes = 128 // a node's addresses must fit in one gossip packet
 	maxAddresses    = 64
 )
 
 func verbatim(s string) string { return s }
 
-// label is a name of letters, digits, dots, underscores and dashes.
+// label accepts a name made of letters, digits, dots, underscores and dashes.
 func label(mayBeEmpty bool) kind[string] {
-	least := 1
+	minLen := 1
 	if mayBeEmpty {
-		least = 0
+		minLen = 0
 	}
 	return kind[string]{
-		label: "name", allowed: fmt.Sprintf("%d to %d of A-Z a-z 0-9 . _ -", least, maxLabelBytes), format: verbatim,
+		label: "name", allowed: fmt.Sprintf("%d to %d characters from A-Z a-z 0-9 . _ -", minLen, maxLabelBytes), format: verbatim,
 		parse: func(s string) (string, bool) {
 			bad := strings.IndexFunc(s, func(r rune) bool { return !isLabelRune(r) })
-			return s, bad < 0 && len(s) >= least && len(s) <= maxLabelBytes
+			return s, bad < 0 && len(s) >= minLen && len(s) <= maxLabelBytes
 		},
 	}
 }
 
-// bucketNames is a list in which positions matter, so none may be empty.
+// bucketNames accepts a comma-separated list of bucket names. Empty elements are rejected because
+// the position of each name is significant.
 func bucketNames() kind[[]string] {
 	return kind[[]string]{
-		label: "bucket,…", allowed: "one or more names of buckets, separated by commas",
+		label: "bucket,…", allowed: "one or more bucket names, separated by commas",
 		format: func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) (names []string, ok bool) {
 			for part := range strings.SplitSeq(s, ",") {
@@ -70,7 +73,7 @@ func path() kind[string] {
 		parse: func(s string) (string, bool) { return s, s != "" && !strings.ContainsRune(s, 0) }}
 }
 
-// optional is a kind of text that may also be empty.
+// optional extends k to also accept the empty string.
 func optional(k kind[string]) kind[string] {
 	parse := k.parse
 	k.parse = func(s string) (string, bool) {
@@ -80,10 +83,10 @@ func optional(k kind[string]) kind[string] {
 	return k
 }
 
-// collectorURL may be empty. It has no room for secrets, because every operator can read
-// a node's settings.
+// collectorURL accepts the URL of a trace collector or the empty string. It rejects user info and
+// query strings, which may contain secrets, because every operator can read a node's settings.
 func collectorURL() kind[string] {
-	return kind[string]{label: "url", allowed: "an http or https URL without user or query, for example http://127.0.0.1:4318", format: verbatim,
+	return kind[string]{label: "url", allowed: "an http or https URL without credentials or a query string, for example http://127.0.0.1:4318", format: verbatim,
 		parse: func(s string) (string, bool) {
 			u, err := url.Parse(s)
 			if s == "" || err != nil {
@@ -105,7 +108,8 @@ func ratio() kind[float64] {
 		}}
 }
 
-// listenAddress may have an empty or unspecified host, or port 0.
+// listenAddress accepts a host:port pair. The host may be empty or a wildcard address, and the port
+// may be 0.
 func listenAddress() kind[string] {
 	return kind[string]{label: "host:port", allowed: "host:port, for example 127.0.0.1:4700", format: verbatim,
 		parse: func(s string) (string, bool) {
@@ -114,9 +118,10 @@ func listenAddress() kind[string] {
 		}}
 }
 
-// peerAddress must be of use to another machine.
+// peerAddress accepts a host:port pair that another machine can connect to. The host must not be
+// empty or a wildcard address.
 func peerAddress() kind[string] {
-	return kind[string]{label: "host:port", allowed: "host:port with a host that others can reach", format: verbatim,
+	return kind[string]{label: "host:port", allowed: "host:port with a host that other machines can reach", format: verbatim,
 		parse: func(s string) (string, bool) {
 			host, _, ok := splitAddress(s)
 			return s, ok && !isUnspecified(host)
@@ -126,7 +131,7 @@ func peerAddress() kind[string] {
 func peerAddresses() kind[[]string] {
 	one := peerAddress()
 	return kind[[]string]{
-		label: "host:port,…", allowed: fmt.Sprintf("at most %d of host:port, separated by commas", maxAddresses),
+		label: "host:port,…", allowed: fmt.Sprintf("at most %d host:port pairs, separated by commas", maxAddresses),
 		format: func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) ([]string, bool) {
 			var out []string
@@ -154,23 +159,23 @@ func splitAddress(s string) (host string, port uint16, ok bool) {
 	return host, uint16(n), err == nil
 }
 
-// isUnspecified says whether the host means every address of a machine.
+// isUnspecified reports whether host is empty or a wildcard address such as 0.0.0.0.
 func isUnspecified(host string) bool {
 	addr, err := netip.ParseAddr(host)
 	return host == "" || err == nil && addr.IsUnspecified()
 }
 
-// isLoopback says whether an address leads back to the machine that dials it.
+// isLoopback reports whether the host of a host:port pair is localhost or a loopback address.
 func isLoopback(address string) bool {
 	host, _, _ := splitAddress(address)
 	addr, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && addr.IsLoopback()
 }
 
-func choice(words ...string) kind[string] {
-	return kind[string]{label: strings.Join(words, "|"), allowed: orList(words), format: verbatim,
+func choice(names ...string) kind[string] {
+	return kind[string]{label: strings.Join(names, "|"), allowed: orList(names), format: verbatim,
 		parse: func(s string) (string, bool) {
-			for _, w := range words {
+			for _, w := range names {
 				if s == w {
 					return s, true
 				}
@@ -179,9 +184,9 @@ func choice(words ...string) kind[string] {
 		}}
 }
 
-func orList(words []string) string {
-	last := len(words) - 1
-	return strings.Join(words[:last], ", ") + " or " + words[last]
+func orList(names []string) string {
+	last := len(names) - 1
+	return strings.Join(names[:last], ", ") + " or " + names[last]
 }
 
 func boolean() kind[bool] {
@@ -196,13 +201,13 @@ var logLevels = []slog.Level{slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, sl
 
 func logLevel() kind[slog.Level] {
 	format := func(l slog.Level) string { return strings.ToLower(l.String()) }
-	words := make([]string, len(logLevels))
+	names := make([]string, len(logLevels))
 	for i, l := range logLevels {
-		words[i] = format(l)
+		names[i] = format(l)
 	}
-	return kind[slog.Level]{label: strings.Join(words, "|"), allowed: orList(words), format: format,
+	return kind[slog.Level]{label: strings.Join(names, "|"), allowed: orList(names), format: format,
 		parse: func(s string) (slog.Level, bool) {
-			for i, w := range words {
+			for i, w := range names {
 				if s == w {
 					return logLevels[i], true
 				}
@@ -211,18 +216,18 @@ func logLevel() kind[slog.Level] {
 		}}
 }
 
-func number[T int | uint32](least, most T) kind[T] {
-	return kind[T]{label: "number", allowed: fmt.Sprintf("%d to %d", least, most),
+func number[T int | uint32](lo, hi T) kind[T] {
+	return kind[T]{label: "number", allowed: fmt.Sprintf("%d to %d", lo, hi),
 		format: func(v T) string { return fmt.Sprint(v) },
 		parse: func(s string) (T, bool) {
 			n, err := strconv.ParseInt(s, 10, 64)
-			return T(n), err == nil && within(n, int64(least), int64(most))
+			return T(n), err == nil && within(n, int64(lo), int64(hi))
 		}}
 }
 
-func powerOfTwo(most int) kind[int] {
-	k := number(1, most)
-	k.allowed = fmt.Sprintf("a power of two from 1 to %d", most)
+func powerOfTwo(limit int) kind[int] {
+	k := number(1, limit)
+	k.allowed = fmt.Sprintf("a power of two from 1 to %d", limit)
 	parse := k.parse
 	k.parse = func(s string) (int, bool) {
 		n, ok := parse(s)
@@ -231,20 +236,29 @@ func powerOfTwo(most int) kind[int] {
 	return k
 }
 
-func within[T cmp.Ordered](v, least, most T) bool { return least <= v && v <= most }
+func within[T cmp.Ordered](v, lo, hi T) bool { return lo <= v && v <= hi }
 
-func duration(least, most time.Duration) kind[time.Duration] {
+func duration(lo, hi time.Duration) kind[time.Duration] {
 	return kind[time.Duration]{
-		label: "duration", allowed: fmt.Sprintf("a duration from %s to %s", formatDuration(least), formatDuration(most)),
+		label: "duration", allowed: fmt.Sprintf("a duration from %s to %s", formatLimit(lo), formatLimit(hi)),
 		format: formatDuration,
 		parse: func(s string) (time.Duration, bool) {
-			d, err := time.ParseDuration(s)
-			return d, err == nil && within(d, least, most)
+			d, err := words.ParseDuration(s)
+			return d, err == nil && within(d, lo, hi)
 		},
 	}
 }
 
-// formatDuration is [time.Duration.String] without zero minutes and seconds.
+// formatLimit is like formatDuration, but formats a whole number of days as in 365d.
+func formatLimit(d time.Duration) string {
+	if d != 0 && d%day == 0 {
+		return fmt.Sprintf("%dd", d/day)
+	}
+	return formatDuration(d)
+}
+
+// formatDuration is like [time.Duration.String], but omits zero minutes and seconds. The format must
+// not change between releases, because the health check compares the nodes' settings as text.
 func formatDuration(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
@@ -256,8 +270,7 @@ func formatDuration(d time.Duration) string {
 	return s
 }
 
-// units are the suffixes of sizes, the longer ones first so that "B" does not
-// end a search for "KiB".
+// units lists the size suffixes. "B" comes last because every other suffix ends in it.
 var units = []struct {
 	suffix string
 	bytes  int64
@@ -267,19 +280,19 @@ var units = []struct {
 	{"B", 1},
 }
 
-func size(least, most int64) kind[int64] {
+func size(lo, hi int64) kind[int64] {
 	return kind[int64]{
-		label: "size", allowed: fmt.Sprintf("%s to %s, as bytes or with a unit such as KiB or MB", formatSize(least), formatSize(most)),
+		label: "size", allowed: fmt.Sprintf("%s to %s, as bytes or with a unit such as KiB or MB", formatSize(lo), formatSize(hi)),
 		format: formatSize,
 		parse: func(s string) (int64, bool) {
 			n, ok := ParseSize(s)
-			return n, ok && within(n, least, most)
+			return n, ok && within(n, lo, hi)
 		},
 	}
 }
 
-// ParseSize reads a number of bytes, 0 or more, with or without a unit: KiB to
-// TiB, KB to TB, or B.
+// ParseSize parses a non-negative number of bytes with an optional unit: B, KiB, MiB, GiB, TiB, KB,
+// MB, GB or TB.
 func ParseSize(s string) (bytes int64, ok bool) {
 	unit := int64(1)
 	for _, u := range units {
@@ -295,7 +308,7 @@ func ParseSize(s string) (bytes int64, ok bool) {
 	return n * unit, true
 }
 
-// formatSize uses the largest binary unit that loses nothing.
+// formatSize formats n with the largest binary unit that represents it exactly.
 func formatSize(n int64) string {
 	for _, u := range []int{3, 2, 1, 0} {
 		if n != 0 && n%units[u].bytes == 0 {

@@ -21,97 +21,99 @@ const (
 	maxFileLen = 1 << 20
 )
 
-// elsewhere are the STARLING_ variables that other parts read: the commands of
-// a client, and the scripts of the local cluster.
-var elsewhere = []string{fileEnv, "STARLING_ENDPOINT", "STARLING_TOKEN", "STARLING_USER", "STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE"}
+// nonSettingVars lists the STARLING_ environment variables that are valid but are not node
+// settings. Most are read by client commands or by the local cluster scripts.
+var nonSettingVars = []string{fileEnv, "STARLING_ENDPOINT", "STARLING_TOKEN", "STARLING_USER", "STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE"}
 
-// given is one value as text, and where it came from.
-type given struct{ text, source string }
+// rawValue is the unparsed value of a setting together with its source.
+type rawValue struct{ text, source string }
 
-// layer has the values of one source by setting name.
-type layer map[string]given
+// layer holds the values from one source, keyed by setting name.
+type layer map[string]rawValue
 
-// load is Load on a machine that tests can choose.
+// load implements Load. Tests call it with a fake machine.
 func load(fs *pflag.FlagSet, environ []string, m machine) (Config, error) {
-	vars := variables(environ)
+	vars := starlingVars(environ)
 	env, ignored, problems := fromEnv(vars)
 	file, more := fromFile(filePath(fs, vars))
 	problems = append(problems, more...)
 
 	c := Config{Ignored: ignored, sources: make(map[string]string)}
-	problems = append(problems, c.fill([]layer{fromFlags(fs), env, file}, m)...)
+	problems = append(problems, c.applyLayers([]layer{fromFlags(fs), env, file}, m)...)
 	if len(problems) > 0 {
 		return Config{}, problems
 	}
 	return c, nil
 }
 
-// fill gives every field the value of the first layer that has one.
-func (c *Config) fill(layers []layer, m machine) Problems {
+// applyLayers sets every field from the first layer that specifies it, computes the derived
+// defaults, and validates the result.
+func (c *Config) applyLayers(layers []layer, m machine) Problems {
 	var problems Problems
 	bad := make(map[string]bool)
 	for _, f := range fields {
-		v := f.pick(layers)
+		v := f.lookup(layers)
 		if v.source != "" {
 			c.sources[f.name] = v.source
 		} else if f.derived != "" {
-			continue // by derive, which may need the other fields
+			continue // computed later by derive, because it may depend on other fields
 		}
 		if !f.set(c, v.text) {
 			bad[f.name] = true
 			if strings.ContainsAny(v.text, "@?") && (f.label == "url" || f.name == "backup_targets") || backupKey.MatchString(v.text) {
-				v.text = "(not shown: it may hold a secret)"
+				v.text = "(redacted: may contain a secret)"
 			}
 			problems = append(problems, Problem{Setting: f.name, Value: v.text, Source: c.source(f.name), Want: f.allowed})
 		}
 	}
 	problems = append(problems, c.derive(m, bad)...)
-	return append(problems, c.cross(bad)...)
+	return append(problems, c.checkConsistency(bad)...)
 }
 
-func (f field) pick(layers []layer) given {
+func (f field) lookup(layers []layer) rawValue {
 	for _, l := range layers {
 		if v, ok := l[f.name]; ok {
 			return v
 		}
 	}
-	return given{text: f.def}
+	return rawValue{text: f.def}
 }
 
-// cross checks the rules between fields, where the fields themselves are good.
-func (c *Config) cross(bad map[string]bool) Problems {
+// checkConsistency checks the constraints that involve more than one setting. It skips the settings
+// in bad, which have already been reported as invalid.
+func (c *Config) checkConsistency(bad map[string]bool) Problems {
 	var problems Problems
 	if !bad["default_timeout"] && !bad["max_timeout"] && c.DefaultTimeout > c.MaxTimeout {
 		problems = append(problems, c.problem("default_timeout", "at most max_timeout, which is "+formatDuration(c.MaxTimeout)))
 	}
 	if !bad["replace"] && !bad["join"] && c.Replace != "" && len(c.Join) == 0 {
-		problems = append(problems, c.problem("replace", "join as well, with members of the cluster whose dead member is replaced"))
+		problems = append(problems, c.problem("replace", "join to be set too, listing members of the dead member's cluster"))
 	}
 	if !bad["bootstrap"] && !bad["join"] && c.Bootstrap && len(c.Join) > 0 {
-		problems = append(problems, c.problem("bootstrap", "false or no join: nodes that all have the same join list, themselves on it, create the cluster without being told"))
+		problems = append(problems, c.problem("bootstrap", "false when join is set: new nodes that all have the same join list, including themselves, create the cluster automatically"))
 	}
 	if c.AdvertiseRPC != "" && c.AdvertiseGossip != "" && isLoopback(c.AdvertiseRPC) != isLoopback(c.AdvertiseGossip) {
-		inner, outer := "advertise_gossip", "advertise_rpc"
+		loopback, external := "advertise_gossip", "advertise_rpc"
 		if isLoopback(c.AdvertiseRPC) {
-			inner, outer = outer, inner
+			loopback, external = external, loopback
 		}
-		problems = append(problems, c.problem(inner, "an address that other machines reach, as "+outer+" is one: set "+strings.TrimPrefix(inner, "advertise_")+" too"))
+		problems = append(problems, c.problem(loopback, "an address that other machines can reach, like "+external+": set "+strings.TrimPrefix(loopback, "advertise_")+" too"))
 	}
 	if n := len(c.RedisDatabases); !bad["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
-		problems = append(problems, c.problem("redis_prefixes", fmt.Sprintf("only databases that redis_databases names, which are 0 to %d", n-1)))
+		problems = append(problems, c.problem("redis_prefixes", fmt.Sprintf("database numbers from 0 to %d, as defined by redis_databases", n-1)))
 	}
 	listeners := c.listeners()
 	for i, a := range listeners {
 		for _, b := range listeners[:i] {
-			if !bad[a.name] && !bad[b.name] && collide(a.addr, b.addr) {
-				problems = append(problems, c.problem(a.name, "another port than "+b.name+", which has "+b.addr))
+			if !bad[a.name] && !bad[b.name] && portsConflict(a.addr, b.addr) {
+				problems = append(problems, c.problem(a.name, "a different port from "+b.name+", which uses "+b.addr))
 			}
 		}
 	}
 	return problems
 }
 
-// listener is a setting that opens a port.
+// listener is the name and value of a listen address setting.
 type listener struct{ name, addr string }
 
 func (c *Config) listeners() []listener {
@@ -122,15 +124,15 @@ func (c *Config) listeners() []listener {
 	return all
 }
 
-// problem is about a value that was read well but must not be.
+// problem returns a Problem for a setting whose value was parsed successfully but is not allowed.
 func (c *Config) problem(name, want string) Problem {
 	i := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
 	return Problem{Setting: name, Value: fields[i].get(c), Source: c.source(name), Want: want}
 }
 
-// variables are the STARLING_ variables that are not empty. As in a process,
-// the last of two with one name counts.
-func variables(environ []string) map[string]string {
+// starlingVars returns the non-empty STARLING_ variables in environ. If a name occurs more than
+// once, the last value wins.
+func starlingVars(environ []string) map[string]string {
 	out := make(map[string]string)
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")
@@ -142,8 +144,9 @@ func variables(environ []string) map[string]string {
 	return out
 }
 
-// fromEnv also gives the names of variables that nobody can have meant for a
-// setting, as those that Kubernetes makes for a Service named starling.
+// fromEnv returns the settings specified by environment variables. An unknown variable that
+// resembles a known one is a problem. Other unknown variables, such as the ones that Kubernetes
+// defines for a Service named starling, are returned in ignored.
 func fromEnv(vars map[string]string) (_ layer, ignored []string, _ Problems) {
 	known := make(map[string]string, len(fields))
 	for _, f := range fields {
@@ -154,9 +157,9 @@ func fromEnv(vars map[string]string) (_ layer, ignored []string, _ Problems) {
 	for _, env := range slices.Sorted(maps.Keys(vars)) {
 		switch name, ok := known[env]; {
 		case ok:
-			out[name] = given{vars[env], "env " + env}
-		case !slices.Contains(elsewhere, env):
-			names := append(slices.Collect(maps.Keys(known)), elsewhere...)
+			out[name] = rawValue{vars[env], "env " + env}
+		case !slices.Contains(nonSettingVars, env):
+			names := append(slices.Collect(maps.Keys(known)), nonSettingVars...)
 			likely := words.Nearest(env, names)
 			if !words.IsMisspelling(strings.TrimPrefix(env, envPrefix), strings.TrimPrefix(likely, envPrefix)) {
 				ignored = append(ignored, env)
@@ -175,13 +178,14 @@ func fromFlags(fs *pflag.FlagSet) layer {
 	}
 	for _, f := range fields {
 		if flag := fs.Lookup(f.flag()); flag != nil && flag.Changed {
-			out[f.name] = given{flag.Value.String(), "flag --" + f.flag()}
+			out[f.name] = rawValue{flag.Value.String(), "flag --" + f.flag()}
 		}
 	}
 	return out
 }
 
-// filePath is the file to read and what named it; "" for none.
+// filePath returns the path of the configuration file, and the flag or variable that specified it.
+// The path is empty if there is no file.
 func filePath(fs *pflag.FlagSet, vars map[string]string) (path, source string) {
 	if fs != nil {
 		if flag := fs.Lookup(fileFlag); flag != nil && flag.Changed {
@@ -211,16 +215,17 @@ func fromFile(path, namedBy string) (layer, Problems) {
 	var problems Problems
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if slices.Contains(names, key) {
-			out[key] = given{values[key], source}
+			out[key] = rawValue{values[key], source}
 			continue
 		}
-		problems = append(problems, Problem{Setting: key, Source: source, Nearest: meant(key, names)})
+		problems = append(problems, Problem{Setting: key, Source: source, Nearest: suggestName(key, names)})
 	}
 	return out, problems
 }
 
-// meant is the name that an unknown key misspells or abbreviates, or empty.
-func meant(key string, names []string) string {
+// suggestName returns the setting name that an unknown key misspells or abbreviates, or "" if there
+// is no such name.
+func suggestName(key string, names []string) string {
 	key = strings.ToLower(key)
 	if name := words.Nearest(key, names); words.IsMisspelling(key, name) {
 		return name
@@ -231,17 +236,17 @@ func meant(key string, names []string) string {
 	return ""
 }
 
-// decodeFile reads a YAML or TOML file. Only viper's decoders are used: its
-// own layering does not say where a value came from, and drops empty tables
-// and the case of keys before an error could name them.
+// decodeFile reads a YAML or TOML file. It uses viper only for decoding. Viper's own merging of
+// sources does not track where a value came from, and it drops empty tables and lowercases keys, so
+// errors could not quote them.
 func decodeFile(path string) (map[string]any, error) {
 	format := strings.TrimPrefix(strings.ToLower(filepath.Ext(path)), ".")
 	if !slices.Contains([]string{"yaml", "yml", "toml"}, format) {
-		return nil, fmt.Errorf("a file that ends in .yaml, .yml or .toml")
+		return nil, fmt.Errorf("a file name ending in .yaml, .yml or .toml")
 	}
 	b, err := readBounded(path)
 	if err != nil {
-		return nil, fmt.Errorf("a file that can be read: %w", err)
+		return nil, fmt.Errorf("a readable file: %w", err)
 	}
 	decoder, err := viper.NewCodecRegistry().Decoder(format)
 	if err != nil {
@@ -249,7 +254,7 @@ func decodeFile(path string) (map[string]any, error) {
 	}
 	raw := make(map[string]any)
 	if err := decoder.Decode(b, raw); err != nil {
-		return nil, fmt.Errorf("a table of settings: %w", err)
+		return nil, fmt.Errorf("a valid mapping of setting names to values: %w", err)
 	}
 	return raw, nil
 }
@@ -265,8 +270,8 @@ func readBounded(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// flatten writes the leaves of a decoded file as text. There are no nested
-// settings: a nested key gets a dotted name that is unknown.
+// flatten converts the leaf values of a decoded file to text and stores them in out. Settings are
+// never nested, so a nested key gets a dotted name, which is later reported as unknown.
 func flatten(prefix string, raw map[string]any, out map[string]string) {
 	for key, v := range raw {
 		if sub, ok := v.(map[string]any); ok && len(sub) > 0 {
@@ -292,32 +297,32 @@ func asText(v any) string {
 	}
 }
 
-// Register adds a flag for every setting, and --config for the file. The
-// flags take any text: [Load] checks it, so that a bad flag is reported beside
-// all other problems.
+// Register adds a flag for every setting to fs, plus --config for the configuration file. The flags
+// accept any text. [Load] validates them, so that an invalid flag is reported together with all
+// other problems.
 func Register(fs *pflag.FlagSet) {
 	for _, f := range fields {
-		flag := fs.VarPF(&text{label: f.label, value: f.shownDefault(), repeats: f.repeats}, f.flag(), "", f.about)
+		flag := fs.VarPF(&textFlag{label: f.label, value: f.shownDefault(), repeats: f.repeats}, f.flag(), "", f.description)
 		if f.label == boolean().label {
 			flag.NoOptDefVal = "true"
 		}
 	}
-	fs.String(fileFlag, "", "File with settings, in YAML or TOML (also "+fileEnv+").")
+	fs.String(fileFlag, "", "Path of a YAML or TOML configuration file (also "+fileEnv+").")
 }
 
-// text is a flag value that is checked later.
-type text struct {
+// textFlag is a [pflag.Value] that stores its argument without validating it.
+type textFlag struct {
 	label, value   string
-	repeats, given bool
+	repeats, isSet bool
 }
 
-func (t *text) Type() string   { return t.label }
-func (t *text) String() string { return t.value }
+func (t *textFlag) Type() string   { return t.label }
+func (t *textFlag) String() string { return t.value }
 
-func (t *text) Set(s string) error {
-	if t.repeats && t.given {
+func (t *textFlag) Set(s string) error {
+	if t.repeats && t.isSet {
 		s = t.value + "," + s
 	}
-	t.value, t.given = s, true
+	t.value, t.isSet = s, true
 	return nil
 }

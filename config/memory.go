@@ -9,31 +9,35 @@ import (
 )
 
 const (
-	// plannedPercent is the part of the memory limit that the budget hands out. The parts of the
-	// budget are upper bounds that are rarely all reached at once, and the node sheds requests
-	// if they are. make bench NAME=memory tests the figures in this file against real limits.
+	// plannedPercent is the percentage of the memory limit that the budget allocates. The
+	// allocations are upper bounds that are rarely all reached at once, and the node sheds requests
+	// if they are. Run "make bench NAME=memory" to test the numbers in this file against real
+	// limits.
 	plannedPercent = 90
-	// baseBytes is what a node needs whatever its settings: the runtime, the cluster map, metrics,
-	// and the pages of anti-entropy, transfers and backups.
+	// baseBytes is the memory that a node needs regardless of its settings: the runtime, the
+	// cluster map, metrics, and the pages of objects used by anti-entropy, transfers and backups.
 	baseBytes = 24 * mib
-	// backgroundObjects is how many objects of the largest size such pages can hold at once.
+	// backgroundObjects is the number of maximum-size objects that background work can hold in
+	// memory at once.
 	backgroundObjects = 4
-	// defaultPeerBytes bounds the requests of other nodes when there is no memory limit.
+	// defaultPeerBytes limits the total size of in-flight requests from other nodes when there is
+	// no memory limit.
 	defaultPeerBytes = 256 * mib
 )
 
-// A consumer is a use of memory whose size a setting bounds.
+// A consumer is a component of the memory budget whose size is limited by a Config field.
 type consumer struct {
-	// setting is empty if the bound can only be derived.
+	// setting is the name of the setting, or empty if the limit is always derived.
 	setting string
-	// value is the setting, or its default. A derived value is never larger than the default,
-	// because the limit may be that of a control group which other processes share.
+	// value is the configured or default value. A derived value never exceeds the default, because
+	// the memory limit may come from a control group that is shared with other processes.
 	value int64
-	// floor is the smallest value that is derived, and step the multiple it is rounded down to.
+	// A derived value is at least floor, and is rounded down to a multiple of step.
 	floor, step int64
-	// cost is the memory that one unit takes, in bytes.
+	// cost is the number of bytes of memory used per unit of value.
 	cost int64
-	// percent is the consumer's share of the memory that is left after all floors.
+	// percent is the consumer's share of the memory that remains after every consumer has received
+	// its floor.
 	percent int64
 	store   func(int64)
 }
@@ -44,11 +48,13 @@ func (c *Config) consumers() []consumer {
 		// The caches are on the Go heap, where they take a fifth more than their size. Garbage
 		// collection becomes expensive once they fill more than half of the limit.
 		{"cache_bytes", c.CacheBytes, 8 * mib, mib, 2, 40, func(n int64) { c.CacheBytes = n }},
-		// A value exists as the request's body, in a storage batch, and in messages to the replicas.
-		// The floor admits a batch request that carries the largest object in base64.
+		// A value is held three times: in the request body, in a storage batch, and in the messages
+		// to the replicas. The floor is large enough for a batch request that contains the largest
+		// object in base64.
 		{"max_inflight_bytes", c.MaxInflightBytes, 3 * object, mib, 3, 15, func(n int64) { c.MaxInflightBytes = n }},
-		// Other nodes send the writes that they have admitted. Rejecting one costs more than it saves,
-		// because it comes back as a hint, so there is room for the windows of several nodes.
+		// Requests from other nodes carry writes that their coordinators have already admitted.
+		// Rejecting such a write only makes it come back as a hint, so this share is large enough
+		// for the in-flight writes of several nodes.
 		{"", defaultPeerBytes, object, mib, 2, 24, func(n int64) { c.PeerBytes = n }},
 		// A connection has buffers and a goroutine stack.
 		{"max_connections", int64(c.MaxConnections), 64, 1, 48 * kib, 15, func(n int64) { c.MaxConnections = int(n) }},
@@ -57,8 +63,8 @@ func (c *Config) consumers() []consumer {
 	}
 }
 
-// deriveMemory finds the memory limit, and lowers the settings that were left at their defaults
-// until they fit into it. It returns a problem if the settings that were given cannot fit.
+// deriveMemory determines the memory limit and lowers the settings that were left at their defaults
+// to fit it. It returns a problem if the explicitly specified settings do not fit.
 func (c *Config) deriveMemory(m machine) Problems {
 	c.PeerBytes = defaultPeerBytes
 	if !c.IsSet("memory_limit") && m.memoryLimit != nil {
@@ -94,9 +100,9 @@ func (c *Config) deriveMemory(m machine) Problems {
 }
 
 func (c *Config) tooLittleMemory(smallest int64, given []string) Problem {
-	p := c.problem("memory_limit", fmt.Sprintf("at least %s, the smallest limit that these settings fit into", formatSize(smallest)))
+	p := c.problem("memory_limit", fmt.Sprintf("at least %s, the minimum for these settings", formatSize(smallest)))
 	if !c.IsSet("memory_limit") {
-		p.Source = "the limit of the control group"
+		p.Source = "the control group's limit"
 	}
 	if c.MaxValueBytes > mib {
 		given = append(given, "max_value_bytes")
@@ -104,7 +110,7 @@ func (c *Config) tooLittleMemory(smallest int64, given []string) Problem {
 	if len(given) > 0 {
 		p.Want += ". Raise the limit, or lower or unset " + strings.Join(given, ", ")
 	} else {
-		p.Want += ". Raise the limit: cache_bytes and the limits on requests are already at their minimum"
+		p.Want += ". Raise the limit: cache_bytes and the request limits are already at their minimum"
 	}
 	return p
 }

@@ -28,7 +28,7 @@ func TestMemoryBudget(t *testing.T) {
 	}{
 		"no limit":                        {want: defaults},
 		"a large limit raises nothing":    {group: 64 * gib, want: defaults},
-		"the limit of the control group":  {group: 256 * mib, want: small},
+		"the control group's limit":       {group: 256 * mib, want: small},
 		"the setting overrides the group": {group: 64 * gib, environ: []string{"STARLING_MEMORY_LIMIT=256MiB"}, want: small},
 		"zero ignores the group":          {group: 256 * mib, environ: []string{"STARLING_MEMORY_LIMIT=0"}, want: defaults},
 		"a given value is kept": {group: 256 * mib, environ: []string{"STARLING_CACHE_BYTES=64MiB"},
@@ -40,7 +40,7 @@ func TestMemoryBudget(t *testing.T) {
 	}
 }
 
-func TestTooLittleMemoryNamesTheSmallestLimit(t *testing.T) {
+func TestLowMemoryLimitErrorReportsMinimum(t *testing.T) {
 	for hint, environ := range map[string][]string{
 		"at least 117MiB":       nil,
 		"unset cache_bytes":     {"STARLING_CACHE_BYTES=256MiB"},

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// RedisPrefix sends the keys of a Redis database that begin with Prefix to a bucket.
+// RedisPrefix is a rule that stores the keys of a Redis database that start with Prefix in Bucket.
 type RedisPrefix struct {
 	Database       int
 	Bucket, Prefix string
 }
 
-// String is the form that p has in the setting redis_prefixes.
+// String formats p as it is written in the redis_prefixes setting.
 func (p RedisPrefix) String() string {
 	if p.Database == 0 {
 		return p.Bucket + "/" + p.Prefix
@@ -38,7 +38,7 @@ func parseRedisPrefix(s string) (p RedisPrefix, ok bool) {
 func redisPrefixes() kind[[]RedisPrefix] {
 	return kind[[]RedisPrefix]{
 		label:   "bucket/prefix,…",
-		allowed: "BUCKET/PREFIX or DATABASE=BUCKET/PREFIX, separated by commas, quoted in YAML, and no prefix twice in a database",
+		allowed: "BUCKET/PREFIX or DATABASE=BUCKET/PREFIX, separated by commas and quoted in YAML; prefixes must be unique within a database",
 		format: func(all []RedisPrefix) string {
 			texts := make([]string, len(all))
 			for i, p := range all {

@@ -9,12 +9,12 @@ import (
 func TestRedisSettingsAreChecked(t *testing.T) {
 	for setting, want := range map[string]string{
 		"STARLING_REDIS=:6379":              "redis listens on :6379 without TLS",
-		"STARLING_REDIS=127.0.0.1:4700":     "another port than http",
-		"STARLING_REDIS_DATABASES=a,,b":     "names of buckets",
+		"STARLING_REDIS=127.0.0.1:4700":     "a different port from http",
+		"STARLING_REDIS_DATABASES=a,,b":     "bucket names",
 		"STARLING_REDIS_PREFIXES=a/":        "BUCKET/PREFIX",
 		"STARLING_REDIS_PREFIXES=-1=a/x":    "BUCKET/PREFIX",
-		"STARLING_REDIS_PREFIXES=a/x,0=b/x": "no prefix twice",
-		"STARLING_REDIS_PREFIXES=1=a/x":     "which are 0 to 0",
+		"STARLING_REDIS_PREFIXES=a/x,0=b/x": "must be unique",
+		"STARLING_REDIS_PREFIXES=1=a/x":     "from 0 to 0",
 	} {
 		c, err := load(nil, []string{setting}, host("h", "10.0.0.7/24"))
 		if err == nil {

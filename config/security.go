@@ -21,11 +21,12 @@ func securityLevel() kind[certs.Level] {
 		}}
 }
 
-// namePattern has a letter or a digit in it: * alone would make a node of every certificate.
+// namePattern requires at least one letter or digit, because a bare * would accept every
+// certificate as a node certificate.
 var namePattern = regexp.MustCompile(`^[\w.*-]*[A-Za-z0-9][\w.*-]*$`)
 
 func namePatterns() kind[[]string] {
-	return kind[[]string]{label: "pattern,…", allowed: "names separated by commas, in which * stands for any characters but a dot, for example db-*.example.com",
+	return kind[[]string]{label: "pattern,…", allowed: "names separated by commas, where * matches any characters except a dot, for example db-*.example.com",
 		format: func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) ([]string, bool) {
 			patterns := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
@@ -33,7 +34,8 @@ func namePatterns() kind[[]string] {
 		}}
 }
 
-// deriveSecurity fills in the defaults that follow from certs_dir, and checks that the settings agree.
+// deriveSecurity computes the defaults that depend on certs_dir and checks that the security
+// settings are consistent.
 func (c *Config) deriveSecurity() Problems {
 	if !c.IsSet("security") && c.CertsDir != "" {
 		c.Security = certs.Require
@@ -43,15 +45,16 @@ func (c *Config) deriveSecurity() Problems {
 	}
 	switch {
 	case c.Security != certs.Off && c.CertsDir == "":
-		return Problems{c.problem("security", "certs_dir as well, with this node's directory from starling cert node")}
+		return Problems{c.problem("security", "certs_dir to be set too, to the directory that starling cert node created for this node")}
 	case c.Security == certs.Require && c.Insecure:
-		return Problems{c.problem("insecure", "false, because security is require; a cluster that runs open gets there by way of security accept and prefer")}
+		return Problems{c.problem("insecure", "false, because security is require; to secure a running cluster, set security to accept and then prefer first")}
 	}
 	return nil
 }
 
-// CheckExposure refuses settings under which other machines reach a node that does not require
-// TLS and credentials, unless insecure is set. Its error says both ways out.
+// CheckExposure returns an error if the node would listen on a non-loopback address without
+// requiring TLS and credentials, unless insecure is set. The error explains how to secure the node
+// and how to opt out.
 func (c Config) CheckExposure() error {
 	if c.Security == certs.Require || c.Insecure {
 		return nil
@@ -60,17 +63,17 @@ func (c Config) CheckExposure() error {
 		switch {
 		case isLoopback(l.addr):
 		case c.Security != certs.Off:
-			return fmt.Errorf("config: %s listens on %s, and at security %s anybody who reaches it is let in: set security to require or, until the whole cluster is ready for that, insecure to true",
+			return fmt.Errorf("config: %s listens on %s, but security level %s allows unauthenticated access: set security to require, or set insecure to true until the whole cluster is ready for that",
 				l.name, l.addr, c.Security)
 		default:
 			host, _, _ := splitAddress(c.AdvertiseHTTP)
-			return fmt.Errorf(`config: %[1]s listens on %[2]s without TLS and authentication, so anybody who reaches it could read and change all data. Either make it secure:
+			return fmt.Errorf(`config: %[1]s listens on %[2]s without TLS and authentication, so anyone who can connect could read and modify all data. Either secure the node:
 
   starling cert ca
   starling cert node %[3]s=%[4]s
   starling serve --certs-dir certs/%[3]s ...
 
-or, on a network that you trust completely, start it with --insecure (insecure: true). See docs/security.md`, l.name, l.addr, c.Name, host)
+or, on a fully trusted network, start it with --insecure (insecure: true). See docs/security.md`, l.name, l.addr, c.Name, host)
 		}
 	}
 	return nil

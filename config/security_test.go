@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestSecureUnlessSaidOtherwise(t *testing.T) {
+func TestSecureByDefault(t *testing.T) {
 	for settings, refusal := range map[string]string{
 		"":                                            "",
 		"HTTP=localhost:1":                            "",
@@ -19,7 +19,7 @@ func TestSecureUnlessSaidOtherwise(t *testing.T) {
 		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=off":    "--insecure",
 		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=prefer": "set security to require",
 		"HTTP=10.0.0.1:1 CERTS_DIR=c SECURITY=prefer INSECURE=true": "",
-		"SECURITY=require":          "certs_dir as well",
+		"SECURITY=require":          "certs_dir to be set too",
 		"CERTS_DIR=c INSECURE=true": "because security is require",
 		"CERTS_DIR=c NODE_NAMES=*":  "node_names",
 	} {
@@ -37,7 +37,7 @@ func TestSecureUnlessSaidOtherwise(t *testing.T) {
 	}
 }
 
-func TestAURLWithASecretIsRefusedAndNotRepeated(t *testing.T) {
+func TestURLWithSecretIsRejectedAndRedacted(t *testing.T) {
 	for _, url := range []string{"http://u:hunter2@c", "http://c?token=hunter2"} {
 		if _, err := Load(nil, []string{"STARLING_TRACE_ENDPOINT=" + url}); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", url, err)

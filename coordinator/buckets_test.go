@@ -88,7 +88,7 @@ func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
 				t.Fatalf("a write for %s: %v", target, err)
 			}
 		}
-		if err := owner.replica.Under(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrGone) {
+		if err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrGone) {
 			t.Fatalf("a purge: %v", err)
 		}
 		if n := c.rowsOf("k"); n != 0 {
@@ -270,7 +270,7 @@ func TestAClosedBucket(t *testing.T) {
 			if _, err := owner.replica.Merge(ref, stamp, oneValue("old")); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatalf("a copy of before the drop: %v", err)
 			}
-			if err := owner.replica.Under(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrStaleRing) {
+			if err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatal(err)
 			}
 			next := putReq("k", "v", atAll)

@@ -73,7 +73,7 @@ func (c *Coordinator) HandleClaim(_ context.Context, req ClaimRequest) (ClaimRep
 func (c *Coordinator) claimed(req ClaimRequest) (reply ClaimReply, wait func() error, err error) {
 	// Before the copy is read: a try that ends in between is seen in the copy.
 	reply.Idle = c.tries.idle(tryID{req.Ref, req.Op}, req.Claim.By)
-	err = c.replica.Under(req.Ref, req.Stamp, func() (err error) {
+	err = c.replica.WithPlacement(req.Ref, req.Stamp, func() (err error) {
 		if pl := c.replica.View().Placement(int(req.Ref.Partition)); !pl.Keeps(c.self) {
 			return replica.StaleRing(req.Ref.Partition)
 		}

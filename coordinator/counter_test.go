@@ -605,7 +605,7 @@ func TestAClaimDecodesItsCounterOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		allocations := func(closings int) float64 {
-			req := ClaimRequest{Ref: ref, Stamp: owner.replica.Stamp(ref.Partition), Op: datatype.TagOf(newOp())}
+			req := ClaimRequest{Ref: ref, Stamp: owner.replica.PlacementHash(ref.Partition), Op: datatype.TagOf(newOp())}
 			for range closings {
 				req.Close = append(req.Close, datatype.TagOf(newOp()))
 			}

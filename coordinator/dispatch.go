@@ -59,7 +59,7 @@ func (d *dispatch[Q, A]) Receive(reply A, err error) {
 }
 
 func (d *dispatch[Q, A]) failed(err error) {
-	ctx, cancel := rpc.Until(context.Background(), d.deadline)
+	ctx, cancel := rpc.DetachedContext(context.Background(), d.deadline)
 	defer cancel()
 	d.end(err, ctx.Err() != nil)
 	var reply A

@@ -31,7 +31,7 @@ func nothing(ring.NodeID, int) bool { return false }
 // drop deletes a node's copy of a key's partition.
 func (c *cluster) drop(id ring.NodeID, key string) error {
 	partition := refOf(key).Partition
-	return c.nodes[id].replica.DropPartition(partition, c.nodes[id].replica.Stamp(partition))
+	return c.nodes[id].replica.DropPartition(partition, c.nodes[id].replica.PlacementHash(partition))
 }
 
 // A read that was let in while the node was an owner, and goes on when the copy

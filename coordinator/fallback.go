@@ -94,7 +94,7 @@ func (p *put) hint(ctx context.Context, i int, o object.Object) {
 	if least := time.Now().Add(hintGrace); deadline.Before(least) {
 		deadline = least
 	}
-	ctx, cancel := rpc.Until(ctx, deadline)
+	ctx, cancel := rpc.DetachedContext(ctx, deadline)
 	defer cancel()
 	req := ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: o, For: p.replicas[i]}
 	var full ReplicaError

@@ -166,7 +166,7 @@ func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
 		})
 		// The handler outlives the call: it keeps the deadline, but not the cancellation or the reply.
 		deadline, _ := ctx.Deadline()
-		detached, cancel := rpc.Until(ctx, deadline)
+		detached, cancel := rpc.DetachedContext(ctx, deadline)
 		call.Reply = new(PutResult)
 		go func() {
 			defer cancel()

@@ -340,7 +340,7 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 		return ScanReply{}, ctx.Err()
 	}
 	var reply ScanReply
-	err := l.c.replica.Undisturbed(func() error {
+	err := l.c.replica.RetryIfDropped(func() error {
 		partitions, refused, err := l.owned(req)
 		if err != nil {
 			return err

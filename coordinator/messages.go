@@ -128,7 +128,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Text(2, &q.Bucket, rpc.MaxName)
 	c.Text(3, &q.Key, rpc.MaxName)
 	c.Fixed(4, &q.Stamp)
-	if c.Filled(5, q.Consistency != (Consistency{})) {
+	if c.NonEmpty(5, q.Consistency != (Consistency{})) {
 		in := c.Open(5)
 		codeConsistency(c, &q.Consistency)
 		c.Close(in)
@@ -141,7 +141,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(18, &q.SupersedeStored)
 	rpc.Number(c, 19, &s.Run, uint64(object.RunAgain))
 	rpc.Number(c, 20, &q.Age, math.MaxInt64) // nanoseconds
-	if c.Filled(21, q.Trace != (trace.Parent{})) {
+	if c.NonEmpty(21, q.Trace != (trace.Parent{})) {
 		in := c.Open(21)
 		trace.CodeParent(c, &q.Trace)
 		c.Close(in)
@@ -304,7 +304,7 @@ func codeReadBatch(c *rpc.Codec, reqs *[]ReadRequest) {
 }
 
 func codeReplicateBatch(c *rpc.Codec, reqs *[]ReplicateRequest) {
-	rpc.Room(c, *reqs, func(q *ReplicateRequest) int {
+	rpc.Reserve(c, *reqs, func(q *ReplicateRequest) int {
 		return len(q.Ref.Bucket) + len(q.Ref.Key) + q.Object.Size() + q.Base.Size()
 	})
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ReplicateRequest) {
@@ -322,7 +322,7 @@ func codeForwardBatch(c *rpc.Codec, reqs *[]ForwardRequest) {
 
 func keyed(c *rpc.Codec, key string) {
 	if key == "" {
-		c.Refuse("entry without a key")
+		c.FailMessage("entry without a key")
 	}
 }
 
@@ -407,7 +407,7 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 		return
 	}
 	if ascending(c, partitions); len(partitions) != len(stamps) {
-		c.Refuse("%d stamps of %d partitions", len(stamps), len(partitions))
+		c.FailMessage("%d stamps of %d partitions", len(stamps), len(partitions))
 		return
 	}
 	for i, p := range partitions {
@@ -462,7 +462,7 @@ func codeSiblingInfo(c *rpc.Codec, x *SiblingInfo) {
 	rpc.Number(c, 3, &x.ModifiedMS, math.MaxUint64)
 	rpc.Number(c, 4, &x.ExpiresMS, math.MaxUint64)
 	if c.Flag(5, &x.Tombstone); x.Dot == (version.Dot{}) {
-		c.Refuse("sibling without a dot")
+		c.FailMessage("sibling without a dot")
 	}
 }
 

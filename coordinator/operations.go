@@ -94,7 +94,7 @@ func (c *Coordinator) LearnOperations(ctx context.Context, from ring.NodeID, par
 func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, partition uint32) (ops []object.Operation, err error) {
 	var after object.Operation
 	for {
-		claim := ring.Claim{Partition: partition, Stamp: c.replica.Stamp(partition)}
+		claim := ring.Claim{Partition: partition, Stamp: c.replica.PlacementHash(partition)}
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.Claim{claim}, After: after})
 		if ops = append(ops, page.Operations...); err != nil || page.Done > 0 || len(page.Operations) == 0 {
 			return ops, err
@@ -121,7 +121,7 @@ func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error 
 		if err != nil {
 			return fmt.Errorf("%w: a page of operations: %w", rpc.ErrInvalid, err)
 		}
-		err = c.replica.Under(op.Ref, partitions[0].Stamp, func() (err error) {
+		err = c.replica.WithPlacement(op.Ref, partitions[0].Stamp, func() (err error) {
 			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
 				ours, err := datatype.DecodeRecord(record)
 				if err != nil {

@@ -171,7 +171,7 @@ func (p *put) taskDone() {
 // outliving is ctx without its cancellation, but with its deadline.
 func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, _ := ctx.Deadline()
-	return rpc.Until(ctx, deadline)
+	return rpc.DetachedContext(ctx, deadline)
 }
 
 // mint writes this node's copy, unless the put may have been waiting for too
@@ -338,7 +338,7 @@ func (c *Coordinator) refreshed(ctx context.Context, peer ring.NodeID, partition
 		c.opts.Logger.Debug("coordinator: exchanging maps after a refused stamp", "peer", c.opts.PeerName(peer), "err", err)
 		return false
 	}
-	return c.replica.Stamp(partition) == stamp
+	return c.replica.PlacementHash(partition) == stamp
 }
 
 // own reports on the copy of this node, once its sync has ended.

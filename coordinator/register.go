@@ -138,7 +138,7 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 		fail.Causes = append(fail.Causes, ReplicaError{pl.Owners[i], err})
 		fail.Timeout = ctx.Err() != nil
 		fail.MaybeApplied = !req.Change.Reads() && errors.Is(err, rpc.ErrUnknown)
-		if fail.Timeout || fail.MaybeApplied || c.replica.Stamp(req.Ref.Partition) != pl.Stamp {
+		if fail.Timeout || fail.MaybeApplied || c.replica.PlacementHash(req.Ref.Partition) != pl.Stamp {
 			break
 		}
 	}

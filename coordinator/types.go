@@ -415,4 +415,4 @@ func (e *QuorumError) Unwrap() []error {
 }
 
 // Open is MaybeApplied, whatever the causes say.
-func (e *QuorumError) Open() bool { return e.MaybeApplied }
+func (e *QuorumError) MayHaveApplied() bool { return e.MaybeApplied }

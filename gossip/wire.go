@@ -23,7 +23,7 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 		return
 	}
 	if b == nil {
-		c.Refuse("no map")
+		c.FailMessage("no map")
 		return
 	}
 	var err error

@@ -27,7 +27,7 @@ func exchanged() []rpctest.Message {
 
 func TestExchangeMessage(t *testing.T) {
 	rpctest.Check(t, exchanged())
-	refuses, exchange := rpctest.Refuses(t), rpctest.Refusal(exchangeMethod.Request)
+	refuses, exchange := rpctest.ExpectMalformed(t), rpctest.DecodeError(exchangeMethod.Request)
 	refuses("no map", exchange, nil, "no map")
 	refuses("bad map", exchange, rpctest.Text(nil, 1, "x"), "malformed")
 }

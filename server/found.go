@@ -44,19 +44,19 @@ const (
 // mistakes are those of members of other clusters about this node.
 type mistakes struct {
 	mu           sync.Mutex
-	last         rpc.Mistake
+	last         rpc.MisdirectedCall
 	at, reported time.Time
 }
 
 // within is the last mistake, if it is not older than d.
-func (m *mistakes) within(d time.Duration) (rpc.Mistake, bool) {
+func (m *mistakes) within(d time.Duration) (rpc.MisdirectedCall, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.last, !m.at.IsZero() && time.Since(m.at) < d
 }
 
 // note keeps a mistake and says whether it is time for a line about it.
-func (m *mistakes) note(one rpc.Mistake) (report bool) {
+func (m *mistakes) note(one rpc.MisdirectedCall) (report bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
@@ -87,7 +87,7 @@ func (n *Node) apart() error {
 func (n *Node) wait(why error) { n.waits.Store(&why) }
 
 // explain says what a mistake means, and what to do.
-func (n *Node) explain(one rpc.Mistake) error {
+func (n *Node) explain(one rpc.MisdirectedCall) error {
 	host, _, err := net.SplitHostPort(one.From.String())
 	if err != nil {
 		host = one.From.String()
@@ -99,7 +99,7 @@ func (n *Node) explain(one rpc.Mistake) error {
 }
 
 // mistaken hears of members of other clusters that look for one of theirs here.
-func (n *Node) mistaken(one rpc.Mistake) {
+func (n *Node) mistaken(one rpc.MisdirectedCall) {
 	report := n.mistakes.note(one)
 	g := n.gossip.Load()
 	switch {
@@ -117,7 +117,7 @@ func (n *Node) mistaken(one rpc.Mistake) {
 }
 
 // giveUp ends the service of a cluster that is dispensable, now and at later starts.
-func (n *Node) giveUp(one rpc.Mistake) {
+func (n *Node) giveUp(one rpc.MisdirectedCall) {
 	if !n.gaveUp.CompareAndSwap(false, true) {
 		return
 	}

@@ -112,7 +112,7 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 // given up for what others say.
 func TestAClusterThatIsUsedIsKept(t *testing.T) {
 	dir := t.TempDir()
-	mistake := rpc.Mistake{Cluster: [16]byte{1}, Member: ring.NodeID{2}, Caller: ring.NodeID{3}, From: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9}}
+	mistake := rpc.MisdirectedCall{Cluster: [16]byte{1}, Member: ring.NodeID{2}, Caller: ring.NodeID{3}, From: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9}}
 	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "ready", n.ready)
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 204 {

@@ -30,7 +30,7 @@ type listWorld struct {
 }
 
 func (w *listWorld) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, request, reply any) error {
-	return rpc.Answer(ctx, w.listers[to].Handlers(), method, request, reply)
+	return rpc.Dispatch(ctx, w.listers[to].Handlers(), method, request, reply)
 }
 
 func (w *listWorld) Alive(ring.NodeID) bool { return true }

@@ -366,7 +366,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 	if code, body := alone.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
-	if _, err := antientropy.ReportMethod.Call(t.Context(), alone.transport, nodes[0].id, struct{}{}); err == nil || !strings.Contains(err.Error(), "exchanged maps") {
+	if _, err := antientropy.ReportMethod.Call(t.Context(), alone.transport, nodes[0].id, struct{}{}); err == nil || !strings.Contains(err.Error(), "exchanged cluster maps") {
 		t.Errorf("it asks others before they know of it: %v", err)
 	}
 	if stops {

@@ -95,7 +95,7 @@ const maxQueueBytes = 16 << 20
 func (n *Node) rpcOptions() rpc.Options {
 	return rpc.Options{
 		Node: n.id, Resolve: n.rpcAddress, Dial: n.machine.Dial, Logger: n.log, Metrics: n.registry,
-		Mistaken: n.mistaken, Ready: n.takesPart.Load, Certs: n.certs, Admit: n.admitPeer, Refused: n.refusedPeer,
+		OnMisdirected: n.mistaken, Ready: n.takesPart.Load, Certs: n.certs, Admit: n.admitPeer, OnAuthFailure: n.refusedPeer,
 		MaxServerInFlightBytes: int(n.cfg.PeerBytes), QueueBytes: int(min(n.cfg.PeerBytes/2, maxQueueBytes)),
 	}
 }

@@ -114,7 +114,7 @@ func (n *Node) otherMembers() (ids []ring.NodeID) {
 // obey applies the registry to the node and gossip ports. A revoked node is cut off before this
 // returns, so it never learns a gossip key that is made afterwards.
 func (n *Node) obey(known *registry.Registry) {
-	n.transport.Review()
+	n.transport.Reverify()
 	var keys [][]byte
 	for _, key := range known.GossipKeys() {
 		keys = append(keys, []byte(key.Secret))
@@ -213,7 +213,7 @@ func (n *Node) watchCerts(ctx context.Context) error {
 			n.log.Info("certificate reloaded", "expires", n.certs.Expires())
 			n.guard.Acted(&auth.Caller{Action: "reload certs_dir"}, "certificate "+certs.Fingerprint(n.certs.Certificate()), "")
 		}
-		n.transport.Review()
+		n.transport.Reverify()
 	})
 }
 

@@ -54,7 +54,7 @@ func (m *member) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint,
 	}
 	time.Sleep(time.Millisecond)
 	defer time.Sleep(3 * time.Millisecond)
-	return rpc.Answer(ctx, []rpc.Handler{target.Handler()}, method, request, reply)
+	return rpc.Dispatch(ctx, []rpc.Handler{target.Handler()}, method, request, reply)
 }
 
 // start starts or restarts the given members, and lets them poll.

@@ -1,5 +1,6 @@
-// Package backoff computes the delays between retries. It is pure, so that state machines can use
-// it. Callers add jitter where many of them may retry at once, and wait with package sleep.
+// Package backoff computes the delays between retries. It does not read the clock or sleep, so
+// deterministic state machines can use it. Callers wait with package sleep, and add jitter if many
+// of them may retry at once.
 package backoff
 
 import "time"

@@ -20,23 +20,27 @@ import (
 	"time"
 )
 
-// backdate is how long before its issue a certificate is valid, for machines whose clocks lag.
+// backdate is how long before its issue time a certificate becomes valid. It allows for machines
+// whose clocks are behind.
 const backdate = time.Hour
 
-// loopback are the hosts of every node's certificate, for commands run on its own machine.
+// loopback lists the hosts that are added to every node certificate, so that commands on the node's
+// own machine can connect.
 var loopback = []string{"localhost", "127.0.0.1", "::1"}
 
-// Authority is a small CA in a directory: ca.crt, ca.key, and a subdirectory for each node and
-// client. All keys are ECDSA P-256, whose handshakes cost half of what RSA's do.
+// Authority is a minimal CA stored in a directory. The directory contains ca.crt, ca.key, and a
+// subdirectory for each node and client. All keys are ECDSA P-256, because their handshakes cost
+// half as much as with RSA.
 type Authority struct {
 	dir  string
 	cert *x509.Certificate
 	key  crypto.Signer
-	// trusted is cert, and during a rotation its predecessors.
+	// trusted holds cert and, during a rotation, the previous CA certificates.
 	trusted []*x509.Certificate
 }
 
-// NewAuthority creates a CA. The error is [fs.ErrExist] if dir has one already.
+// NewAuthority creates a CA in dir. It returns an error wrapping [fs.ErrExist] if dir already
+// contains a CA.
 func NewAuthority(dir string, lifetime time.Duration) (*Authority, error) {
 	for _, name := range []string{CAKeyFile, CAFile} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
@@ -47,7 +51,8 @@ func NewAuthority(dir string, lifetime time.Duration) (*Authority, error) {
 	return a, a.Rotate(lifetime)
 }
 
-// OpenAuthority opens the CA in dir. The error is [fs.ErrNotExist] if there is none.
+// OpenAuthority opens the CA in dir. It returns an error wrapping [fs.ErrNotExist] if dir does not
+// contain a CA.
 func OpenAuthority(dir string) (*Authority, error) {
 	trusted, err := Read(filepath.Join(dir, CAFile))
 	if err != nil {
@@ -67,13 +72,14 @@ func OpenAuthority(dir string) (*Authority, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("%s is not the ECDSA key, in PKCS #8 format, of a certificate in %s", path, CAFile)
+	return nil, fmt.Errorf("%s does not contain a PKCS #8 ECDSA key that matches a certificate in %s", path, CAFile)
 }
 
-// Certificate is that of the CA which signs now.
+// Certificate returns the CA certificate that is currently used for signing.
 func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 
-// Rotate makes a new CA the one that signs. Every ca.crt trusts the old one as well, until [Authority.DropOld].
+// Rotate generates a new CA key and certificate and uses them for signing from now on. Every ca.crt
+// continues to trust the old CA until [Authority.DropOld] is called.
 func (a *Authority) Rotate(lifetime time.Duration) error {
 	template := newTemplate("Starling CA "+rand.Text()[:8], lifetime)
 	template.IsCA, template.MaxPathLenZero, template.KeyUsage = true, true, x509.KeyUsageCertSign
@@ -81,15 +87,17 @@ func (a *Authority) Rotate(lifetime time.Duration) error {
 	if err != nil {
 		return err
 	}
-	// Trust comes first: if this is interrupted, the old key still has its certificate.
-	if err := a.trust(append([]*x509.Certificate{cert}, a.trusted...)); err != nil {
+	// Write the trust bundles before the key. If the rotation is interrupted, the old key still has
+	// its certificate in ca.crt.
+	if err := a.writeTrustBundles(append([]*x509.Certificate{cert}, a.trusted...)); err != nil {
 		return err
 	}
 	a.cert, a.key = cert, key
 	return writeKey(filepath.Join(a.dir, CAKeyFile), key)
 }
 
-// DropOld ends a rotation. It refuses while a subdirectory has a certificate from an old CA.
+// DropOld completes a rotation by removing the old CAs from every ca.crt. It fails if a
+// subdirectory still contains a certificate signed by an old CA.
 func (a *Authority) DropOld() error {
 	dirs, err := Issued(a.dir)
 	if err != nil {
@@ -106,13 +114,13 @@ func (a *Authority) DropOld() error {
 		}
 	}
 	if len(old) > 0 {
-		return fmt.Errorf("an old CA signed the certificates in %s: renew them first, or delete the directories that are not in use", strings.Join(old, ", "))
+		return fmt.Errorf("the certificates in %s were signed by an old CA: renew them first, or delete the directories that are no longer used", strings.Join(old, ", "))
 	}
-	return a.trust([]*x509.Certificate{a.cert})
+	return a.writeTrustBundles([]*x509.Certificate{a.cert})
 }
 
-// trust rewrites every ca.crt.
-func (a *Authority) trust(cas []*x509.Certificate) error {
+// writeTrustBundles replaces the contents of every ca.crt with cas.
+func (a *Authority) writeTrustBundles(cas []*x509.Certificate) error {
 	if err := writeCerts(filepath.Join(a.dir, CAFile), cas...); err != nil {
 		return err
 	}
@@ -124,7 +132,7 @@ func (a *Authority) trust(cas []*x509.Certificate) error {
 	return err
 }
 
-// Issued returns the paths of those subdirectories of dir that hold a certificate.
+// Issued returns the paths of the subdirectories of dir that contain a certificate.
 func Issued(dir string) (dirs []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
@@ -135,43 +143,46 @@ func Issued(dir string) (dirs []string, err error) {
 	return dirs, err
 }
 
-// Request asks for a certificate.
+// Request describes a certificate to issue.
 type Request struct {
 	Role Role
-	// Name is that of the node or the user.
+	// Name is the node name or user name.
 	Name string
-	// Hosts are the DNS names and IP addresses at which clients reach a node. Loopback is added.
+	// Hosts lists the DNS names and IP addresses that clients use to reach a node. The loopback
+	// hosts are always added.
 	Hosts []string
-	// Lifetime is cut short to that of the CA.
+	// Lifetime is the validity period. It is capped at the remaining lifetime of the CA.
 	Lifetime time.Duration
 }
 
 var (
 	validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
-	// The last label begins with a letter, so that a mistyped IP address does not pass for a name.
+	// The last label must start with a letter, so that a mistyped IP address is not accepted as a
+	// DNS name.
 	validHost = regexp.MustCompile(`^(?i)(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
 )
 
-// Check says what is wrong with a request.
+// Check returns an error if the request has an invalid name or host.
 func (r Request) Check() error {
 	switch {
 	case !validName.MatchString(r.Name) || r.Role == Node && strings.Contains(r.Name, "@"):
-		return fmt.Errorf("the name %q is not valid: use 1 to 64 of A-Z a-z 0-9 . _ - (and @ for a user), beginning with a letter or digit", r.Name)
+		return fmt.Errorf("invalid name %q: use 1 to 64 characters from A-Z a-z 0-9 . _ - (and @ for a user), starting with a letter or digit", r.Name)
 	case r.Name == CAFile || r.Name == CAKeyFile:
-		return fmt.Errorf("the name %q is that of a file of the CA: choose another", r.Name)
+		return fmt.Errorf("name %q is reserved for a CA file: choose another name", r.Name)
 	}
 	for _, host := range r.Hosts {
 		switch ip, err := netip.ParseAddr(host); {
 		case err == nil && (ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != ""):
-			return fmt.Errorf("%s is not an address that clients connect to: give that of %s's machine", host, r.Name)
+			return fmt.Errorf("clients cannot connect to %s: specify the address of the machine that runs %s", host, r.Name)
 		case err != nil && (len(host) > 253 || !validHost.MatchString(host)):
-			return fmt.Errorf("%q is neither an IP address nor a DNS name: give the host alone, without a scheme or a port", host)
+			return fmt.Errorf("%q is neither an IP address nor a DNS name: specify only the host, without a scheme or port", host)
 		}
 	}
 	return nil
 }
 
-// Issue writes a new key, its certificate and ca.crt to the subdirectory r.Name, replacing what is there.
+// Issue writes a new key, its certificate and ca.crt to the subdirectory r.Name, replacing any
+// existing files.
 func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
@@ -199,7 +210,7 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 		return nil, err
 	}
 	dir := filepath.Join(a.dir, r.Name)
-	if err := keepReplaced(dir); err != nil {
+	if err := archiveCertificate(dir); err != nil {
 		return nil, err
 	}
 	if err := writeCerts(filepath.Join(dir, CAFile), a.trusted...); err != nil {
@@ -211,8 +222,9 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 	return cert, writeCerts(filepath.Join(dir, CertFile), cert)
 }
 
-// keepReplaced adds the certificate in dir, if any, to those that were replaced and have not expired.
-func keepReplaced(dir string) error {
+// archiveCertificate appends the current certificate in dir, if any, to [ReplacedFile], and drops
+// expired certificates from that file.
+func archiveCertificate(dir string) error {
 	current, err := Read(filepath.Join(dir, CertFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -224,7 +236,7 @@ func keepReplaced(dir string) error {
 	return writeCerts(filepath.Join(dir, ReplacedFile), append(earlier, current[0])...)
 }
 
-// Replaced returns the certificates that [Authority.Issue] has replaced in dir, and that have not expired.
+// Replaced returns the unexpired certificates that [Authority.Issue] has replaced in dir.
 func Replaced(dir string) ([]*x509.Certificate, error) {
 	all, err := Read(filepath.Join(dir, ReplacedFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -241,7 +253,7 @@ func newTemplate(name string, lifetime time.Duration) *x509.Certificate {
 	}
 }
 
-// sign makes a key and its certificate. Without a parent the key signs for itself.
+// sign generates a key and a certificate for it. If parent is nil, the certificate is self-signed.
 func sign(template, parent *x509.Certificate, signer crypto.Signer) (*x509.Certificate, crypto.Signer, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -274,8 +286,8 @@ func writeCerts(path string, all ...*x509.Certificate) error {
 	return WriteFile(path, text, 0o644)
 }
 
-// WriteFile replaces a file atomically, for a running node may read it at any moment. Missing
-// directories are created for their owner alone.
+// WriteFile replaces a file atomically, because a running node may read it at any time. It creates
+// missing directories with mode 0700.
 func WriteFile(path string, text []byte, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err

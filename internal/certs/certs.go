@@ -11,46 +11,47 @@ import (
 	"time"
 )
 
-// The files of a directory.
+// File names within a certificate directory.
 const (
 	CAFile   = "ca.crt"
 	CertFile = "tls.crt"
 	KeyFile  = "tls.key"
-	// ReplacedFile has the certificates that tls.crt has replaced, so that they can still be revoked.
+	// ReplacedFile holds the previous versions of tls.crt, so that they can still be revoked.
 	ReplacedFile = "replaced.crt"
-	// CAKeyFile is in the directory of an [Authority] only.
+	// CAKeyFile exists only in the directory of an [Authority].
 	CAKeyFile = "ca.key"
 )
 
-// Level is a step on the way from an open cluster to a closed one. Nodes at neighbouring
-// levels work together.
+// Level determines how strictly a node uses TLS. Nodes at adjacent levels interoperate, so a
+// running cluster can be secured one level at a time.
 type Level uint8
 
-// The levels, which apply to the client, node and gossip ports alike.
+// The security levels. They apply to the client, RPC and gossip ports.
 const (
 	// Off uses no certificates.
 	Off Level = iota
-	// Accept sends plain traffic, and accepts both plain and encrypted traffic.
+	// Accept sends unencrypted traffic and accepts both encrypted and unencrypted traffic.
 	Accept
-	// Prefer sends encrypted traffic, and accepts both.
+	// Prefer sends encrypted traffic and accepts both encrypted and unencrypted traffic.
 	Prefer
-	// Require refuses plain traffic, and clients without credentials.
+	// Require rejects unencrypted traffic and clients without credentials.
 	Require
 )
 
-// String is the level as the setting "security" has it.
+// String returns the name of the level as it is written in the "security" setting.
 func (l Level) String() string { return [...]string{"off", "accept", "prefer", "require"}[l] }
 
-// Role is what an [Authority] has issued a certificate for. It is the subject's organizational unit.
+// Role distinguishes the node certificates and client certificates issued by an [Authority]. It is
+// stored in the subject's organizational unit.
 type Role string
 
-// The roles.
+// The roles that an Authority issues certificates for.
 const (
 	Node   Role = "starling node"
 	Client Role = "starling client"
 )
 
-// RoleOf returns the role of a certificate; it is empty for one from another CA.
+// RoleOf returns the role of a certificate, or "" if it was issued by an external CA.
 func RoleOf(c *x509.Certificate) Role {
 	for _, role := range []Role{Client, Node} {
 		if slices.Contains(c.Subject.OrganizationalUnit, string(role)) {
@@ -60,15 +61,15 @@ func RoleOf(c *x509.Certificate) Role {
 	return ""
 }
 
-// Fingerprint is the SHA-256 of a certificate's public key (RFC 7469, section 2.4), as 64 hex
-// digits. It is what a revocation names: the key is what gets stolen, and one key can be in
-// many certificates.
+// Fingerprint returns the SHA-256 hash of a certificate's public key (RFC 7469, section 2.4) as 64
+// hex digits. Revocations use the fingerprint rather than the certificate, because a stolen key may
+// appear in many certificates.
 func Fingerprint(c *x509.Certificate) string {
 	sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
 	return hex.EncodeToString(sum[:])
 }
 
-// Hosts are the DNS names and IP addresses at which clients accept a certificate.
+// Hosts returns the DNS names and IP addresses that a certificate is valid for.
 func Hosts(c *x509.Certificate) []string {
 	hosts := slices.Clone(c.DNSNames)
 	for _, ip := range c.IPAddresses {
@@ -77,7 +78,8 @@ func Hosts(c *x509.Certificate) []string {
 	return hosts
 }
 
-// Read returns the certificates of a PEM file, at least one.
+// Read returns the certificates in a PEM file. It returns an error if the file contains no
+// certificate.
 func Read(path string) ([]*x509.Certificate, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -98,12 +100,12 @@ func parse(path string, text []byte) (all []*x509.Certificate, err error) {
 		all = append(all, c)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%s holds no certificate in PEM format", path)
+		return nil, fmt.Errorf("%s contains no PEM certificate", path)
 	}
 	return all, nil
 }
 
-// Pool makes a set of some certificates.
+// Pool returns a pool that contains the given certificates.
 func Pool(all []*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, c := range all {
@@ -112,7 +114,8 @@ func Pool(all []*x509.Certificate) *x509.CertPool {
 	return pool
 }
 
-// verify checks a certificate, followed by its intermediates, and returns until when it is good.
+// verify verifies chain, a leaf certificate followed by its intermediates, against roots. It
+// returns the time at which the last valid path to a root expires.
 func verify(chain []*x509.Certificate, roots *x509.CertPool, use x509.ExtKeyUsage) (until time.Time, err error) {
 	paths, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: Pool(chain[1:]), KeyUsages: []x509.ExtKeyUsage{use}})
 	for _, path := range paths {

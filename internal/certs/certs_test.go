@@ -73,7 +73,7 @@ func TestIssue(t *testing.T) {
 	}
 }
 
-func TestLoadRefuses(t *testing.T) {
+func TestLoadRejectsInvalidCertificates(t *testing.T) {
 	ca := newCA(t)
 	replace := func(file, from string) string {
 		dir := newCA(t).make(Node, "n1")
@@ -83,8 +83,8 @@ func TestLoadRefuses(t *testing.T) {
 	readable := ca.make(Node, "n1")
 	check(os.Chmod(filepath.Join(readable, KeyFile), 0o644))
 	for want, dir := range map[string]string{
-		"chmod 600": readable, "of the client alice": ca.make(Client, "alice"), "of the node n2": ca.make(Node, "n2"), "no such file": ca.dir,
-		"is not the key of": replace(KeyFile, ca.make(Node, "n3")), "unknown authority": replace(CAFile, ca.make(Node, "n4")),
+		"chmod 600": readable, "belongs to client alice": ca.make(Client, "alice"), "belongs to node n2": ca.make(Node, "n2"), "no such file": ca.dir,
+		"does not match the first certificate": replace(KeyFile, ca.make(Node, "n3")), "unknown authority": replace(CAFile, ca.make(Node, "n4")),
 	} {
 		_, err := Load(Options{Dir: dir, Name: "n1"})
 		wantError(t, err, want)
@@ -113,12 +113,12 @@ func TestReloadFollowsSymlinks(t *testing.T) {
 	}
 	swap(newCA(t).make(Node, "n2"))
 	_, err := s.Reload()
-	if wantError(t, err, "this node's name is n1"); Fingerprint(s.Certificate()) != want {
+	if wantError(t, err, "this node is named n1"); Fingerprint(s.Certificate()) != want {
 		t.Error("bad files have replaced good ones")
 	}
 }
 
-func TestPeersAreJudgedByTheCAsAndTheTimeOfNow(t *testing.T) {
+func TestVerifyUsesCurrentCAsAndTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := newCA(t)
 		s := must(Load(Options{Dir: ca.make(Node, "n1")}))
@@ -130,7 +130,7 @@ func TestPeersAreJudgedByTheCAsAndTheTimeOfNow(t *testing.T) {
 		must(s.Reload())
 		check(errors.Join(old.Verify(), renewed.Verify()))
 
-		wantError(t, ca.DropOld(), "n1: renew")
+		wantError(t, ca.DropOld(), "n1 were signed by an old CA: renew")
 		ca.make(Node, "n1")
 		check(ca.DropOld())
 		must(s.Reload())
@@ -141,7 +141,7 @@ func TestPeersAreJudgedByTheCAsAndTheTimeOfNow(t *testing.T) {
 	})
 }
 
-func TestAnotherCA(t *testing.T) {
+func TestExternalCA(t *testing.T) {
 	authority := func(name string) *x509.Certificate {
 		template := newTemplate(name, time.Hour)
 		template.IsCA, template.KeyUsage = true, x509.KeyUsageCertSign
@@ -170,7 +170,7 @@ func TestAnotherCA(t *testing.T) {
 	}
 	for name, node := range map[string]bool{"db-2.example.com": true, "db-2": false, "db-2.x.example.com": false, "db-2.example.com.org": false} {
 		p := s.peerOf(issue(both, name))
-		if check(p.Verify()); p.IsNode("db-2") != node || (p.User() == name) == node || p.IsNode("db-1") || !p.Foreign() {
+		if check(p.Verify()); p.IsNode("db-2") != node || (p.User() == name) == node || p.IsNode("db-1") || !p.HasExternalCA() {
 			t.Errorf("%s stands for the nodes %q and the user %q", name, p.nodes, p.User())
 		}
 	}

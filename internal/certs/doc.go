@@ -1,17 +1,18 @@
-// Package certs makes, loads and verifies the X.509 certificates of a cluster (RFC 5280),
-// and configures TLS 1.3 (RFC 8446) with them.
+// Package certs issues, loads and verifies the X.509 certificates of a cluster (RFC 5280), and
+// builds TLS 1.3 (RFC 8446) configurations from them.
 //
-// A node or a client has a directory of three PEM files, named as in a Kubernetes TLS secret:
-// ca.crt with the CAs that it trusts, tls.crt with its certificate and any intermediates, and
-// tls.key. An [Authority] writes such directories. A [Source] follows that of a node while it
-// runs, and a [Peer] is the other end of one of its connections.
+// Each node or client has a directory with three PEM files, named as in a Kubernetes TLS secret.
+// ca.crt holds the trusted CAs, tls.crt holds the certificate and any intermediates, and tls.key
+// holds the private key. An [Authority] writes these directories. A [Source] loads a node's
+// directory and reloads it while the node runs. A [Peer] represents the remote end of a connection.
 //
 // # Guarantees
 //
-//   - A Source only ever uses three files that fit together. While they do not, as in the
-//     middle of an update, it keeps the last set that did.
-//   - A Peer is judged by the CAs and the time of now, not those of its handshake.
-//   - A certificate stands for a node or for a user, never for both.
-//   - A private key is never readable by anyone but its owner when this package writes it, and
-//     a node's is refused if everybody can read it.
+//   - A Source only uses a set of three files that match each other. If they do not match, for
+//     example in the middle of an update, it keeps using the last valid set.
+//   - A Peer is verified against the current CAs and the current time, not the CAs and time of its
+//     handshake.
+//   - A certificate identifies either a node or a user, never both.
+//   - Private keys written by this package are readable only by their owner. A node's key is
+//     rejected if it is world-readable.
 package certs

@@ -18,35 +18,38 @@ import (
 	"time"
 )
 
-// Options say where a node's certificate is, and what it must be.
+// Options specifies the directory of a node's certificate and the requirements that the certificate
+// must meet.
 type Options struct {
 	Dir string
-	// Level is Accept or higher.
+	// Level must be Accept or higher.
 	Level Level
-	// Name is the node's. If it is empty, the certificate decides.
+	// Name is the node's name. If it is empty, the name is taken from the certificate.
 	Name string
-	// NodeNames are patterns for the common and DNS names that make a certificate a node's;
-	// * stands for any characters but a dot. Without any, the role [Node] does.
+	// NodeNames holds patterns for the common names and DNS names that identify node certificates.
+	// In a pattern, * matches any characters except a dot. If NodeNames is empty, node certificates
+	// are identified by the role [Node].
 	NodeNames []string
 }
 
-// Source is a node's certificate, its key and the CAs that it trusts, as they were last read
-// from their directory. It is safe for concurrent use.
+// Source holds a node's certificate, its key and its trusted CAs, as last loaded from the
+// certificate directory. It is safe for concurrent use.
 type Source struct {
 	opts    Options
 	current atomic.Pointer[bundle]
 }
 
-// bundle is one consistent reading of the directory.
+// bundle is a consistent snapshot of the certificate directory.
 type bundle struct {
-	text    []byte // of all three files
+	text    []byte // concatenated contents of the three files
 	pair    tls.Certificate
 	roots   *x509.CertPool
 	names   []string
 	expires time.Time
 }
 
-// Load reads a node's directory. It refuses a certificate that the other nodes would refuse.
+// Load reads a node's certificate directory. It returns an error for a certificate that other nodes
+// would reject.
 func Load(o Options) (*Source, error) {
 	s := &Source{opts: o}
 	s.current.Store(&bundle{})
@@ -59,7 +62,7 @@ func Load(o Options) (*Source, error) {
 	return s, nil
 }
 
-// Level is that of the options, and [Off] for a nil Source.
+// Level returns the configured security level, or [Off] if s is nil.
 func (s *Source) Level() Level {
 	if s == nil {
 		return Off
@@ -67,17 +70,19 @@ func (s *Source) Level() Level {
 	return s.opts.Level
 }
 
-// Name is the node's name.
+// Name returns the node's name.
 func (s *Source) Name() string { return s.opts.Name }
 
-// Certificate is the node's own. The pointer changes with every reload that found new files.
+// Certificate returns the node's certificate. The pointer changes whenever a reload finds changed
+// files.
 func (s *Source) Certificate() *x509.Certificate { return s.current.Load().pair.Leaf }
 
-// Expires is when the node's certificate does, or one that it depends on.
+// Expires returns the earliest expiry time in the chain from the node's certificate to its CA.
 func (s *Source) Expires() time.Time { return s.current.Load().expires }
 
-// Reload reads the files again. It compares their contents, so it notices every way of
-// replacing them, swapped symbolic links included. After an error the old ones stay in use.
+// Reload rereads the files and reports whether they changed. It compares file contents, so it
+// detects any kind of replacement, including swapped symbolic links. On error, the previously
+// loaded files remain in use.
 func (s *Source) Reload() (changed bool, err error) {
 	in := func(name string) string { return filepath.Join(s.opts.Dir, name) }
 	ca, caErr := os.ReadFile(in(CAFile))
@@ -96,10 +101,10 @@ func (s *Source) Reload() (changed bool, err error) {
 		return false, err
 	}
 	if bytes.Contains(key, []byte("ENCRYPTED")) {
-		return false, fmt.Errorf("%s has a passphrase: store it without one, as openssl pkey does", in(KeyFile))
+		return false, fmt.Errorf("%s is protected by a passphrase: remove the passphrase, for example with openssl pkey", in(KeyFile))
 	}
 	if b.pair, err = tls.X509KeyPair(cert, key); err != nil {
-		return false, fmt.Errorf("%s is not the key of the first certificate in %s: %w", in(KeyFile), CertFile, err)
+		return false, fmt.Errorf("%s does not match the first certificate in %s: %w", in(KeyFile), CertFile, err)
 	}
 	b.roots, b.names = Pool(cas), s.nodeNames(chain[0])
 	if err := s.check(b, chain); err != nil {
@@ -109,30 +114,31 @@ func (s *Source) Reload() (changed bool, err error) {
 	return true, nil
 }
 
-// check says why a certificate cannot be this node's, and notes when it expires.
+// check returns an error if chain is not a valid certificate for this node. On success it sets
+// b.expires.
 func (s *Source) check(b *bundle, chain []*x509.Certificate) (err error) {
 	switch leaf := chain[0]; {
 	case RoleOf(leaf) == Client:
-		return fmt.Errorf("it is the certificate of the client %s; a node needs one from starling cert node", leaf.Subject.CommonName)
+		return fmt.Errorf("certificate belongs to client %s: issue a node certificate with starling cert node", leaf.Subject.CommonName)
 	case len(b.names) == 0:
-		return fmt.Errorf("it is for %q, and none of these is a node's name: set node_names to patterns that match the whole names of all nodes and of nothing else (* does not match a dot)", subjectNames(leaf))
+		return fmt.Errorf("certificate is for %q, which includes no node name: set node_names to patterns that match the full names of all nodes and nothing else (* does not match a dot)", subjectNames(leaf))
 	case s.opts.Name != "" && !slices.Contains(b.names, s.opts.Name):
-		return fmt.Errorf("it is the certificate of the node %s, and this node's name is %s", b.names[0], s.opts.Name)
+		return fmt.Errorf("certificate belongs to node %s, but this node is named %s", b.names[0], s.opts.Name)
 	}
 	for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		if b.expires, err = verify(chain, b.roots, use); err != nil {
-			return fmt.Errorf("it must be valid now, for both serverAuth and clientAuth, and be followed by any intermediates up to a CA in %s: %w", CAFile, err)
+			return fmt.Errorf("certificate must be currently valid for both serverAuth and clientAuth, and be followed by any intermediates up to a CA in %s: %w", CAFile, err)
 		}
 	}
 	return nil
 }
 
-// readKey reads a private key. A group may have access: that is how mounted secrets reach a
-// process that does not run as root.
+// readKey reads a private key and rejects it if it is accessible to all users. Group access is
+// allowed, because mounted secrets rely on it when the process does not run as root.
 func readKey(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err == nil && info.Mode().Perm()&0o007 != 0 && runtime.GOOS != "windows" {
-		return nil, fmt.Errorf("every user of this machine has access to the private key %s (mode %04o): run chmod 600 on it, or mount it with mode 0440", path, info.Mode().Perm())
+		return nil, fmt.Errorf("private key %s is accessible to all users (mode %04o): run chmod 600 on it, or mount it with mode 0440", path, info.Mode().Perm())
 	}
 	return os.ReadFile(path)
 }
@@ -144,7 +150,8 @@ func subjectNames(c *x509.Certificate) []string {
 	return slices.Compact(append([]string{c.Subject.CommonName}, c.DNSNames...))
 }
 
-// nodeNames are the names of the nodes that a certificate may speak as: none unless it is a node's.
+// nodeNames returns the node names that c may authenticate as. The result is empty if c is not a
+// node certificate.
 func (s *Source) nodeNames(c *x509.Certificate) (names []string) {
 	role, candidates := RoleOf(c), subjectNames(c)
 	switch {
@@ -153,7 +160,7 @@ func (s *Source) nodeNames(c *x509.Certificate) (names []string) {
 	case role == Node && len(s.opts.NodeNames) == 0:
 		return []string{c.Subject.CommonName}
 	case role == Node:
-		candidates = []string{c.Subject.CommonName} // its hosts may be shared with other nodes
+		candidates = []string{c.Subject.CommonName} // ignore the DNS names, which may be shared with other nodes
 	}
 	for _, name := range candidates {
 		if validName.MatchString(firstLabel(name)) && slices.ContainsFunc(s.opts.NodeNames, func(pattern string) bool { return matches(pattern, name) }) {
@@ -171,7 +178,7 @@ func firstLabel(name string) string {
 	return label
 }
 
-// matches compares a name with a pattern label by label.
+// matches reports whether name matches pattern. Each dot-separated label is matched separately.
 func matches(pattern, name string) bool {
 	return slices.EqualFunc(strings.Split(pattern, "."), strings.Split(name, "."), func(pattern, label string) bool {
 		ok, _ := path.Match(pattern, label) // a malformed pattern matches nothing
@@ -179,9 +186,10 @@ func matches(pattern, name string) bool {
 	})
 }
 
-// ClientPort configures a port that serves clients, with these ALPN protocols. A client may
-// present a certificate, which is not verified until [Peer.Verify]: that way a bad one gets an
-// answer that says what is wrong.
+// ClientPort returns the TLS configuration for a port that serves clients, using the given ALPN
+// protocols. A client may present a certificate, but it is not verified until [Peer.Verify] is
+// called. This allows the server to respond to an invalid certificate with an explanation instead
+// of a failed handshake.
 func (s *Source) ClientPort(protocols ...string) *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		b := s.current.Load()
@@ -192,26 +200,27 @@ func (s *Source) ClientPort(protocols ...string) *tls.Config {
 	}}
 }
 
-// Mutual runs the handshake between two nodes, within the deadline of conn, and fails unless
-// the other end has a node's certificate. The peer is returned whenever it presented one, so
-// that a refusal can say which.
-func (s *Source) Mutual(conn net.Conn, dialled bool) (_ *tls.Conn, peer *Peer, err error) {
+// MutualHandshake performs a mutual TLS handshake between two nodes, subject to the deadline of
+// conn. It fails unless the remote end presents a valid node certificate. If the remote end
+// presented any certificate, peer is returned even on error, so that the caller can report which
+// certificate was rejected.
+func (s *Source) MutualHandshake(conn net.Conn, dialled bool) (_ *tls.Conn, peer *Peer, err error) {
 	b := s.current.Load()
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{b.pair}, ClientAuth: tls.RequireAnyClientCert,
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
-		// Nodes move, so they are known by name and not by address. VerifyConnection
-		// replaces the standard check, which is about the address.
+		// Node addresses can change, so nodes are identified by name. VerifyConnection replaces the
+		// standard verification, which would check the address.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if peer = s.Peer(state); peer == nil {
-				return errors.New("no certificate was presented")
+				return errors.New("peer presented no certificate")
 			}
 			if err := peer.Verify(); err != nil {
 				return err
 			}
 			if len(peer.nodes) == 0 {
-				return fmt.Errorf("the certificate of %s is not a node's", peer)
+				return fmt.Errorf("certificate of %s is not a node certificate", peer)
 			}
 			return nil
 		},
@@ -225,25 +234,27 @@ func (s *Source) Mutual(conn net.Conn, dialled bool) (_ *tls.Conn, peer *Peer, e
 	return secure, peer, err
 }
 
-// Peer is the certificate at the other end of a connection. It is safe for concurrent use.
+// Peer holds the certificate presented by the remote end of a connection. It is safe for concurrent
+// use.
 type Peer struct {
-	// Fingerprint is that of the certificate.
+	// Fingerprint is the [Fingerprint] of the peer's certificate.
 	Fingerprint string
 
-	source *Source
-	chain  []*x509.Certificate
-	nodes  []string
-	proof  atomic.Pointer[proof]
+	source   *Source
+	chain    []*x509.Certificate
+	nodes    []string
+	verified atomic.Pointer[verification]
 }
 
-// proof says that a chain is good under a bundle's CAs until some time.
-type proof struct {
-	under *bundle
-	until time.Time
+// verification caches a successful verification of a chain against the CAs of a bundle. It is valid
+// until the given time.
+type verification struct {
+	bundle *bundle
+	until  time.Time
 }
 
-// Peer returns who has completed a handshake; nil if it presented no certificate. Nothing that
-// the certificate says may be believed before [Peer.Verify].
+// Peer returns the remote end of a completed handshake, or nil if it presented no certificate. The
+// contents of the certificate must not be trusted until [Peer.Verify] has succeeded.
 func (s *Source) Peer(state tls.ConnectionState) *Peer {
 	chain := state.PeerCertificates
 	if len(chain) == 0 {
@@ -252,25 +263,26 @@ func (s *Source) Peer(state tls.ConnectionState) *Peer {
 	return &Peer{Fingerprint: Fingerprint(chain[0]), source: s, chain: chain, nodes: s.nodeNames(chain[0])}
 }
 
-// Verify says why the certificate is not good now. Signatures are checked again only when the
-// CAs may have changed, so it is cheap enough for every request.
+// Verify returns an error if the certificate is not currently valid. Signatures are rechecked only
+// when the CAs may have changed, so Verify is cheap enough to call on every request.
 func (p *Peer) Verify() error {
 	b := p.source.current.Load()
-	if known := p.proof.Load(); known != nil && known.under == b && time.Now().Before(known.until) {
+	if known := p.verified.Load(); known != nil && known.bundle == b && time.Now().Before(known.until) {
 		return nil
 	}
 	until, err := verify(p.chain, b.roots, x509.ExtKeyUsageClientAuth)
 	if err != nil {
-		return fmt.Errorf("the certificate of %s is not valid: %w", p, err)
+		return fmt.Errorf("certificate of %s is not valid: %w", p, err)
 	}
-	p.proof.Store(&proof{b, until})
+	p.verified.Store(&verification{b, until})
 	return nil
 }
 
-// IsNode reports whether the certificate is that of the node with this name.
+// IsNode reports whether the certificate identifies the node with the given name.
 func (p *Peer) IsNode(name string) bool { return slices.Contains(p.nodes, name) }
 
-// User is the user that the certificate stands for, its common name; empty for a node's.
+// User returns the user name, which is the certificate's common name. It returns "" for a node
+// certificate.
 func (p *Peer) User() string {
 	if len(p.nodes) > 0 || RoleOf(p.chain[0]) == Node {
 		return ""
@@ -278,10 +290,13 @@ func (p *Peer) User() string {
 	return p.chain[0].Subject.CommonName
 }
 
-// Foreign reports whether the certificate may come from a CA that serves others too.
-func (p *Peer) Foreign() bool { return len(p.source.opts.NodeNames) > 0 || RoleOf(p.chain[0]) == "" }
+// HasExternalCA reports whether the certificate may have been issued by a CA that is also used
+// outside this cluster.
+func (p *Peer) HasExternalCA() bool {
+	return len(p.source.opts.NodeNames) > 0 || RoleOf(p.chain[0]) == ""
+}
 
-// Issued is when the certificate was made, in whole seconds.
+// Issued returns the time at which the certificate was issued, with a precision of one second.
 func (p *Peer) Issued() time.Time {
 	if RoleOf(p.chain[0]) == "" {
 		return p.chain[0].NotBefore
@@ -289,7 +304,7 @@ func (p *Peer) Issued() time.Time {
 	return p.chain[0].NotBefore.Add(backdate)
 }
 
-// String is the certificate's first name, quoted and cut to 64 characters.
+// String returns the certificate's first name, quoted and truncated to 64 characters.
 func (p *Peer) String() string {
 	if names := subjectNames(p.chain[0]); len(names) > 0 {
 		return fmt.Sprintf("%.64q", names[0])
@@ -297,15 +312,17 @@ func (p *Peer) String() string {
 	return "an unnamed subject"
 }
 
-// Sniffed is a connection whose first byte has been looked at. Reading it begins with that byte.
+// Sniffed is a connection whose first byte has been inspected. The first Read still returns that
+// byte.
 type Sniffed struct {
 	net.Conn
-	// TLS reports that the other end has begun a handshake.
+	// TLS is true if the first byte starts a TLS handshake.
 	TLS   bool
 	first []byte
 }
 
-// Sniff waits for the first byte of a connection, so that one port can tell TLS from plain traffic.
+// Sniff waits for the first byte of a connection and detects whether it starts a TLS handshake.
+// This allows one port to serve both TLS and unencrypted traffic.
 func Sniff(conn net.Conn) (*Sniffed, error) {
 	const handshakeRecord = 22 // RFC 8446, section 5.1
 	first := make([]byte, 1)

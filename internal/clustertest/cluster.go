@@ -1,9 +1,11 @@
-// Package clustertest builds small clusters for the tests of one component, such as the coordinator.
+// Package clustertest builds small clusters for testing a single component, such as the
+// coordinator.
 //
-// Each node has a real store in memory, a replica with a view of the ring, and a place on an
+// Each node has a real in-memory store and a replica with a ring view, and is connected to an
 // [rpctest.Network]. The test creates its component on every node, registers the handlers with
-// Net.Serve, and starts it with [Cluster.Run]. There is no gossip: the test sets the views, and
-// decides which nodes the failure detector reports as alive. For whole nodes, see test/sim.
+// Net.Serve, and starts the component with [Cluster.Run]. There is no gossip: the test sets the
+// views and decides which nodes the failure detector reports as alive. To test complete nodes, see
+// test/sim.
 package clustertest
 
 import (
@@ -26,9 +28,9 @@ import (
 type Options struct {
 	// Nodes is the number of nodes.
 	Nodes int
-	// Partitions is a power of two. Replicas is the number of copies of each; the default is 3.
+	// Partitions must be a power of two. Replicas is the replication factor and defaults to 3.
 	Partitions, Replicas int
-	// Image is what every store holds at first. By default the stores are empty.
+	// Image is the initial content of every store. By default the stores are empty.
 	Image storetest.Image
 	// Sync makes writes wait for the disk; see [storetest.Options].
 	Sync bool
@@ -58,7 +60,8 @@ type Cluster struct {
 	restarts map[ring.NodeID]uint64
 }
 
-// New builds a cluster whose nodes all have the [SettledView] of epoch 0. It ends with the test.
+// New builds a cluster in which every node has the [SettledView] of epoch 0. The cluster is shut
+// down when the test ends.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, Net: rpctest.NewNetwork(), dead: map[ring.NodeID]bool{}, restarts: map[ring.NodeID]uint64{}}
@@ -89,7 +92,8 @@ func (s *actorSource) Read(p []byte) (int, error) {
 // NodeID returns the ID of the i-th node, for i from 0 to 255.
 func NodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
 
-// NewRing returns a ring of the first n nodes with equal weights, of which some may be leaving.
+// NewRing returns a ring of the first n nodes with equal weights. The nodes listed in leaving are
+// marked as draining.
 func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *ring.Ring {
 	t.Helper()
 	var members []ring.Member
@@ -103,7 +107,8 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 	return r
 }
 
-// SettledView returns the view in which no data moves: exactly the targets of a partition own it.
+// SettledView returns a view with no transfers in progress, in which each partition is owned by
+// exactly its target nodes.
 func SettledView(r *ring.Ring, epoch uint64) *ring.View {
 	return ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
@@ -131,14 +136,14 @@ func (c *Cluster) Run(run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// Alive is the opinion of the failure detector, which all nodes share.
+// Alive reports whether the fake failure detector, which all nodes share, considers a node alive.
 func (c *Cluster) Alive(id ring.NodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.dead[id]
 }
 
-// SetAlive sets the opinion of the failure detector. It does not change the network.
+// SetAlive sets the result of [Cluster.Alive] for the given nodes. It does not affect the network.
 func (c *Cluster) SetAlive(alive bool, ids ...ring.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,13 +152,14 @@ func (c *Cluster) SetAlive(alive bool, ids ...ring.NodeID) {
 	}
 }
 
-// Disconnect makes nodes unreachable, and has the failure detector notice.
+// Disconnect makes the given nodes unreachable and marks them as dead in the failure detector.
 func (c *Cluster) Disconnect(ids ...ring.NodeID) {
 	c.Net.SetFault(rpctest.Down, ids...)
 	c.SetAlive(false, ids...)
 }
 
-// Reconnect ends any fault of the nodes, and has the failure detector notice.
+// Reconnect clears the network faults of the given nodes and marks them as alive in the failure
+// detector.
 func (c *Cluster) Reconnect(ids ...ring.NodeID) {
 	c.Net.SetFault(rpctest.Healthy, ids...)
 	c.SetAlive(true, ids...)
@@ -166,7 +172,7 @@ func (c *Cluster) Boot(id ring.NodeID) uint64 {
 	return 1 + c.restarts[id]
 }
 
-// RaiseBoot raises the boot counter of a node, as a restart does.
+// RaiseBoot increments the boot counter of a node to simulate a restart.
 func (c *Cluster) RaiseBoot(id ring.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,16 +10,19 @@ import (
 )
 
 const (
-	// runtimePercent is the part of the limit that the Go runtime may use. The rest is for the
-	// program's code, socket buffers and dirty pages, which a control group counts too.
+	// runtimePercent is the percentage of the memory limit that the Go runtime may use. The rest is
+	// reserved for the executable, socket buffers and dirty pages, which also count towards a
+	// control group's limit.
 	runtimePercent = 80
-	// lowPercent is the part of the runtime's limit that live objects and stacks may fill before
-	// memory is low. Above it the collector would run almost continuously.
+	// lowPercent is the percentage of the runtime's limit that live objects and stacks may use
+	// before memory is considered low. Above it, the garbage collector would run almost
+	// continuously.
 	lowPercent = 75
 	// sampleEvery is how long a sample of the heap is reused.
 	sampleEvery = time.Millisecond
-	// collectEvery is the time between forced collections while memory is low. A node that rejects
-	// all requests allocates too little to start one, and would never see that memory is free again.
+	// collectEvery is the interval between forced garbage collections while memory is low. A node
+	// that rejects all requests allocates too little to trigger a collection, so it would otherwise
+	// never detect that memory has been freed.
 	collectEvery = 50 * time.Millisecond
 )
 
@@ -39,8 +42,9 @@ type Guard struct {
 	collecting  atomic.Bool
 }
 
-// Limit fits the process into a hard limit of the given number of bytes, which must be positive. It
-// sets the soft limit of the Go runtime, unless GOMEMLIMIT is lower, and disables huge pages.
+// Limit configures the process for a hard memory limit of the given number of bytes, which must be
+// positive. It sets the soft limit of the Go runtime, unless GOMEMLIMIT is lower, and disables huge
+// pages.
 func Limit(bytes int64) *Guard {
 	soft := min(bytes/100*runtimePercent, debug.SetMemoryLimit(-1))
 	debug.SetMemoryLimit(soft)
@@ -73,7 +77,8 @@ func (g *Guard) sample() {
 	g.low.Store(low)
 	if low && time.Since(g.collectedAt) >= collectEvery && g.collecting.CompareAndSwap(false, true) {
 		g.collectedAt = time.Now()
-		go func() { // ends with the collection, and uses nothing that has to be closed
+		// no need to wait for this goroutine: it holds no resources and exits after the collection
+		go func() {
 			defer g.collecting.Store(false)
 			runtime.GC()
 		}()

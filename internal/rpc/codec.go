@@ -15,17 +15,17 @@ import (
 	"starling/store/version"
 )
 
-// ErrMalformed is wrapped by every error of a decoder.
+// ErrMalformed is wrapped by every decoding error.
 var ErrMalformed = errors.New("rpc: malformed message")
 
-// Malformed is [ErrMalformed] with what is wrong.
+// Malformed returns an error that wraps [ErrMalformed] and includes the formatted description.
 func Malformed(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrMalformed, fmt.Errorf(format, args...))
 }
 
-// Codec goes through a message in either direction: it appends each field, or
-// fills it in. So a message is described once, by a function that names its fields
-// in ascending order, with their bounds:
+// Codec encodes or decodes a message. Each of its field methods appends the field when encoding,
+// and sets it when decoding. A message is therefore defined by a single function that lists its
+// fields in ascending order, with their limits:
 //
 //	func codeRoot(c *rpc.Codec, x *RootClaim) {
 //		c.Claim(&x.Claim)
@@ -33,38 +33,38 @@ func Malformed(format string, args ...any) error {
 //		rpc.Number(c, 4, &x.Keys, math.MaxUint64)
 //	}
 //
-// Messages are canonical: zero values are left out, and all else is as short as it
-// can be. What breaks that, or a bound, is refused with [ErrMalformed]; fields behind
-// the last one that is named are those of a later version, and skipped. When appending,
-// the function must not write to what the message points to: others may be reading that.
+// The encoding is canonical: zero values are omitted, and all other values use their shortest form.
+// Decoding fails with [ErrMalformed] if a message is not canonical or exceeds a limit. Fields after
+// the last listed field are assumed to come from a newer version and are skipped. When encoding,
+// the function must not modify any data that the message points to, because other goroutines may be
+// reading it.
 //
-// What is given to List, One, Pointer and Optional escapes to the heap. Messages of
-// every put and get do without, with More, Filled, Open and Close.
+// Arguments passed to List, One, Pointer and Optional escape to the heap. The messages on the put
+// and get paths avoid this by using More, NonEmpty, Open and Close instead.
 type Codec struct {
-	b       []byte // what was appended, or the rest of what is read
+	b       []byte // output so far when encoding; remaining input when decoding
 	reading bool
-	err     error // the first, when reading
+	err     error // first decoding error
 
-	// The field that was read last.
+	// The most recently decoded field.
 	num   protowire.Number
 	typ   protowire.Type
-	once  bool // it must not come again
+	once  bool // whether a repetition of the field is an error
 	int   uint64
 	bytes []byte
 }
 
-// lastField follows every other: the message has been read.
+// lastField is greater than every field number. It marks the end of the message.
 const lastField = math.MaxInt32
 
-// Encoding is a message in both of its directions.
+// Encoding holds the encode and decode functions for a message type.
 type Encoding[T any] struct {
 	Append func(dst []byte, x T) []byte
 	Decode func(b []byte) (T, error)
 }
 
-// Message is the encoding that a function describes. It is small enough to be
-// inlined, so that where it is given a function by name, the codec and the message
-// stay on the stack.
+// Message returns the Encoding defined by describe. Message is small enough to be inlined, so if
+// describe is a named function, the Codec and the message stay on the stack.
 func Message[T any](describe func(*Codec, *T)) Encoding[T] {
 	return Encoding[T]{
 		Append: func(dst []byte, x T) []byte {
@@ -80,28 +80,29 @@ func Message[T any](describe func(*Codec, *T)) Encoding[T] {
 	}
 }
 
-// None is a message of nothing, such as the request and the reply of a ping.
+// None is the encoding of an empty message, such as a ping request or reply.
 var None = Message(func(*Codec, *struct{}) {})
 
-// Reading reports whether the message is filled in, rather than appended.
+// Reading reports whether c is decoding rather than encoding.
 func (c *Codec) Reading() bool { return c.reading }
 
-// Fail refuses the message that is read. The first reason stays.
+// Fail marks the message being decoded as malformed. Only the first error is kept. Fail does
+// nothing when encoding.
 func (c *Codec) Fail(format string, args ...any) {
 	if c.reading && c.err == nil {
 		c.err = Malformed(format, args...)
 	}
 }
 
-// Refuse is Fail for what is wrong with a message as a whole, which comes after
-// all that is wrong with its fields.
-func (c *Codec) Refuse(format string, args ...any) {
+// FailMessage is like Fail for an error in the message as a whole. It first consumes the remaining
+// fields, so that an error in an individual field takes precedence.
+func (c *Codec) FailMessage(format string, args ...any) {
 	if c.reading && c.end() == nil {
 		c.Fail(format, args...)
 	}
 }
 
-// end reads what is left: fields of a later version.
+// end skips the remaining fields, which come from a newer version, and returns the first error.
 func (c *Codec) end() error {
 	for c.err == nil && (len(c.b) > 0 || c.num < lastField) {
 		c.Next()
@@ -109,8 +110,8 @@ func (c *Codec) end() error {
 	return c.err
 }
 
-// At goes to a field of the message that is read, past those of a later version,
-// and reports whether it is there. Next goes behind it. Few messages need either.
+// At advances the decoder to field num, skipping unknown fields, and reports whether the field is
+// present. Use Next to move past the field. Few messages need to call either method directly.
 func (c *Codec) At(num protowire.Number) bool {
 	for c.num < num && c.err == nil {
 		c.Next()
@@ -118,7 +119,7 @@ func (c *Codec) At(num protowire.Number) bool {
 	return c.num == num && c.err == nil
 }
 
-// Next reads another field, in its shortest form.
+// Next decodes the next field, which must be in its shortest form.
 func (c *Codec) Next() {
 	if len(c.b) == 0 {
 		c.num = lastField
@@ -127,13 +128,13 @@ func (c *Codec) Next() {
 	num, typ, n := protowire.ConsumeTag(c.b)
 	switch {
 	case n < 0 || n != protowire.SizeTag(num):
-		c.Fail("bad tag after field %d", c.num)
+		c.Fail("invalid tag after field %d", c.num)
 		return
 	case num < c.num:
-		c.Fail("field %d after field %d", num, c.num)
+		c.Fail("field %d is out of order after field %d", num, c.num)
 		return
 	case num == c.num && c.once:
-		c.Fail("field %d twice", num)
+		c.Fail("field %d occurs twice", num)
 		return
 	}
 	b := c.b[n:]
@@ -154,13 +155,14 @@ func (c *Codec) Next() {
 		}
 	}
 	if n < 0 {
-		c.Fail("bad value of field %d", num)
+		c.Fail("invalid value in field %d", num)
 		return
 	}
 	c.b = b[n:]
 }
 
-// has is At for a field that occurs once, and is not zero.
+// has is like At for a non-repeated field. It also checks that the field has wire type typ and a
+// non-zero value.
 func (c *Codec) has(num protowire.Number, typ protowire.Type) bool {
 	if !c.At(num) {
 		return false
@@ -168,31 +170,31 @@ func (c *Codec) has(num protowire.Number, typ protowire.Type) bool {
 	c.once = true
 	switch {
 	case c.typ != typ:
-		c.Fail("field %d of wire type %d", num, c.typ)
+		c.Fail("field %d has unexpected wire type %d", num, c.typ)
 	case c.int == 0 && len(c.bytes) == 0:
-		c.Fail("zero value of field %d written out", num)
+		c.Fail("field %d has an explicit zero value", num)
 	}
 	return c.err == nil
 }
 
-// hasBytes is has for at most limit bytes.
+// hasBytes is like has for a length-delimited field of at most limit bytes.
 func (c *Codec) hasBytes(num protowire.Number, limit int) bool {
 	if c.has(num, protowire.BytesType) && len(c.bytes) > limit {
-		c.Fail("field %d has %d bytes, at most %d", num, len(c.bytes), limit)
+		c.Fail("field %d has %d bytes, limit is %d", num, len(c.bytes), limit)
 	}
 	return c.num == num && c.err == nil
 }
 
-// Number is a number of at most limit.
+// Number encodes or decodes a varint field. Decoding fails if the value exceeds limit.
 func Number[T ~int | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](c *Codec, num protowire.Number, x *T, limit uint64) {
 	if !c.reading {
 		c.b = appendUint(c.b, num, uint64(*x))
-	} else if c.uint(num, limit) {
+	} else if c.hasUint(num, limit) {
 		*x = T(c.int)
 	}
 }
 
-// Count is a number of which a negative one is sent as zero.
+// Count is like Number, but encodes a negative value as zero.
 func Count[T ~int | ~int64](c *Codec, num protowire.Number, x *T, limit uint64) {
 	n := max(*x, 0)
 	if Number(c, num, &n, limit); c.reading {
@@ -200,33 +202,34 @@ func Count[T ~int | ~int64](c *Codec, num protowire.Number, x *T, limit uint64) 
 	}
 }
 
-// Signed is a number that may well be negative.
+// Signed encodes or decodes a signed integer field, using zigzag encoding.
 func (c *Codec) Signed(num protowire.Number, x *int64) {
 	if !c.reading {
 		c.b = appendUint(c.b, num, protowire.EncodeZigZag(*x))
-	} else if c.uint(num, math.MaxUint64) {
+	} else if c.hasUint(num, math.MaxUint64) {
 		*x = protowire.DecodeZigZag(c.int)
 	}
 }
 
-// Flag is there when it is set.
+// Flag encodes or decodes a boolean field. The field is present only if it is true.
 func (c *Codec) Flag(num protowire.Number, x *bool) {
 	if !c.reading {
 		c.b = appendFlag(c.b, num, *x)
-	} else if c.uint(num, 1) {
+	} else if c.hasUint(num, 1) {
 		*x = true
 	}
 }
 
-// uint is has for a number.
-func (c *Codec) uint(num protowire.Number, limit uint64) bool {
+// hasUint is like has for a varint field whose value is at most limit.
+func (c *Codec) hasUint(num protowire.Number, limit uint64) bool {
 	if c.has(num, protowire.VarintType) && c.int > limit {
-		c.Fail("field %d is %d, at most %d", num, c.int, limit)
+		c.Fail("field %d is %d, limit is %d", num, c.int, limit)
 	}
 	return c.num == num && c.err == nil
 }
 
-// Fixed is a number that is rarely small.
+// Fixed encodes or decodes a fixed-width 64-bit field. Use it for values that are rarely small,
+// such as hashes.
 func (c *Codec) Fixed(num protowire.Number, x *uint64) {
 	switch {
 	case !c.reading:
@@ -236,7 +239,7 @@ func (c *Codec) Fixed(num protowire.Number, x *uint64) {
 	}
 }
 
-// Text is one of at most limit bytes.
+// Text encodes or decodes a string field. Decoding fails if the string is longer than limit bytes.
 func (c *Codec) Text(num protowire.Number, x *string, limit int) {
 	switch {
 	case !c.reading:
@@ -246,15 +249,17 @@ func (c *Codec) Text(num protowire.Number, x *string, limit int) {
 	}
 }
 
-// Short is a text for people, of which no more than MaxShort bytes are sent.
+// Short encodes or decodes a human-readable string. The string is truncated to MaxShort bytes when
+// encoding.
 func (c *Codec) Short(num protowire.Number, x *string) {
-	s := cut(*x)
+	s := truncate(*x)
 	if c.Text(num, &s, MaxShort); c.reading {
 		*x = s
 	}
 }
 
-// Bytes are at most limit, and share memory with the message.
+// Bytes encodes or decodes a byte slice field. Decoding fails if it is longer than limit bytes. The
+// decoded slice aliases the input buffer.
 func (c *Codec) Bytes(num protowire.Number, x *[]byte, limit int) {
 	switch {
 	case !c.reading:
@@ -265,7 +270,7 @@ func (c *Codec) Bytes(num protowire.Number, x *[]byte, limit int) {
 	}
 }
 
-// ID is that of a node.
+// ID encodes or decodes a node ID field.
 func (c *Codec) ID(num protowire.Number, x *ring.NodeID) {
 	switch {
 	case !c.reading:
@@ -275,12 +280,12 @@ func (c *Codec) ID(num protowire.Number, x *ring.NodeID) {
 		c.Fail("field %d has %d bytes, want %d", num, len(c.bytes), len(x))
 	default:
 		if copy(x[:], c.bytes); *x == (ring.NodeID{}) {
-			c.Fail("zero value of field %d written out", num)
+			c.Fail("field %d has an explicit zero value", num)
 		}
 	}
 }
 
-// Dot is a version in the encoding of its package.
+// Dot encodes or decodes a dot field, using the encoding defined by package version.
 func (c *Codec) Dot(num protowire.Number, x *version.Dot) {
 	if !c.reading {
 		if *x != (version.Dot{}) {
@@ -302,7 +307,7 @@ func (c *Codec) Dot(num protowire.Number, x *version.Dot) {
 	*x = d
 }
 
-// Vector is one in the encoding of its package.
+// Vector encodes or decodes a version vector field, using the encoding defined by package version.
 func (c *Codec) Vector(num protowire.Number, x *version.Vector) {
 	if !c.reading {
 		if len(*x) > 0 {
@@ -320,12 +325,13 @@ func (c *Codec) Vector(num protowire.Number, x *version.Vector) {
 	case len(rest) > 0:
 		c.Fail("field %d: %d bytes after the vector", num, len(rest))
 	case len(v) == 0:
-		c.Fail("zero value of field %d written out", num)
+		c.Fail("field %d has an explicit zero value", num)
 	}
 	*x = v
 }
 
-// Object is one in the encoding of its package. It shares memory with the message.
+// Object encodes or decodes an object field, using the encoding defined by package object. The
+// decoded object aliases the input buffer.
 func (c *Codec) Object(num protowire.Number, x *object.Object) {
 	if !c.reading {
 		if !x.Absent() {
@@ -343,21 +349,22 @@ func (c *Codec) Object(num protowire.Number, x *object.Object) {
 	case err != nil:
 		c.Fail("field %d: %v", num, err)
 	case o.Absent():
-		c.Fail("zero value of field %d written out", num)
+		c.Fail("field %d has an explicit zero value", num)
 	}
 	*x = o
 }
 
-// grow makes room for size bytes, and for as much again as there is when that is
-// not enough: append grows large slices by a quarter alone.
+// grow ensures that the output buffer has room for size more bytes. If it has to reallocate, it
+// roughly doubles the capacity, because append grows large slices by only a quarter.
 func (c *Codec) grow(size int) {
 	if cap(c.b)-len(c.b) < size {
 		c.b = slices.Grow(c.b, max(size, cap(c.b)))
 	}
 }
 
-// Room makes room for all of xs, which are large, at once.
-func Room[T any](c *Codec, xs []T, size func(*T) int) {
+// Reserve grows the output buffer once to fit all of xs, to avoid repeated copying when the
+// elements are large. It does nothing when decoding.
+func Reserve[T any](c *Codec, xs []T, size func(*T) int) {
 	if c.reading {
 		return
 	}
@@ -368,30 +375,30 @@ func Room[T any](c *Codec, xs []T, size func(*T) int) {
 	c.grow(n)
 }
 
-// outer is the message around the one that the Codec is in.
+// outer holds the state of the enclosing message while the Codec processes a nested message.
 type outer struct {
-	start int    // of the inner one, when appending
-	b     []byte // after the inner one, when reading
+	start int    // when encoding, the offset of the nested message
+	b     []byte // when decoding, the input that follows the nested message
 	num   protowire.Number
 	once  bool
 }
 
-// Open begins a message within the message: at the field that was read, or as a
-// new one.
+// Open starts a nested message. When decoding, it enters the current field. When encoding, it
+// starts a new field with number num. The result must be passed to Close.
 func (c *Codec) Open(num protowire.Number) outer {
 	if !c.reading {
 		c.b = appendHead(c.b, num, 0)
 		return outer{start: len(c.b)}
 	}
 	if c.typ != protowire.BytesType {
-		c.Fail("field %d of wire type %d", num, c.typ)
+		c.Fail("field %d has unexpected wire type %d", num, c.typ)
 	}
 	o := outer{b: c.b, num: num, once: c.once}
 	c.b, c.num, c.once = c.bytes, 0, false
 	return o
 }
 
-// Close ends what open began.
+// Close ends the nested message started by Open.
 func (c *Codec) Close(o outer) {
 	if c.reading {
 		c.end()
@@ -407,28 +414,30 @@ func (c *Codec) Close(o outer) {
 	c.b = slices.Replace(c.b, o.start-1, o.start, protowire.AppendVarint(head[:0], uint64(size))...)
 }
 
-// present reports whether there is a field that occurs once, and may be empty.
-func (c *Codec) present(num protowire.Number, there bool) bool {
+// present reports whether a non-repeated field, which may be empty, is present. When encoding, it
+// returns isSet.
+func (c *Codec) present(num protowire.Number, isSet bool) bool {
 	if c.reading {
-		there = c.At(num)
-		c.once = c.once || there
+		isSet = c.At(num)
+		c.once = c.once || isSet
 	}
-	return there
+	return isSet
 }
 
-// Filled reports whether there is a field that occurs once, and is left out instead of
-// being empty: when reading, whether it came; when appending, what it was told.
-func (c *Codec) Filled(num protowire.Number, there bool) bool {
+// NonEmpty reports whether a non-repeated field that is omitted when empty is present. When
+// decoding, it checks the input. When encoding, it returns isSet.
+func (c *Codec) NonEmpty(num protowire.Number, isSet bool) bool {
 	if c.reading {
 		return c.hasBytes(num, math.MaxInt)
 	}
-	return there
+	return isSet
 }
 
-// One is a message as a field of its own, which must be there even if it is empty.
+// One encodes or decodes a required nested message. The field must be present even if the message
+// is empty.
 func One[T any](c *Codec, num protowire.Number, x *T, message func(*Codec, *T)) {
 	if !c.present(num, true) {
-		c.Fail("no field %d", num)
+		c.Fail("field %d is missing", num)
 		return
 	}
 	in := c.Open(num)
@@ -436,7 +445,7 @@ func One[T any](c *Codec, num protowire.Number, x *T, message func(*Codec, *T)) 
 	c.Close(in)
 }
 
-// Pointer is One for what is there unless nil.
+// Pointer is like One for an optional nested message. The field is omitted if *x is nil.
 func Pointer[T any](c *Codec, num protowire.Number, x **T, message func(*Codec, *T)) {
 	if c.present(num, *x != nil) {
 		if c.reading {
@@ -446,11 +455,11 @@ func Pointer[T any](c *Codec, num protowire.Number, x **T, message func(*Codec, 
 	}
 }
 
-// Optional is One for what is left out instead of being empty. It reports whether it
-// was there.
+// Optional is like One, but omits the field if the nested message is empty. It reports whether the
+// field is present.
 func Optional[T any](c *Codec, num protowire.Number, x *T, message func(*Codec, *T)) bool {
 	start := len(c.b)
-	if !c.Filled(num, true) {
+	if !c.NonEmpty(num, true) {
 		return false
 	}
 	in := c.Open(num)
@@ -462,7 +471,8 @@ func Optional[T any](c *Codec, num protowire.Number, x *T, message func(*Codec, 
 	return true
 }
 
-// List is a field for each of at most limit messages.
+// List encodes or decodes a repeated field of nested messages. Decoding fails if there are more
+// than limit elements.
 func List[T any](c *Codec, num protowire.Number, xs *[]T, limit int, message func(*Codec, *T)) {
 	for i := 0; More(c, num, xs, i, limit); i++ {
 		in := c.Open(num)
@@ -471,9 +481,10 @@ func List[T any](c *Codec, num protowire.Number, xs *[]T, limit int, message fun
 	}
 }
 
-// More reports whether a list of at most limit elements has an element i, which when
-// reading is new and zero. It is what List is made of, for messages that must not
-// allocate: the element is between Open and Close.
+// More reports whether a repeated field has an element at index i. When decoding, it appends a zero
+// element to xs for the caller to fill in, and fails if there are more than limit elements. The
+// caller processes the element between Open and Close. Messages that must not allocate use More
+// instead of List.
 func More[T any](c *Codec, num protowire.Number, xs *[]T, i, limit int) bool {
 	if !c.reading {
 		return i < len(*xs)
@@ -485,7 +496,7 @@ func More[T any](c *Codec, num protowire.Number, xs *[]T, i, limit int) bool {
 		return false
 	}
 	if i >= limit {
-		c.Fail("field %d more than %d times", num, limit)
+		c.Fail("field %d occurs more than %d times", num, limit)
 		return false
 	}
 	var x T
@@ -493,7 +504,7 @@ func More[T any](c *Codec, num protowire.Number, xs *[]T, i, limit int) bool {
 	return true
 }
 
-// Varints are numbers in one field, at most limit of them.
+// Varints encodes or decodes a packed field of at most limit varints.
 func Varints[T ~uint64](c *Codec, num protowire.Number, xs *[]T, limit int) {
 	if !c.reading {
 		size := 0
@@ -515,7 +526,7 @@ func Varints[T ~uint64](c *Codec, num protowire.Number, xs *[]T, limit int) {
 		x, size := protowire.ConsumeVarint(b)
 		switch {
 		case size != protowire.SizeVarint(x):
-			c.Fail("bad number in field %d", num)
+			c.Fail("invalid number in field %d", num)
 			return
 		case len(*xs) == limit:
 			c.Fail("field %d has more than %d numbers", num, limit)
@@ -525,7 +536,8 @@ func Varints[T ~uint64](c *Codec, num protowire.Number, xs *[]T, limit int) {
 	}
 }
 
-// Packed are numbers of 4 or 8 bytes in one field, at most limit of them.
+// Packed encodes or decodes a packed field of at most limit fixed-width integers, each of 4 or 8
+// bytes.
 func Packed[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs *[]T, limit int) {
 	if c.reading {
 		size := width[T]()
@@ -545,7 +557,8 @@ func Packed[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs *[]T, limit 
 
 func width[T ~uint32 | ~uint64]() int { return bits.Len64(uint64(^T(0))) / 8 }
 
-// Array is Packed for as many numbers as xs has. When reading, c is at the field.
+// Array is like Packed for exactly len(xs) integers. When decoding, c must already be positioned at
+// the field.
 func Array[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 	size := width[T]()
 	if !c.reading {
@@ -561,7 +574,7 @@ func Array[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 	}
 	switch {
 	case c.typ != protowire.BytesType:
-		c.Fail("field %d of wire type %d", num, c.typ)
+		c.Fail("field %d has unexpected wire type %d", num, c.typ)
 		return
 	case len(c.bytes) != size*len(xs):
 		c.Fail("field %d has %d bytes, want %d", num, len(c.bytes), size*len(xs))
@@ -576,7 +589,7 @@ func Array[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 	}
 }
 
-// ArrayOrNone is Array, and empty where all numbers are zero.
+// ArrayOrNone is like Array, but encodes an all-zero array as an empty field.
 func ArrayOrNone[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 	none := !slices.ContainsFunc(xs, func(x T) bool { return x != 0 })
 	switch {
@@ -586,12 +599,12 @@ func ArrayOrNone[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 		Array(c, num, xs)
 	case c.typ != protowire.BytesType || len(c.bytes) > 0:
 		if Array(c, num, xs); !slices.ContainsFunc(xs, func(x T) bool { return x != 0 }) {
-			c.Fail("zero value of field %d written out", num)
+			c.Fail("field %d has an explicit zero value", num)
 		}
 	}
 }
 
-// Texts are at most limit texts, each in a field.
+// Texts encodes or decodes a repeated string field with at most limit elements.
 func (c *Codec) Texts(num protowire.Number, xs *[]string, limit int) {
 	for i := 0; More(c, num, xs, i, limit); i++ {
 		in := c.Open(num)
@@ -604,8 +617,9 @@ func (c *Codec) Texts(num protowire.Number, xs *[]string, limit int) {
 	}
 }
 
-// Codes are small numbers of at most most in one field, a byte each.
-func Codes[T ~uint8](c *Codec, num protowire.Number, xs *[]T, limit int, most T) {
+// Codes encodes or decodes a field of at most limit one-byte values. Decoding fails if a value
+// exceeds maxCode.
+func Codes[T ~uint8](c *Codec, num protowire.Number, xs *[]T, limit int, maxCode T) {
 	if !c.reading {
 		if len(*xs) > 0 {
 			c.b = appendHead(c.b, num, len(*xs))
@@ -620,59 +634,59 @@ func Codes[T ~uint8](c *Codec, num protowire.Number, xs *[]T, limit int, most T)
 	}
 	*xs = make([]T, len(c.bytes))
 	for i, x := range c.bytes {
-		if (*xs)[i] = T(x); T(x) > most {
-			c.Fail("%d in field %d, at most %d", x, num, most)
+		if (*xs)[i] = T(x); T(x) > maxCode {
+			c.Fail("value %d in field %d exceeds the limit of %d", x, num, maxCode)
 		}
 	}
 }
 
-// Bounds of what many messages hold. They are wider than what a node lets in, so that
-// bumping a limit there does not change the protocol.
+// Limits shared by many messages. They are higher than the limits that a node enforces on clients,
+// so that raising a client limit does not change the protocol.
 const (
-	MaxName      = 4 << 10 // bytes of a bucket's name, or of a key
+	MaxName      = 4 << 10 // bytes in a bucket name or key
 	MaxPartition = ring.MaxPartitions - 1
-	MaxReplicas  = 1 << 10 // any count of replicas
-	MaxShort     = 1 << 10 // bytes of a text for people
+	MaxReplicas  = 1 << 10 // upper bound for any replica count
+	MaxShort     = 1 << 10 // bytes in a human-readable string
 	maxEntries   = 1 << 20
 )
 
-// Ref is what a key is called, fields 1 to 3.
+// Ref encodes or decodes the partition, bucket and key of an object as fields 1 to 3.
 func (c *Codec) Ref(x *object.Ref) {
 	Number(c, 1, &x.Partition, MaxPartition)
 	c.Text(2, &x.Bucket, MaxName)
 	c.Text(3, &x.Key, MaxName)
 }
 
-// Claim is a partition and the stamp of its placement, fields 1 and 2.
+// Claim encodes or decodes a partition number and its placement hash as fields 1 and 2.
 func (c *Codec) Claim(x *ring.Claim) {
 	Number(c, 1, &x.Partition, MaxPartition)
 	c.Fixed(2, &x.Stamp)
 }
 
-// Claims are a message, or a part of one, that begins with a list of them.
+// Claims encodes or decodes a list of claims as repeated field 1.
 func (c *Codec) Claims(x *[]ring.Claim) { List(c, 1, x, ring.MaxPartitions, (*Codec).Claim) }
 
-// Entries are a page of objects with their keys, a field for each.
+// Entries encodes or decodes a page of objects and their keys as a repeated field.
 func (c *Codec) Entries(num protowire.Number, xs *[]object.Entry) {
-	Room(c, *xs, func(x *object.Entry) int { return len(x.Ref.Bucket) + len(x.Ref.Key) + x.Object.Size() })
+	Reserve(c, *xs, func(x *object.Entry) int { return len(x.Ref.Bucket) + len(x.Ref.Key) + x.Object.Size() })
 	List(c, num, xs, maxEntries, (*Codec).entry)
 }
 
 func (c *Codec) entry(x *object.Entry) {
 	c.Ref(&x.Ref)
 	if c.Object(4, &x.Object); x.Object.Absent() {
-		c.Refuse("entry without an object")
+		c.FailMessage("entry has no object")
 	}
 }
 
-// The append functions leave a zero value out.
+// The following append functions omit zero values.
 
 func appendUint(dst []byte, num protowire.Number, x uint64) []byte {
 	if x == 0 {
 		return dst
 	}
 	if num < 16 && x < 0x80 {
-		return append(dst, byte(num)<<3, byte(x)) // as most are
+		return append(dst, byte(num)<<3, byte(x)) // fast path for the common case
 	}
 	return protowire.AppendVarint(protowire.AppendTag(dst, num, protowire.VarintType), x)
 }
@@ -705,10 +719,10 @@ func appendID(dst []byte, num protowire.Number, x [16]byte) []byte {
 	return append(appendHead(dst, num, len(x)), x[:]...)
 }
 
-// appendHead is the tag and length of n bytes that follow.
+// appendHead appends the tag and length prefix of a field with n bytes of content.
 func appendHead(dst []byte, num protowire.Number, n int) []byte {
 	if num < 16 && n < 0x80 {
-		return append(dst, byte(num)<<3|byte(protowire.BytesType), byte(n)) // as most are
+		return append(dst, byte(num)<<3|byte(protowire.BytesType), byte(n)) // fast path for the common case
 	}
 	return protowire.AppendVarint(protowire.AppendTag(dst, num, protowire.BytesType), uint64(n))
 }

@@ -1,56 +1,55 @@
-// Package rpc carries requests between the nodes of a cluster over their own wire
-// protocol. It knows no message: what is asked, and how it is described, belongs to the
-// package that asks.
+// Package rpc sends requests between the nodes of a cluster over a custom wire protocol. It does
+// not define application messages. Each package declares its own methods and their encodings:
 //
 //	var readMethod = rpc.NewMethod(3, "read", rpc.Interactive, rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
 //
 //	reply, err := readMethod.Call(ctx, peers, to, request)                // on one node
 //	transport.SetHandlers(readMethod.Handle(func(ctx context.Context, q ReadRequest) (ReadReply, error) { … })) // on the other
 //
-// The frames, deadlines, bounds and connections are those of the internal package wire,
-// whose comment has the layout and its invariants.
+// Framing, deadlines, limits and connections are implemented by the internal package wire. Its
+// package comment documents the frame layout and invariants.
 //
 // # Guarantees
 //
-//   - [Transport] keeps one connection to each address for requests that somebody waits
-//     for, and one for bulk, so that a page never delays a quorum ([Class]).
-//   - Calls to a peer that hangs end within BusyDeadAfter, and those after them fail at
-//     once until it can be dialled again. Only [Ping] waits for that.
-//   - [Transport.Serve] may listen before the node can serve: what has no handler yet
-//     answers [ErrNotReady].
+//   - [Transport] keeps separate connections to each address for latency-sensitive requests and for
+//     bulk data, so that a page of objects never delays a quorum. See [Class].
+//   - Calls to a hung peer fail within BusyDeadAfter. Later calls fail immediately until a new
+//     connection is established. Only [Ping] waits for that connection.
+//   - [Transport.Serve] may be called before the node is ready. Methods that have no handler yet
+//     return [ErrNotReady].
 //
 // # Requirements
 //
-//   - A cluster ID that, once set, stays ([Transport.SetCluster]).
-//   - Handlers that end when their context does.
-//   - Objects and slices in requests are not changed while a call runs, and decoded
-//     objects, which share memory with the frame they came in, are not changed at all.
-//   - Methods and errors are declared when packages are initialized.
+//   - The cluster ID must not change once it is set. See [Transport.SetCluster].
+//   - Handlers must return when their context is done.
+//   - Objects and slices in a request must not be modified during the call. Decoded objects alias
+//     the received frame and must never be modified.
+//   - Methods and errors must be declared during package initialization.
 //
 // # Invariants
 //
-//  1. The error of a call wraps [ErrUnknown] if and only if the request may have had an
-//     effect. Everything else had none. What the peer itself answers says which
-//     ([RemoteError]); a [Detail] says it itself, whatever it wraps.
-//  2. errors.Is finds the same sentinel on the caller's side that the handler wrapped on
-//     its own, if that is registered ([RegisterErrors]).
-//  3. A node without a cluster, on either side, gets no further than a [Greeting]; nodes
-//     of two clusters get no further than the preface.
-//  4. A request for a node goes to that node or to none: an address that another node has
-//     taken over is [ErrUnreachable].
-//  5. Messages are canonical: fields in ascending order, zero values left out, shortest
-//     integers. A decoder refuses anything else, skips fields that it does not know (they
-//     can only come last) and allocates no more than a small multiple of what it reads, if
-//     each element of a list insists on something. Golden files beside the packages hold
-//     the bytes of every message.
-//  6. A handler's panic is one failed request, not a failed node.
-//  7. A node that stops answers what it runs and refuses the rest: none of its callers is
-//     left with [ErrUnknown], as long as what runs ends within DrainTimeout.
+//  1. A call's error wraps [ErrUnknown] if and only if the request may have taken effect. For
+//     errors returned by the peer, [RemoteError] records which case applies. If the error
+//     contains a [Detail], the Detail decides, regardless of the errors that it wraps.
+//  2. If a handler's error wraps a sentinel registered with [RegisterErrors], errors.Is finds
+//     the same sentinel in the caller's error.
+//  3. If either node has not joined a cluster, only [Greeting] methods are allowed. Nodes of
+//     different clusters disconnect after exchanging prefaces.
+//  4. A request is never delivered to the wrong node. If another node has taken over the
+//     address, the call fails with [ErrUnreachable].
+//  5. Messages are canonical: fields are in ascending order, zero values are omitted, and
+//     integers use their shortest form. Decoders reject anything else, and skip unknown fields,
+//     which can only come last. A decoder allocates at most a small multiple of its input size,
+//     provided that every list element has a required field. Each package has golden files
+//     with the encoding of its messages.
+//  6. A panic in a handler fails the request but does not crash the node.
+//  7. A node that is shutting down completes its running requests and rejects new ones. No
+//     caller gets [ErrUnknown], provided that the running requests finish within DrainTimeout.
 //
 // # Versions
 //
-// A field is never given another meaning, and no number of a method or an error is given
-// anew. A message that an older node must not misread waits for a feature (state.Features).
-// A change of the framing raises wire.MaxVersion; MinVersion follows a release later, so that
-// a cluster can be upgraded node by node.
+// The meaning of a field never changes, and method numbers and error codes are never reused. A
+// message that an older node would misinterpret must be gated on a feature (state.Features). A
+// change to the framing raises wire.MaxVersion. MinVersion is raised one release later, so that a
+// cluster can be upgraded one node at a time.
 package rpc

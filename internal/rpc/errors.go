@@ -12,109 +12,118 @@ import (
 	"starling/internal/rpc/internal/wire"
 )
 
-// What became of a request to another node. Whatever asks nodes uses these too.
+// Errors that describe the outcome of a request to another node. Packages that make such requests
+// return them too.
 var (
-	// ErrUnreachable: no connection to the peer. Nothing happened there.
+	// ErrUnreachable means that there is no connection to the peer. The request had no effect.
 	ErrUnreachable = errors.New("rpc: peer unreachable")
-	// ErrUnknown: the request may have taken effect at the peer.
+	// ErrUnknown means that the request may or may not have taken effect on the peer.
 	ErrUnknown = errors.New("rpc: outcome unknown")
-	// ErrOverloaded: a bounded queue is full. Nothing happened.
+	// ErrOverloaded means that a bounded queue is full. The request had no effect.
 	ErrOverloaded = errors.New("rpc: overloaded")
-	// ErrNotReady: the node has not joined, or is draining. Nothing happened.
+	// ErrNotReady means that the node has not joined a cluster or is draining. The request had no
+	// effect.
 	ErrNotReady = errors.New("rpc: node is not ready to serve")
-	// ErrInvalid: the request itself is wrong; the wrapping error says where.
+	// ErrInvalid means that the request is invalid. The wrapping error gives the details.
 	ErrInvalid = errors.New("rpc: invalid request")
-	// ErrMethod: the peer does not know the method; it may be older.
+	// ErrMethod means that the peer does not implement the method, possibly because it runs an
+	// older version.
 	ErrMethod = errors.New("rpc: unknown method")
-	// ErrWrongNode: another node has the peer's address. It is an ErrUnreachable.
+	// ErrWrongNode means that a different node is listening on the peer's address. It wraps
+	// ErrUnreachable.
 	ErrWrongNode = fmt.Errorf("%w", ErrUnreachable)
-	// ErrWrongCluster: the peer belongs to another cluster. The error names both.
+	// ErrWrongCluster means that the peer belongs to a different cluster. The error includes both
+	// cluster IDs.
 	ErrWrongCluster = wire.ErrWrongCluster
-	// ErrRefused: this node does not accept the peer's certificate. ErrRejected: the peer does
-	// not accept this node's. Both come with ErrUnreachable.
-	ErrRefused, ErrRejected = wire.ErrRefused, wire.ErrRejected
+	// ErrUntrustedPeer means that this node rejected the peer's certificate. ErrRejectedByPeer
+	// means that the peer rejected this node's certificate. An error that wraps either also wraps
+	// ErrUnreachable.
+	ErrUntrustedPeer, ErrRejectedByPeer = wire.ErrUntrustedPeer, wire.ErrRejectedByPeer
 )
 
-// WrongClusterError is the type of every [ErrWrongCluster].
+// WrongClusterError is the concrete type of errors that match [ErrWrongCluster].
 type WrongClusterError = wire.WrongClusterError
 
-// Meaning is what an error says of the request that it answers.
-type Meaning uint8
+// ErrorClass classifies an error by whether the request may have taken effect and whether it can be
+// retried.
+type ErrorClass uint8
 
-// An error that means none of these is a fault of the handler: the same request will
-// fail again, and may have had an effect.
+// The error classes. An unregistered error is treated as a handler failure: the request may have
+// taken effect, and retrying it will fail again.
 const (
-	// Retryable: the request had no effect, and may succeed later, or elsewhere.
-	Retryable Meaning = iota
-	// Final: it had no effect, and never will.
+	// Retryable means that the request had no effect and may succeed later or on another node.
+	Retryable ErrorClass = iota
+	// Final means that the request had no effect and will never succeed.
 	Final
-	// Open: it may have had an effect. Another try may succeed.
-	Open
+	// Ambiguous means that the request may have taken effect. A retry may succeed.
+	Ambiguous
 )
 
-// errorTable says which code an error of this side gets, and what it means for
-// the request. An error has the codes of all rows that it matches.
+// errorTable maps local errors to their wire codes and classes. An error is sent with the codes of
+// all rows that it matches.
 var errorTable []errorRow
 
 type errorRow struct {
-	err     error
-	code    uint64
-	meaning Meaning
+	err   error
+	code  uint64
+	class ErrorClass
 }
 
-// sentinels are the errors that a code stands for on the far side.
+// sentinels maps each wire code to the errors that a received [RemoteError] with that code wraps.
 var sentinels = map[uint64][]error{}
 
-// RegisterErrors gives a package's errors their codes, so that errors.Is finds them
-// on the far side. Codes are never given anew. Two packages may have an error each for
-// one code: then both are found. It is for the initialization of packages.
-func RegisterErrors(m Meaning, codes map[uint64]error) {
+// RegisterErrors assigns wire codes and the class m to a package's sentinel errors, so that
+// errors.Is finds them in the error returned to a remote caller. Codes must never be reused for a
+// different purpose. If two packages register errors under the same code, errors.Is finds both.
+// RegisterErrors must be called during package initialization.
+func RegisterErrors(m ErrorClass, codes map[uint64]error) {
 	for code, err := range codes {
 		errorTable = append(errorTable, errorRow{err, code, m})
 		sentinels[code] = append(sentinels[code], err)
 	}
 }
 
-// SendAs has errors sent like another, which is registered and alone is found on the
-// far side. It is for the initialization of packages.
+// SendAs makes errs use the code of the registered error as. The remote caller sees only as, not
+// the original error. SendAs must be called during package initialization.
 func SendAs(as error, errs ...error) {
 	i := slices.IndexFunc(errorTable, func(row errorRow) bool { return row.err == as })
 	for _, err := range errs {
-		errorTable = append(errorTable, errorRow{err, errorTable[i].code, errorTable[i].meaning})
+		errorTable = append(errorTable, errorRow{err, errorTable[i].code, errorTable[i].class})
 	}
 }
 
 func init() {
 	RegisterErrors(Retryable, map[uint64]error{2: ErrNotReady, 3: ErrOverloaded, 4: ErrUnreachable})
 	RegisterErrors(Final, map[uint64]error{7: ErrInvalid, 16: ErrWrongCluster, 17: ErrMethod})
-	RegisterErrors(Open, map[uint64]error{5: ErrUnknown, codeDeadline: context.DeadlineExceeded})
+	RegisterErrors(Ambiguous, map[uint64]error{5: ErrUnknown, codeDeadline: context.DeadlineExceeded})
 	SendAs(ErrNotReady, wire.ErrGoingAway, wire.ErrNotJoined)
 	SendAs(ErrOverloaded, wire.ErrOverloaded)
 	SendAs(ErrUnknown, wire.ErrReplyDropped)
 	SendAs(ErrInvalid, ErrMalformed)
-	errorTable = append(errorTable, errorRow{wire.ErrExpired, codeDeadline, Retryable}) // it did not run
+	errorTable = append(errorTable, errorRow{wire.ErrExpired, codeDeadline, Retryable}) // retryable because the request never ran
 }
 
 const codeDeadline = 13
 
-// Detail is an error that travels whole, beside the text and the codes. It knows better
-// than the errors that it wraps whether the request may have had an effect.
+// Detail is a structured error that is sent to the caller in full, in addition to the error text
+// and codes. Its MayHaveApplied method reports whether the request may have taken effect, and
+// overrides the classes of any errors that it wraps.
 type Detail interface {
 	error
-	Open() bool
+	MayHaveApplied() bool
 }
 
-// details are the kinds of them.
+// details lists the registered Detail types.
 var details []detail
 
 type detail struct {
-	find func(error) Detail // nil: there is none
+	find func(error) Detail // returns nil if the error contains no Detail of this type
 	code func(*Codec, *Detail)
 }
 
-// RegisterDetail has errors.As find errors of type *T on the far side. field is that
-// of the message of every error: 5 or higher, and never given anew. It is for the
-// initialization of packages.
+// RegisterDetail registers *T as a [Detail], so that errors.As finds it in the error returned to a
+// remote caller. field is its field number in the error message. The number must be at least 5 and
+// must never be reused. RegisterDetail must be called during package initialization.
 func RegisterDetail[T any, P interface {
 	*T
 	Detail
@@ -136,26 +145,25 @@ func RegisterDetail[T any, P interface {
 	})
 }
 
-// RemoteError is what a peer answered instead of a result. errors.Is and
-// errors.As look through it at the sentinels, and the [Detail], that the peer's own
-// error held.
+// RemoteError is an error returned by a peer. errors.Is and errors.As find the registered sentinels
+// and the [Detail] that the peer's original error contained.
 type RemoteError struct {
-	// Message is the peer's text.
+	// Message is the text of the peer's error.
 	Message string
-	// Retryable: the same request may succeed later, or at another node.
+	// Retryable is true if the same request may succeed later or on another node.
 	Retryable bool
-	// MaybeApplied: the request may have had an effect. The error then
-	// wraps ErrUnknown.
+	// MaybeApplied is true if the request may have taken effect. In that case the error wraps
+	// ErrUnknown.
 	MaybeApplied bool
 
 	codes  []uint64 // ascending
 	detail Detail
 }
 
-// Error is the peer's text.
+// Error returns the text of the peer's error.
 func (e *RemoteError) Error() string { return e.Message }
 
-// Unwrap gives the sentinels.
+// Unwrap returns the Detail and the sentinel errors that the peer's error contained.
 func (e *RemoteError) Unwrap() []error {
 	var errs []error
 	if e.detail != nil {
@@ -170,9 +178,9 @@ func (e *RemoteError) Unwrap() []error {
 	return errs
 }
 
-// describe turns an error of this side into what is sent of it. One that came
-// from a peer is passed on as it came.
-func describe(err error) *RemoteError {
+// toRemoteError converts a local error to the form that is sent to a peer. An error that was itself
+// received from a peer is returned unchanged.
+func toRemoteError(err error) *RemoteError {
 	if e, ok := err.(*RemoteError); ok {
 		return e
 	}
@@ -182,14 +190,14 @@ func describe(err error) *RemoteError {
 			continue
 		}
 		e.codes = append(e.codes, row.code)
-		e.Retryable = e.Retryable && row.meaning != Final
-		e.MaybeApplied = e.MaybeApplied || row.meaning == Open
+		e.Retryable = e.Retryable && row.class != Final
+		e.MaybeApplied = e.MaybeApplied || row.class == Ambiguous
 	}
 	slices.Sort(e.codes)
 	e.codes = slices.Compact(e.codes)
 	for _, d := range details {
 		if e.detail = d.find(err); e.detail != nil {
-			e.Retryable, e.MaybeApplied = true, e.detail.Open()
+			e.Retryable, e.MaybeApplied = true, e.detail.MayHaveApplied()
 			return e
 		}
 	}
@@ -204,7 +212,7 @@ const maxCodes = 64
 // errorMessage is the payload of an error frame.
 var errorMessage = Message((*Codec).remoteError)
 
-func appendError(dst []byte, err error) []byte { return errorMessage.Append(dst, *describe(err)) }
+func appendError(dst []byte, err error) []byte { return errorMessage.Append(dst, *toRemoteError(err)) }
 
 func (c *Codec) remoteError(e *RemoteError) {
 	c.codes(1, &e.codes)
@@ -216,7 +224,7 @@ func (c *Codec) remoteError(e *RemoteError) {
 	}
 }
 
-// Error is a field for an error, if there is one. On the far side it is a [RemoteError].
+// Error encodes or decodes an optional error field. The decoded error is a [RemoteError].
 func (c *Codec) Error(num protowire.Number, x *error) {
 	if !c.present(num, *x != nil) {
 		return
@@ -225,37 +233,37 @@ func (c *Codec) Error(num protowire.Number, x *error) {
 	if c.reading {
 		*x = e
 	} else {
-		e = describe(*x)
+		e = toRemoteError(*x)
 	}
 	One(c, num, e, (*Codec).remoteError)
 }
 
-// Cause are two fields for an error, num and the next, of which the codes and the text
-// are sent alone. On the far side it is a [RemoteError].
+// Cause encodes or decodes only the codes and text of an error, as fields num and num+1. The
+// decoded error is a [RemoteError].
 func (c *Codec) Cause(num protowire.Number, x *error) {
 	e := &RemoteError{}
 	if c.reading {
 		*x = e
 	} else {
-		e = describe(*x)
+		e = toRemoteError(*x)
 	}
 	c.codes(num, &e.codes)
 	c.Short(num+1, &e.Message)
 }
 
-// codes are ascending. One that this build does not know is kept: it matches no
-// sentinel.
+// codes encodes or decodes a list of error codes in ascending order. Unknown codes are preserved
+// but match no sentinel.
 func (c *Codec) codes(num protowire.Number, x *[]uint64) {
 	Varints(c, num, x, maxCodes)
 	for i, n := range *x {
 		if n == 0 || i > 0 && n <= (*x)[i-1] {
-			c.Fail("code %d out of order", n)
+			c.Fail("error code %d is out of order", n)
 		}
 	}
 }
 
-// cut bounds a text, between two characters.
-func cut(s string) string {
+// truncate shortens s to at most MaxShort bytes without splitting a UTF-8 character.
+func truncate(s string) string {
 	if len(s) <= MaxShort {
 		return s
 	}

@@ -21,9 +21,9 @@ type voteError struct {
 	Cause error
 }
 
-func (e *voteError) Error() string { return fmt.Sprintf("%d votes: %v", e.For, e.Cause) }
-func (e *voteError) Unwrap() error { return e.Cause }
-func (e *voteError) Open() bool    { return !e.Known }
+func (e *voteError) Error() string        { return fmt.Sprintf("%d votes: %v", e.For, e.Cause) }
+func (e *voteError) Unwrap() error        { return e.Cause }
+func (e *voteError) MayHaveApplied() bool { return !e.Known }
 
 func init() {
 	RegisterErrors(Retryable, map[uint64]error{1000: errFull})
@@ -45,7 +45,7 @@ func remoteOf(err error) *RemoteError {
 
 // Every error that a handler may wrap is found on the far side, with what it
 // says of the outcome; and no other is.
-func TestErrorsTravel(t *testing.T) {
+func TestRegisteredErrorsRoundTrip(t *testing.T) {
 	all := map[string]struct {
 		err             error
 		retryable, open bool
@@ -75,7 +75,7 @@ func TestErrorsTravel(t *testing.T) {
 	}
 }
 
-func TestErrorsOfTheServerItself(t *testing.T) {
+func TestServerErrors(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want error
@@ -102,13 +102,13 @@ func TestErrorsOfTheServerItself(t *testing.T) {
 }
 
 // What stands for another is found as that alone.
-func TestSentAsAnother(t *testing.T) {
+func TestSendAs(t *testing.T) {
 	if far := remoteOf(errOddlyFull); errors.Is(far, errOddlyFull) {
 		t.Errorf("%v is found as itself", far)
 	}
 }
 
-func TestDetailsTravel(t *testing.T) {
+func TestErrorDetailsRoundTrip(t *testing.T) {
 	near := fmt.Errorf("forwarded: %w", &voteError{For: 3, Cause: fmt.Errorf("disk: %w", errFull)})
 	far := remoteOf(near)
 	var got *voteError
@@ -127,7 +127,7 @@ func TestDetailsTravel(t *testing.T) {
 	}
 }
 
-func TestLongErrorsAreCut(t *testing.T) {
+func TestLongErrorsAreTruncated(t *testing.T) {
 	far := remoteOf(errors.New(strings.Repeat("é", 5000)))
 	if n := len(far.Message); n < MaxShort-4 || n > MaxShort || strings.ContainsRune(far.Message, '\uFFFD') {
 		t.Errorf("message of %d bytes: %q", n, far.Message)
@@ -144,7 +144,7 @@ func TestUnknownErrorCode(t *testing.T) {
 }
 
 // The outcome of a call in the terms of its caller.
-func TestOutcome(t *testing.T) {
+func TestTranslateError(t *testing.T) {
 	live := context.Background()
 	canceled, cancel := context.WithCancel(live)
 	cancel()
@@ -173,7 +173,7 @@ func TestOutcome(t *testing.T) {
 		{"too large", live, wrap(wire.ErrTooLarge), []error{ErrInvalid}},
 		{"garbage for an error", live, &wire.RemoteError{Payload: []byte{1}}, []error{ErrUnknown}},
 	} {
-		got := outcome(c.ctx, target{addr: "there"}, c.err)
+		got := translateError(c.ctx, target{addr: "there"}, c.err)
 		for _, e := range all {
 			want := false
 			for _, w := range c.want {

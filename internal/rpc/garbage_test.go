@@ -19,7 +19,7 @@ func raw(t *testing.T, tr *Transport, m uint8, payload string) error {
 	b := wire.NewBuffer(len(payload))
 	b.B = append(b.B, payload...)
 	if _, err = conn.Call(short(t), m, b); err != nil {
-		err = outcome(context.Background(), target{}, err)
+		err = translateError(context.Background(), target{}, err)
 	}
 	return err
 }
@@ -33,7 +33,7 @@ func targetOf(t *testing.T, tr *Transport) target {
 	return target{addr, nodeB}
 }
 
-func TestGarbageIsRefused(t *testing.T) {
+func TestRejectsMalformedRequest(t *testing.T) {
 	n := &fakeNode{
 		greet: func(_ context.Context, m string) (string, error) { return m, nil },
 		read:  func(context.Context, readRequest) (readReply, error) { return readReply{}, nil },

@@ -63,12 +63,12 @@ func TestOtherCluster(t *testing.T) {
 
 // A node that has the address of another cluster's member hears of it with every
 // call for that member, whether it belongs to a cluster or not.
-func TestMistakenForAMember(t *testing.T) {
+func TestMisdirectedCallIsReported(t *testing.T) {
 	for _, own := range [][16]byte{{}, {0xc2}} {
 		c := newCluster(t)
-		heard := make(chan Mistake, 100)
+		heard := make(chan MisdirectedCall, 100)
 		o := c.options(nodeB)
-		o.Cluster, o.Mistaken = own, func(m Mistake) { heard <- m }
+		o.Cluster, o.OnMisdirected = own, func(m MisdirectedCall) { heard <- m }
 		c.serve(c.transport(o), listen(t, "127.0.0.1:0"))
 		addr, _ := c.resolve(nodeB)
 		caller, gone := c.transport(c.options(nodeA)), ring.NodeID{0xdd}
@@ -87,7 +87,7 @@ func TestMistakenForAMember(t *testing.T) {
 	}
 	_, _, c := pair(t, nil) // one cluster: the address is another member's now
 	o := c.options(nodeB)
-	o.Mistaken = func(m Mistake) { t.Errorf("heard %+v", m) }
+	o.OnMisdirected = func(m MisdirectedCall) { t.Errorf("heard %+v", m) }
 	c.serve(c.transport(o), listen(t, "127.0.0.1:0"))
 	addr, _ := c.resolve(nodeB)
 	c.locate(ring.NodeID{0xdd}, addr)
@@ -97,7 +97,7 @@ func TestMistakenForAMember(t *testing.T) {
 }
 
 // An address that another node has taken over is not that node.
-func TestAddressOfAnotherNode(t *testing.T) {
+func TestCallFailsIfAddressWasReused(t *testing.T) {
 	n := &fakeNode{greet: func(_ context.Context, m string) (string, error) { return m, nil }}
 	caller, _, c := pair(t, n)
 	addr, _ := c.resolve(nodeB)

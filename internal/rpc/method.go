@@ -10,20 +10,20 @@ import (
 	"starling/ring"
 )
 
-// Class keeps what fills a connection away from what somebody waits for: each has a
-// connection of its own.
+// Class determines which connection a method uses. Bulk and latency-sensitive requests use separate
+// connections so that they do not delay each other.
 type Class uint8
 
 const (
-	// Interactive is what somebody waits for, and is small.
+	// Interactive is for small, latency-sensitive requests.
 	Interactive Class = iota
-	// Bulk is what carries objects, or says something of thousands of keys. That may
-	// take some MB, which would delay a quorum behind it; and nobody who asks for such a
-	// thing minds waiting behind a page of objects.
+	// Bulk is for requests that carry pages of objects or data about thousands of keys. They can be
+	// several MB in size and would delay quorum requests on the same connection. Their callers can
+	// tolerate waiting behind another page.
 	Bulk
-	// Greeting is Bulk, for nodes without a common cluster too.
+	// Greeting is like Bulk, but is also allowed when one of the nodes has not joined a cluster.
 	Greeting
-	// Secret is Interactive, but sent and served over mutual TLS only, even while other traffic is plain.
+	// Secret is like Interactive, but always uses mutual TLS, even if other traffic is unencrypted.
 	Secret
 )
 
@@ -38,10 +38,10 @@ func (c Class) wire(level certs.Level) wire.Class {
 	}
 }
 
-// Endpoint is what a [Method] is without the types of its messages.
+// Endpoint is the part of a [Method] that does not depend on its message types.
 type Endpoint struct {
-	// Number is that of the requests on the wire, never given anew, and Name what they
-	// are called in metrics and errors.
+	// Number identifies the method on the wire and must never be reused. Name identifies it in
+	// metrics and errors.
 	Number uint8
 	Name   string
 	Class  Class
@@ -50,11 +50,10 @@ type Endpoint struct {
 	read   func(b []byte, request, reply any) error
 }
 
-// endpoints are all methods of this program by number. The first stands for those that
-// it has never heard of.
+// endpoints holds all declared methods, indexed by number. Entry 0 represents unknown methods.
 var endpoints = [256]*Endpoint{{Name: "unknown"}}
 
-// Endpoints are those of all methods, by number.
+// Endpoints returns the endpoints of all declared methods, ordered by number.
 func Endpoints() []*Endpoint {
 	var all []*Endpoint
 	for _, e := range endpoints[1:] {
@@ -65,16 +64,16 @@ func Endpoints() []*Endpoint {
 	return all
 }
 
-// known is that number, or 0 for a method that this program has never heard of.
-func known(number uint8) uint8 {
+// declaredOrZero returns number if a method with that number has been declared, and 0 otherwise.
+func declaredOrZero(number uint8) uint8 {
 	if endpoints[number] == nil {
 		return 0
 	}
 	return number
 }
 
-// Method is one kind of request between nodes, with its answer. The package that owns
-// the messages has it as a variable.
+// Method is an RPC method with request type Q and reply type A. The package that defines the
+// messages declares it as a package-level variable.
 type Method[Q, A any] struct {
 	*Endpoint
 	Request Encoding[Q]
@@ -82,12 +81,11 @@ type Method[Q, A any] struct {
 	check   func(Q, A) error
 }
 
-// NewMethod declares a method. A number or a name that is taken is a mistake in the
-// program, and panics.
+// NewMethod declares a method. It panics if the number or the name is already in use.
 func NewMethod[Q, A any](number uint8, name string, class Class, request Encoding[Q], reply Encoding[A]) *Method[Q, A] {
 	for _, other := range Endpoints() {
 		if other.Number == number || other.Name == name {
-			panic(fmt.Sprintf("rpc: method %d, %s, is declared already: %d, %s", number, name, other.Number, other.Name))
+			panic(fmt.Sprintf("rpc: method %d (%s) conflicts with existing method %d (%s)", number, name, other.Number, other.Name))
 		}
 	}
 	m := &Method[Q, A]{Request: request, Reply: reply}
@@ -99,26 +97,27 @@ func NewMethod[Q, A any](number uint8, name string, class Class, request Encodin
 	return m
 }
 
-// Checked refuses replies that do not fit their requests, as malformed ones.
+// Checked sets a function that validates each reply against its request, and returns m. A reply
+// that fails the check is treated as malformed.
 func (m *Method[Q, A]) Checked(check func(Q, A) error) *Method[Q, A] {
 	m.check = check
 	return m
 }
 
-// SameLength is [ErrMalformed] for a list of a reply that is not as long as that of
-// the request.
+// SameLength returns [ErrMalformed] if a list in a reply has got elements but the request had want.
+// what names the elements in the error.
 func SameLength(what string, got, want int) error {
 	if got != want {
-		return Malformed("%d %s, asked for %d", got, what, want)
+		return Malformed("reply has %d %s, want %d", got, what, want)
 	}
 	return nil
 }
 
-// Caller carries requests to other members. [Transport] does; tests have networks in
-// memory. request and reply are pointers to the messages of the method.
+// Caller sends requests to other members. It is implemented by [Transport], and by in-memory
+// networks in tests. request and reply are pointers to the method's message types.
 //
-// The error of a call that may have had an effect wraps [ErrUnknown]; every other error
-// means that nothing happened there.
+// If the request may have taken effect, the error wraps [ErrUnknown]. Any other error means that
+// the request had no effect.
 type Caller interface {
 	Call(ctx context.Context, to ring.NodeID, method *Endpoint, request, reply any) error
 }
@@ -126,25 +125,25 @@ type Caller interface {
 // Call sends a request to a member.
 func (m *Method[Q, A]) Call(ctx context.Context, c Caller, to ring.NodeID, q Q) (A, error) {
 	if t, ok := c.(*Transport); ok {
-		return m.over(ctx, t, target{node: to}, q)
+		return m.callTransport(ctx, t, target{node: to}, q)
 	}
 	return m.callAny(ctx, c, to, q)
 }
 
-// CallAt sends a request to who answers at an address, which must be that node unless
-// it is zero. It is for nodes that are no members, or not yet.
+// CallAt sends a request to addr. If node is non-zero, the call fails unless that node is listening
+// at addr. CallAt is used to reach nodes that are not members.
 func (m *Method[Q, A]) CallAt(ctx context.Context, t *Transport, addr string, node ring.NodeID, q Q) (A, error) {
-	return m.over(ctx, t, target{addr, node}, q)
+	return m.callTransport(ctx, t, target{addr, node}, q)
 }
 
-// over does what [Transport.Call] does, with the messages on the stack.
-func (m *Method[Q, A]) over(ctx context.Context, t *Transport, to target, q Q) (a A, err error) {
+// callTransport is equivalent to [Transport.Call], but keeps the messages on the stack.
+func (m *Method[Q, A]) callTransport(ctx context.Context, t *Transport, to target, q Q) (a A, err error) {
 	err = t.call(ctx, to, m.Endpoint, func(dst []byte) []byte { return m.Request.Append(dst, q) },
 		func(b []byte) (err error) { a, err = m.read(b, q); return err })
 	return a, err
 }
 
-// read decodes the reply to a request.
+// read decodes and validates the reply to the request q.
 func (m *Method[Q, A]) read(b []byte, q Q) (A, error) {
 	a, err := m.Reply.Decode(b)
 	if err == nil && m.check != nil {
@@ -164,21 +163,22 @@ func (m *Method[Q, A]) callAny(ctx context.Context, c Caller, to ring.NodeID, q 
 
 var pingMethod = NewMethod(1, "ping", Interactive, None, None)
 
-// Ping is a round trip that asks nothing. Unlike other requests it waits for a dial to
-// a peer that was hung or did not answer the last one.
+// Ping performs an empty round trip to a member. Unlike other requests, it waits for a new
+// connection even if the peer was hung or the previous dial timed out.
 func Ping(ctx context.Context, c Caller, to ring.NodeID) error {
 	_, err := pingMethod.Call(ctx, c, to, struct{}{})
 	return err
 }
 
-// Handler answers the requests of one method.
+// Handler serves the requests for one method.
 type Handler struct {
 	*Endpoint
 	serve func(ctx context.Context, payload []byte, reply *wire.Buffer) error
 	local func(ctx context.Context, request, reply any) error
 }
 
-// Handle has a function answer the requests. It must end when its context does.
+// Handle returns a Handler that calls handle for each request. handle must return when its context
+// is done.
 func (m *Method[Q, A]) Handle(handle func(context.Context, Q) (A, error)) Handler {
 	return m.HandleHeld(func(ctx context.Context, q Q) (A, Hold, error) {
 		a, err := handle(ctx, q)
@@ -186,12 +186,13 @@ func (m *Method[Q, A]) Handle(handle func(context.Context, Q) (A, error)) Handle
 	})
 }
 
-// Hold keeps an answer back until it calls release, once, which does not block. An error is sent
-// in place of the answer.
+// Hold defers a reply until it calls release, which it must do exactly once. release does not
+// block. If release is passed an error, that error is sent instead of the reply.
 type Hold = func(release func(error))
 
-// HandleHeld is [Method.Handle] for answers that are known before they may be sent, as that to a
-// write is before its sync. No goroutine waits for them. The Hold may be nil.
+// HandleHeld is like [Method.Handle] for replies that are computed before they may be sent, such as
+// the reply to a write that has not been synced yet. No goroutine is blocked while the reply is
+// deferred. The returned Hold may be nil.
 func (m *Method[Q, A]) HandleHeld(handle func(context.Context, Q) (A, Hold, error)) Handler {
 	return Handler{m.Endpoint,
 		func(ctx context.Context, payload []byte, reply *wire.Buffer) error {
@@ -218,9 +219,9 @@ func (m *Method[Q, A]) HandleHeld(handle func(context.Context, Q) (A, Hold, erro
 	}
 }
 
-// Answer carries out a request of a [Caller] that has no wire, and fails with
-// [ErrNotReady] if none of the handlers is for it. A ping needs none.
-func Answer(ctx context.Context, handlers []Handler, method *Endpoint, request, reply any) error {
+// Dispatch calls the handler for method directly, for use by an in-memory [Caller]. It returns
+// [ErrNotReady] if there is no matching handler. Pings succeed without a handler.
+func Dispatch(ctx context.Context, handlers []Handler, method *Endpoint, request, reply any) error {
 	if method == pingMethod.Endpoint {
 		return nil
 	}
@@ -232,8 +233,8 @@ func Answer(ctx context.Context, handlers []Handler, method *Endpoint, request, 
 	return notReady(method)
 }
 
-// Delayed holds every answer back, in tests. When the deadline comes first the answer is
-// that, and not one that comes just in time.
+// Delayed wraps handlers so that every reply is delayed, for use in tests. If the request's context
+// is done first, the handler returns the context's error instead of the reply.
 func Delayed(handlers []Handler, delay time.Duration) []Handler {
 	if delay <= 0 {
 		return handlers

@@ -9,33 +9,34 @@ import (
 	"starling/internal/rpc/internal/wire"
 )
 
-// result is how a request ended, for the metrics.
+// result classifies the outcome of a request for metrics.
 type result uint8
 
 const (
 	resultOK          result = iota
-	resultError              // the handler's own error
-	resultRefused            // it did not run: overloaded, stopping, not joined
-	resultExpired            // it did not run: its deadline had passed
-	resultUnreachable        // client: no connection
-	resultUnknown            // client: sent, and no reply
-	resultPanic              // server
+	resultError              // the handler returned an error
+	resultRejected           // not run because the node was overloaded, shutting down or not joined
+	resultExpired            // not run because the deadline had passed
+	resultUnreachable        // client only: no connection
+	resultUnknown            // client only: the request was sent but no reply arrived
+	resultPanic              // server only: the handler panicked
 
-	results // one more than the last
+	numResults // number of result values
 )
 
-var resultNames = [results]string{"ok", "error", "refused", "expired", "unreachable", "unknown", "panic"}
+var resultNames = [numResults]string{"ok", "error", "refused", "expired", "unreachable", "unknown", "panic"}
 
-// requestCounters has a handle for every method and result of one side.
-type requestCounters [256][results]prometheus.Counter
+// requestCounters holds the client or server request counters, indexed by method number and result.
+type requestCounters [256][numResults]prometheus.Counter
 
 func (c *requestCounters) count(number uint8, r result) { c[number][r].Inc() }
 
-// newRequestCounters registers the counters of both sides; reg may be nil.
+// newRequestCounters creates the client and server counters and registers them with reg, which may
+// be nil.
 func newRequestCounters(reg prometheus.Registerer) (client, server *requestCounters, err error) {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Namespace: "starling", Subsystem: "rpc", Name: "requests_total",
-		Help: "Requests between nodes, by method, result and side (caller or server).",
+		Help: "Requests between nodes, by method, result and side (client or server).",
 	}, []string{"side", "method", "result"})
 	if reg != nil {
 		if err := reg.Register(vec); err != nil {
@@ -47,7 +48,7 @@ func newRequestCounters(reg prometheus.Registerer) (client, server *requestCount
 		if e == nil {
 			continue
 		}
-		for r := range results {
+		for r := range numResults {
 			if side := "client"; r != resultPanic && m != 0 {
 				client[m][r] = vec.WithLabelValues(side, e.Name, resultNames[r])
 			}
@@ -59,17 +60,17 @@ func newRequestCounters(reg prometheus.Registerer) (client, server *requestCount
 	return client, server, nil
 }
 
-// byteCounters count the bytes of requests and replies, for every method.
+// byteCounters holds the counters of request and reply bytes, indexed by method number.
 type byteCounters [256]struct{ in, out prometheus.Counter }
 
-// received and sent count one message without its frame's header.
+// received and sent record the size of one message, excluding the frame header.
 func (c *byteCounters) received(number uint8, bytes int) { c[number].in.Add(float64(bytes)) }
 func (c *byteCounters) sent(number uint8, bytes int)     { c[number].out.Add(float64(bytes)) }
 
-// newByteCounters registers the counters; reg may be nil.
+// newByteCounters creates the counters and registers them with reg, which may be nil.
 func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_rpc_message_bytes_total",
-		Help: "Bytes of requests and replies between nodes, errors left out, by method: in is what this node received, out what it sent."},
+		Help: "Bytes of requests and replies received from (in) and sent to (out) other nodes, by method. Error responses are not counted."},
 		[]string{"method", "direction"})
 	if reg != nil {
 		if err := reg.Register(vec); err != nil {
@@ -86,9 +87,9 @@ func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
 	return c, nil
 }
 
-// serveCounted is serve, and counts the bytes.
+// serveCounted calls serve and records the sizes of the request and the reply.
 func (t *Transport) serveCounted(ctx context.Context, number uint8, payload []byte, reply *wire.Buffer) error {
-	m := known(number)
+	m := declaredOrZero(number)
 	t.bytes.received(m, len(payload))
 	err := t.serve(ctx, number, payload, reply)
 	if err == nil {
@@ -100,7 +101,7 @@ func (t *Transport) serveCounted(ctx context.Context, number uint8, payload []by
 // clientResult classifies the outcome of a call.
 func clientResult(err error) result {
 	if err == nil {
-		return resultOK // without an allocation
+		return resultOK // return early to avoid allocating remote
 	}
 	var remote *RemoteError
 	switch {
@@ -113,11 +114,11 @@ func clientResult(err error) result {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return resultExpired
 	default:
-		return resultRefused
+		return resultRejected
 	}
 }
 
-// serverResult classifies how a request ended here.
+// serverResult classifies the outcome of a request served by this node.
 func serverResult(err error) result {
 	if err == nil {
 		return resultOK
@@ -130,7 +131,7 @@ func serverResult(err error) result {
 		return resultExpired
 	case errors.Is(err, wire.ErrOverloaded), errors.Is(err, wire.ErrGoingAway),
 		errors.Is(err, wire.ErrNotJoined), errors.Is(err, wire.ErrWrongCluster):
-		return resultRefused
+		return resultRejected
 	default:
 		return resultError
 	}

@@ -16,71 +16,73 @@ import (
 	"starling/ring"
 )
 
-// Options of a [Transport]. Node, Resolve and Logger are required; zero
-// elsewhere is the default, of which package wire has the bounds.
+// Options configures a [Transport]. Node, Resolve and Logger are required. A zero value in any
+// other field selects the default defined in package wire.
 type Options struct {
-	// Node is this node's ID, Cluster its cluster's: zero until it has joined.
+	// Node is this node's ID. Cluster is its cluster ID, or zero if it has not joined a cluster.
 	Node    ring.NodeID
 	Cluster [16]byte
-	// Resolve gives a member's RPC address.
+	// Resolve returns a member's RPC address.
 	Resolve func(ring.NodeID) (addr string, ok bool)
-	// Ready says whether this node may ask members for anything. Before, it only
-	// pings them and exchanges maps and secrets. nil: always.
+	// Ready reports whether this node may send ordinary requests to members. Until then it may only
+	// ping them and exchange cluster maps and secrets. If Ready is nil, the node is always ready.
 	Ready   func() bool
 	Logger  *slog.Logger
-	Metrics prometheus.Registerer // nil: none
-	// Mistaken hears of nodes that take this one for a member of another
-	// cluster, every second or so for as long as they do; nil: nobody.
-	Mistaken func(Mistake)
-	// Dial opens a connection; nil: TCP.
+	Metrics prometheus.Registerer // may be nil
+	// OnMisdirected, if non-nil, is called when a node of another cluster dials this node's address
+	// expecting one of its own members. It is called about once per second for as long as that node
+	// keeps trying.
+	OnMisdirected func(MisdirectedCall)
+	// Dial opens a connection. The default uses TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// Certs secures connections with mutual TLS as its level says; nil: all are plain.
-	// Admit and Refused are required with it.
+	// Certs secures connections with mutual TLS according to its security level. If it is nil,
+	// connections are unencrypted. Otherwise Admit and OnAuthFailure must also be set.
 	Certs *certs.Source
-	// Admit says why a node's verified certificate may not speak as the node with this ID.
+	// Admit returns an error if the verified certificate is not authorized to act as the given
+	// node.
 	Admit func(peer *certs.Peer, node [16]byte) error
-	// Refused hears of every caller that did not prove who it is. peer may be nil.
-	Refused func(from net.Addr, peer *certs.Peer, why error)
+	// OnAuthFailure is called for every caller that fails to authenticate. peer may be nil.
+	OnAuthFailure func(from net.Addr, peer *certs.Peer, cause error)
 
-	// QueueBytes bounds what waits to be written on one connection, MaxPending
-	// the calls that wait on one, MaxInFlight the requests that run for one.
+	// These limits apply to each connection. QueueBytes limits the size of the send queue,
+	// MaxPending limits the calls waiting for a reply, and MaxInFlight limits the running requests.
 	QueueBytes, MaxPending, MaxInFlight int
-	// MaxServerInFlight and MaxServerInFlightBytes bound what runs for all
-	// peers together, but for a small part that each is sure of.
+	// MaxServerInFlight and MaxServerInFlightBytes limit the number and size of running requests
+	// across all peers. They may be exceeded by a small share that is reserved for each connection.
 	MaxServerInFlight, MaxServerInFlightBytes int
-	// PingEvery and DeadAfter are how long a silent connection waits before
-	// it pings, and before it gives up; BusyPingEvery and BusyDeadAfter are
-	// the same while calls wait on it.
+	// If nothing is received on a connection for PingEvery, a ping is sent. If nothing is received
+	// for DeadAfter, the connection is closed. BusyPingEvery and BusyDeadAfter apply instead while
+	// calls are pending.
 	PingEvery, DeadAfter, BusyPingEvery, BusyDeadAfter time.Duration
-	// DialTimeout bounds a dial with its preface, DrainTimeout the end of
-	// Serve.
+	// DialTimeout limits the time to connect and exchange prefaces. DrainTimeout limits how long
+	// Serve waits for running requests during shutdown.
 	DialTimeout, DrainTimeout time.Duration
 }
 
-// Mistake is a call for a member of another cluster that has come to this node:
-// this node's address is that member's for the caller.
-type Mistake struct {
+// MisdirectedCall describes a connection from a node of another cluster that expected Member at
+// this node's address.
+type MisdirectedCall struct {
 	Cluster        [16]byte
 	Member, Caller ring.NodeID
 	From           net.Addr
 }
 
-// Transport is a node's end of the wire: it calls peers and serves their
-// calls. Its methods may be called concurrently.
+// Transport sends a node's requests to its peers and serves their requests. It is safe for
+// concurrent use.
 type Transport struct {
-	opts     Options
-	cluster  atomic.Pointer[[16]byte]
-	handlers atomic.Pointer[[256]*Handler]
-	pool     *wire.Pool
-	server   *wire.Server
-	called   *requestCounters
-	served   *requestCounters
-	bytes    *byteCounters
+	opts           Options
+	cluster        atomic.Pointer[[16]byte]
+	handlers       atomic.Pointer[[256]*Handler]
+	pool           *wire.Pool
+	server         *wire.Server
+	clientRequests *requestCounters
+	serverRequests *requestCounters
+	bytes          *byteCounters
 }
 
-// New makes a transport. It serves nothing before Serve, and calls peers until
-// Close.
+// New creates a transport. It can call peers until Close is called. It does not accept requests
+// until Serve is called.
 func New(o Options) (*Transport, error) {
 	if o.Resolve == nil || o.Logger == nil {
 		return nil, errors.New("rpc: Resolve and Logger are required")
@@ -88,38 +90,38 @@ func New(o Options) (*Transport, error) {
 	t := &Transport{opts: o}
 	t.cluster.Store(&o.Cluster)
 	t.SetHandlers()
-	counted, err := wire.NewMetrics(o.Metrics)
+	metrics, err := wire.NewMetrics(o.Metrics)
 	if err != nil {
-		return nil, fmt.Errorf("rpc: metrics: %w", err)
+		return nil, fmt.Errorf("rpc: register metrics: %w", err)
 	}
-	if t.called, t.served, err = newRequestCounters(o.Metrics); err != nil {
-		return nil, fmt.Errorf("rpc: metrics: %w", err)
+	if t.clientRequests, t.serverRequests, err = newRequestCounters(o.Metrics); err != nil {
+		return nil, fmt.Errorf("rpc: register metrics: %w", err)
 	}
 	if t.bytes, err = newByteCounters(o.Metrics); err != nil {
-		return nil, fmt.Errorf("rpc: metrics: %w", err)
+		return nil, fmt.Errorf("rpc: register metrics: %w", err)
 	}
-	w := t.wireOptions(counted)
+	w := t.wireOptions(metrics)
 	if t.pool, err = wire.NewPool(w); err != nil {
 		return nil, err
 	}
 	t.server, err = wire.NewServer(wire.ServerOptions{
 		Options: w, Handle: t.serveCounted, EncodeError: appendError,
-		Done: func(number uint8, err error) { t.served.count(known(number), serverResult(err)) },
+		Done: func(number uint8, err error) { t.serverRequests.count(declaredOrZero(number), serverResult(err)) },
 	})
 	return t, err
 }
 
-func (t *Transport) wireOptions(counted *wire.Metrics) wire.Options {
+func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 	o := &t.opts
-	mistaken := func(p wire.Preface, from net.Addr) {
-		if o.Mistaken != nil {
-			o.Mistaken(Mistake{Cluster: p.Cluster, Member: p.Callee, Caller: p.Node, From: from})
+	onMisdirected := func(p wire.Preface, from net.Addr) {
+		if o.OnMisdirected != nil {
+			o.OnMisdirected(MisdirectedCall{Cluster: p.Cluster, Member: p.Callee, Caller: p.Node, From: from})
 		}
 	}
 	return wire.Options{
-		Node: o.Node, Cluster: func() [16]byte { return *t.cluster.Load() }, Unjoined: unjoined, Mistaken: mistaken,
-		Metrics: counted, Logger: o.Logger, Dial: o.Dial,
-		Certs: o.Certs, Admit: o.Admit, Refused: o.Refused, Secret: secret,
+		Node: o.Node, Cluster: func() [16]byte { return *t.cluster.Load() }, AllowUnjoined: allowUnjoined, OnMisdirected: onMisdirected,
+		Metrics: metrics, Logger: o.Logger, Dial: o.Dial,
+		Certs: o.Certs, Admit: o.Admit, OnAuthFailure: o.OnAuthFailure, RequiresTLS: requiresTLS,
 		QueueBytes: o.QueueBytes, MaxPending: o.MaxPending, MaxInFlight: o.MaxInFlight,
 		MaxServerInFlight: o.MaxServerInFlight, MaxServerInFlightBytes: o.MaxServerInFlightBytes,
 		PingEvery: o.PingEvery, DeadAfter: o.DeadAfter,
@@ -128,19 +130,19 @@ func (t *Transport) wireOptions(counted *wire.Metrics) wire.Options {
 	}
 }
 
-// Serve answers peers on ln until ctx ends, lets running requests finish for
-// at most DrainTimeout, and returns nil when nothing of it is left. It may be
-// called once.
+// Serve handles requests from peers on ln until ctx is done. It then waits up to DrainTimeout for
+// running requests to finish, and returns nil after all its goroutines have exited. Serve may be
+// called only once.
 func (t *Transport) Serve(ctx context.Context, ln net.Listener) error {
 	return t.server.Serve(ctx, ln)
 }
 
-// Close ends all calls and connections to peers and waits for what belongs to
-// them.
+// Close fails all pending calls, closes all outgoing connections, and waits for their goroutines to
+// exit.
 func (t *Transport) Close() { t.pool.Close() }
 
-// SetHandlers says what the node can do for others from now on. What has no handler
-// answers [ErrNotReady]; a ping needs none.
+// SetHandlers replaces the set of handlers. Requests for a method without a handler fail with
+// [ErrNotReady]. Pings are always handled.
 func (t *Transport) SetHandlers(handlers ...Handler) {
 	var all [256]*Handler
 	all[pong.Number] = &pong
@@ -152,21 +154,24 @@ func (t *Transport) SetHandlers(handlers ...Handler) {
 
 var pong = pingMethod.Handle(func(context.Context, struct{}) (struct{}, error) { return struct{}{}, nil })
 
-// unjoined reports whether a method is for nodes without a common cluster too.
-func unjoined(number uint8) bool { return known(number) != 0 && endpoints[number].Class == Greeting }
-
-func secret(number uint8) bool { return endpoints[known(number)].Class == Secret }
-
-// Review judges all open connections anew, for they outlive their handshakes: certificates
-// are renewed, expire and are revoked. It is cheap enough to be called every second.
-func (t *Transport) Review() {
-	t.pool.Review()
-	t.server.Review()
+// allowUnjoined reports whether a method may be called when one of the nodes has not joined a
+// cluster.
+func allowUnjoined(number uint8) bool {
+	return declaredOrZero(number) != 0 && endpoints[number].Class == Greeting
 }
 
-// serve runs one request of a peer.
+func requiresTLS(number uint8) bool { return endpoints[declaredOrZero(number)].Class == Secret }
+
+// Reverify rechecks the certificates of all open connections, because a certificate may be renewed,
+// expire or be revoked after the handshake. It is cheap enough to call every second.
+func (t *Transport) Reverify() {
+	t.pool.Reverify()
+	t.server.Reverify()
+}
+
+// serve dispatches one request from a peer to its handler.
 func (t *Transport) serve(ctx context.Context, number uint8, payload []byte, reply *wire.Buffer) error {
-	if known(number) == 0 {
+	if declaredOrZero(number) == 0 {
 		return fmt.Errorf("%w: number %d", ErrMethod, number)
 	}
 	h := t.handlers.Load()[number]
@@ -176,38 +181,40 @@ func (t *Transport) serve(ctx context.Context, number uint8, payload []byte, rep
 	return h.serve(ctx, payload, reply)
 }
 
-// SetCluster says which cluster the node has joined. Connections that were
-// opened before are replaced, since on those it said otherwise.
+// SetCluster records the cluster that this node has joined. Existing outgoing connections are
+// replaced, because their prefaces carried the previous cluster ID.
 func (t *Transport) SetCluster(id [16]byte) {
 	t.cluster.Store(&id)
 	t.pool.Rejoin()
 }
 
-// target is where a call goes: an address, "" for that of the node as a member, and the
-// node that must be there unless zero.
+// target is the destination of a call. If addr is empty, it is resolved from node. If node is
+// non-zero, the call fails unless that node is listening at the address.
 type target struct {
 	addr string
 	node ring.NodeID
 }
 
-// Call implements [Caller]. [Method.Call] does the same and allocates less.
+// Call implements [Caller]. [Method.Call] is equivalent and allocates less.
 func (t *Transport) Call(ctx context.Context, to ring.NodeID, e *Endpoint, request, reply any) error {
 	return t.call(ctx, target{node: to}, e, func(dst []byte) []byte { return e.append(dst, request) },
 		func(b []byte) error { return e.read(b, request, reply) })
 }
 
-// call has put append the request and read take the reply.
+// call performs one call and records its result in the metrics. put encodes the request, and read
+// decodes the reply.
 func (t *Transport) call(ctx context.Context, to target, e *Endpoint, put func([]byte) []byte, read func([]byte) error) error {
-	to, err := t.locate(to, e)
+	to, err := t.resolve(to, e)
 	if err == nil {
 		err = t.roundTrip(ctx, to, e, put, read)
 	}
-	t.called.count(e.Number, clientResult(err))
+	t.clientRequests.count(e.Number, clientResult(err))
 	return err
 }
 
-// locate gives a member its address, if this node may ask members for that.
-func (t *Transport) locate(to target, e *Endpoint) (target, error) {
+// resolve fills in the target's address if it is empty. It returns ErrUnreachable if the address is
+// unknown, or if this node is not ready to call e on members.
+func (t *Transport) resolve(to target, e *Endpoint) (target, error) {
 	if to.addr != "" {
 		return to, nil
 	}
@@ -216,7 +223,7 @@ func (t *Transport) locate(to target, e *Endpoint) (target, error) {
 	case !ok:
 		return to, fmt.Errorf("%w: no address is known for node %s", ErrUnreachable, to.node)
 	case e != pingMethod.Endpoint && e.Class != Secret && t.opts.Ready != nil && !t.opts.Ready():
-		return to, fmt.Errorf("%w: this node has not exchanged maps with another member yet", ErrUnreachable)
+		return to, fmt.Errorf("%w: this node has not exchanged cluster maps with another member yet", ErrUnreachable)
 	}
 	return to, nil
 }
@@ -237,19 +244,21 @@ func (t *Transport) encode(e *Endpoint, put func([]byte) []byte) *wire.Buffer {
 	return b
 }
 
-// decode has read take the reply, if the call has ended with one.
+// decode passes the payload of a successful call to read. If the call failed, it translates the
+// error.
 func (t *Transport) decode(ctx context.Context, to target, e *Endpoint, payload []byte, err error, read func([]byte) error) error {
 	if err != nil {
-		return outcome(ctx, to, err)
+		return translateError(ctx, to, err)
 	}
 	t.bytes.received(e.Number, len(payload))
 	if err = read(payload); err != nil {
-		return fmt.Errorf("%w: reply of %s to %s: %w", ErrUnknown, to.addr, e.Name, err)
+		return fmt.Errorf("%w: invalid reply from %s to %s request: %w", ErrUnknown, to.addr, e.Name, err)
 	}
 	return nil
 }
 
-// connect finds the connection, and makes sure of who is at its other end.
+// connect returns a connection to the target and verifies that the expected node is at the other
+// end.
 func (t *Transport) connect(ctx context.Context, to target, e *Endpoint) (*wire.Conn, error) {
 	get := t.pool.Get
 	if e == pingMethod.Endpoint {
@@ -257,23 +266,23 @@ func (t *Transport) connect(ctx context.Context, to target, e *Endpoint) (*wire.
 	}
 	conn, err := get(ctx, to.addr, to.node, e.Class.wire(t.opts.Certs.Level()))
 	if err != nil {
-		return nil, outcome(ctx, to, err)
+		return nil, translateError(ctx, to, err)
 	}
-	if there := ring.NodeID(conn.Peer().Node); to.node != (ring.NodeID{}) && there != to.node {
-		return nil, fmt.Errorf("%w: %s is the address of node %s now, not of %s",
-			ErrWrongNode, to.addr, there, to.node)
+	if actual := ring.NodeID(conn.Peer().Node); to.node != (ring.NodeID{}) && actual != to.node {
+		return nil, fmt.Errorf("%w: address %s now belongs to node %s, not to %s",
+			ErrWrongNode, to.addr, actual, to.node)
 	}
 	return conn, nil
 }
 
-// outcome puts an error of package wire into the terms of the callers.
-func outcome(ctx context.Context, to target, err error) error {
+// translateError converts an error from package wire to the errors documented by this package.
+func translateError(ctx context.Context, to target, err error) error {
 	var remote *wire.RemoteError
 	switch {
 	case errors.As(err, &remote):
 		e, bad := errorMessage.Decode(remote.Payload)
 		if bad != nil {
-			return fmt.Errorf("%w: error of %s: %w", ErrUnknown, to.addr, bad)
+			return fmt.Errorf("%w: invalid error response from %s: %w", ErrUnknown, to.addr, bad)
 		}
 		return &e
 	case errors.Is(err, wire.ErrLost):
@@ -285,15 +294,16 @@ func outcome(ctx context.Context, to target, err error) error {
 	case errors.Is(err, wire.ErrWrongCluster):
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	case errors.Is(err, wire.ErrDown):
-		return down(ctx, err)
-	default: // ctx ended before the request was sent
+		return translateDialError(ctx, err)
+	default: // ctx was done before the request was sent
 		return fmt.Errorf("rpc: %s: %w", to.addr, err)
 	}
 }
 
-// down is an unreachable peer, or a caller that gave up while it was dialled.
-// The dial's own timeout must not pass for the caller's deadline.
-func down(ctx context.Context, err error) error {
+// translateDialError distinguishes an unreachable peer from a caller whose context ended during the
+// dial. It avoids wrapping the dial's own timeout, which could be mistaken for the caller's
+// deadline.
+func translateDialError(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return fmt.Errorf("rpc: %w: %v", ctx.Err(), err)

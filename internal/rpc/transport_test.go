@@ -50,7 +50,7 @@ func TestRequestsAndReplies(t *testing.T) {
 type wrapped struct{ Caller }
 
 // A network in memory carries the same, and nothing else.
-func TestAnswer(t *testing.T) {
+func TestDispatch(t *testing.T) {
 	n := &fakeNode{read: func(_ context.Context, q readRequest) (readReply, error) {
 		return readReply{Same: q.Stamp == 5}, nil
 	}}
@@ -65,7 +65,7 @@ func TestAnswer(t *testing.T) {
 type inMemory []Handler
 
 func (n inMemory) Call(ctx context.Context, _ ring.NodeID, method *Endpoint, request, reply any) error {
-	return Answer(ctx, n, method, request, reply)
+	return Dispatch(ctx, n, method, request, reply)
 }
 
 func TestHandlerErrorReachesCaller(t *testing.T) {
@@ -101,14 +101,14 @@ func TestCheckedReplies(t *testing.T) {
 		reply, err = countMethod.Call(short(t), c, nodeB, readRequest{Stamp: 2})
 		wantErr(t, err, ErrUnknown, ErrMalformed)
 		same(t, reply, readReply{})
-		if !strings.Contains(err.Error(), "1 birds, asked for 2") {
+		if !strings.Contains(err.Error(), "1 birds, want 2") {
 			t.Errorf("got %v", err)
 		}
 	}
 }
 
 // A node listens before it can serve.
-func TestHandlersComeLater(t *testing.T) {
+func TestServeBeforeSetHandlers(t *testing.T) {
 	caller, node, c := pair(t, nil)
 	addr, _ := c.resolve(nodeB)
 	calls := map[string]func() error{

@@ -1,5 +1,5 @@
-// Package skiptest is the only place where tests are skipped, so that no skip goes unnoticed.
-// Package test/lint rejects calls of Skip anywhere else.
+// Package skiptest skips tests and records each skip so that it is noticed. All skips must go
+// through this package: test/lint rejects calls to Skip anywhere else.
 //
-// A test that belongs to another make target is not skipped: it has a build tag.
+// Tests that belong to a different make target use a build tag instead of being skipped.
 package skiptest

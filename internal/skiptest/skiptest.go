@@ -7,11 +7,13 @@ import (
 	"testing"
 )
 
-// Missing ends a test that needs a tool, a right or a kernel feature that this machine lacks. The
-// formatted text completes the sentence "The test needs ...", and should say how to get it.
+// Missing ends a test that needs a tool, permission or kernel feature that this machine lacks. The
+// formatted text completes the sentence "The test needs ..." and should explain how to meet the
+// requirement.
 //
-// If the environment variable CI is set, the test fails. Otherwise the test is skipped, and a line
-// is appended to the file that SKIPPED_TESTS names, if any. `make test` prints that file at its end.
+// If the CI environment variable is set, the test fails. Otherwise the test is skipped, and a line
+// is appended to the file named by SKIPPED_TESTS, if set. `make test` prints that file when it
+// finishes.
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
 	message := t.Name() + " needs " + fmt.Sprintf(format, args...)
@@ -21,8 +23,8 @@ func Missing(t testing.TB, format string, args ...any) {
 	skip(t, message)
 }
 
-// InShortMode skips a test if go test was called with -short. Unlike Missing it never fails the
-// test, because the caller has asked for the skip.
+// InShortMode skips a test if go test was run with -short. Unlike Missing, it never fails the test,
+// because the user requested the skip.
 func InShortMode(t testing.TB, reason string) {
 	t.Helper()
 	if testing.Short() {
@@ -40,7 +42,8 @@ func skip(t testing.TB, message string) {
 	t.Skip(message)
 }
 
-// appendLine uses one write, so that the lines of concurrent test binaries do not mix.
+// appendLine appends a line to a file with a single write, so that lines from concurrent test
+// binaries are not interleaved.
 func appendLine(path, line string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {

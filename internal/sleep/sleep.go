@@ -1,4 +1,4 @@
-// Package sleep waits in a way that a context can interrupt.
+// Package sleep provides sleeps that can be interrupted by a context.
 package sleep
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// For waits for d, or until ctx ends. It returns ctx.Err().
+// For sleeps for d or until ctx is done. It returns ctx.Err().
 func For(ctx context.Context, d time.Duration) error { return OrWake(ctx, d, nil) }
 
 // OrWake is like [For], but also returns when it can receive from wake, which may be nil.

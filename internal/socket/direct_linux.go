@@ -9,7 +9,8 @@ import (
 	"unsafe"
 )
 
-// maxDirectBytes bounds what one direct call copies, and so how long it keeps its thread.
+// maxDirectBytes limits the size of a direct read or write, and therefore how long the call can
+// occupy its thread.
 const maxDirectBytes = 64 << 10
 
 // directConn is a TCP connection whose reads and writes bypass the scheduler.
@@ -19,7 +20,8 @@ type directConn struct {
 	read, write directCall
 }
 
-// directCall holds the argument and results of a call, so that none needs a new closure.
+// directCall holds the arguments and results of a system call, so that reads and writes do not have
+// to allocate a closure.
 type directCall struct {
 	trap uintptr
 	try  func(fd uintptr) (done bool)
@@ -41,12 +43,12 @@ func direct(c net.Conn) net.Conn {
 		return c
 	}
 	d := &directConn{TCPConn: tcp, raw: raw}
-	d.read.trap, d.read.try = syscall.SYS_READ, d.read.once
-	d.write.trap, d.write.try = syscall.SYS_WRITE, d.write.once
+	d.read.trap, d.read.try = syscall.SYS_READ, d.read.invoke
+	d.write.trap, d.write.try = syscall.SYS_WRITE, d.write.invoke
 	return d
 }
 
-func (d *directCall) once(fd uintptr) (done bool) {
+func (d *directCall) invoke(fd uintptr) (done bool) {
 	for {
 		n, _, errno := syscall.RawSyscall(d.trap, fd, uintptr(unsafe.Pointer(&d.p[0])), uintptr(len(d.p)))
 		if errno != syscall.EINTR {
@@ -87,8 +89,8 @@ func (c *directConn) Write(p []byte) (int, error) {
 	return n + rest, err
 }
 
-// result gives the outcome of a call the form that it has in package net: net/http tells
-// a client that went away by the name of the operation.
+// result converts the result of a system call to the form that package net returns. The operation
+// name matters because net/http uses it to detect that a client has disconnected.
 func (c *directConn) result(op string, d *directCall, err error) (int, error) {
 	d.p = nil
 	if failed, ok := err.(*net.OpError); ok {

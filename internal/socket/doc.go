@@ -1,9 +1,9 @@
-// Package socket makes the TCP connections of a node. They behave like those of package net,
-// and on Linux they take less CPU time.
+// Package socket creates a node's TCP connections. They behave like connections from package net,
+// but use less CPU time on Linux.
 //
-// Go treats every system call as one that may block: it wakes its monitor thread, which hands
-// the processor to another thread if the call takes some 20 µs. Calls on these sockets never
-// block, but a write often takes that long, and the handovers cost more than they save. So
-// small reads and writes bypass the scheduler. Waiting, deadlines and closing remain the
-// network poller's business.
+// The Go runtime assumes that any system call may block. It wakes its monitor thread, which hands
+// the processor to another thread if the call takes more than about 20 µs. Calls on these sockets
+// never block, but a write often takes that long, and the handoffs cost more than they save. Small
+// reads and writes therefore bypass the scheduler. The network poller still handles waiting,
+// deadlines and closing.
 package socket

@@ -5,7 +5,7 @@ import (
 	"net"
 )
 
-// Listen is [net.Listen] for TCP. Its connections have the methods of a [net.TCPConn].
+// Listen is like [net.Listen] for TCP. The accepted connections have the methods of [net.TCPConn].
 func Listen(addr string) (net.Listener, error) {
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -14,7 +14,7 @@ func Listen(addr string) (net.Listener, error) {
 	return directListener{ln.(*net.TCPListener)}, nil
 }
 
-// Dial connects to another node. It sends no keep-alive probes: nodes ping each other.
+// Dial connects to another node. TCP keep-alive is disabled because nodes send their own pings.
 func Dial(ctx context.Context, addr string) (net.Conn, error) {
 	d := net.Dialer{KeepAlive: -1}
 	c, err := d.DialContext(ctx, "tcp", addr)

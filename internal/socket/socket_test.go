@@ -48,7 +48,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-func TestWritesThatDoNotFitAreCompleted(t *testing.T) {
+func TestPartialWritesAreCompleted(t *testing.T) {
 	a, b := pair(t)
 	if err := a.SetWriteBuffer(4 << 10); err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestWritesThatDoNotFitAreCompleted(t *testing.T) {
 	}
 }
 
-func TestErrorsAreThoseOfPackageNet(t *testing.T) {
+func TestErrorsMatchPackageNet(t *testing.T) {
 	a, b := pair(t)
 	check := func(call func([]byte) (int, error), op string, want error) {
 		t.Helper()

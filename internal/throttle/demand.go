@@ -3,37 +3,38 @@ package throttle
 import "time"
 
 const (
-	// BusyRate is how many requests a second make a node busy, even when it has
-	// answered each by the time that somebody looks.
+	// BusyRate is the number of requests per second at which a node counts as busy, even if no
+	// request is in flight when the pressure is sampled.
 	BusyRate = 10.0
-	// LeastPressure is the pressure of a node that is busy and has nothing to do
-	// at this instant.
-	LeastPressure = 1.0 / 1024
-	// demandWindow is the least time over which a rate is taken.
+	// MinBusyPressure is the pressure reported for a busy node that has no request in flight at the
+	// moment.
+	MinBusyPressure = 1.0 / 1024
+	// demandWindow is the minimum interval over which the request rate is measured.
 	demandWindow = 500 * time.Millisecond
 )
 
-// Demand turns the pressure of an instant into one that can be gone by. A node
-// that answers thousands of requests a second has none under way in many an
-// instant, and one that owns copies may have no clients of its own: work in
-// the background that went by the instant would take all that is left between
-// two requests, and be in the way of the next. The zero Demand has seen none.
+// Demand corrects instantaneous pressure samples using the recent request rate.
+//
+// A single sample is unreliable. A node that serves thousands of requests per second often has none
+// in flight, and a node that serves as a replica may have no clients of its own. Background work
+// that relied on such a sample would run at full speed between two requests and delay the second.
+//
+// The zero value is ready to use.
 type Demand struct {
-	count uint64 // of requests, when the window began
+	count uint64 // request count at the start of the window
 	began time.Time
-	busy  bool // in the last whole window
+	busy  bool // whether the last complete window reached BusyRate
 }
 
-// Pressure is the pressure of an instant, 0 to 1, but [LeastPressure] at least
-// while the requests, which are counted from the start, come at [BusyRate] or
-// faster.
+// Pressure returns instant, the current pressure from 0 to 1, raised to at least [MinBusyPressure]
+// while requests arrive at [BusyRate] or faster. requests is the cumulative number of requests.
 func (d *Demand) Pressure(now time.Time, requests uint64, instant float64) float64 {
 	if passed := now.Sub(d.began); passed >= demandWindow {
 		d.busy = float64(requests-d.count) >= BusyRate*passed.Seconds()
 		d.count, d.began = requests, now
 	}
 	if d.busy {
-		return max(instant, LeastPressure)
+		return max(instant, MinBusyPressure)
 	}
 	return instant
 }

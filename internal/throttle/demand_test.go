@@ -6,7 +6,7 @@ import (
 )
 
 // A node answers so many requests a second, each before anybody looks.
-func TestDemandSeesRequestsBetweenTwoLooks(t *testing.T) {
+func TestDemandCountsRequestsBetweenSamples(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		perSecond float64
@@ -14,8 +14,8 @@ func TestDemandSeesRequestsBetweenTwoLooks(t *testing.T) {
 	}{
 		{"none", 0, 0},
 		{"few", BusyRate / 2, 0},
-		{"as many as make it busy", BusyRate, LeastPressure},
-		{"many", 5000, LeastPressure},
+		{"as many as make it busy", BusyRate, MinBusyPressure},
+		{"many", 5000, MinBusyPressure},
 	} {
 		var d Demand
 		start := time.Unix(1_700_000_000, 0)
@@ -28,7 +28,7 @@ func TestDemandSeesRequestsBetweenTwoLooks(t *testing.T) {
 	}
 }
 
-func TestDemandEndsAndLeavesHigherPressureAlone(t *testing.T) {
+func TestDemandExpiresAndPreservesHigherPressure(t *testing.T) {
 	var d Demand
 	now := time.Unix(1_700_000_000, 0)
 	d.Pressure(now, 0, 0)
@@ -36,8 +36,8 @@ func TestDemandEndsAndLeavesHigherPressureAlone(t *testing.T) {
 	if got := d.Pressure(now, 1000, 0.6); got != 0.6 {
 		t.Errorf("pressure %v of a busy instant, want it as it is", got)
 	}
-	if got := d.Pressure(now, 1000, 0); got != LeastPressure {
-		t.Errorf("pressure %v between two requests, want %v", got, LeastPressure)
+	if got := d.Pressure(now, 1000, 0); got != MinBusyPressure {
+		t.Errorf("pressure %v between two requests, want %v", got, MinBusyPressure)
 	}
 	now = now.Add(demandWindow)
 	if got := d.Pressure(now, 1000, 0); got != 0 {

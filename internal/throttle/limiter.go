@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// Burst is how much of its rate a [Limiter] can save up while it is not used.
+	// Burst is the maximum idle time for which a [Limiter] accumulates tokens.
 	Burst = 100 * time.Millisecond
-	// RecheckEvery is how often a caller that waits looks at the limit and the pressure again.
+	// RecheckEvery is the interval at which a waiting caller rereads the limit and the pressure.
 	RecheckEvery = 250 * time.Millisecond
 )
 
@@ -22,7 +22,7 @@ type Limiter struct {
 	limit    func() int64
 	pressure func() float64
 
-	lock   chan struct{} // a mutex that serves waiters in order; it guards bucket
+	lock   chan struct{} // a FIFO mutex that protects bucket
 	bucket bucket
 }
 
@@ -81,13 +81,15 @@ func WaitHandling[E any](ctx context.Context, l *Limiter, bytes int, events <-ch
 	}
 }
 
-// bucket is a token bucket that one message of any size may overdraw.
+// bucket is a token bucket whose balance may go negative, so that it can admit a message of any
+// size.
 type bucket struct {
 	bytes float64
 	at    time.Time
 }
 
-// take charges bytes and returns 0, or charges nothing and returns the time until the debt is paid.
+// take deducts bytes from the bucket and returns 0. If the balance is negative, it deducts nothing
+// and returns the time until the balance reaches zero.
 func (b *bucket) take(now time.Time, bytes int64, rate float64) time.Duration {
 	if passed := now.Sub(b.at); passed > 0 {
 		b.bytes = min(b.bytes+passed.Seconds()*rate, Burst.Seconds()*rate)

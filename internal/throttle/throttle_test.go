@@ -22,9 +22,9 @@ func TestRateUnderPressure(t *testing.T) {
 	}
 }
 
-// TestBucketHoldsTheRate draws messages and pauses at random and holds every
+// TestBucketEnforcesRate draws messages and pauses at random and holds every
 // stretch of time to invariant 2; who waits as told gets through.
-func TestBucketHoldsTheRate(t *testing.T) {
+func TestBucketEnforcesRate(t *testing.T) {
 	type sent struct {
 		at    time.Time
 		bytes int64
@@ -62,7 +62,7 @@ func TestBucketHoldsTheRate(t *testing.T) {
 
 // Whatever the sizes, in any time T at most rate × (T + Burst) bytes and one
 // message pass.
-func TestTheLimiterKeepsItsRate(t *testing.T) {
+func TestLimiterEnforcesRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rate = 1 << 20
 		p := NewLimiter(Repair, Fixed(rate), func() float64 { return 0 })
@@ -89,7 +89,7 @@ func TestTheLimiterKeepsItsRate(t *testing.T) {
 	})
 }
 
-func TestWorkRestsOnlyUnderPressure(t *testing.T) {
+func TestWorkPausesOnlyUnderPressure(t *testing.T) {
 	c := Class{Busy: 0.125, Floor: 0.02}
 	for pressure, want := range map[float64]time.Duration{0: 0, 0.001: 70 * time.Millisecond, 1: 490 * time.Millisecond} {
 		if got := c.Rest(10*time.Millisecond, pressure); got != want {

@@ -1,36 +1,37 @@
-// Package trace records the way of a request to the replicas. A request is traced if it
-// is sampled, and then its spans are exported by OTLP/HTTP; or if somebody asked to see
-// it, and then they are kept in memory. docs/tracing.md lists the spans.
+// Package trace records the path of a request from its coordinator to the replicas. A request is
+// traced in two cases. If it is sampled, its spans are exported over OTLP/HTTP. If a user requested
+// a trace, its spans are kept in memory. docs/tracing.md lists the spans.
 //
-// Calls to replicas are timed by the caller. Only a forwarded put carries a [Parent] to
-// another node. That node exports its own spans, and keeps them for [Tracer.Gather]
-// instead of replying with them, because its last calls end after its reply.
+// Calls to replicas are timed by the caller. Only a forwarded put propagates a [Parent] to another
+// node. That node exports its own spans. It keeps them for [Tracer.Gather] instead of including
+// them in its response, because its last calls finish after it has responded.
 //
 // # Requirements
 //
-//   - Names, outcomes and attributes contain no key, no value and no text of an error.
-//   - Every span is ended, and every hold released.
+//   - Span names, outcomes and attributes must not contain keys, values or error messages.
+//   - Every span must be ended, and every hold must be released.
 //
 // # Invariants
 //
-//  1. A request that is not traced costs no allocation, and a tracer without an endpoint
-//     no goroutine or timer.
-//  2. No request waits for the collector. While the tracer runs, every sampled span is
-//     counted as exported or dropped.
-//  3. Attributes per span, spans per request, kept requests and queued spans are bounded.
+//  1. An untraced request causes no allocations. A tracer without an endpoint starts no
+//     goroutines or timers.
+//  2. Requests never wait for the collector. While the tracer is running, every sampled span is
+//     counted as either exported or dropped.
+//  3. The numbers of attributes per span, spans per request, kept requests and queued spans
+//     are bounded.
 //
 // # Why not the OpenTelemetry SDK
 //
-// Added to a program that has net/http and the Prometheus client, version 1.48 costs
-// (go list -deps, and the size from go build):
+// Adding version 1.48 to a program that already uses net/http and the Prometheus client has the
+// following cost, measured with go list -deps and go build:
 //
 //	sdk/trace                       43 packages              1.1 MB
 //	sdk/trace with otlptracehttp   156 packages, 69 of gRPC  8.6 MB
 //
-// The exporter is too much for a binary that is also the command line, and for every
-// test program: it also took 0.9 s more CPU to link, though no longer to start.
-// The SDK alone is affordable, but would replace only the span type, the
-// queue and the header's parser. The encoder, the keeping of running requests, their
-// messages between nodes, and a wrapper for invariant 1 would all remain. Reconsider
-// this if Starling ever needs a second protocol or signal.
+// The exporter is too large for a binary that is also the command-line client, and it would be
+// linked into every test binary. It added 0.9 s of CPU time to linking, although it did not slow
+// down startup. The SDK without the exporter is affordable, but would replace only the span type,
+// the queue and the header parser. We would still need the encoder, the in-memory traces of running
+// requests, the messages that fetch them from other nodes, and a wrapper for invariant 1.
+// Reconsider this decision if Starling ever needs a second protocol or signal.
 package trace

@@ -15,21 +15,21 @@ const (
 	maxBatch      = 512  // spans
 	maxReplyBytes = 64 << 10
 
-	batchDelay  = time.Second            // how long a span waits for others
-	postTimeout = 5 * time.Second        // for one batch
-	failPause   = 5 * time.Second        // after a batch that failed
-	stopGrace   = 250 * time.Millisecond // for all that is left at a stop
+	batchDelay  = time.Second            // how long to wait for more spans to fill a batch
+	postTimeout = 5 * time.Second        // timeout for sending one batch
+	failPause   = 5 * time.Second        // pause after a failed batch
+	stopGrace   = 250 * time.Millisecond // time allowed for exporting the remaining spans at shutdown
 	warnEvery   = time.Hour
 )
 
-// finished is a span on its way to the collector.
-type finished struct {
+// finishedSpan is an ended span that is queued for export.
+type finishedSpan struct {
 	Record
 	trace ID
-	root  bool // the first of its request at this node
+	root  bool // whether this is the request's first span on this node
 }
 
-func (t *Tracer) enqueue(s finished) {
+func (t *Tracer) enqueue(s finishedSpan) {
 	select {
 	case t.queue <- s:
 	default:
@@ -37,8 +37,8 @@ func (t *Tracer) enqueue(s finished) {
 	}
 }
 
-// Run exports spans until ctx ends, and what is then left for a quarter of a second
-// at most. Without an endpoint it returns at once. Its error is always nil.
+// Run exports spans until ctx is done, and then spends at most 250 ms exporting the spans that are
+// still queued. It returns immediately if there is no endpoint. It always returns nil.
 func (t *Tracer) Run(ctx context.Context) error {
 	if !t.exports() {
 		return nil
@@ -52,14 +52,14 @@ func (t *Tracer) Run(ctx context.Context) error {
 		if len(batch) == 0 {
 			break
 		}
-		taken, err := t.post(posting, batch)
-		t.exported.Add(float64(taken))
-		t.failed.Add(float64(len(batch) - taken))
+		accepted, err := t.post(posting, batch)
+		t.exported.Add(float64(accepted))
+		t.failed.Add(float64(len(batch) - accepted))
 		if err != nil && time.Since(warned) >= warnEvery {
 			warned = time.Now()
-			t.opts.Logger.Warn("trace: spans are being dropped; check trace_endpoint and the collector (logged once an hour at most)", "err", err)
+			t.opts.Logger.Warn("trace: failed to export spans; check trace_endpoint and the collector (logged at most once per hour)", "err", err)
 		}
-		if taken == 0 {
+		if accepted == 0 {
 			select {
 			case <-time.After(failPause):
 			case <-ctx.Done():
@@ -69,9 +69,9 @@ func (t *Tracer) Run(ctx context.Context) error {
 	return nil
 }
 
-// nextBatch waits for a span and then briefly for more. Once ctx has ended it only
-// takes what is queued.
-func (t *Tracer) nextBatch(ctx context.Context) (batch []finished) {
+// nextBatch waits for a span, and then up to batchDelay for more. Once ctx is done, it returns only
+// the spans that are already queued.
+func (t *Tracer) nextBatch(ctx context.Context) (batch []finishedSpan) {
 	var due <-chan time.Time // no timer runs while the node is idle
 	for len(batch) < maxBatch {
 		select {
@@ -90,8 +90,8 @@ func (t *Tracer) nextBatch(ctx context.Context) (batch []finished) {
 	return batch
 }
 
-// post sends a batch once, and says how many of its spans the collector took.
-func (t *Tracer) post(ctx context.Context, batch []finished) (taken int, _ error) {
+// post sends a batch without retrying and returns the number of spans that the collector accepted.
+func (t *Tracer) post(ctx context.Context, batch []finishedSpan) (accepted int, _ error) {
 	body, err := t.encode(batch)
 	if err != nil {
 		return 0, err
@@ -110,7 +110,7 @@ func (t *Tracer) post(ctx context.Context, batch []finished) (taken int, _ error
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
-		return 0, fmt.Errorf("%s answered %s", t.opts.Endpoint, resp.Status)
+		return 0, fmt.Errorf("%s responded with %s", t.opts.Endpoint, resp.Status)
 	}
 	var reply struct {
 		PartialSuccess struct {
@@ -118,15 +118,15 @@ func (t *Tracer) post(ctx context.Context, batch []finished) (taken int, _ error
 			ErrorMessage  string
 		}
 	}
-	_ = json.NewDecoder(io.LimitReader(resp.Body, maxReplyBytes)).Decode(&reply) // without a body, the status stands
+	_ = json.NewDecoder(io.LimitReader(resp.Body, maxReplyBytes)).Decode(&reply) // the body is optional; without it the status code decides
 	if n, _ := reply.PartialSuccess.RejectedSpans.Int64(); n > 0 {
 		return int(max(0, int64(len(batch))-n)), fmt.Errorf("%s rejected %d of %d spans: %.200s", t.opts.Endpoint, n, len(batch), reply.PartialSuccess.ErrorMessage)
 	}
 	return len(batch), nil
 }
 
-// The part of OTLP's JSON encoding that is used. Unlike in other JSON forms of
-// protocol buffers, IDs are in hex and enumerations must be numbers.
+// These types are the subset of the OTLP JSON encoding that the exporter uses. Unlike the standard
+// JSON mapping of protocol buffers, OTLP encodes IDs in hex and enums as numbers.
 type (
 	otlpSpan struct {
 		TraceID    string     `json:"traceId"`
@@ -159,8 +159,8 @@ const (
 
 func attr(key, value string) otlpAttr { return otlpAttr{key, otlpValue{value}} }
 
-// encode makes an ExportTraceServiceRequest.
-func (t *Tracer) encode(batch []finished) ([]byte, error) {
+// encode returns batch as a JSON-encoded ExportTraceServiceRequest.
+func (t *Tracer) encode(batch []finishedSpan) ([]byte, error) {
 	spans := make([]otlpSpan, len(batch))
 	for i, s := range batch {
 		spans[i] = s.otlp()
@@ -174,7 +174,7 @@ func (t *Tracer) encode(batch []finished) ([]byte, error) {
 	}}})
 }
 
-func (s finished) otlp() otlpSpan {
+func (s finishedSpan) otlp() otlpSpan {
 	o := otlpSpan{
 		TraceID: s.trace.String(), SpanID: s.ID.String(), ParentID: s.Parent.String(), Name: s.Name, Kind: kindInternal,
 		Start: s.StartNS, End: s.StartNS + int64(s.Duration), Attributes: []otlpAttr{attr("starling.outcome", s.Outcome)},

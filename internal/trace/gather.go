@@ -7,30 +7,31 @@ import (
 	"time"
 )
 
-// gatherTimeout bounds the wait for the spans of other nodes.
+// gatherTimeout limits how long Gather waits for spans from other nodes.
 const gatherTimeout = time.Second
 
-// Trace is a kept request as far as it has come. It has no spans while the request
-// is still waited for.
+// Trace holds the spans recorded so far for a kept request. It has no spans if [Tracer.Catch] is
+// still waiting for the request to arrive.
 type Trace struct {
 	ID ID
 	Part
-	// Missing names the nodes that were handed the request and did not give their spans.
+	// Missing lists the nodes that the request was forwarded to but that did not return their
+	// spans.
 	Missing []string
 }
 
-// Part is spans of one request, the root first and parents before their children.
+// Part holds spans of one request. The root comes first, and parents come before their children.
 type Part struct {
 	Spans []Record
-	// Running says that spans may still begin or end.
+	// Running is true if more spans may still start or end.
 	Running bool
-	// Omitted counts the spans that there was no room for.
+	// Omitted is the number of spans that were dropped because of the per-request limit.
 	Omitted int
 }
 
-// Gather returns the request kept under name, with the spans of the nodes that
-// continued it moved to this node's clock. It is false if there is no such request
-// and none is waited for.
+// Gather returns the trace kept under name. It fetches the spans from the nodes that the request
+// was forwarded to, and converts their timestamps to this node's clock. It returns false if no
+// request is kept or expected under that name.
 func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 	s := t.find(name)
 	if s.req == nil {
@@ -42,7 +43,7 @@ func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 	parts := make([]Part, len(calls))
 	var wg sync.WaitGroup
 	for i, call := range calls {
-		wg.Go(func() { parts[i], _ = spansMethod.Call(ctx, t.opts.Peers, call.peer, call.rec.ID) }) // an error shows as Missing
+		wg.Go(func() { parts[i], _ = spansMethod.Call(ctx, t.opts.Peers, call.peer, call.rec.ID) }) // failures are reported in Trace.Missing
 	}
 	wg.Wait()
 	trace := Trace{ID: s.req.trace, Part: own}
@@ -52,8 +53,9 @@ func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 	return trace, true
 }
 
-// join adds what the peer of a call recorded. Clocks differ by more than most requests
-// take, so the peer's root is centered in the call, as if both ways took equally long.
+// join adds the spans that the peer recorded for a call. Clock skew between nodes exceeds the
+// duration of most requests, so join centers the peer's root span within the call. This assumes
+// equal network latency in both directions.
 func (t *Trace) join(call Record, p Part) {
 	if len(p.Spans) == 0 {
 		t.Missing = append(t.Missing, call.Peer)
@@ -69,7 +71,8 @@ func (t *Trace) join(call Record, p Part) {
 	t.Omitted += p.Omitted
 }
 
-// snapshot copies the request's spans, and separately the calls that peers continued.
+// snapshot returns a copy of the request's spans, and the subset of calls whose trace context was
+// propagated to a peer.
 func (r *request) snapshot() (p Part, continued []Span) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,7 +90,7 @@ func (r *request) snapshot() (p Part, continued []Span) {
 	return p, continued
 }
 
-// handleSpans answers with this node's part of a call that it continued.
+// handleSpans returns the spans that this node recorded for a call forwarded to it.
 func (t *Tracer) handleSpans(_ context.Context, call SpanID) (p Part, _ error) {
 	if s := t.find(call.String()); s.req != nil {
 		p, _ = s.req.snapshot()

@@ -9,10 +9,10 @@ import (
 
 var spansMethod = rpc.NewMethod(32, "spans", rpc.Interactive, rpc.Message(codeSpanID), rpc.Message(codePart))
 
-// Handlers are what a tracer answers the tracers of other nodes.
+// Handlers returns the RPC handlers that serve this node's spans to other nodes.
 func (t *Tracer) Handlers() []rpc.Handler { return []rpc.Handler{spansMethod.Handle(t.handleSpans)} }
 
-// CodeParent describes a [Parent] within another package's message.
+// CodeParent encodes or decodes a [Parent] that is embedded in another package's message.
 func CodeParent(c *rpc.Codec, p *Parent) {
 	c.ID(1, (*ring.NodeID)(&p.Trace))
 	c.Fixed(2, (*uint64)(&p.Span))
@@ -43,6 +43,6 @@ func codeRecord(c *rpc.Codec, r *Record) {
 		c.Short(2, &a.Value)
 	})
 	if r.ID == 0 {
-		c.Refuse("span without an ID")
+		c.FailMessage("span has no ID")
 	}
 }

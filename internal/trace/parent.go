@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// ID identifies a trace. The zero ID is none.
+// ID identifies a trace. The zero value means no trace.
 type ID [16]byte
 
-// String is 32 hex digits.
+// String returns the ID as 32 hex digits.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
 func newID() (id ID) {
@@ -20,10 +20,10 @@ func newID() (id ID) {
 	return id
 }
 
-// SpanID identifies a span within its trace. Zero is none.
+// SpanID identifies a span within its trace. Zero means no span.
 type SpanID uint64
 
-// String is 16 hex digits, or empty for none.
+// String returns the ID as 16 hex digits, or "" if it is zero.
 func (id SpanID) String() string {
 	if id == 0 {
 		return ""
@@ -33,17 +33,19 @@ func (id SpanID) String() string {
 
 func newSpanID() SpanID { return SpanID(max(1, rand.Uint64())) }
 
-// Parent is the span in another process that caused a request. The zero Parent is none.
+// Parent identifies the span in another process that caused a request. The zero value means that
+// the request has no parent.
 type Parent struct {
 	Trace ID
 	Span  SpanID
-	// Sampled asks for the request's spans to be exported, Keep for them to be held
-	// in memory, where the sender will fetch them.
+	// Sampled requests that the spans be exported. Keep requests that they be kept in memory for
+	// the sender to fetch.
 	Sampled, Keep bool
 }
 
-// ParseParent reads the values of a W3C traceparent header, version-trace-span-flags.
-// Anything but one valid value gives the zero Parent. It does not allocate.
+// ParseParent parses the values of a W3C traceparent header, whose format is
+// version-trace-span-flags. It returns the zero Parent unless there is exactly one valid value. It
+// does not allocate.
 func ParseParent(values []string) Parent {
 	const length = 55
 	if len(values) != 1 || len(values[0]) < length {

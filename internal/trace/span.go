@@ -11,29 +11,30 @@ import (
 )
 
 const (
-	maxSpans = 128 // of one request at one node
-	maxAttrs = 16  // of one span
+	maxSpans = 128 // per request and node
+	maxAttrs = 16  // per span
 )
 
-// Record is what is known of a span.
+// Record holds the data recorded for a span.
 type Record struct {
 	ID, Parent SpanID
 	Name       string
-	// Node recorded the span. Peer is the node that it called, if any.
+	// Node is the node that recorded the span. Peer is the node that it called, if any.
 	Node, Peer string
-	// StartNS is in nanoseconds since 1970. Duration is the time so far while the span runs.
+	// StartNS is the start time in Unix nanoseconds. While the span is running, Duration is the
+	// time elapsed so far.
 	StartNS  int64
 	Duration time.Duration
-	// Outcome is one word, such as "ok" or "timeout", and empty while the span runs.
+	// Outcome is a single word such as "ok" or "timeout". It is empty while the span is running.
 	Outcome string
 	Failed  bool
 	Attrs   []Attr
 }
 
-// Attr is one fact about a span.
+// Attr is a key-value attribute of a span.
 type Attr struct{ Key, Value string }
 
-// request holds the spans of one request at this node.
+// request holds the spans that this node has recorded for one request.
 type request struct {
 	tracer        *Tracer
 	trace         ID
@@ -42,11 +43,12 @@ type request struct {
 
 	mu      sync.Mutex // also guards the spans' fields
 	spans   []*Span    // the first is the root
-	open    int        // running spans and holds
-	omitted int        // spans beyond maxSpans
+	open    int        // number of running spans and unreleased holds
+	omitted int        // number of spans dropped because of maxSpans
 }
 
-// nowNS is the wall clock as if it had not been set since the request began.
+// nowNS returns the current time in Unix nanoseconds, ignoring any wall clock adjustments since the
+// request began.
 func (r *request) nowNS() int64 { return r.began.UnixNano() + int64(time.Since(r.began)) }
 
 func (r *request) start(name, peer string, parent SpanID) *Span {
@@ -65,24 +67,24 @@ func (r *request) start(name, peer string, parent SpanID) *Span {
 	return s
 }
 
-// Span is one step of a request. A request that is not traced has nil spans, whose
-// methods do nothing. A Span is safe for concurrent use.
+// Span represents one step of a request. Untraced requests use a nil *Span, whose methods are
+// no-ops. A Span is safe for concurrent use.
 type Span struct {
 	req       *request
 	rec       Record
 	peer      ring.NodeID
-	continued bool // by the peer
+	continued bool // whether the trace context was propagated to the peer
 }
 
 type spanKey struct{}
 
-// From is the span that ctx carries, or nil.
+// From returns the span stored in ctx, or nil.
 func From(ctx context.Context) *Span {
 	s, _ := ctx.Value(spanKey{}).(*Span)
 	return s
 }
 
-// With is ctx carrying s. A nil s hides the span that ctx had.
+// With returns a context that carries s. If s is nil, the result hides any span stored in ctx.
 func With(ctx context.Context, s *Span) context.Context {
 	if s == From(ctx) {
 		return ctx
@@ -90,7 +92,7 @@ func With(ctx context.Context, s *Span) context.Context {
 	return context.WithValue(ctx, spanKey{}, s)
 }
 
-// Start begins a step of s at this node. s may have ended.
+// Start starts a child span of s for local work. It may be called after s has ended.
 func (s *Span) Start(name string) *Span {
 	if s == nil {
 		return nil
@@ -98,7 +100,7 @@ func (s *Span) Start(name string) *Span {
 	return s.req.start(name, "", s.rec.ID)
 }
 
-// Call begins a step of s that is a request to another node.
+// Call starts a child span of s for a request to another node.
 func (s *Span) Call(name string, to ring.NodeID) *Span {
 	if s == nil {
 		return nil
@@ -108,7 +110,7 @@ func (s *Span) Call(name string, to ring.NodeID) *Span {
 	return call
 }
 
-// update runs f under the lock, unless s is nil.
+// update calls f with the request's lock held. It does nothing if s is nil.
 func (s *Span) update(f func()) {
 	if s != nil {
 		s.req.mu.Lock()
@@ -117,7 +119,7 @@ func (s *Span) update(f func()) {
 	}
 }
 
-// Propagate gives what the peer of a call needs for [Tracer.Continue].
+// Propagate returns the trace context that the called node passes to [Tracer.Continue].
 func (s *Span) Propagate() (p Parent) {
 	s.update(func() {
 		s.continued = true
@@ -126,12 +128,12 @@ func (s *Span) Propagate() (p Parent) {
 	return p
 }
 
-// Set adds or replaces an attribute of a running span. The value must not come
-// from a key, a value or the text of an error.
+// Set adds or replaces an attribute of a running span. The value must not be derived from a stored
+// key, a stored value or an error message.
 func (s *Span) Set(key, value string) {
 	s.update(func() {
 		switch i := slices.IndexFunc(s.rec.Attrs, func(a Attr) bool { return a.Key == key }); {
-		case s.rec.Outcome != "": // the exporter may be reading them
+		case s.rec.Outcome != "": // the span has ended, and the exporter may be reading its attributes
 		case i >= 0:
 			s.rec.Attrs[i].Value = value
 		case len(s.rec.Attrs) < maxAttrs:
@@ -140,35 +142,35 @@ func (s *Span) Set(key, value string) {
 	})
 }
 
-// SetInt is [Span.Set] for a number.
+// SetInt is like [Span.Set] for an integer value.
 func (s *Span) SetInt(key string, n int) {
 	if s != nil {
 		s.Set(key, strconv.Itoa(n))
 	}
 }
 
-// SetNode is [Span.Set] for the name of a node.
+// SetNode is like [Span.Set], with the name of a node as the value.
 func (s *Span) SetNode(key string, id ring.NodeID) {
 	if s != nil {
 		s.Set(key, s.req.tracer.opts.PeerName(id))
 	}
 }
 
-// Hold keeps the request from counting as complete until [Span.Release]. Call it
-// before starting a goroutine that may begin spans after the client was answered.
+// Hold marks the request as still running until [Span.Release] is called. Call it before starting a
+// goroutine that may start spans after the response has been sent to the client.
 func (s *Span) Hold() { s.update(func() { s.req.open++ }) }
 
 // Release undoes one [Span.Hold].
 func (s *Span) Release() { s.update(func() { s.req.open-- }) }
 
-// End finishes the span. Call it once, with an outcome that is not empty.
+// End finishes the span. It must be called exactly once, with a non-empty outcome.
 func (s *Span) End(outcome string, failed bool) {
 	s.update(func() {
 		r := s.req
 		s.rec.Outcome, s.rec.Failed, s.rec.Duration = outcome, failed, time.Duration(r.nowNS()-s.rec.StartNS)
 		r.open--
 		if r.sampled && r.tracer.exports() {
-			r.tracer.enqueue(finished{Record: s.rec, trace: r.trace, root: s == r.spans[0]})
+			r.tracer.enqueue(finishedSpan{Record: s.rec, trace: r.trace, root: s == r.spans[0]})
 		}
 	})
 }

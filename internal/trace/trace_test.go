@@ -58,7 +58,7 @@ func TestParseParent(t *testing.T) {
 	}
 }
 
-func TestOffAllocatesNothing(t *testing.T) {
+func TestUntracedRequestDoesNotAllocate(t *testing.T) {
 	tr, header := newTracer(t, Options{Ratio: 1}), []string{"00" + ids + "01"}
 	if n := testing.AllocsPerRun(10, func() {
 		ctx := With(t.Context(), tr.Begin("put", ParseParent(header), ""))
@@ -150,7 +150,7 @@ func (c *collector) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	return &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.reply))}, err
 }
 
-func TestAStopExportsWhatIsQueued(t *testing.T) {
+func TestShutdownExportsQueuedSpans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &collector{status: 200}
 		tr := newTracer(t, Options{Node: "n1", Version: "1", Endpoint: endpoint, Transport: c})

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// MaxKept is how many requests a node keeps or waits for. The oldest makes room.
+	// MaxKept is the maximum number of requests that a node keeps or waits for. At the limit, the
+	// oldest is evicted.
 	MaxKept = 32
 	// CatchFor is how long [Tracer.Catch] waits for a request.
 	CatchFor = time.Minute
@@ -27,45 +28,47 @@ const (
 type Options struct {
 	// Node and Version are this node's name and release.
 	Node, Version string
-	// Peers fetches the spans of requests that other nodes continued.
+	// Peers is used to fetch spans from the nodes that a request was forwarded to.
 	Peers rpc.Caller
-	// PeerName labels a peer in spans; default its ID.
+	// PeerName returns the name of a peer for use in spans. By default the node ID is used.
 	PeerName func(ring.NodeID) string
-	// Endpoint is the full URL that spans are posted to. If empty, none are exported.
+	// Endpoint is the full URL that spans are posted to. If it is empty, spans are not exported.
 	Endpoint string
-	// Ratio, from 0 to 1, is the share of requests without a parent that are exported.
+	// Ratio is the sampling probability, from 0 to 1, for requests without a parent.
 	Ratio float64
-	// Transport reaches the endpoint; default [http.DefaultTransport].
+	// Transport is used to send spans to the endpoint. The default is [http.DefaultTransport].
 	Transport http.RoundTripper
 	// Logger defaults to slog.Default; Metrics may be nil.
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 }
 
-// Tracer decides which requests of a node are traced, and keeps or exports their
-// spans. A nil Tracer begins and continues none.
+// Tracer decides which requests are traced on a node, and keeps or exports their spans. On a nil
+// Tracer, Begin and Continue return nil.
 type Tracer struct {
 	opts  Options
-	queue chan finished // nil without an endpoint
+	queue chan finishedSpan // nil without an endpoint
 
 	exported, failed, queueFull, overLimit prometheus.Counter
 
-	catching atomic.Bool // a slot may be waiting; spares other requests the lock
+	catching atomic.Bool // set if a slot may be waiting; lets requests skip mu otherwise
 	mu       sync.Mutex
 	slots    []slot // oldest first
 }
 
-// slot is a request that is kept under a name, or the wait for one.
+// slot holds a request that is kept under a name, or a pending [Tracer.Catch] that is waiting for a
+// request.
 type slot struct {
 	name  string
-	req   *request // nil until one has come
-	op    string   // what is waited for; empty for anything
+	req   *request // nil until a request arrives
+	op    string   // operation to wait for; empty matches any operation
 	until time.Time
 }
 
 func (s slot) waiting() bool { return s.req == nil && time.Now().Before(s.until) }
 
-// New makes a tracer and registers its metrics. It exports while [Tracer.Run] runs.
+// New creates a tracer and registers its metrics. Spans are exported only while [Tracer.Run] is
+// running.
 func New(o Options) (*Tracer, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
@@ -77,7 +80,7 @@ func New(o Options) (*Tracer, error) {
 		Help: "Sampled spans, by whether they were exported or why they were dropped."}, []string{"result"})
 	if o.Metrics != nil {
 		if err := o.Metrics.Register(spans); err != nil {
-			return nil, fmt.Errorf("trace: metrics: %w", err)
+			return nil, fmt.Errorf("trace: register metrics: %w", err)
 		}
 	}
 	t := &Tracer{
@@ -85,15 +88,15 @@ func New(o Options) (*Tracer, error) {
 		queueFull: spans.WithLabelValues("queue_full"), overLimit: spans.WithLabelValues("over_limit"),
 	}
 	if o.Endpoint != "" {
-		t.queue = make(chan finished, maxQueued)
+		t.queue = make(chan finishedSpan, maxQueued)
 	}
 	return t, nil
 }
 
 func (t *Tracer) exports() bool { return t.queue != nil }
 
-// Begin starts the root span of a client's request, or returns nil if nobody wants
-// it. Unless keepAs is empty, the request is kept under that name.
+// Begin starts the root span of a client request. It returns nil if the request is neither sampled
+// nor kept. If keepAs is not empty, the trace is kept in memory under that name.
 func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 	if t == nil {
 		return nil
@@ -104,14 +107,14 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 		p.Sampled = t.exports() && p.Sampled
 	}
 	if keepAs == "" && !t.catching.Load() {
-		return t.root(op, p)
+		return t.startRoot(op, p)
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	catches := func(s slot) bool { return s.waiting() && (s.op == "" || s.op == op) }
 	p.Keep = keepAs != "" || slices.ContainsFunc(t.slots, catches)
-	root := t.root(op, p)
+	root := t.startRoot(op, p)
 	for i, s := range t.slots {
 		if p.Keep && catches(s) {
 			t.slots[i].req = root.req
@@ -124,13 +127,13 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 	return root
 }
 
-// Continue starts this node's first span of a request that another node handed on,
-// or returns nil if that node does not trace it.
+// Continue starts this node's first span for a request forwarded by another node. It returns nil if
+// that node is not tracing the request.
 func (t *Tracer) Continue(name string, p Parent) *Span {
 	if t == nil {
 		return nil
 	}
-	root := t.root(name, p)
+	root := t.startRoot(name, p)
 	if p.Keep {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -139,7 +142,7 @@ func (t *Tracer) Continue(name string, p Parent) *Span {
 	return root
 }
 
-func (t *Tracer) root(name string, p Parent) *Span {
+func (t *Tracer) startRoot(name string, p Parent) *Span {
 	if !p.Sampled && !p.Keep {
 		return nil
 	}
@@ -150,8 +153,8 @@ func (t *Tracer) root(name string, p Parent) *Span {
 	return r.start(name, "", p.Span)
 }
 
-// Catch keeps, under name, the next request that begins within [CatchFor]: the next
-// with this op, unless op is empty.
+// Catch traces the next request that begins within [CatchFor] and keeps the trace under name. If op
+// is not empty, only a request with that operation matches.
 func (t *Tracer) Catch(name, op string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,8 +162,8 @@ func (t *Tracer) Catch(name, op string) {
 	t.catching.Store(true)
 }
 
-// add replaces the slot of the same name, or else the oldest if there is no room.
-// The caller holds t.mu.
+// add adds a slot, replacing any slot with the same name. If there is no room, it evicts the oldest
+// slot. t.mu must be held.
 func (t *Tracer) add(s slot) {
 	t.slots = slices.DeleteFunc(t.slots, func(old slot) bool { return old.name == s.name })
 	if len(t.slots) == MaxKept {
@@ -169,7 +172,7 @@ func (t *Tracer) add(s slot) {
 	t.slots = append(t.slots, s)
 }
 
-// find is the slot of a name, or the zero slot.
+// find returns the slot with the given name, or the zero slot if it does not exist.
 func (t *Tracer) find(name string) slot {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package waittest lets a test wait for a condition that another goroutine or process brings about.
-// It polls with package time, so inside a synctest bubble it waits in virtual time.
+// Package waittest lets a test wait for a condition that depends on another goroutine or process.
+// It polls using package time, so it waits in virtual time inside a synctest bubble.
 package waittest
 
 import (
@@ -28,8 +28,8 @@ func Every(interval time.Duration) Option { return func(o *options) { o.interval
 // Reason adds the result of describe to the failure message. It is called once, after the last check.
 func Reason(describe func() string) Option { return func(o *options) { o.reason = describe } }
 
-// Eventually calls holds until it returns true, and fails the test with Fatal if the timeout passes
-// first. The argument what describes the condition. The function holds runs in the caller's goroutine.
+// Eventually polls holds until it returns true, and calls t.Fatal if the timeout expires first.
+// what describes the condition in the failure message. holds runs on the caller's goroutine.
 func Eventually(t testing.TB, what string, holds func() bool, opts ...Option) {
 	t.Helper()
 	NoError(t, what, func() error {
@@ -42,8 +42,8 @@ func Eventually(t testing.TB, what string, holds func() bool, opts ...Option) {
 
 var errFalse = errors.New("the condition is false")
 
-// NoError is like [Eventually] for a condition that returns the reason why it does not hold yet.
-// The failure message shows the last error.
+// NoError is like [Eventually], but polls check until it returns nil. The failure message includes
+// the last error.
 func NoError(t testing.TB, what string, check func() error, opts ...Option) {
 	t.Helper()
 	o := options{timeout: time.Minute}

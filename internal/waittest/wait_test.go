@@ -32,7 +32,7 @@ func TestEventuallyReturnsSoonAfterTheConditionHolds(t *testing.T) {
 	})
 }
 
-func TestATimeoutReportsTheLastReason(t *testing.T) {
+func TestTimeoutReportsLastReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, start := &recorder{TB: t}, time.Now()
 		var waiter sync.WaitGroup

@@ -2,21 +2,21 @@ package words
 
 import "slices"
 
-// Nearest is the one of some names, of which there is one or more, with the least
-// edit distance (in bytes) to s, the first in byte order of equals.
+// Nearest returns the name with the smallest edit distance to s, measured in bytes. Ties are broken
+// by byte order. names must not be empty.
 func Nearest(s string, names []string) string {
 	names = slices.Sorted(slices.Values(names))
 	return slices.MinFunc(names, func(a, b string) int { return distance(s, a) - distance(s, b) })
 }
 
-// IsMisspelling says whether s may be an attempt to write name: at most two edits
-// away, or one for every four bytes, and not another name altogether.
+// IsMisspelling reports whether s is likely to be a misspelling of name. It allows two edits, or
+// one edit per four bytes of name if that is more, but always fewer edits than name has bytes.
 func IsMisspelling(s, name string) bool {
 	return distance(s, name) <= min(max(2, len(name)/4), len(name)-1)
 }
 
-// distance is Levenshtein's: the insertions, deletions and substitutions of
-// bytes that turn a into b.
+// distance returns the Levenshtein distance between a and b: the number of single-byte insertions,
+// deletions and substitutions that turn a into b.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

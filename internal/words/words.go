@@ -1,4 +1,5 @@
-// Package words puts numbers and lists into sentences. It is pure.
+// Package words formats numbers, lists and durations for human-readable messages, and suggests
+// corrections for misspelled names.
 package words
 
 import (
@@ -12,19 +13,19 @@ type integer interface {
 	~int | ~int64 | ~uint32 | ~uint64
 }
 
-// Count is "1 partition", "12 partitions" or "2 copies".
+// Count returns n followed by the singular or plural of noun, such as "1 partition" or "2 copies".
 func Count[N integer](n N, noun string) string { return fmt.Sprintf("%d %s", n, Of(n, noun)) }
 
-// Of is the noun as it stands behind n.
+// Of returns noun if n is 1, and its plural otherwise.
 func Of[N integer](n N, noun string) string {
 	stem, y := strings.CutSuffix(noun, "y")
-	if y && !strings.HasSuffix(stem, "e") { // copies, but keys
+	if y && !strings.HasSuffix(stem, "e") { // "copy" becomes "copies", but "key" becomes "keys"
 		return Form(n, noun, stem+"ies")
 	}
 	return Form(n, noun, noun+"s")
 }
 
-// Form is the one of two forms that goes with n things: "is" or "are".
+// Form returns one if n is 1, and many otherwise. For example, it chooses between "is" and "are".
 func Form[N integer](n N, one, many string) string {
 	if n == 1 {
 		return one
@@ -32,15 +33,16 @@ func Form[N integer](n N, one, many string) string {
 	return many
 }
 
-// listed is how many items a [List] names before it counts the rest.
-const listed = 8
+// maxListed is the number of items that [List] prints before it summarizes the rest as a count.
+const maxListed = 8
 
-// List is "n1", "n1 and n2" or "n1, n2 and n3". A long one ends in "and 12 more".
+// List joins items as in "n1", "n1 and n2" or "n1, n2 and n3". A long list is truncated and ends in
+// a count, such as "and 12 more".
 func List[T any](items []T) string {
-	texts := make([]string, 0, listed+1)
+	texts := make([]string, 0, maxListed+1)
 	for i, item := range items {
-		if i == listed && len(items) > listed+1 {
-			texts = append(texts, fmt.Sprintf("%d more", len(items)-listed))
+		if i == maxListed && len(items) > maxListed+1 {
+			texts = append(texts, fmt.Sprintf("%d more", len(items)-maxListed))
 			break
 		}
 		texts = append(texts, fmt.Sprint(item))
@@ -52,7 +54,7 @@ func List[T any](items []T) string {
 	return strings.Join(texts[:last], ", ") + " and " + texts[last]
 }
 
-// Bytes is "512 B" or "1.5 GiB".
+// Bytes formats a size with a binary unit, such as "512 B" or "1.5 GiB".
 func Bytes(n int64) string {
 	const units = "KMGTPE"
 	if n < 1<<10 {
@@ -66,7 +68,8 @@ func Bytes(n int64) string {
 	return fmt.Sprintf("%.1f %ciB", value, units[unit])
 }
 
-// Duration is "300 ms", "90 s", "5 min 00 s", "1 h 30 min" or "12 days".
+// Duration formats d for display, such as "300 ms", "90 s", "5 min 00 s", "1 h 30 min" or "12
+// days".
 func Duration(d time.Duration) string {
 	switch n := int64(d.Round(time.Second).Seconds()); {
 	case d < time.Second:
@@ -82,7 +85,7 @@ func Duration(d time.Duration) string {
 	}
 }
 
-// Shell quotes a text unless a shell takes it for one word as it is.
+// Shell quotes text, if necessary, so that a shell parses it as a single word.
 func Shell(text string) string {
 	special := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._:/-", r)

@@ -1,12 +1,12 @@
-// Package workers reuses goroutines on the path of a request.
+// Package workers provides a goroutine pool for the request path.
 //
-// A new goroutine starts with a small stack, which the runtime copies several times before
-// a request has reached the store or a socket. One that has served a request has a stack
-// of the right size. To see the cost, look for runtime.newstack in a CPU profile of
-// BenchmarkMetricsShare in server.
+// A new goroutine starts with a small stack, which the runtime has to grow and copy several times
+// before a request reaches the store or a socket. A goroutine that has already served a request has
+// a large enough stack. To see the cost, look for runtime.newstack in a CPU profile of
+// BenchmarkMetricsShare in package server.
 //
 // # Invariants
 //
-//  1. A task never waits for another: a pool does not limit concurrency.
-//  2. An open pool keeps a bounded number of idle goroutines; a closed one keeps none.
+//  1. A pool does not limit concurrency, so a task never waits for another task.
+//  2. An open pool keeps a bounded number of idle goroutines. A closed pool keeps none.
 package workers

@@ -6,30 +6,32 @@ import (
 )
 
 const (
-	// maxIdle is how many goroutines a pool keeps for later tasks.
+	// maxIdle is the maximum number of idle goroutines in a pool.
 	maxIdle = 64
-	// keepFor is how long at most, so that those of a burst do not stay for good.
+	// keepFor is the maximum time that a goroutine stays idle, so that goroutines started during a
+	// burst eventually exit.
 	keepFor = 30 * time.Second
 )
 
-// Task is work for a [Pool].
+// Task is a unit of work that a [Pool] runs.
 type Task interface{ Run() }
 
-// Func is a function as a [Task].
+// Func adapts a function to the [Task] interface.
 type Func func()
 
 // Run calls f.
 func (f Func) Run() { f() }
 
-// Pool runs tasks concurrently. The zero Pool is closed: it starts a goroutine for each
-// task. It is safe for concurrent use.
+// Pool runs tasks concurrently. The zero value is a closed pool, which starts a new goroutine for
+// each task. A Pool is safe for concurrent use.
 type Pool struct {
 	running sync.WaitGroup
 
 	mu   sync.Mutex
 	open bool
-	idle []chan Task // the most recently used is last, and is used first
-	trim *time.Timer // ends the idle ones; nil if none was kept since it did
+	idle []chan Task // stack of idle goroutines; the most recently used is on top
+	// stops the idle goroutines; nil if none has become idle since it last fired
+	trim *time.Timer
 }
 
 // Open makes the pool keep idle goroutines until [Pool.Close].
@@ -39,15 +41,15 @@ func (p *Pool) Open() {
 	p.open = true
 }
 
-// Close ends the idle goroutines. The others end with their tasks.
+// Close stops the idle goroutines. Busy goroutines exit when their tasks finish.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	p.open = false
 	p.mu.Unlock()
-	p.endIdle()
+	p.stopIdle()
 }
 
-func (p *Pool) endIdle() {
+func (p *Pool) stopIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, next := range p.idle {
@@ -59,7 +61,8 @@ func (p *Pool) endIdle() {
 	p.idle, p.trim = nil, nil
 }
 
-// Wait waits for the goroutines of a closed pool, after the last call of [Pool.Go].
+// Wait waits for all goroutines to exit. It must be called after [Pool.Close] and after the last
+// call to [Pool.Go].
 func (p *Pool) Wait() { p.running.Wait() }
 
 // Go runs t on an idle goroutine, or on a new one. It does not block.
@@ -73,7 +76,8 @@ func (p *Pool) Go(t Task) {
 		return
 	}
 	p.mu.Unlock()
-	// Through the channel, so that the goroutine does not keep its first task alive.
+	// Pass the task through the channel. If the closure captured it, the goroutine would keep its
+	// first task from being garbage collected.
 	next := make(chan Task, 1)
 	next <- t
 	p.running.Go(func() { p.work(next) })
@@ -82,14 +86,15 @@ func (p *Pool) Go(t Task) {
 func (p *Pool) work(next chan Task) {
 	for t := range next {
 		t.Run()
-		if !p.keep(next) {
+		if !p.markIdle(next) {
 			return
 		}
 	}
 }
 
-// keep adds a goroutine to the idle ones, unless it is to end.
-func (p *Pool) keep(next chan Task) bool {
+// markIdle adds a goroutine to the idle list. It returns false if the goroutine should exit
+// instead.
+func (p *Pool) markIdle(next chan Task) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.open || len(p.idle) == maxIdle {
@@ -97,7 +102,7 @@ func (p *Pool) keep(next chan Task) bool {
 	}
 	p.idle = append(p.idle, next)
 	if p.trim == nil {
-		p.trim = time.AfterFunc(keepFor, p.endIdle)
+		p.trim = time.AfterFunc(keepFor, p.stopIdle)
 	}
 	return true
 }

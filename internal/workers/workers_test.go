@@ -41,7 +41,7 @@ func TestPool(t *testing.T) {
 }
 
 // Without the trim, Wait would block for ever and fail the bubble.
-func TestIdleGoroutinesEnd(t *testing.T) {
+func TestIdleGoroutinesExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p Pool
 		p.Open()

@@ -250,7 +250,7 @@ func (g *Guard) certificateStanding(known *registry.Registry, c *Caller) *Refusa
 		return unauthenticated("revoked", "The certificate of %s was revoked.", cert)
 	case user.Name == "":
 		return unauthenticated("not a user's certificate", "The certificate of %s is a node's, or has no common name. Use one from starling cert client, or a token.", cert)
-	case user.Name == client.FirstAdmin && cert.Foreign():
+	case user.Name == client.FirstAdmin && cert.HasExternalCA():
 		// This user exists without anybody having decided so, and a company's CA may have many an "admin".
 		return unauthenticated("foreign certificate for the first admin", "A certificate from another CA never stands for the user %s. Make an admin with starling user recover.", user.Name)
 	case c.User == "" || !stillInForce(known, user):

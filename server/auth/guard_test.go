@@ -265,7 +265,7 @@ func (p *peers) Call(ctx context.Context, _ ring.NodeID, method *rpc.Endpoint, r
 	if p.member == nil {
 		return rpc.ErrUnreachable
 	}
-	return rpc.Answer(ctx, []rpc.Handler{p.member.Handler()}, method, request, reply)
+	return rpc.Dispatch(ctx, []rpc.Handler{p.member.Handler()}, method, request, reply)
 }
 
 func TestANewcomerTrustsNobodyBeforeItHasAsked(t *testing.T) {

@@ -68,7 +68,7 @@ func codeRecord(c *rpc.Codec, r *registry.Record) {
 	c.Text(9, &r.Secret, maxText)
 	c.Text(10, &r.Text, maxText)
 	if c.Reading() && r.Kind == 0 {
-		c.Refuse("a record of no kind")
+		c.FailMessage("a record of no kind")
 	}
 }
 

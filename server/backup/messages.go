@@ -97,7 +97,7 @@ func codeHoldings(c *rpc.Codec, h *holdings) {
 
 func codeKeysRequest(c *rpc.Codec, q *keysRequest) {
 	c.Claim(&q.Layout)
-	if c.Filled(3, q.Known != [merkle.Leaves]uint64{}) {
+	if c.NonEmpty(3, q.Known != [merkle.Leaves]uint64{}) {
 		rpc.ArrayOrNone(c, 3, q.Known[:])
 	}
 	rpc.Number(c, 4, &q.First, merkle.Leaves-1)
@@ -110,7 +110,7 @@ func codeKeysPage(c *rpc.Codec, p *keysPage) {
 		rpc.List(c, 2, &l.Keys, math.MaxInt32, func(c *rpc.Codec, d *store.KeyHash) {
 			c.Ref(&d.Ref)
 			if c.Fixed(4, &d.Hash); d.Hash == 0 {
-				c.Refuse("key without a hash")
+				c.FailMessage("key without a hash")
 			}
 		})
 	})
@@ -143,7 +143,7 @@ func codeReadRequest(c *rpc.Codec, q *readRequest) {
 }
 
 func codeReadPage(c *rpc.Codec, p *readPage) {
-	rpc.Room(c, p.Objects, (*object.Object).Size)
+	rpc.Reserve(c, p.Objects, (*object.Object).Size)
 	rpc.List(c, 1, &p.Objects, batchKeys, func(c *rpc.Codec, o *object.Object) { c.Object(1, o) })
 	rpc.Count(c, 2, &p.Pressure, fullPressure)
 }

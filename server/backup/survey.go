@@ -44,7 +44,7 @@ func ask[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], id ring
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if id == s.opts.Replica.Self() {
-		err = rpc.Answer(ctx, s.handlers, m.Endpoint, &q, &a)
+		err = rpc.Dispatch(ctx, s.handlers, m.Endpoint, &q, &a)
 	} else {
 		a, err = m.Call(ctx, s.opts.Peers, id, q)
 	}

@@ -1,41 +1,41 @@
-// Package replica is this node's copies of keys, under the placement in force.
+// Package replica guards access to the local store with the current ring view and bucket registry.
 //
-// Every write of a copy, or of a hint, bears the placement stamp that its sender
-// went by. The stamp is compared and the copy written under one gate, and a new
-// view, or a change of the buckets, waits for that gate. Coordinators, transfers,
-// exchanges and purges all write through it.
+// Every write to a replica or a hint carries the placement hash that its sender used for routing.
+// The hash is checked and the write is applied while holding a read lock, called the gate. Changing
+// the view or the buckets requires the gate's write lock. Coordinators, transfers, anti-entropy and
+// purges all write through this package.
 //
 // # Guarantees
 //
-//  1. When [Replica.SetView] has returned, no write that was placed by an older
-//     view can still reach the store.
-//  2. When [Replica.SetBuckets] has returned, nothing is written any more, here or
-//     in a hint, to a bucket that is gone by it: no row of such a bucket comes to be.
-//  3. What [Replica.Read] gives was read while the placement that it was asked under
-//     was in force, and no copy was being dropped. So was what [Replica.Recalls] confirms.
-//  4. A copy is dropped only while the node keeps nothing of the partition.
-//  5. A register that [Replica.Get] or [Replica.Scan] gives is on disk, and so may be
-//     copied to other nodes. Package register says why.
-//  6. When [Replica.SetPrepared] has returned, [Replica.Update] and [Replica.PutHint] create
-//     no new version in a bucket that it suspends. Merges continue, so that a suspended bucket
-//     does not hold up handoff, transfers or anti-entropy.
+//  1. After [Replica.SetView] returns, no write that was routed by an older view can reach
+//     the store.
+//  2. After [Replica.SetBuckets] returns, no row or hint is written for a bucket that the new
+//     registry marks as dropped.
+//  3. [Replica.Read] returns data that was read while the requested placement was current and
+//     no partition was being dropped. The same holds for [Replica.Recalls].
+//  4. A partition is dropped only while the placement does not assign it to this node.
+//  5. A register returned by [Replica.Get] or [Replica.Scan] is durable, so it may be sent to
+//     other nodes. Package register explains why this is required.
+//  6. After [Replica.SetPrepared] returns, [Replica.Update] and [Replica.PutHint] create no new
+//     versions in a suspended bucket. Merges continue, so that a suspended bucket does not
+//     block handoff, transfers or anti-entropy.
 //
 // # Dropped buckets
 //
-// A bucket that is dropped is gone under the name that its objects are stored by:
-// what comes of it later, from wherever, is refused with [ErrGone]. When nothing of
-// it is left anywhere the cluster forgets the bucket. Just before that every node has
-// it closed, and refuses what comes with [ErrStaleRing]: so nobody takes what is of
-// the new bucket for gone.
+// Objects are stored under a bucket name that identifies the bucket's incarnation. Once the bucket
+// is dropped, every request for that stored name is rejected with [ErrGone]. When no node has any
+// of its data left, the cluster forgets the bucket. Just before that, every node marks the bucket
+// as closed and rejects writes with [ErrStaleRing]. This ensures that no node mistakes the data of
+// a new bucket with the same name for dropped data.
 //
-// Nodes learn of a drop one after the other. One that has not may take a write of
-// the bucket, at its clients' wish or another node's: that write came before the
-// drop. Its copies are rows of a bucket that is gone like any others. They go when
-// the node that holds them learns of the drop, and because that comes into force
-// under the gate, no row comes after that which is to go. Until it is deleted nobody
-// reads such a row here: it is nothing that another node could lack. The leaves of the
-// Merkle tree have it yet, so two owners are not found equal before both are done.
+// Nodes learn of a drop at different times. A node that has not learned of it yet may accept a
+// write to the bucket from a client or another node. Such a write is ordered before the drop, and
+// its rows are deleted like all other rows of the bucket once the node that stores them learns of
+// the drop. Because the drop takes effect under the gate, no rows are added after that. Rows that
+// await deletion are hidden from reads, so they are never sent to another node as missing data.
+// They are still included in the leaves of the Merkle tree, so the trees of two owners do not match
+// until both have finished deleting.
 //
-// A node that has not heard of a bucket's next incarnation takes what is written
-// to it: incarnations never fall, so another node knows better.
+// A node accepts writes for a bucket incarnation that it has not learned of yet. Incarnations only
+// increase, so the sender must have newer information.
 package replica

@@ -16,49 +16,50 @@ import (
 )
 
 var (
-	// ErrStaleRing: the sender placed the key by another ring than this node's, or
-	// the node keeps nothing of the partition. Nothing happened; exchange maps and
-	// try again.
+	// ErrStaleRing is returned if the sender routed the request using a different ring than this
+	// node's, or if the partition is not assigned to this node. The request had no effect. The
+	// sender should exchange cluster maps with this node and retry.
 	ErrStaleRing = errors.New("replica: placement differs from this node's ring")
-	// ErrGone: the bucket was dropped, and this is the name of its objects up
-	// to then. What the request may have left behind is gone with the bucket. The
-	// bucket's next incarnation has another name, until the cluster has forgotten that
-	// it was dropped.
+	// ErrGone is returned for the stored name of a bucket that has been dropped. Anything that the
+	// request may have written is deleted with the bucket. The bucket's next incarnation uses a
+	// different stored name, until the cluster has forgotten the drop.
 	ErrGone = errors.New("replica: the bucket was dropped")
-	// ErrNoView: the node has no ring yet. Nothing happened.
+	// ErrNoView is returned before the node has a ring. The request had no effect.
 	ErrNoView = errors.New("replica: the node has no ring yet")
-	// ErrLeaving: the node leaves the cluster and keeps no new hints. Nothing
-	// happened.
-	ErrLeaving = errors.New("replica: the node is leaving the cluster and keeps no new hints")
+	// ErrLeaving is returned for a hint if the node is leaving the cluster. The request had no
+	// effect.
+	ErrLeaving = errors.New("replica: the node is leaving the cluster and does not accept new hints")
 )
 
-// Replica is this node's copies of keys. It embeds the store, and overrides the methods whose
-// result depends on the placement or on dropped buckets. Create it with [New]. Its methods are
-// safe for concurrent use.
+// Replica provides access to the data that this node stores. It embeds the store and overrides the
+// methods whose results depend on the placement or on dropped buckets. Create it with [New]. Its
+// methods are safe for concurrent use.
 type Replica struct {
 	*store.Store
 	self ring.NodeID
 
-	// gate is held for reading while a placement is compared and a copy written,
-	// for writing while the view or the buckets change.
+	// gate is read-locked while a write checks its placement hash and is applied. It is
+	// write-locked while the view or the buckets change.
 	gate     sync.RWMutex
 	view     atomic.Pointer[ring.View]
 	buckets  atomic.Pointer[bucket.Registry]
 	prepared atomic.Pointer[bucket.Prepared]
-	changes  atomic.Uint64 // of the three
-	drops    atomic.Uint64 // copies that were dropped, or are being; see Undisturbed
+	changes  atomic.Uint64 // number of changes to view, buckets and prepared
+	drops    atomic.Uint64 // number of partition drops started; see RetryIfDropped
 }
 
-// New makes the replica of a node. It takes nothing before it has a view.
+// New returns the Replica for the node self. It rejects all writes until [Replica.SetView] is
+// called.
 func New(self ring.NodeID, s *store.Store) *Replica { return &Replica{Store: s, self: self} }
 
-// Self is the node.
+// Self returns the ID of this node.
 func (r *Replica) Self() ring.NodeID { return r.self }
 
-// View is the placement in force, nil before the first SetView.
+// View returns the current ring view, or nil before the first call to SetView.
 func (r *Replica) View() *ring.View { return r.view.Load() }
 
-// SetView makes v the placement of every later write. See guarantee 1.
+// SetView installs the view that all later writes are checked against. See guarantee 1 in the
+// package comment.
 func (r *Replica) SetView(v *ring.View) {
 	r.gate.Lock()
 	defer r.gate.Unlock()
@@ -67,7 +68,7 @@ func (r *Replica) SetView(v *ring.View) {
 	}
 }
 
-// Buckets is what this node knows of buckets, nil before the first SetBuckets.
+// Buckets returns the current bucket registry, or nil before the first call to SetBuckets.
 func (r *Replica) Buckets() bucket.Registry {
 	if g := r.buckets.Load(); g != nil {
 		return *g
@@ -75,7 +76,7 @@ func (r *Replica) Buckets() bucket.Registry {
 	return nil
 }
 
-// SetBuckets makes g what this node knows of buckets. See guarantee 2.
+// SetBuckets installs a new bucket registry. See guarantee 2 in the package comment.
 func (r *Replica) SetBuckets(g bucket.Registry) {
 	r.gate.Lock()
 	defer r.gate.Unlock()
@@ -83,7 +84,8 @@ func (r *Replica) SetBuckets(g bucket.Registry) {
 	r.changes.Add(1)
 }
 
-// SetPrepared sets the incarnations that members have prepared. See guarantee 6.
+// SetPrepared sets the bucket incarnations that members have prepared but not committed. See
+// guarantee 6 in the package comment.
 func (r *Replica) SetPrepared(p bucket.Prepared) {
 	if old := r.prepared.Load(); old == nil && len(p) == 0 || old != nil && slices.Equal(*old, p) {
 		return
@@ -98,20 +100,20 @@ func (r *Replica) SetPrepared(p bucket.Prepared) {
 // yet committed, and otherwise nil.
 func (r *Replica) CheckSuspended(stored string) error {
 	if p := r.prepared.Load(); p != nil && p.Suspends(stored) && !r.Gone(stored) {
-		return fmt.Errorf("%w: the bucket %q is about to get a new incarnation", ErrStaleRing, stored)
+		return fmt.Errorf("%w: bucket %q is suspended while a new incarnation is being committed", ErrStaleRing, stored)
 	}
 	return nil
 }
 
-// Changes counts the views and registries of buckets that came into force: while it
-// stays the same, what was refused will be refused again.
+// Changes returns a counter that increases whenever the view or the bucket state changes. There is
+// no point in retrying a rejected request until the counter has changed.
 func (r *Replica) Changes() uint64 { return r.changes.Load() }
 
-// Gone says whether objects that are stored under this bucket name belong to a
-// bucket that was dropped, as far as this node knows.
+// Gone reports whether the stored bucket name belongs to a dropped bucket, according to this node's
+// registry.
 func (r *Replica) Gone(stored string) bool { return r.Buckets().Gone(stored) }
 
-// CheckBucket is [ErrGone] for a bucket that is gone.
+// CheckBucket returns [ErrGone] if the stored bucket name belongs to a dropped bucket.
 func (r *Replica) CheckBucket(stored string) error {
 	if r.Gone(stored) {
 		return fmt.Errorf("%w: %q", ErrGone, stored)
@@ -119,14 +121,14 @@ func (r *Replica) CheckBucket(stored string) error {
 	return nil
 }
 
-// Leaving says whether the view in force has this node as one that leaves.
+// Leaving reports whether this node is leaving the cluster in the current view.
 func (r *Replica) Leaving() bool {
 	v := r.View()
 	return v != nil && v.Draining(r.self)
 }
 
-// Placement is that of a partition in the view in force. It is [ErrNoView]
-// before there is one, and [store.ErrInvalid] if there is no such partition.
+// Placement returns the placement of a partition in the current view. It returns [ErrNoView] if
+// there is no view yet, and [store.ErrInvalid] if the partition does not exist.
 func (r *Replica) Placement(partition uint32) (ring.Placement, error) {
 	v := r.View()
 	if v == nil {
@@ -134,92 +136,92 @@ func (r *Replica) Placement(partition uint32) (ring.Placement, error) {
 	}
 	pl, ok := v.At(partition)
 	if !ok {
-		return pl, fmt.Errorf("%w: there is no partition %d", store.ErrInvalid, partition)
+		return pl, fmt.Errorf("%w: partition %d does not exist", store.ErrInvalid, partition)
 	}
 	return pl, nil
 }
 
-// Stamp is the placement stamp of a partition in the view in force.
-func (r *Replica) Stamp(partition uint32) uint64 { return r.View().Placement(int(partition)).Stamp }
+// PlacementHash returns the placement hash of a partition in the current view.
+func (r *Replica) PlacementHash(partition uint32) uint64 {
+	return r.View().Placement(int(partition)).Stamp
+}
 
-// Check finds the placement of a key whose sender goes by this stamp. It is
-// [ErrStaleRing] where this node goes by another, and [ErrGone] for a bucket that was
-// dropped.
-func (r *Replica) Check(ref object.Ref, stamp uint64) (ring.Placement, error) {
+// Check returns the placement of a key after validating the sender's placement hash. It returns
+// [ErrStaleRing] if this node's hash differs, and [ErrGone] if the bucket has been dropped.
+func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, error) {
 	pl, err := r.Placement(ref.Partition)
 	switch {
 	case err != nil:
 		return pl, err
 	case ring.Partition(ref.Bucket, ref.Key, r.View().Ring().Config().Partitions) != int(ref.Partition):
-		return ring.Placement{}, fmt.Errorf("%w: the key is not of partition %d", store.ErrInvalid, ref.Partition)
-	case pl.Stamp != stamp:
+		return ring.Placement{}, fmt.Errorf("%w: key does not belong to partition %d", store.ErrInvalid, ref.Partition)
+	case pl.Stamp != placementHash:
 		return pl, StaleRing(ref.Partition)
 	}
 	return pl, r.CheckBucket(ref.Bucket)
 }
 
-// checkWrite is Check for who is about to write, under the gate. A peer that knows
-// a closed bucket to be open again, or forgotten, exchanges maps with this node and
-// asks once more.
-func (r *Replica) checkWrite(ref object.Ref, stamp uint64) (ring.Placement, error) {
-	pl, err := r.Check(ref, stamp)
+// checkWrite is like Check, but also rejects writes to a closed bucket. The gate must be held. If
+// the sender has already seen the bucket reopened or forgotten, ErrStaleRing makes it exchange
+// cluster maps with this node and retry.
+func (r *Replica) checkWrite(ref object.Ref, placementHash uint64) (ring.Placement, error) {
+	pl, err := r.Check(ref, placementHash)
 	if err == nil && r.Buckets().Closed(ref.Bucket) {
-		err = fmt.Errorf("%w: the bucket %q is about to be forgotten", ErrStaleRing, ref.Bucket)
+		err = fmt.Errorf("%w: dropped bucket %q is being removed from the cluster map", ErrStaleRing, ref.Bucket)
 	}
 	return pl, err
 }
 
-// StaleRing is [ErrStaleRing] for a partition.
+// StaleRing returns an error that wraps [ErrStaleRing] and names the partition.
 func StaleRing(partition uint32) error {
 	return fmt.Errorf("%w: partition %d", ErrStaleRing, partition)
 }
 
-// Under runs do while the view in force has this stamp; it is [ErrStaleRing]
-// otherwise, and [ErrGone] for a bucket that was dropped. do must not call the
-// methods of the replica that write.
-func (r *Replica) Under(ref object.Ref, stamp uint64, do func() error) error {
+// WithPlacement calls do while holding the gate, so that the view cannot change. It returns
+// [ErrStaleRing] if placementHash is not current, and [ErrGone] if the bucket has been dropped. do
+// must not call the Replica's write methods.
+func (r *Replica) WithPlacement(ref object.Ref, placementHash uint64, do func() error) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
-	if _, err := r.checkWrite(ref, stamp); err != nil {
+	if _, err := r.checkWrite(ref, placementHash); err != nil {
 		return err
 	}
 	return do()
 }
 
-// Merge merges an object into this node's copy while the view in force still has
-// this stamp, which must have been read before the object was. It is
-// [ErrStaleRing] otherwise, and [ErrGone] for a bucket that was dropped. The
-// caller waits for the result to be durable.
-func (r *Replica) Merge(ref object.Ref, stamp uint64, o object.Object) (object.Written, error) {
-	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.Merge(ref, o) })
+// Merge merges o into the local replica. The caller must have obtained placementHash before reading
+// o. Merge returns [ErrStaleRing] if the hash is no longer current, and [ErrGone] if the bucket has
+// been dropped. The caller is responsible for waiting until the result is durable.
+func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (object.Written, error) {
+	return r.write(ref, placementHash, r.self, func() (object.Written, error) { return r.Store.Merge(ref, o) })
 }
 
-// MergeOver is [Replica.Merge] of an object that has replaced base at another replica.
-func (r *Replica) MergeOver(ref object.Ref, stamp uint64, o, base object.Object) (object.Written, error) {
-	return r.write(ref, stamp, r.self, func() (object.Written, error) { return r.Store.MergeOver(ref, o, base) })
+// MergeOver is like [Replica.Merge] for an object that replaced base on another replica.
+func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object.Object) (object.Written, error) {
+	return r.write(ref, placementHash, r.self, func() (object.Written, error) { return r.Store.MergeOver(ref, o, base) })
 }
 
-// Update puts what make makes of this node's copy, in one atomic step of the key.
-// Its errors are those of [Replica.Merge], of the store and of make.
-func (r *Replica) Update(ref object.Ref, stamp uint64, op object.OpID, make store.Maker) (object.Written, error) {
-	return r.write(ref, stamp, r.self, func() (object.Written, error) {
+// Update atomically replaces the local object with the result of calling update on it. It returns
+// the same errors as [Replica.Merge], and any error from the store or from update.
+func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, update store.Maker) (object.Written, error) {
+	return r.write(ref, placementHash, r.self, func() (object.Written, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.Written{}, err
 		}
-		return r.Store.Update(ref, op, make)
+		return r.Store.Update(ref, op, update)
 	})
 }
 
-// MergeHint merges an object into the hint that this node keeps for another, which
-// must be a replica of the partition. Its errors are those of [Replica.Merge], of the
-// store, and [ErrLeaving], unless this node keeps the partition too.
-func (r *Replica) MergeHint(target ring.NodeID, ref object.Ref, stamp uint64, o object.Object) (object.Written, error) {
-	return r.write(ref, stamp, target, func() (object.Written, error) { return r.Store.MergeHint(target, ref, o) })
+// MergeHint merges o into the hint that this node stores for target, which must be a replica of the
+// partition. It returns the same errors as [Replica.Merge]. It also returns [ErrLeaving] if this
+// node is leaving and is not itself a replica of the partition.
+func (r *Replica) MergeHint(target ring.NodeID, ref object.Ref, placementHash uint64, o object.Object) (object.Written, error) {
+	return r.write(ref, placementHash, target, func() (object.Written, error) { return r.Store.MergeHint(target, ref, o) })
 }
 
-// PutHint is a put within the hint for another node.
-func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, stamp uint64, c version.Vector, s object.Sibling) (object.Written, error) {
-	return r.write(ref, stamp, target, func() (object.Written, error) {
+// PutHint applies a put to the hint that this node stores for target.
+func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint64, c version.Vector, s object.Sibling) (object.Written, error) {
+	return r.write(ref, placementHash, target, func() (object.Written, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.Written{}, err
 		}
@@ -227,11 +229,12 @@ func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, stamp uint64, c ve
 	})
 }
 
-// write writes this node's copy, or that of target.
-func (r *Replica) write(ref object.Ref, stamp uint64, target ring.NodeID, write func() (object.Written, error)) (object.Written, error) {
+// write validates the placement and calls the write function under the gate. target is this node
+// for a local write, or the intended replica for a hint.
+func (r *Replica) write(ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.Written, error)) (object.Written, error) {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
-	pl, err := r.checkWrite(ref, stamp)
+	pl, err := r.checkWrite(ref, placementHash)
 	switch {
 	case err != nil:
 		return object.Written{}, err
@@ -243,11 +246,11 @@ func (r *Replica) write(ref object.Ref, stamp uint64, target ring.NodeID, write 
 	return write()
 }
 
-// Read reads this node's copy of a key under a stamp by which the node keeps the
-// partition; it is [ErrStaleRing] once that is not the one in force.
-func (r *Replica) Read(ref object.Ref, stamp uint64) (o object.Object, err error) {
-	stale := r.Undisturbed(func() error {
-		if r.Stamp(ref.Partition) != stamp {
+// Read returns the local object for a key. placementHash must identify a placement that assigns the
+// partition to this node. Read returns [ErrStaleRing] if that placement is no longer current.
+func (r *Replica) Read(ref object.Ref, placementHash uint64) (o object.Object, err error) {
+	stale := r.RetryIfDropped(func() error {
+		if r.PlacementHash(ref.Partition) != placementHash {
 			return StaleRing(ref.Partition)
 		}
 		o, err = r.Store.Get(ref)
@@ -259,19 +262,22 @@ func (r *Replica) Read(ref object.Ref, stamp uint64) (o object.Object, err error
 	return o, err
 }
 
-// Recalls reports whether [Replica.Read] is known to give an object with that hash. False says nothing.
-func (r *Replica) Recalls(ref object.Ref, stamp, hash uint64) bool {
-	drops := r.drops.Load() // see Undisturbed
-	return r.Stamp(ref.Partition) == stamp && r.Store.Recalls(ref, hash) && r.drops.Load() == drops
+// Recalls reports whether [Replica.Read] is known to return an object with the given hash. A result
+// of false is inconclusive.
+func (r *Replica) Recalls(ref object.Ref, placementHash, hash uint64) bool {
+	drops := r.drops.Load() // see RetryIfDropped
+	return r.PlacementHash(ref.Partition) == placementHash && r.Store.Recalls(ref, hash) && r.drops.Load() == drops
 }
 
-// Undisturbed runs read, which compares stamps and then reads copies, again and again
-// until no copy was dropped meanwhile, or it fails. Reads do not take the gate, so the
-// view may change between the comparison and the read, and the copy may even be
-// dropped: then the answer could be an absence that no owner vouches for. A drop that
-// has deleted anything before the read ended is counted by then. If it was counted
-// before the comparison too, so was its view in force, and the stamp is refused.
-func (r *Replica) Undisturbed(read func() error) error {
+// RetryIfDropped calls read repeatedly until it fails or completes without a concurrent partition
+// drop. read must check the placement hash first and then read from the store.
+//
+// Reads do not take the gate, so between the check and the read the view may change and the
+// partition may be dropped. The read could then wrongly report a key as absent. The drop counter
+// detects this. A drop increments it before deleting anything, so any drop that affected the read
+// has been counted by the time the read ends. If the drop was counted even before the check, then
+// its view was already installed and the check rejects the old hash.
+func (r *Replica) RetryIfDropped(read func() error) error {
 	for {
 		drops := r.drops.Load()
 		if err := read(); err != nil || r.drops.Load() == drops {
@@ -280,30 +286,30 @@ func (r *Replica) Undisturbed(read func() error) error {
 	}
 }
 
-// DropPartition deletes this node's copy of a partition while the view in force has
-// this stamp for it and the node keeps nothing of the partition under it. It is
-// [ErrStaleRing], and nothing is deleted, where that is not so.
+// DropPartition deletes the local replica of a partition. It returns [ErrStaleRing] and deletes
+// nothing if placementHash is not current or if the placement still assigns the partition to this
+// node.
 //
-// No row of the copy is written meanwhile: under one view either everybody may write
-// the copy or nobody. No read that began while the node kept the partition takes what
-// is left for the copy; see [Replica.Undisturbed]. Hints are other nodes' copies: they
-// stay, and are written as ever.
-func (r *Replica) DropPartition(partition uint32, stamp uint64) error {
+// No writes to the partition can run concurrently, because the view cannot change during the drop
+// and that view rejects all local writes to the partition. Reads that started under an earlier view
+// never return partially deleted data; see [Replica.RetryIfDropped]. Hints belong to other nodes,
+// so they are kept and can still be written.
+func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	pl, err := r.Placement(partition)
 	if err != nil {
 		return err
 	}
-	if pl.Stamp != stamp || pl.Keeps(r.self) {
+	if pl.Stamp != placementHash || pl.Keeps(r.self) {
 		return StaleRing(partition)
 	}
-	r.drops.Add(1) // before the first row goes
+	r.drops.Add(1) // must happen before the first row is deleted
 	return r.Store.DropPartition(partition)
 }
 
-// Get reads this node's object of a key, whatever the placement. What is of a dropped
-// bucket is absent. See guarantee 5 for registers.
+// Get returns the local object for a key without checking the placement. Keys in dropped buckets
+// are reported as absent. For registers, see guarantee 5 in the package comment.
 func (r *Replica) Get(ref object.Ref) (object.Object, error) {
 	if r.Gone(ref.Bucket) {
 		return object.Object{}, nil
@@ -312,24 +318,25 @@ func (r *Replica) Get(ref object.Ref) (object.Object, error) {
 	if err != nil || !o.IsRegister() {
 		return o, err
 	}
-	w, err := r.Store.Merge(ref, object.Object{}) // which changes nothing, and has a Wait
+	w, err := r.Store.Merge(ref, object.Object{}) // a no-op merge, used to wait until the object is durable
 	if err != nil {
 		return object.Object{}, err
 	}
 	return w.Object, w.Wait()
 }
 
-// KeyDigests are the store's without the keys of dropped buckets.
+// KeyDigests is like [store.Store.KeyDigests], but omits keys in dropped buckets.
 func (r *Replica) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
-	return without(r, r.Store.KeyDigests(partition, leaf, after), func(d object.Digest) string { return d.Ref.Bucket })
+	return skipDropped(r, r.Store.KeyDigests(partition, leaf, after), func(d object.Digest) string { return d.Ref.Bucket })
 }
 
-// Scan ranges over the objects of a partition without those of dropped buckets. See guarantee 5
-// for registers.
+// Scan iterates over the objects of a partition, omitting dropped buckets. For registers, see
+// guarantee 5 in the package comment.
 func (r *Replica) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error] {
 	return func(yield func(object.Entry, error) bool) {
-		synced := false // once will do: the scan sees the partition as it was when it began
-		for e, err := range without(r, r.Store.Scan(partition, after), func(e object.Entry) string { return e.Ref.Bucket }) {
+		// one sync is enough, because the scan reads a snapshot taken when it started
+		synced := false
+		for e, err := range skipDropped(r, r.Store.Scan(partition, after), func(e object.Entry) string { return e.Ref.Bucket }) {
 			if err == nil && !synced && e.Object.IsRegister() {
 				synced, err = true, r.Sync()
 			}
@@ -340,14 +347,14 @@ func (r *Replica) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entr
 	}
 }
 
-// Candidates are the store's without the keys of dropped buckets, which are deleted
+// Candidates is like [store.Store.Candidates], but omits keys in dropped buckets, which are deleted
 // without a purge.
 func (r *Replica) Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[store.Candidate, error] {
-	return without(r, r.Store.Candidates(partition, after, dueBeforeMS), func(c store.Candidate) string { return c.Ref.Bucket })
+	return skipDropped(r, r.Store.Candidates(partition, after, dueBeforeMS), func(c store.Candidate) string { return c.Ref.Bucket })
 }
 
-// without leaves out what is of buckets that are gone.
-func without[T any](r *Replica, all iter.Seq2[T, error], bucketOf func(T) string) iter.Seq2[T, error] {
+// skipDropped filters out the elements of all that belong to dropped buckets.
+func skipDropped[T any](r *Replica, all iter.Seq2[T, error], bucketOf func(T) string) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for one, err := range all {
 			if err == nil && r.Gone(bucketOf(one)) {

@@ -47,7 +47,7 @@ func dropping(t *testing.T, drop func() error) *store.Store {
 	return s.Store
 }
 
-func TestOnlyACopyOfNoOwnerIsDropped(t *testing.T) {
+func TestDropPartitionRequiresNonOwner(t *testing.T) {
 	v := resting(ringOf(t, 5))
 	pl := v.Placement(0)
 	ran, failure := false, error(nil)
@@ -75,7 +75,7 @@ func TestOnlyACopyOfNoOwnerIsDropped(t *testing.T) {
 }
 
 // A pending node's copy, and an outgoing one's, is no less in use than an owner's.
-func TestACopyThatIsWrittenIsNotDropped(t *testing.T) {
+func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 	ringOfFour := ringOf(t, 4)
 	for name, v := range map[string]*ring.View{
 		"pending":  ring.NewView(ringOfFour, func(id ring.NodeID, p int) bool { return id != ringOfFour.Targets(p)[0] }),
@@ -98,7 +98,7 @@ func TestACopyThatIsWrittenIsNotDropped(t *testing.T) {
 }
 
 // A drop and a change of the view exclude each other.
-func TestNoViewComesDuringADrop(t *testing.T) {
+func TestSetViewWaitsForDrop(t *testing.T) {
 	entered, leave, set := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	r := New(nodeID(3), dropping(t, func() error { close(entered); <-leave; return nil }))
 	if err := r.DropPartition(0, 1); !errors.Is(err, ErrNoView) {
@@ -124,7 +124,7 @@ func TestNoViewComesDuringADrop(t *testing.T) {
 }
 
 // A key of another partition is refused, whatever the stamp.
-func TestAKeyIsOfItsPartition(t *testing.T) {
+func TestRejectsKeyInWrongPartition(t *testing.T) {
 	v := resting(ringOf(t, 3))
 	r := New(nodeID(0), nil)
 	r.SetView(v)
@@ -142,7 +142,7 @@ func TestAKeyIsOfItsPartition(t *testing.T) {
 var errDamaged = errors.New("a row is damaged")
 
 // What is of a bucket that is gone is not there for exchanges and transfers.
-func TestNobodyReadsWhatIsGone(t *testing.T) {
+func TestReadsOmitDroppedBuckets(t *testing.T) {
 	s := storetest.Open(t)
 	for _, ref := range []object.Ref{{Bucket: "a", Key: "k"}, {Bucket: "gone", Key: "k"}, {Bucket: "gone", Key: "l"}, {Bucket: "z", Key: "k"}} {
 		if _, err := s.Put(ref, nil, object.Sibling{Value: []byte("v")}); err != nil {
@@ -171,7 +171,7 @@ func TestNobodyReadsWhatIsGone(t *testing.T) {
 
 var promise = object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: 1}}}
 
-func TestARegisterIsOnDiskBeforeItIsCopied(t *testing.T) {
+func TestRegisterIsDurableBeforeItIsReturned(t *testing.T) {
 	ref := object.Ref{Bucket: "b", Key: "k"}
 	for name, read := range map[string]func(*Replica) (object.Object, error){
 		"Get": func(r *Replica) (object.Object, error) { return r.Get(ref) },

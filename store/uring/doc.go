@@ -1,10 +1,10 @@
-// Package uring makes durable writes to a file without a blocking system call, by io_uring.
+// Package uring uses io_uring to make durable writes to a file without a blocking system call.
 //
-// While a thread is in a system call, Go's monitor thread wakes every 20 µs to see whether it
-// should hand the processor to another. A log that is synced hundreds of times a second keeps it
-// at that for good. Here a thread of the kernel does the write and the sync, and the goroutine
-// waits in the network poller, as it would for a socket.
+// While a thread is in a system call, the Go runtime's monitor thread wakes every 20 µs to check
+// whether it should hand the processor to another thread. A log that is synced hundreds of times
+// per second keeps the monitor thread permanently busy. With io_uring, a kernel thread performs the
+// write and the sync, and the goroutine waits in the network poller as it would for a socket.
 //
-// It needs Linux 5.12 and the permission to use io_uring, which containers often lack. So
-// every caller needs another way as well.
+// The package requires Linux 5.12 or later and permission to use io_uring, which containers often
+// lack. Callers must therefore provide a fallback.
 package uring

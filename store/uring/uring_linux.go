@@ -15,11 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel's interface; see io_uring_setup(2) and io_uring_enter(2).
+// Constants of the kernel ABI. See io_uring_setup(2) and io_uring_enter(2).
 const (
-	opWrite           = 23
-	sqeAsync          = 1 << 4 // by a thread of the kernel, so that submitting never waits
-	featNativeWorkers = 1 << 9 // such threads belong to the process, and end before its files are closed
+	opWrite  = 23
+	sqeAsync = 1 << 4 // run the operation on a kernel thread, so that submitting never blocks
+	// worker threads belong to the process and exit before its files are closed
+	featNativeWorkers = 1 << 9
 	enterGetEvents    = 1
 	offsetOfEntries   = 0x10000000
 )
@@ -58,10 +59,10 @@ type completion struct {
 	_      uint32
 }
 
-// slowEvery is how often a write that takes long is reported.
+// slowEvery is the interval at which a slow write is reported.
 const slowEvery = 5 * time.Second
 
-// Writer writes to one file, for one goroutine at a time.
+// Writer writes to one file. It is not safe for concurrent use.
 type Writer struct {
 	fd       int32
 	uncached *os.File // the same file, opened with O_DIRECT; may be nil
@@ -71,24 +72,25 @@ type Writer struct {
 	ringFD uintptr
 	poller syscall.RawConn
 	layout params
-	// queues and entries are shared with the kernel. There is one entry, and the index of the
-	// submission queue, being zero, names it.
+	// queues and entries are memory shared with the kernel. There is a single submission entry. The
+	// submission queue's index array is zero-initialized, so it always refers to that entry.
 	queues, entries []byte
-	patience        time.Duration
+	slowInterval    time.Duration
 }
 
-// NewWriter returns a writer for an open file, which must outlive it. slow is called every five
-// seconds while a write lasts. An error means that io_uring cannot be used here.
+// NewWriter returns a writer for the open file fd, which must stay open until the writer is closed.
+// slow is called every five seconds while a write is pending. An error means that io_uring is
+// unavailable.
 func NewWriter(fd uintptr, slow func(took time.Duration)) (*Writer, error) {
-	w := &Writer{fd: int32(fd), slow: slow, patience: slowEvery}
+	w := &Writer{fd: int32(fd), slow: slow, slowInterval: slowEvery}
 	ringFD, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&w.layout)), 0)
 	if errno != 0 {
 		return nil, os.NewSyscallError("io_uring_setup", errno)
 	}
-	err := unix.SetNonblock(int(ringFD), true) // which has package os use the poller
+	err := unix.SetNonblock(int(ringFD), true) // makes package os register the descriptor with the poller
 	w.ringFD, w.ring = ringFD, os.NewFile(ringFD, "io_uring")
 	if err == nil {
-		err = w.attach()
+		err = w.mapQueues()
 	}
 	if err != nil {
 		return nil, errors.Join(err, w.Close())
@@ -96,44 +98,46 @@ func NewWriter(fd uintptr, slow func(took time.Duration)) (*Writer, error) {
 	return w, nil
 }
 
-func (w *Writer) attach() (err error) {
+func (w *Writer) mapQueues() (err error) {
 	l := &w.layout
 	if l.features&featNativeWorkers == 0 {
-		return fmt.Errorf("%w: io_uring of Linux before 5.12", errors.ErrUnsupported)
+		return fmt.Errorf("%w: io_uring requires Linux 5.12 or later", errors.ErrUnsupported)
 	}
-	share := func(offset int64, size uintptr) ([]byte, error) {
+	mmap := func(offset int64, size uintptr) ([]byte, error) {
 		b, err := unix.Mmap(int(w.ringFD), offset, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 		return b, os.NewSyscallError("mmap", err)
 	}
 	size := max(uintptr(l.sq.array+4*l.sqEntries), uintptr(l.cq.entries)+uintptr(l.cqEntries)*unsafe.Sizeof(completion{}))
-	if w.queues, err = share(0, size); err != nil {
+	if w.queues, err = mmap(0, size); err != nil {
 		return err
 	}
-	if w.entries, err = share(offsetOfEntries, unsafe.Sizeof(submission{})); err != nil {
+	if w.entries, err = mmap(offsetOfEntries, unsafe.Sizeof(submission{})); err != nil {
 		return err
 	}
 	if w.poller, err = w.ring.SyscallConn(); err != nil {
 		return err
 	}
-	return w.ring.SetReadDeadline(time.Time{}) // it fails unless the poller has taken the ring
+	return w.ring.SetReadDeadline(time.Time{}) // fails unless the ring is registered with the poller
 }
 
-// BypassCache makes writes go past the page cache, until the file system refuses one: their
-// address, length and offset have to be multiples of its block size. name is that of the file.
+// BypassCache reopens the file, whose path is name, with O_DIRECT so that writes bypass the page
+// cache. The address, length and offset of a direct write must be multiples of the file system's
+// block size. Once the file system rejects a direct write, the Writer reverts to cached writes.
 func (w *Writer) BypassCache(name string) (err error) {
 	w.uncached, err = os.OpenFile(name, os.O_WRONLY|syscall.O_DIRECT, 0)
 	return err
 }
 
-// WriteAt is pwrite(2) on a file with O_DSYNC: it returns nil once p is on disk, which says nothing
-// of the rest of the file. After an error any part of p may have been written, and is not durable.
+// WriteAt behaves like pwrite(2) on a file opened with O_DSYNC. A nil error means that p is
+// durable, but other parts of the file may not be. After an error, any part of p may have been
+// written, and none of it is guaranteed to be durable.
 func (w *Writer) WriteAt(p []byte, offset int64) (int, error) {
 	if w.uncached != nil {
 		n, err := w.write(int32(w.uncached.Fd()), p, offset)
 		if !errors.Is(err, syscall.EINVAL) {
 			return n, err
 		}
-		_ = w.uncached.Close() // it holds nothing back
+		_ = w.uncached.Close() // it has no buffered data
 		w.uncached = nil
 	}
 	return w.write(w.fd, p, offset)
@@ -163,7 +167,7 @@ func (w *Writer) write(fd int32, p []byte, offset int64) (int, error) {
 	}
 }
 
-// submit hands the entry to the kernel. After an error the kernel does not have it.
+// submit submits the entry to the kernel. If it returns an error, the entry was not submitted.
 func (w *Writer) submit() error {
 	head, tail := w.counter(w.layout.sq.head), w.counter(w.layout.sq.tail)
 	next := tail.Add(1)
@@ -175,18 +179,19 @@ func (w *Writer) submit() error {
 	return nil
 }
 
-// await returns the result of the entry. It never gives up, since the kernel has the caller's bytes.
+// await waits for the submitted entry to complete and returns its result. It cannot time out,
+// because the kernel is still using the caller's buffer.
 func (w *Writer) await() int32 {
 	head, tail := w.counter(w.layout.cq.head), w.counter(w.layout.cq.tail)
 	completed := func(uintptr) bool { return head.Load() != tail.Load() }
 	for began := time.Now(); !completed(0); {
-		_ = w.ring.SetReadDeadline(time.Now().Add(w.patience)) // attach has shown that it works
+		_ = w.ring.SetReadDeadline(time.Now().Add(w.slowInterval)) // mapQueues has verified that deadlines work
 		if err := w.poller.Read(completed); errors.Is(err, os.ErrDeadlineExceeded) {
 			if !completed(0) {
 				w.slow(time.Since(began))
 			}
 		} else if err != nil {
-			_, _, _ = unix.Syscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 0, 1, enterGetEvents, 0, 0) // the loop looks at what came of it
+			_, _, _ = unix.Syscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 0, 1, enterGetEvents, 0, 0) // the loop condition checks the result
 		}
 	}
 	defer head.Add(1)
@@ -198,7 +203,7 @@ func (w *Writer) counter(offset uint32) *atomic.Uint32 {
 	return (*atomic.Uint32)(unsafe.Pointer(&w.queues[offset]))
 }
 
-// Close releases the ring, and leaves the file open.
+// Close releases the ring. It does not close the file passed to NewWriter.
 func (w *Writer) Close() error {
 	err := w.ring.Close()
 	if w.uncached != nil {

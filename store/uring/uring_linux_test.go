@@ -44,14 +44,14 @@ func create(t *testing.T) *os.File {
 	return f
 }
 
-func TestLayoutsAreTheKernels(t *testing.T) {
+func TestStructLayoutsMatchKernel(t *testing.T) {
 	got := [...]uintptr{unsafe.Sizeof(params{}), unsafe.Sizeof(submission{}), unsafe.Sizeof(completion{})}
 	if want := [...]uintptr{120, 64, 16}; got != want {
 		t.Errorf("the sizes are %v, want %v", got, want)
 	}
 }
 
-func TestWritesGoWhereTheyBelong(t *testing.T) {
+func TestWriteAtUsesOffset(t *testing.T) {
 	f := create(t)
 	w := writerOf(t, f, func(time.Duration) {})
 	var want []byte
@@ -68,7 +68,7 @@ func TestWritesGoWhereTheyBelong(t *testing.T) {
 }
 
 // The system is asked how many pages of the file are still to be written.
-func TestWritesAreOnDisk(t *testing.T) {
+func TestWritesAreDurable(t *testing.T) {
 	f := create(t)
 	w := writerOf(t, f, func(time.Duration) {})
 	dirty := func() uint64 {
@@ -90,7 +90,7 @@ func TestWritesAreOnDisk(t *testing.T) {
 	}
 }
 
-func TestBypassOfTheCache(t *testing.T) {
+func TestBypassCache(t *testing.T) {
 	f := create(t)
 	w := writerOf(t, f, func(time.Duration) {})
 	switch err := w.BypassCache(f.Name()); {
@@ -113,7 +113,7 @@ func TestBypassOfTheCache(t *testing.T) {
 	}
 }
 
-func TestErrorsComeThrough(t *testing.T) {
+func TestWriteErrorsAreReturned(t *testing.T) {
 	f, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
 		skiptest.Missing(t, "the device /dev/full: %v", err)
@@ -147,7 +147,7 @@ func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
 			read()
 		}
 	})
-	w.patience = time.Millisecond
+	w.slowInterval = time.Millisecond
 	if n, failure := w.WriteAt([]byte("x"), 0); n != 1 || failure != nil || err != nil || reports < 3 {
 		t.Errorf("%d bytes after %d reports: %v, %v", n, reports, failure, err)
 	}

@@ -292,7 +292,7 @@ func TestStrangersOnTheNodePort(t *testing.T) {
 		as := func(source *certs.Source, id ring.NodeID) gossip.Wire {
 			transport := must(rpc.New(rpc.Options{
 				Node: id, Certs: source, Dial: stranger.dial, Logger: slog.New(slog.DiscardHandler), Resolve: func(ring.NodeID) (string, bool) { return "", false },
-				Admit: func(*certs.Peer, [16]byte) error { return nil }, Refused: func(net.Addr, *certs.Peer, error) {},
+				Admit: func(*certs.Peer, [16]byte) error { return nil }, OnAuthFailure: func(net.Addr, *certs.Peer, error) {},
 			}))
 			t.Cleanup(transport.Close)
 			return gossip.Wire{Transport: transport}
@@ -312,7 +312,7 @@ func TestStrangersOnTheNodePort(t *testing.T) {
 		// These trust the cluster, so it is the node that has to refuse.
 		foreign := must(api.LoadTLS(other.Make(certs.Node, "n2")))
 		foreign.RootCAs, foreign.ServerName = c.ca.Client("").RootCAs, "localhost"
-		for words, config := range map[string]*tls.Config{"unknown authority": foreign, "is not a node's": c.ca.Client("alice"), "didn't provide a certificate": c.ca.Client("")} {
+		for words, config := range map[string]*tls.Config{"unknown authority": foreign, "is not a node certificate": c.ca.Client("alice"), "didn't provide a certificate": c.ca.Client("")} {
 			conn := tls.Client(must(stranger.dial(ctx, port)), config)
 			if _, err := io.ReadAll(conn); err == nil {
 				t.Errorf("%s: the handshake is not refused", words)
@@ -325,13 +325,13 @@ func TestStrangersOnTheNodePort(t *testing.T) {
 		newcomer := as(n9, ring.NodeID{9})
 		m := must(newcomer.Exchange(ctx, port, state.Map{}))
 		victim := must(m.Find("n2"))
-		refused(as(n9, victim.ID), state.Map{}, "refuses this node's certificate")
+		refused(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
 		c.wantAudited("cannot speak as the member n2")
 		victim.Name, victim.Version = "n9", victim.Version+1
 		refused(newcomer, m.With(victim), "names are fixed")
 
 		must(c.admin(2).RevokeCertificate(ctx, certs.Fingerprint(n9.Certificate())))
 		c.wantAudited("was revoked") // on the connection that was open
-		refused(newcomer, state.Map{}, "refuses this node's certificate")
+		refused(newcomer, state.Map{}, "this node's certificate is revoked")
 	})
 }

@@ -1,4 +1,4 @@
-// Package certstest gives tests a CA in a temporary directory.
+// Package certstest provides tests with a CA in a temporary directory.
 package certstest
 
 import (
@@ -10,10 +10,10 @@ import (
 	"starling/internal/certs"
 )
 
-// Lifetime is that of the certificates. The CA's is ten times as long.
+// Lifetime is the validity period of issued certificates. The CA is valid ten times as long.
 const Lifetime = 365 * 24 * time.Hour
 
-// CA is an authority whose errors end the test.
+// CA wraps a [certs.Authority] with helpers that fail the test on error.
 type CA struct {
 	*certs.Authority
 	Dir string
@@ -50,7 +50,8 @@ func (ca *CA) Node(name string, level certs.Level) *certs.Source {
 	return s
 }
 
-// Client configures a client that trusts the CA. Unless user is empty, it has a new certificate.
+// Client returns a client TLS configuration that trusts the CA. If user is not empty, the
+// configuration includes a newly issued certificate for that user.
 func (ca *CA) Client(user string) *tls.Config {
 	cas, err := certs.Read(filepath.Join(ca.Dir, certs.CAFile))
 	ca.check(err)

@@ -1,5 +1,5 @@
-// Package rpctest supports the tests of packages that use package rpc. It checks the messages that
-// they declare, and provides a [Network] in memory with faults.
+// Package rpctest provides test helpers for packages that use package rpc. It checks message
+// encodings, and provides an in-memory [Network] with fault injection.
 package rpctest
 
 import (
@@ -22,30 +22,30 @@ import (
 	"starling/store/object"
 )
 
-// What a frame holds beside its payload, and the most that one holds.
+// The size of a frame header and the maximum size of a payload, in bytes.
 const (
 	HeaderBytes = wire.HeaderBytes
 	MaxPayload  = wire.MaxPayload
 )
 
-var update = flag.Bool("update-messages", false, "write the golden files of messages")
+var update = flag.Bool("update-messages", false, "rewrite the golden files for RPC messages")
 
-// Message is an example of one kind of message, without its Go type.
+// Message is an example value of one message type, with type-erased encode and decode functions.
 type Message struct {
 	Name   string
-	Full   any // every field set
+	Full   any // an example with every field set
 	Append func(dst []byte, m any) []byte
 	Decode func(b []byte) (any, error)
 
 	empty any
-	// Earlier is an example without the fields that were added later: what a node
-	// that does not know those sends.
+	// Earlier marks an example that omits fields added in later versions, as an older node would
+	// send it.
 	Earlier bool
-	// NeverEmpty: one of nothing is not sent.
+	// NeverEmpty marks a message type whose zero value is never sent.
 	NeverEmpty bool
 }
 
-// Of makes an example. Its golden file is called name.
+// Of returns an example Message. name is the base name of its golden file.
 func Of[T any](name string, full T, e rpc.Encoding[T]) Message {
 	var empty T
 	return Message{
@@ -55,7 +55,7 @@ func Of[T any](name string, full T, e rpc.Encoding[T]) Message {
 	}
 }
 
-// Before has examples be Earlier ones.
+// Before sets Earlier on each of the examples and returns them.
 func Before(all ...Message) []Message {
 	for i := range all {
 		all[i].Earlier = true
@@ -63,28 +63,29 @@ func Before(all ...Message) []Message {
 	return all
 }
 
-// Check holds the messages to what package rpc promises of them: their bytes are those
-// of the golden files, nothing gets lost on the way, cuts are noticed, fields of later
-// versions are skipped, and appending only reads.
+// Check verifies that each message matches its golden file and survives a round trip, that
+// truncation is detected, that fields from newer versions are skipped, and that encoding does not
+// modify the message.
 func Check(t *testing.T, all []Message) {
 	for _, m := range all {
 		t.Run(m.Name, func(t *testing.T) {
 			b := m.Append(nil, m.Full)
 			Golden(t, m.Name, b)
-			m.travels(t, b, m.Full)
+			m.checkDecodesTo(t, b, m.Full)
 			if !bytes.Equal(m.Append([]byte("before"), m.Full), append([]byte("before"), b...)) {
-				t.Error("does not append")
+				t.Error("Append does not preserve the existing contents of dst")
 			}
 			if m.Earlier {
 				return
 			}
-			m.travels(t, later(b), m.Full)
-			m.cuts(t, b)
-			full(t, m.Name, reflect.ValueOf(m.Full))
+			m.checkDecodesTo(t, withUnknownFields(b), m.Full)
+			m.checkTruncation(t, b)
+			checkAllFieldsSet(t, m.Name, reflect.ValueOf(m.Full))
 			if !m.NeverEmpty {
-				m.travels(t, m.Append(nil, m.empty), m.empty)
+				m.checkDecodesTo(t, m.Append(nil, m.empty), m.empty)
 			}
-			var wg sync.WaitGroup // others may be sending it too: the race detector finds what writes
+			// encode concurrently, so that the race detector catches writes to the message
+			var wg sync.WaitGroup
 			for range 2 {
 				wg.Go(func() { m.Append(nil, m.Full) })
 			}
@@ -93,15 +94,15 @@ func Check(t *testing.T, all []Message) {
 	}
 }
 
-func (m *Message) travels(t *testing.T, b []byte, want any) {
+func (m *Message) checkDecodesTo(t *testing.T, b []byte, want any) {
 	t.Helper()
 	if got, err := m.Decode(b); err != nil || !reflect.DeepEqual(got, want) {
 		t.Fatalf("got %+v, %v\nwant %+v", got, err, want)
 	}
 }
 
-// later is a message with fields of a later version.
-func later(b []byte) []byte {
+// withUnknownFields returns a copy of b with additional fields, as a newer version might send.
+func withUnknownFields(b []byte) []byte {
 	b = protowire.AppendVarint(protowire.AppendTag(slices.Clone(b), 100, protowire.VarintType), 1)
 	b = protowire.AppendFixed32(protowire.AppendTag(b, 101, protowire.Fixed32Type), 1)
 	b = protowire.AppendFixed64(protowire.AppendTag(b, 102, protowire.Fixed64Type), 1)
@@ -109,11 +110,11 @@ func later(b []byte) []byte {
 	return protowire.AppendString(protowire.AppendTag(b, 103, protowire.BytesType), "again")
 }
 
-func (m *Message) cuts(t *testing.T, b []byte) {
+func (m *Message) checkTruncation(t *testing.T, b []byte) {
 	for n := range b {
 		got, err := m.Decode(b[:n])
 		if err == nil && reflect.DeepEqual(got, m.Full) {
-			t.Errorf("%d of %d bytes pass for the whole", n, len(b))
+			t.Errorf("the first %d of %d bytes decode to the complete message", n, len(b))
 		}
 		if err != nil && !errors.Is(err, rpc.ErrMalformed) {
 			t.Errorf("%v is not ErrMalformed", err)
@@ -121,18 +122,18 @@ func (m *Message) cuts(t *testing.T, b []byte) {
 	}
 }
 
-// full finds fields that are not set: one that is new in a message, and forgotten
-// where that is described. The tag rpc:"-" marks a field that never travels.
-func full(t *testing.T, path string, v reflect.Value) {
+// checkAllFieldsSet reports the fields of an example that are zero. This catches a field that was
+// added to a message but not to its encoding. The tag rpc:"-" marks a field that is never sent.
+func checkAllFieldsSet(t *testing.T, path string, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
-		full(t, path, v.Elem())
+		checkAllFieldsSet(t, path, v.Elem())
 	case reflect.Struct:
 		if v.Type() == reflect.TypeFor[object.Object]() || v.Type().PkgPath() == "starling/gossip/state" {
-			return // they have encodings of their own
+			return // these types have their own encodings
 		}
 		if strings.HasPrefix(v.Type().Name(), "Answer[") {
-			return // it has a value or an error
+			return // holds either a value or an error, never both
 		}
 		for i := range v.NumField() {
 			f := v.Type().Field(i)
@@ -142,16 +143,16 @@ func full(t *testing.T, path string, v reflect.Value) {
 			if v.Field(i).IsZero() {
 				t.Errorf("%s.%s is not set", path, f.Name)
 			}
-			full(t, path+"."+f.Name, v.Field(i))
+			checkAllFieldsSet(t, path+"."+f.Name, v.Field(i))
 		}
 	case reflect.Slice:
 		for i := range v.Len() {
-			full(t, path+"["+string(rune('0'+i))+"]", v.Index(i))
+			checkAllFieldsSet(t, path+"["+string(rune('0'+i))+"]", v.Index(i))
 		}
 	}
 }
 
-// Golden holds bytes against the golden file of that name.
+// Golden compares got with the named golden file.
 func Golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", "golden", name+".hex")
@@ -166,12 +167,13 @@ func Golden(t *testing.T, name string, got []byte) {
 		t.Fatal(err)
 	}
 	if text != string(want) {
-		t.Errorf("%s changed: nodes of different versions would not understand each other\ngot:\n%s\nwant:\n%s", name, text, want)
+		t.Errorf("encoding of %s changed, which breaks compatibility between versions\ngot:\n%s\nwant:\n%s", name, text, want)
 	}
 }
 
-// Fuzz feeds every decoder: what it takes encodes to the same bytes, or to fewer where
-// unknown fields were skipped, and decodes to the same again.
+// Fuzz fuzzes the decoders of all messages. Any input that decodes must re-encode to the same
+// bytes, or to fewer bytes if unknown fields were skipped. The result must then decode to the same
+// value.
 func Fuzz(f *testing.F, all []Message) {
 	for i, m := range all {
 		f.Add(uint8(i), m.Append(nil, m.Full))
@@ -193,16 +195,16 @@ func Fuzz(f *testing.F, all []Message) {
 		}
 		again := m.Append(nil, got)
 		if len(again) > len(b) || len(again) == len(b) && !bytes.Equal(again, b) {
-			t.Fatalf("%s: %x became %x", m.Name, b, again)
+			t.Fatalf("%s: %x was re-encoded as %x", m.Name, b, again)
 		}
 		twice, err := m.Decode(again)
 		if err != nil || !reflect.DeepEqual(twice, got) {
-			t.Fatalf("%s: %+v became %+v, %v", m.Name, got, twice, err)
+			t.Fatalf("%s: round trip changed %+v to %+v, error: %v", m.Name, got, twice, err)
 		}
 	})
 }
 
-// Bench measures both directions of every message.
+// Bench benchmarks the encoding and decoding of every message.
 func Bench(b *testing.B, all []Message) {
 	for _, m := range all {
 		encoded := m.Append(nil, m.Full)
@@ -223,17 +225,17 @@ func Bench(b *testing.B, all []Message) {
 	}
 }
 
-// Refusal is a decoder's error alone.
-func Refusal[T any](e rpc.Encoding[T]) func([]byte) error {
+// DecodeError returns a function that decodes its input with e and returns only the error.
+func DecodeError[T any](e rpc.Encoding[T]) func([]byte) error {
 	return func(b []byte) error {
 		_, err := e.Decode(b)
 		return err
 	}
 }
 
-// Refuses gives a function that fails the test unless a decoder refuses some bytes,
-// with a text.
-func Refuses(t *testing.T) func(name string, decode func([]byte) error, in []byte, want string) {
+// ExpectMalformed returns a function that fails the test unless decode rejects in with an
+// [rpc.ErrMalformed] whose text contains want.
+func ExpectMalformed(t *testing.T) func(name string, decode func([]byte) error, in []byte, want string) {
 	return func(name string, decode func([]byte) error, in []byte, want string) {
 		t.Helper()
 		if err := decode(in); !errors.Is(err, rpc.ErrMalformed) || !strings.Contains(err.Error(), want) {
@@ -242,19 +244,19 @@ func Refuses(t *testing.T) func(name string, decode func([]byte) error, in []byt
 	}
 }
 
-// Uint appends a field by hand, even a zero one.
+// Uint appends a varint field, even if x is zero. Tests use it to build invalid messages.
 func Uint(dst []byte, num protowire.Number, x uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, num, protowire.VarintType), x)
 }
 
-// Text is Uint for bytes, and for a message within the message.
+// Text is like Uint for a string, a byte slice or a nested message.
 func Text[T string | []byte](dst []byte, num protowire.Number, x T) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(dst, num, protowire.BytesType), []byte(x))
 }
 
 var errorField = rpc.Message(func(c *rpc.Codec, x *error) { c.Error(1, x) })
 
-// ErrorPayload is what is sent of an error.
+// ErrorPayload returns the wire encoding of err.
 func ErrorPayload(err error) []byte {
 	b := errorField.Append(nil, err)
 	_, _, n := protowire.ConsumeTag(b)
@@ -262,7 +264,7 @@ func ErrorPayload(err error) []byte {
 	return payload
 }
 
-// Remote is an error as the far side finds it.
+// Remote returns err as a remote caller would receive it.
 func Remote(err error) *rpc.RemoteError {
 	far, bad := errorField.Decode(errorField.Append(nil, err))
 	if bad != nil {

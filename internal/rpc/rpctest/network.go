@@ -12,7 +12,7 @@ import (
 	"starling/ring"
 )
 
-// Fault is what a [Network] does to the requests that are sent to one node.
+// Fault determines how a [Network] handles the requests sent to one node.
 type Fault int
 
 const (
@@ -24,7 +24,8 @@ const (
 	Hung
 	// LostReply delivers requests, and then fails the call with [rpc.ErrUnknown].
 	LostReply
-	// Held delivers requests only after [Network.Release]. Until then it is like Hung.
+	// Held delivers requests only after [Network.Release] is called. Until then it behaves like
+	// Hung.
 	Held
 )
 
@@ -35,7 +36,7 @@ type Call struct {
 	Request, Reply any
 }
 
-// Deliver carries a call through the rest of the network, and fills in its reply.
+// Deliver passes a call to the next stage of the network and fills in its reply.
 type Deliver func(context.Context, Call) error
 
 // An Interceptor sees a call before delays and faults apply to it. It may observe, delay or fail the
@@ -102,7 +103,7 @@ func (n *Network) Intercept(intercept Interceptor) {
 	n.entry = func(ctx context.Context, c Call) error { return intercept(ctx, c, next) }
 }
 
-// Caller returns what a node sends its requests through.
+// Caller returns an [rpc.Caller] that sends requests on behalf of the node from.
 func (n *Network) Caller(from ring.NodeID) rpc.Caller { return caller{n, from} }
 
 type caller struct {
@@ -137,7 +138,7 @@ func (n *Network) deliver(ctx context.Context, c Call) error {
 	if delay > 0 && sleep.For(ctx, delay) != nil {
 		return timedOut(ctx)
 	}
-	err := rpc.Answer(ctx, handlers, c.Method, c.Request, c.Reply)
+	err := rpc.Dispatch(ctx, handlers, c.Method, c.Request, c.Reply)
 	if fault == LostReply {
 		return rpc.ErrUnknown
 	}

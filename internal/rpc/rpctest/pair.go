@@ -10,8 +10,8 @@ import (
 	"starling/ring"
 )
 
-// Pair is a node with handlers, at an address, and another that calls it over a real
-// connection.
+// Pair starts a server with the given handlers, and a client that calls it over a real TCP
+// connection. It returns the client's transport and the server's ID and address.
 func Pair(t testing.TB, handlers ...rpc.Handler) (caller *rpc.Transport, to ring.NodeID, addr string) {
 	t.Helper()
 	to = ring.NodeID{0: 0xb0, 15: 2}

@@ -61,7 +61,7 @@ func codeQuestion(c *rpc.Codec, q *question) {
 // codeID is the first field of a message that is about a node.
 func codeID(c *rpc.Codec, id *ring.NodeID) {
 	if c.ID(1, id); c.Reading() && id.IsZero() {
-		c.Refuse("no node")
+		c.FailMessage("no node")
 	}
 }
 
@@ -135,7 +135,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
-	if c.Filled(1, x.Traffic != traffic.Counts{}) {
+	if c.NonEmpty(1, x.Traffic != traffic.Counts{}) {
 		rpc.ArrayOrNone(c, 1, x.Traffic[:])
 	}
 	rpc.Number(c, 2, &x.Syncs, anyNumber)
@@ -177,7 +177,7 @@ func codePast(c *rpc.Codec, p *diagnosis.Past) {
 	}
 	if c.Bytes(1, &b, maxPast); c.Reading() {
 		if err := json.Unmarshal(b, p); err != nil {
-			c.Refuse("%v", err)
+			c.FailMessage("%v", err)
 		}
 	}
 }

@@ -235,9 +235,9 @@ func stateOf(err error) diagnosis.LinkState {
 	switch {
 	case errors.Is(err, rpc.ErrWrongNode), errors.Is(err, rpc.ErrWrongCluster):
 		return diagnosis.Usurped
-	case errors.Is(err, rpc.ErrRefused):
+	case errors.Is(err, rpc.ErrUntrustedPeer):
 		return diagnosis.Untrusted
-	case errors.Is(err, rpc.ErrRejected):
+	case errors.Is(err, rpc.ErrRejectedByPeer):
 		return diagnosis.Rejecting
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return diagnosis.Refused

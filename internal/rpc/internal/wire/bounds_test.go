@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestQueueBoundRefuses(t *testing.T) {
+func TestRejectsCallsWhenSendQueueIsFull(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		r.opts.QueueBytes = 1000
@@ -29,7 +29,7 @@ func TestQueueBoundRefuses(t *testing.T) {
 	})
 }
 
-func TestPendingBoundRefuses(t *testing.T) {
+func TestRejectsCallsBeyondMaxPending(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		r := newRig(t, func(context.Context, uint8, []byte, *Buffer) error {
@@ -59,7 +59,7 @@ func TestPendingBoundRefuses(t *testing.T) {
 	})
 }
 
-func TestInFlightBoundsRefuse(t *testing.T) {
+func TestRejectsRequestsBeyondInFlightLimits(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		bound func(o *Options)
@@ -221,7 +221,7 @@ func (c *crowd) end() {
 
 // One connection takes all that the server has; what the others are sure of is
 // left to them, and no more.
-func TestServerBoundOfRequests(t *testing.T) {
+func TestServerRequestLimit(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const each = 3
 		c := newCrowd(t, func(o *Options) { o.MaxServerInFlight = each * shares })
@@ -237,7 +237,7 @@ func TestServerBoundOfRequests(t *testing.T) {
 	})
 }
 
-func TestServerBoundOfBytes(t *testing.T) {
+func TestServerByteLimit(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const part = 1000
 		c := newCrowd(t, func(o *Options) { o.MaxServerInFlightBytes = part * shares })

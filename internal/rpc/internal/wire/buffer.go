@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// keptBytes is the largest buffer that goes back to the pool.
-const keptBytes = 64 << 10
+// maxPooledBytes is the capacity of the largest buffer that is kept for reuse.
+const maxPooledBytes = 64 << 10
 
-// Buffer is an outgoing message. Its first HeaderBytes are the frame's header;
-// append the payload to B. Whoever is given a Buffer owns it: a call or reply
-// takes it over.
+// Buffer holds an outgoing message. The first HeaderBytes of B are reserved for the frame header,
+// and the payload is appended after them. Passing a Buffer to a call or a reply transfers ownership
+// of it.
 type Buffer struct {
 	B []byte
-	// Hold, if a handler sets it, keeps its reply back until it calls release, once. An error
-	// is sent in place of the reply. The request counts as running until then.
+	// Hold may be set by a handler to defer its reply. The reply is sent when Hold calls release,
+	// which it must do exactly once. If release is passed an error, that error is sent instead. The
+	// request counts as running until then.
 	Hold func(release func(error))
 
 	h        header
@@ -23,8 +24,7 @@ type Buffer struct {
 
 var buffers = sync.Pool{New: func() any { return new(Buffer) }}
 
-// NewBuffer is an empty message with room for a payload of size bytes; size is
-// a hint.
+// NewBuffer returns an empty message. size is a hint for the payload size in bytes.
 func NewBuffer(size int) *Buffer {
 	b := buffers.Get().(*Buffer)
 	if need := HeaderBytes + size; cap(b.B) < need {
@@ -34,25 +34,25 @@ func NewBuffer(size int) *Buffer {
 	return b
 }
 
-// Release gives up a Buffer that was not handed on.
+// Release returns b to the pool. It must only be called by the owner of b.
 func (b *Buffer) Release() {
-	if cap(b.B) > keptBytes {
+	if cap(b.B) > maxPooledBytes {
 		b.B = nil
 	}
 	buffers.Put(b)
 }
 
-// reset drops the payload, and everything that was said of it.
+// reset clears the payload and all metadata.
 func (b *Buffer) reset() {
 	b.B = b.B[:HeaderBytes]
 	b.Hold, b.h = nil, header{}
 	b.deadline = time.Time{}
 }
 
-// payloadBytes is the size of the message.
+// payloadBytes returns the size of the message without the frame header.
 func (b *Buffer) payloadBytes() int { return len(b.B) - HeaderBytes }
 
-// seal completes the frame as of now.
+// seal writes the frame header, computing the remaining timeout relative to now.
 func (b *Buffer) seal(now time.Time, clock uint64) {
 	b.h.budget, b.h.clock = budget(b.deadline, now), clock
 	b.h.seal(b.B)

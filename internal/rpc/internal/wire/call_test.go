@@ -135,11 +135,11 @@ func TestExpiredRequestDoesNotRun(t *testing.T) {
 	c := &serverConn{srv: srv, running: map[uint64]*task{}}
 	near, far := net.Pipe()
 	defer near.Close()
-	c.init(srv.opts, far, c.failed)
+	c.init(srv.opts, far, c.onFailure)
 	c.out.out = socket
 	late := &task{conn: c, id: 7, method: 1}
 	late.ctx.deadline = time.Now().Add(-time.Microsecond)
-	if err := c.enter(late); err != nil {
+	if err := c.acquire(late); err != nil {
 		t.Fatal(err)
 	}
 	late.Run()
@@ -273,7 +273,7 @@ func TestOutcomeClassification(t *testing.T) {
 }
 
 // A call behind one that the socket does not take was never sent.
-func TestQueuedCallIsCertain(t *testing.T) {
+func TestQueuedCallIsNotReportedAsLost(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		t.Run(fmt.Sprintf("connection lost %v", lost), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -304,7 +304,7 @@ func TestQueuedCallIsCertain(t *testing.T) {
 	}
 }
 
-func TestPanicIsOneFailedCall(t *testing.T) {
+func TestPanicFailsOnlyOneCall(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, func(ctx context.Context, m uint8, payload []byte, reply *Buffer) error {
 			if string(payload) == "bad" {
@@ -370,7 +370,7 @@ func TestDuplicateRequestIDEndsConnection(t *testing.T) {
 }
 
 // The caller's clock is a lower bound of the server's, whatever the delays and within the allowed drift.
-func TestARequestIsNeverTakenToBeYounger(t *testing.T) {
+func TestRequestAgeIsNeverUnderestimated(t *testing.T) {
 	at := func(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * time.Millisecond) }
 	server, caller := &clock{origin: at(0)}, &clock{origin: at(300), isCaller: true} // the preface took 300 ms
 	age := func(sent, arrived int) time.Duration {

@@ -8,35 +8,40 @@ import (
 	"time"
 )
 
-// Conn is the calling end of a connection.
+// Conn is the client end of a connection.
 type Conn struct {
 	link
-	onRetire func(reason error) // no longer for new calls; may run more than once
-	// The pools are not shared: channels and timers of a test's bubble must not get into another.
+	// called when the connection stops accepting new calls; may run more than once
+	onRetire func(reason error)
+	// These pools are per connection, because channels and timers created in one synctest bubble
+	// must not be reused in another.
 	calls, waiters sync.Pool
 
 	mu      sync.Mutex
 	pending map[uint64]*call
 	lastID  uint64
-	retired error // why no new call is taken
-	watched bool  // keepalive looks often: a call waits, or went unanswered
+	retired error // if non-nil, the reason why new calls are rejected
+	// whether keepalive is in busy mode because a call is pending or got no reply
+	watched bool
 }
 
-// Receiver takes the outcome of a call: the results of [Conn.Call]. It must not wait for anything,
-// because it may be called by the goroutine that reads the replies to all others.
+// Receiver receives the result of a call, with the same meaning as the results of [Conn.Call].
+// Receive must not block, because it may run on the goroutine that reads all replies on the
+// connection.
 type Receiver interface {
 	Receive(payload []byte, err error)
 }
 
-// call is one request that waits. Whoever takes it out of pending owns it, and finishes it.
+// call is a pending request. The goroutine that removes it from Conn.pending owns it and must
+// finish it.
 type call struct {
-	id, seq uint64 // of the request, and of its frame in the writer
+	id, seq uint64 // request ID, and the frame's sequence number in the writer
 	to      Receiver
-	timer   *time.Timer // ends it at its deadline; nil until it has had one
+	timer   *time.Timer // stops the call at its deadline; created on first use
 	timed   bool
 }
 
-// waiter is the Receiver of [Conn.Call].
+// waiter is the Receiver used by [Conn.Call].
 type waiter chan outcome
 
 type outcome struct {
@@ -47,21 +52,22 @@ type outcome struct {
 // Receive implements [Receiver].
 func (w waiter) Receive(payload []byte, err error) { w <- outcome{payload, err} }
 
-// Peer is what the other side said of itself.
+// Peer returns the preface that the remote node sent.
 func (c *Conn) Peer() Preface { return c.peer }
 
-// Version is the protocol version that both sides speak.
+// Version returns the negotiated protocol version.
 func (c *Conn) Version() uint16 { return c.version }
 
-// Call sends a request and waits for its reply, whose payload the caller owns.
-// It takes req over. The errors are those of the package's first invariant: a
-// [RemoteError] is the peer's own answer; of the rest only one that wraps
-// [ErrLost] leaves open whether the request had an effect. When ctx ends, the
-// error wraps ctx.Err and the peer is told to stop.
+// Call sends a request and waits for the reply. It takes ownership of req, and the caller owns the
+// returned payload.
+//
+// An error returned by the peer is a [RemoteError]. Any other error means that the request had no
+// effect, unless it wraps [ErrLost]. If ctx is done first, Call sends a cancellation to the peer
+// and returns an error that wraps ctx.Err().
 func (c *Conn) Call(ctx context.Context, method uint8, req *Buffer) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		req.Release()
-		return nil, fmt.Errorf("wire: not sent: %w", err)
+		return nil, fmt.Errorf("wire: request not sent: %w", err)
 	}
 	w, ok := c.waiters.Get().(waiter)
 	if !ok {
@@ -80,14 +86,15 @@ func (c *Conn) Call(ctx context.Context, method uint8, req *Buffer) ([]byte, err
 	}
 }
 
-// Start is [Conn.Call] without a goroutine that waits. The receiver is called exactly once: by the
-// deadline, unless that is zero, and perhaps before Start returns. The ID is for [Conn.Stop].
+// Start is the asynchronous version of [Conn.Call]. The receiver is called exactly once, possibly
+// before Start returns, and no later than the deadline if that is non-zero. The returned ID can be
+// passed to [Conn.Stop].
 func (c *Conn) Start(deadline time.Time, method uint8, req *Buffer, to Receiver) (id uint64) {
 	var timeout time.Duration
 	if !deadline.IsZero() {
 		if timeout = time.Until(deadline); timeout <= 0 {
 			req.Release()
-			to.Receive(nil, fmt.Errorf("wire: not sent: %w", context.DeadlineExceeded))
+			to.Receive(nil, fmt.Errorf("wire: request not sent: %w", context.DeadlineExceeded))
 			return 0
 		}
 	}
@@ -95,7 +102,7 @@ func (c *Conn) Start(deadline time.Time, method uint8, req *Buffer, to Receiver)
 	return c.start(method, req, to, timeout)
 }
 
-// start begins a call that is stopped after timeout, unless that is 0.
+// start starts a call. If timeout is non-zero, the call is stopped after that duration.
 func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Duration) (id uint64) {
 	c.mu.Lock()
 	w, err := c.send(method, req)
@@ -115,7 +122,7 @@ func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Durati
 	return w.id
 }
 
-// send queues a request, and enters it into the table of those that wait. mu is held.
+// send queues a request and adds it to c.pending. c.mu must be held.
 func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 	if err := c.admit(req); err != nil {
 		req.Release()
@@ -125,11 +132,11 @@ func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 	req.h = header{id: c.lastID, kind: kindRequest, method: method}
 	seq, err := c.out.send(req)
 	if err != nil {
-		return nil, c.notSent(err)
+		return nil, c.notSentError(err)
 	}
 	if !c.watched {
 		c.watched = true
-		c.hurry()
+		c.wakeKeepalive()
 	}
 	w, ok := c.calls.Get().(*call)
 	if !ok {
@@ -141,21 +148,22 @@ func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 	return w, nil
 }
 
-// admit says why a request cannot be sent. mu is held.
+// admit returns an error if req cannot be sent. c.mu must be held.
 func (c *Conn) admit(req *Buffer) error {
 	switch {
 	case req.payloadBytes() > c.opts.maxPayload:
-		return fmt.Errorf("%w: request of %d bytes, at most %d", ErrTooLarge, req.payloadBytes(), c.opts.maxPayload)
+		return fmt.Errorf("%w: request has %d bytes, limit is %d", ErrTooLarge, req.payloadBytes(), c.opts.maxPayload)
 	case c.retired != nil:
 		return fmt.Errorf("%w: %w", ErrDown, c.retired)
 	case len(c.pending) >= c.opts.MaxPending:
-		c.opts.Metrics.refusedClient.Inc()
-		return fmt.Errorf("%w: %d calls wait for this peer", ErrOverloaded, len(c.pending))
+		c.opts.Metrics.rejectedClient.Inc()
+		return fmt.Errorf("%w: %d calls to this peer are pending", ErrOverloaded, len(c.pending))
 	}
 	return nil
 }
 
-// take removes a call from the table; nil: somebody else did.
+// take removes a call from c.pending and returns it. It returns nil if the call has already been
+// removed.
 func (c *Conn) take(id uint64) *call {
 	c.mu.Lock()
 	w := c.pending[id]
@@ -173,48 +181,49 @@ func (c *Conn) take(id uint64) *call {
 	return w
 }
 
-// finish hands over the outcome of a call that was taken.
+// finish delivers the result of a call that has been removed from c.pending.
 func (c *Conn) finish(w *call, payload []byte, err error) {
 	to := w.to
-	if !w.timed || w.timer.Stop() { // or the timer could stop the next call in its place
+	if !w.timed || w.timer.Stop() { // if the timer has fired, it could stop the next call that reuses w
 		w.to = nil
 		c.calls.Put(w)
 	}
 	to.Receive(payload, err)
 }
 
-func (c *Conn) notSent(err error) error {
+func (c *Conn) notSentError(err error) error {
 	if errors.Is(err, ErrOverloaded) {
-		c.opts.Metrics.refusedClient.Inc()
+		c.opts.Metrics.rejectedClient.Inc()
 		return fmt.Errorf("%w: the send queue to this peer is full", err)
 	}
 	return fmt.Errorf("%w: %w", ErrDown, err)
 }
 
-// Stop ends a call with an error that wraps why, unless it has ended.
-func (c *Conn) Stop(id uint64, why error) {
+// Stop fails a call with an error that wraps cause. It does nothing if the call has already
+// finished.
+func (c *Conn) Stop(id uint64, cause error) {
 	w := c.take(id)
 	switch {
 	case w == nil:
 	case c.out.withdraw(w.seq):
-		c.finish(w, nil, fmt.Errorf("wire: not sent: %w", why))
+		c.finish(w, nil, fmt.Errorf("wire: request not sent: %w", cause))
 	default:
-		// Advice only: the peer that does not get it does work for nothing.
-		_ = c.out.control(header{id: id, kind: kindCancel})
-		c.finish(w, nil, fmt.Errorf("%w: %w", ErrLost, why))
+		// Cancellation is best effort. If the frame is lost, the peer only does unnecessary work.
+		_ = c.out.sendControl(header{id: id, kind: kindCancel})
+		c.finish(w, nil, fmt.Errorf("%w: %w", ErrLost, cause))
 	}
 }
 
-// ended is the end of a call whose connection ended first.
-func (c *Conn) ended(seq uint64) error {
-	if c.out.handed(seq) {
-		return fmt.Errorf("%w: connection ended: %w", ErrLost, c.err)
+// closedError returns the error for a call that was still pending when the connection closed.
+func (c *Conn) closedError(seq uint64) error {
+	if c.out.wasDequeued(seq) {
+		return fmt.Errorf("%w: connection closed: %w", ErrLost, c.err)
 	}
 	return fmt.Errorf("%w: %w", ErrDown, c.err)
 }
 
-// retire takes the connection out of use for new calls; it ends with the last
-// one that waits.
+// retire stops the connection from accepting new calls. The connection is closed when its last
+// pending call finishes.
 func (c *Conn) retire(reason error) {
 	c.mu.Lock()
 	if c.retired == nil {
@@ -228,9 +237,9 @@ func (c *Conn) retire(reason error) {
 	}
 }
 
-// failed runs when the link has ended: nobody waits any longer. Those that did
-// hear of it when the pool has, so that who tries again gets another connection.
-func (c *Conn) failed(err error) {
+// onFailure fails all pending calls after the link has closed. It notifies the pool first, so that
+// a caller that retries immediately gets a new connection.
+func (c *Conn) onFailure(err error) {
 	c.mu.Lock()
 	if c.retired == nil {
 		c.retired = err
@@ -241,27 +250,27 @@ func (c *Conn) failed(err error) {
 	c.opts.Metrics.pendingClient.Add(-int64(len(waiting)))
 	c.onRetire(err)
 	for _, w := range waiting {
-		c.finish(w, nil, c.ended(w.seq))
+		c.finish(w, nil, c.closedError(w.seq))
 	}
 }
 
-// owing is for keepalive: whether the peer owes a sign of life, given whether
-// it was heard since the look before. A call that its caller gave up leaves the
-// question open: the next ones are to know.
-func (c *Conn) owing(heard bool) bool {
+// awaitingPeer reports whether keepalive should stay in busy mode. received is true if data has
+// arrived since the previous check. A cancelled call keeps the connection in busy mode until data
+// arrives, so that a hung peer is detected even if every caller times out first.
+func (c *Conn) awaitingPeer(received bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.watched = len(c.pending) > 0 || !heard
+	c.watched = len(c.pending) > 0 || !received
 	return c.watched
 }
 
-// run reads replies until the connection ends, and returns when all that
-// belongs to it has.
+// run reads replies until the connection closes, and then waits for the connection's goroutines to
+// exit.
 func (c *Conn) run() {
 	c.opts.Metrics.connsClient.Add(1)
 	defer c.opts.Metrics.connsClient.Add(-1)
 	c.wg.Add(1)
-	go c.keepalive(c.owing)
+	go c.keepalive(c.awaitingPeer)
 	c.fail(c.read())
 	c.wg.Wait()
 }
@@ -280,7 +289,7 @@ func (c *Conn) read() error {
 		case kindError:
 			c.deliver(h.id, nil, &RemoteError{Payload: payload})
 		case kindPing:
-			if err := c.out.control(header{kind: kindPong}); err != nil {
+			if err := c.out.sendControl(header{kind: kindPong}); err != nil {
 				return err
 			}
 		case kindGoAway:
@@ -289,8 +298,7 @@ func (c *Conn) read() error {
 	}
 }
 
-// deliver hands a reply to its call. One that nobody waits for any more is
-// dropped.
+// deliver passes a reply to its call. The reply is dropped if the call is no longer pending.
 func (c *Conn) deliver(id uint64, payload []byte, err error) {
 	if w := c.take(id); w != nil {
 		c.finish(w, payload, err)

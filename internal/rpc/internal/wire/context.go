@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// requestContext is the context of a request in a server. Most handlers never
-// wait on it, so the timer and channel of a real one are made when somebody
-// first asks for Done (or derives a context, which asks).
+// requestContext is the context passed to a request handler. Most handlers never wait on their
+// context, so the underlying context, with its timer and channel, is created lazily when Done is
+// first called or a child context is derived.
 type requestContext struct {
-	deadline time.Time // zero: none
+	deadline time.Time // zero if there is no deadline
 	sentAt   time.Time
 
 	mu       sync.Mutex
-	real     context.Context // nil until somebody waits
+	real     context.Context // created lazily by materialize
 	stop     context.CancelFunc
 	canceled bool
 }
@@ -25,8 +25,8 @@ func (c *requestContext) Deadline() (time.Time, bool) { return c.deadline, !c.de
 // Done implements context.Context.
 func (c *requestContext) Done() <-chan struct{} { return c.materialize().Done() }
 
-// Value implements context.Context. A context derived from this one finds the
-// real one through it, and hangs itself there.
+// Value implements context.Context. The context package calls Value to find the underlying
+// cancelable context and register child contexts with it.
 func (c *requestContext) Value(key any) any {
 	if key == (sentAtKey{}) {
 		return &c.sentAt
@@ -36,8 +36,8 @@ func (c *requestContext) Value(key any) any {
 
 type sentAtKey struct{}
 
-// SentAt returns the earliest time at which the request that ctx belongs to can have been sent. For
-// any other context it returns the current time.
+// SentAt returns the earliest time at which the request that ctx belongs to could have been sent.
+// For any other context it returns the current time.
 func SentAt(ctx context.Context) time.Time {
 	if at, ok := ctx.Value(sentAtKey{}).(*time.Time); ok {
 		return *at
@@ -54,14 +54,14 @@ func (c *requestContext) Err() error {
 		return c.real.Err()
 	case c.canceled:
 		return context.Canceled
-	case c.late():
+	case c.expired():
 		return context.DeadlineExceeded
 	default:
 		return nil
 	}
 }
 
-func (c *requestContext) late() bool {
+func (c *requestContext) expired() bool {
 	return !c.deadline.IsZero() && !time.Now().Before(c.deadline)
 }
 
@@ -81,7 +81,7 @@ func (c *requestContext) materialize() context.Context {
 	return c.real
 }
 
-// cancel ends the context.
+// cancel cancels the context.
 func (c *requestContext) cancel() {
 	c.mu.Lock()
 	c.canceled = true

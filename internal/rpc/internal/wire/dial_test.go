@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestRefusedDialFailsAtOnceAndBacksOff(t *testing.T) {
+func TestFailedDialBacksOff(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.newPool()
@@ -34,7 +34,7 @@ func TestRefusedDialFailsAtOnceAndBacksOff(t *testing.T) {
 
 // A node on the address of one that died is dialled at once, and has a backoff
 // of its own.
-func TestANewNodeDoesNotSufferForTheDead(t *testing.T) {
+func TestNewNodeAtSameAddressResetsBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.newPool()
@@ -133,7 +133,7 @@ func TestReconnectAfterRestart(t *testing.T) {
 	})
 }
 
-func TestDialErrorsNameTheReason(t *testing.T) {
+func TestDialErrorsIncludeCause(t *testing.T) {
 	other := [16]byte{0xc2}
 	for _, c := range []struct {
 		name string
@@ -141,7 +141,7 @@ func TestDialErrorsNameTheReason(t *testing.T) {
 		want error
 		text string
 	}{
-		{"another cluster", func(r *rig) { r.srv.Cluster = func() [16]byte { return other } }, ErrWrongCluster, "c2"},
+		{"different cluster", func(r *rig) { r.srv.Cluster = func() [16]byte { return other } }, ErrWrongCluster, "c2"},
 		{"newer", func(r *rig) { r.srv.Versions = Versions{7, 9} }, ErrVersion, "7 to 9"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestPrefaceTimeout(t *testing.T) {
 	})
 }
 
-func TestCloseEndsADial(t *testing.T) {
+func TestCloseCancelsDial(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		ln := r.net.listen("srv")

@@ -56,7 +56,7 @@ func TestGoAwayDrains(t *testing.T) {
 	})
 }
 
-func TestIdleConnectionsDoNotHoldTheDrain(t *testing.T) {
+func TestIdleConnectionsDoNotDelayDrain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.start()
@@ -72,7 +72,7 @@ func TestIdleConnectionsDoNotHoldTheDrain(t *testing.T) {
 }
 
 // A request that crosses the goaway is refused, not lost.
-func TestRequestAfterGoAwayIsRefused(t *testing.T) {
+func TestRequestAfterGoAwayIsRejected(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.srv.DrainTimeout = 3 * time.Second // before the first ping

@@ -17,8 +17,8 @@ const (
 	// MaxPayload is the largest payload of a frame, in bytes.
 	MaxPayload = 64<<20 - HeaderBytes
 
-	// firstChunkBytes is what a declared length may allocate before any of
-	// the payload has arrived.
+	// firstChunkBytes is the maximum amount of memory allocated for a payload before any of it has
+	// arrived.
 	firstChunkBytes = 256 << 10
 	readBufferBytes = 32 << 10
 )
@@ -35,7 +35,7 @@ const (
 	kindGoAway
 )
 
-// header is a frame's header but for the checksum.
+// header holds the fields of a frame header, except for the checksum.
 type header struct {
 	length uint32 // payload bytes
 	id     uint64
@@ -48,8 +48,8 @@ type header struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// seal writes the header into the first HeaderBytes of frame, whose rest is
-// the payload.
+// seal writes the header and checksum into the first HeaderBytes of frame. The rest of frame must
+// already hold the payload.
 func (h header) seal(frame []byte) {
 	le := binary.LittleEndian
 	le.PutUint32(frame[4:], uint32(len(frame)-HeaderBytes))
@@ -75,9 +75,9 @@ func parseHeader(b []byte) header {
 	}
 }
 
-// budget is what a frame says of a deadline: the microseconds left, at least
-// 1 (a request that is already late must not turn into one without a deadline)
-// and at most about 71 minutes.
+// budget converts a deadline to the header's budget field, the number of microseconds remaining.
+// The result is 0 if there is no deadline. Otherwise it is at most about 71 minutes and at least 1,
+// so that an expired request is not mistaken for one without a deadline.
 func budget(deadline, now time.Time) uint32 {
 	if deadline.IsZero() {
 		return 0
@@ -86,7 +86,8 @@ func budget(deadline, now time.Time) uint32 {
 	return uint32(min(max(us, 1), 1<<32-1))
 }
 
-// countingReader counts the reads that brought something, and the bytes.
+// countingReader counts the reads that returned data, and reports their sizes to the bytes
+// callback.
 type countingReader struct {
 	r     io.Reader
 	reads atomic.Uint64
@@ -102,7 +103,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// frameReader takes frames off a stream.
+// frameReader reads frames from a stream.
 type frameReader struct {
 	br         *bufio.Reader
 	maxPayload int
@@ -112,10 +113,9 @@ func newFrameReader(r io.Reader, maxPayload int) *frameReader {
 	return &frameReader{br: bufio.NewReaderSize(r, readBufferBytes), maxPayload: maxPayload}
 }
 
-// next is the next frame and its payload, which the caller owns. It ends with
-// io.EOF between two frames; inside one that is io.ErrUnexpectedEOF. A frame
-// that is too large or fails its checksum is ErrCorrupt, and the stream is of
-// no further use.
+// next returns the next frame's header and payload. The caller owns the payload. It returns io.EOF
+// if the stream ends between frames, and io.ErrUnexpectedEOF if it ends inside a frame. It returns
+// ErrCorrupt for an oversized frame or a checksum mismatch, after which the stream is unusable.
 func (r *frameReader) next() (header, []byte, error) {
 	raw, err := r.br.Peek(HeaderBytes)
 	if err != nil {
@@ -131,22 +131,22 @@ func (r *frameReader) next() (header, []byte, error) {
 		return header{}, nil, err
 	}
 	if int64(h.length) > int64(r.maxPayload) {
-		return header{}, nil, fmt.Errorf("%w: it declares %d bytes, the bound is %d", ErrCorrupt, h.length, r.maxPayload)
+		return header{}, nil, fmt.Errorf("%w: declared length is %d bytes, limit is %d", ErrCorrupt, h.length, r.maxPayload)
 	}
-	payload, err := r.payload(int(h.length))
+	payload, err := r.readPayload(int(h.length))
 	if err != nil {
 		return header{}, nil, err
 	}
 	if crc32.Update(sum, castagnoli, payload) != want {
-		return header{}, nil, fmt.Errorf("%w: checksum differs", ErrCorrupt)
+		return header{}, nil, fmt.Errorf("%w: checksum mismatch", ErrCorrupt)
 	}
 	return h, payload, nil
 }
 
-// payload reads n bytes. The buffer of a large frame grows as its bytes
-// arrive: at most to eight times what has come. Smaller steps would allocate and
-// copy a large value several times over.
-func (r *frameReader) payload(n int) ([]byte, error) {
+// readPayload reads n bytes. The buffer for a large frame grows as data arrives, to at most eight
+// times the number of bytes received. A smaller growth factor would allocate and copy a large value
+// several times.
+func (r *frameReader) readPayload(n int) ([]byte, error) {
 	if n == 0 {
 		return nil, nil
 	}

@@ -34,7 +34,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	}
 }
 
-func TestFrameCutShort(t *testing.T) {
+func TestTruncatedFrame(t *testing.T) {
 	whole := frame(header{id: 1, kind: kindRequest}, "payload")
 	for n := 1; n < len(whole); n++ {
 		_, _, err := newFrameReader(bytes.NewReader(whole[:n]), MaxPayload).next()

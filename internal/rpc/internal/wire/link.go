@@ -13,50 +13,50 @@ import (
 	"starling/internal/certs"
 )
 
-// link is what both ends of a connection have in common: the socket, the
-// writer, the keepalive, and one reason for which it ended.
+// link holds the state common to the client and server ends of a connection: the socket, the
+// writer, the keepalive, and the error that closed the connection.
 type link struct {
-	opts       *Options
-	nc         net.Conn          // the socket: closing it never waits, unlike closing TLS
-	stream     net.Conn          // what is read and written: nc, or TLS over it
-	cert       *certs.Peer       // the peer's; nil without TLS
-	presented  *x509.Certificate // this node's, at the time of the handshake
+	opts *Options
+	// the raw socket; closing it never blocks, unlike closing a TLS connection
+	nc         net.Conn
+	stream     net.Conn          // used for reads and writes; either nc or a TLS connection over nc
+	cert       *certs.Peer       // the peer's certificate; nil without TLS
+	presented  *x509.Certificate // the certificate that this node presented in the handshake
 	ours, peer Preface
 	version    uint16
 	count      *countingReader
 	in         *frameReader
 	out        writer
-	wg         sync.WaitGroup // keepalive and flushers
-	wake       chan struct{}  // see hurry
+	wg         sync.WaitGroup // tracks the keepalive and flusher goroutines
+	wake       chan struct{}  // see wakeKeepalive
 	done       chan struct{}
 	once       sync.Once
 	err        error // set before done is closed
 	afterFail  func(error)
 }
 
-// init sets a link up after the prefaces. afterFail runs once, when the link
-// has ended.
+// init initializes a link for the socket nc. afterFail is called once, when the link is closed.
 func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
 	l.opts, l.nc, l.stream, l.afterFail = opts, nc, nc, afterFail
 	l.wake, l.done = make(chan struct{}, 1), make(chan struct{})
-	l.count = &countingReader{r: nc, bytes: opts.Metrics.readBytes}
+	l.count = &countingReader{r: nc, bytes: opts.Metrics.recordRead}
 	l.in = newFrameReader(l.count, opts.maxPayload)
 	l.out = writer{out: nc, bound: opts.QueueBytes, fail: l.fail, metrics: opts.Metrics, wg: &l.wg}
 	l.out.workers.Open()
 }
 
-// use has the link read and write through a layer over its socket.
-func (l *link) use(stream net.Conn) { l.stream, l.count.r, l.out.out = stream, stream, stream }
+// setStream makes the link read and write through stream, which wraps its socket.
+func (l *link) setStream(stream net.Conn) { l.stream, l.count.r, l.out.out = stream, stream, stream }
 
-// fail ends the link; the first reason stays.
+// fail closes the link with the given error. Only the first call has an effect.
 func (l *link) fail(err error) {
 	l.once.Do(func() {
 		l.err = err
 		l.out.close(err)
 		close(l.done)
 		if tcp, ok := l.nc.(interface{ SetLinger(sec int) error }); ok && errors.Is(err, ErrDead) {
-			// What a dead peer has not taken must not reach it after all, when
-			// its callers have been told that it is lost.
+			// Discard unsent data. Requests must not reach a dead peer after their callers have
+			// been told that they were lost.
 			_ = tcp.SetLinger(0)
 		}
 		l.nc.Close()
@@ -64,12 +64,12 @@ func (l *link) fail(err error) {
 	})
 }
 
-// keepalive pings a silent peer and ends the link of a dead one. See the
-// package comment, "Liveness". owing says, after each look at a peer that owes
-// a sign of life, whether it still does; nil: it never does.
-func (l *link) keepalive(owing func(heard bool) bool) {
+// keepalive pings an idle peer and closes the link if the peer is dead. See "Liveness" in the
+// package comment. In busy mode, awaitingPeer is called after each check and reports whether to
+// stay in that mode. It is nil on the server, which never enters busy mode.
+func (l *link) keepalive(awaitingPeer func(received bool) bool) {
 	defer l.wg.Done()
-	w := newWatch(l.opts, time.Now())
+	w := newLivenessMonitor(l.opts, time.Now())
 	timer := time.NewTimer(w.interval())
 	defer timer.Stop()
 	for {
@@ -81,58 +81,58 @@ func (l *link) keepalive(owing func(heard bool) bool) {
 			woken = true
 		case <-timer.C:
 		}
-		switch w.look(time.Now(), l.sight()) {
-		case verdictDead:
+		switch w.check(time.Now(), l.sampleActivity()) {
+		case actionClose:
 			l.fail(ErrDead)
 			return
-		case verdictPing:
-			// A full queue is no reason to fail: then the writer stalls.
-			_ = l.out.control(header{kind: kindPing})
+		case actionPing:
+			// Ignore a full queue. If the peer is dead, the stalled write is detected instead.
+			_ = l.out.sendControl(header{kind: kindPing})
 		}
-		// The look that begins the watch does not end it, even if the call is
-		// over by then: a caller that calls again and again would wake us
-		// every time.
-		w.busy = woken || w.busy && owing(w.owed == 0)
+		// Stay in busy mode for at least one interval after a wakeup, even if the call has already
+		// finished. Otherwise a stream of short calls would wake this goroutine for every call.
+		w.busy = woken || w.busy && awaitingPeer(w.busySilent == 0)
 		w.conns = l.opts.Metrics.connsClient.Load() + l.opts.Metrics.connsServer.Load()
 		timer.Reset(w.interval())
 	}
 }
 
-func (l *link) sight() sight {
-	s := sight{reads: l.count.reads.Load()}
+func (l *link) sampleActivity() activity {
+	s := activity{reads: l.count.reads.Load()}
 	s.writes, s.flushers, s.flushing = l.out.progress()
 	return s
 }
 
-// hurry makes keepalive look at the peer often, from now on.
-func (l *link) hurry() {
+// wakeKeepalive switches keepalive to busy mode, in which it checks the peer more often.
+func (l *link) wakeKeepalive() {
 	select {
 	case l.wake <- struct{}{}:
-	default: // it has been told already
+	default: // a wakeup is already pending
 	}
 }
 
-// dial sends our preface, which names the node that is meant, reads the other
-// side's, and leaves the agreed version in the link. The end of ctx ends it.
+// dial performs the client side of the preface exchange and stores the negotiated version in the
+// link. callee is the node that the client expects to reach. The exchange is aborted when ctx is
+// done.
 func (l *link) dial(ctx context.Context, callee [16]byte, class Class) error {
 	l.ours = l.opts.preface()
 	l.ours.Callee = callee
-	return l.exchange(ctx, true, func() error { return l.secure(class) })
+	return l.establish(ctx, true, func() error { return l.startTLS(class) })
 }
 
-// accept is dial at the other end.
+// accept performs the server side of the preface exchange.
 func (l *link) accept(ctx context.Context) error {
 	l.ours = l.opts.preface()
-	return l.exchange(ctx, false, l.detect)
+	return l.establish(ctx, false, l.acceptTLS)
 }
 
-func (l *link) exchange(ctx context.Context, dialled bool, secure func() error) error {
+func (l *link) establish(ctx context.Context, dialled bool, secure func() error) error {
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		l.nc.Close()
 		close(closed)
 	})
-	err := l.prefaces(dialled, secure)
+	err := l.exchangePrefaces(dialled, secure)
 	if !stop() {
 		<-closed
 		return context.Cause(ctx)
@@ -140,7 +140,7 @@ func (l *link) exchange(ctx context.Context, dialled bool, secure func() error) 
 	return err
 }
 
-func (l *link) prefaces(dialled bool, secure func() error) error {
+func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 	if err := l.nc.SetDeadline(time.Now().Add(l.opts.PrefaceTimeout)); err != nil {
 		return err
 	}
@@ -154,32 +154,33 @@ func (l *link) prefaces(dialled bool, secure func() error) error {
 	}
 	var err error
 	if l.peer, err = ReadPreface(l.stream); err != nil {
-		// In TLS 1.3 the caller's handshake is over before the other end has judged its certificate.
+		// In TLS 1.3, the client's handshake completes before the server has verified the client
+		// certificate, so a rejection is only seen on the first read.
 		if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
-			return fmt.Errorf("%w: %w", ErrRejected, err)
+			return fmt.Errorf("%w: %w", ErrRejectedByPeer, err)
 		}
 		return err
 	}
-	if err := l.vet(); err != nil {
+	if err := l.verifyPeer(); err != nil {
 		if !dialled {
-			_, _ = io.WriteString(l.stream, magicRefused) // if it is still there
+			_, _ = io.WriteString(l.stream, magicDenied) // best effort: the peer may have disconnected
 		}
 		return err
 	}
 	// The server starts its clock before it sends its preface, and the caller after it has received it.
 	l.out.clock.origin, l.out.clock.isCaller = time.Now(), dialled
 	if !dialled {
-		// A peer that we refuse is told who we are all the same: it names
-		// the mismatch to its own operator.
+		// Send our preface even if we are about to reject the peer, so that the peer can report the
+		// mismatch to its operator.
 		if _, err := l.stream.Write(AppendPreface(nil, l.ours)); err != nil {
 			return err
 		}
-		if l.peer.mistakes(l.ours) {
-			l.opts.Mistaken(l.peer, l.nc.RemoteAddr())
-			return fmt.Errorf("%w: %x of cluster %x", ErrMistaken, l.peer.Callee, l.peer.Cluster)
+		if l.peer.isMisdirected(l.ours) {
+			l.opts.OnMisdirected(l.peer, l.nc.RemoteAddr())
+			return fmt.Errorf("%w: node %x of cluster %x", ErrMisdirected, l.peer.Callee, l.peer.Cluster)
 		}
 	}
-	if l.version, err = agree(l.ours, l.peer); err != nil {
+	if l.version, err = negotiate(l.ours, l.peer); err != nil {
 		return err
 	}
 	return l.nc.SetDeadline(time.Time{})

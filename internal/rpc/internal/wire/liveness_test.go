@@ -13,7 +13,7 @@ import (
 
 // A peer that takes all that is sent and says nothing is pinged, and given up
 // soon, if a call waits for it.
-func TestHungPeerIsNoticed(t *testing.T) {
+func TestDetectsHungPeer(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		reads bool
@@ -51,7 +51,7 @@ func TestHungPeerIsNoticed(t *testing.T) {
 }
 
 // A call that comes while the peer is watched already has its own time.
-func TestLateCallIsGivenItsTime(t *testing.T) {
+func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		fakePeer(r, func(nc net.Conn) {
@@ -81,7 +81,7 @@ func TestLateCallIsGivenItsTime(t *testing.T) {
 }
 
 // Callers that give up early do not keep a hung peer from being noticed.
-func TestHungPeerIsNoticedByShortCalls(t *testing.T) {
+func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 	for _, calls := range []int{1, 30} {
 		bubble(t, func(t *testing.T) {
 			r := newRig(t, nil)
@@ -125,7 +125,7 @@ func TestSlowHandlerIsNotDead(t *testing.T) {
 }
 
 // The peer is looked at often only while it owes something.
-func TestIdleConnectionIsLeftAlone(t *testing.T) {
+func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, func(ctx context.Context, m uint8, payload []byte, reply *Buffer) error {
 			time.Sleep(time.Second)
@@ -158,7 +158,7 @@ func TestIdleConnectionIsLeftAlone(t *testing.T) {
 }
 
 // Without calls there is no hurry.
-func TestSilentPeerIsNoticedWithoutCalls(t *testing.T) {
+func TestDetectsDeadPeerWithoutCalls(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		fakePeer(r, func(nc net.Conn) { frames(nc, nil) })
@@ -172,7 +172,7 @@ func TestSilentPeerIsNoticedWithoutCalls(t *testing.T) {
 
 // A hung peer costs one call its time, or those that wait with it. After that
 // calls fail at once, and it is reached again soon after it goes on.
-func TestHungPeerComesBack(t *testing.T) {
+func TestReconnectsAfterHungPeerRecovers(t *testing.T) {
 	for _, every := range []time.Duration{250 * time.Millisecond, time.Second} {
 		for _, atLeast := range []time.Duration{1200 * time.Millisecond, 20 * time.Second} {
 			for more := time.Duration(0); more < 3*time.Second; more += 170 * time.Millisecond {
@@ -216,7 +216,7 @@ func testComeback(t *testing.T, every, hung time.Duration) {
 }
 
 // A peer that sends and never reads is noticed by the write that stands still.
-func TestStalledWriteIsNoticed(t *testing.T) {
+func TestDetectsStalledWrite(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		fakePeer(r, func(nc net.Conn) {
@@ -238,7 +238,7 @@ func TestStalledWriteIsNoticed(t *testing.T) {
 	})
 }
 
-func TestDeadClientIsNoticed(t *testing.T) {
+func TestDetectsDeadClient(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		ended := make(chan error, 1)
 		r := newRig(t, func(ctx context.Context, _ uint8, _ []byte, _ *Buffer) error {
@@ -265,7 +265,7 @@ func TestDeadClientIsNoticed(t *testing.T) {
 	})
 }
 
-func TestIdleConnectionStays(t *testing.T) {
+func TestIdleConnectionStaysOpen(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.start()

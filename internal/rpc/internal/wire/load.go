@@ -5,28 +5,27 @@ import (
 	"sync/atomic"
 )
 
-// shares is how many parts a server's bounds have, of which every connection
-// is sure of one: 64 requests and 2 MiB of the defaults. A connection that
-// takes all that there is can so never shut another one out, and a request
-// that somebody waits for gets through beside any amount of other work. Up to
-// this many connections (64 peers with two each) the sure parts add up to no
-// more than the bound itself, so that a server never runs more than twice that.
+// shares determines the capacity reserved for each connection: 1/shares of the server's limits,
+// which is 64 requests and 2 MiB by default. The reservation prevents one connection from starving
+// the others, so latency-sensitive requests are admitted regardless of other load. With up to this
+// many connections (64 peers with two each), the reservations add up to at most the limits, so the
+// server never runs more than twice its limits.
 const shares = 128
 
-// load is what a server runs for all its connections together.
+// load tracks the number and size of the requests running on a server, across all connections.
 type load struct {
 	maxRequests, maxBytes int64
 
 	requests, bytes atomic.Int64
 }
 
-// enter books a request of so many bytes for a connection that runs something
-// already, or says why it must not run.
+// acquire reserves capacity for a request of size bytes, or returns ErrOverloaded. connRequests and
+// connBytes describe the requests already running on the same connection.
 //
-// A connection that runs nothing is let in whatever the size: its reader holds
-// the request in any case, so that refusing it would save little, and a large
-// one would otherwise have no chance while others fill the bound.
-func (l *load) enter(size, connRequests, connBytes int) error {
+// A request on an otherwise idle connection is admitted regardless of its size. The request is
+// already in memory, so rejecting it would save little, and large requests would otherwise starve
+// while small ones fill the limit.
+func (l *load) acquire(size, connRequests, connBytes int) error {
 	requests, bytes := l.requests.Add(1), l.bytes.Add(int64(size))
 	switch {
 	case requests <= l.maxRequests && bytes <= l.maxBytes,
@@ -34,12 +33,12 @@ func (l *load) enter(size, connRequests, connBytes int) error {
 		int64(connRequests) < l.maxRequests/shares && int64(connBytes+size) <= l.maxBytes/shares:
 		return nil
 	}
-	l.leave(size)
-	return fmt.Errorf("%w: %d requests of %d bytes run for all peers", ErrOverloaded, requests-1, bytes-int64(size))
+	l.release(size)
+	return fmt.Errorf("%w: %d requests (%d bytes) are running for all peers", ErrOverloaded, requests-1, bytes-int64(size))
 }
 
-// leave is the opposite of enter.
-func (l *load) leave(size int) {
+// release returns the capacity reserved by acquire.
+func (l *load) release(size int) {
 	l.requests.Add(-1)
 	l.bytes.Add(-int64(size))
 }

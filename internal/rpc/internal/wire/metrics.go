@@ -8,37 +8,38 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics counts what all connections of a node do. Handles are resolved once.
+// Metrics holds the metrics shared by all connections of a node. Label values are resolved once, in
+// NewMetrics.
 type Metrics struct {
 	framesIn, framesOut prometheus.Counter
 	bytesIn, bytesOut   prometheus.Counter
 	perWrite            prometheus.Histogram
 	dialFailures        prometheus.Counter
-	refusedClient       prometheus.Counter
-	refusedServer       prometheus.Counter
+	rejectedClient      prometheus.Counter
+	rejectedServer      prometheus.Counter
 
 	connsClient, connsServer     atomic.Int64
 	pendingClient, runningServer atomic.Int64
 }
 
-// NewMetrics registers the collectors; reg may be nil.
+// NewMetrics creates the metrics and registers them with reg, which may be nil.
 func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{}
-	frames := counterVec("frames_total", "Frames on connections between nodes.", "direction")
-	bytes := counterVec("bytes_total", "Bytes on connections between nodes.", "direction")
-	refused := counterVec("refused_total", "Requests refused because a bounded queue or table was full.", "side")
+	frames := counterVec("frames_total", "Frames sent to and received from other nodes.", "direction")
+	bytes := counterVec("bytes_total", "Bytes sent to and received from other nodes.", "direction")
+	refused := counterVec("refused_total", "Requests rejected because a bounded queue or table was full.", "side")
 	m.framesIn, m.framesOut = frames.WithLabelValues("in"), frames.WithLabelValues("out")
 	m.bytesIn, m.bytesOut = bytes.WithLabelValues("in"), bytes.WithLabelValues("out")
-	m.refusedClient, m.refusedServer = refused.WithLabelValues("client"), refused.WithLabelValues("server")
+	m.rejectedClient, m.rejectedServer = refused.WithLabelValues("client"), refused.WithLabelValues("server")
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Namespace: "starling", Subsystem: "rpc", Name: "frames_per_write",
-		Help:                        "Frames written by one flush.",
+		Help:                        "Number of frames per socket write, averaged over each flush.",
 		Buckets:                     []float64{1, 2, 4, 8, 16, 32, 64, 128},
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 	})
 	m.dialFailures = prometheus.NewCounter(prometheus.CounterOpts{
 		Namespace: "starling", Subsystem: "rpc", Name: "dial_failures_total",
-		Help: "Connections to another node that could not be opened.",
+		Help: "Failed attempts to connect to another node.",
 	})
 	if reg == nil {
 		return m, nil
@@ -70,8 +71,8 @@ func gauge(name, help, side string, v *atomic.Int64) prometheus.GaugeFunc {
 	}, func() float64 { return float64(v.Load()) })
 }
 
-// wrote counts one flush of a batch.
-func (m *Metrics) wrote(frames, bytes, writes int) {
+// recordFlush updates the metrics after a batch has been written.
+func (m *Metrics) recordFlush(frames, bytes, writes int) {
 	if frames == 0 {
 		return
 	}
@@ -80,4 +81,4 @@ func (m *Metrics) wrote(frames, bytes, writes int) {
 	m.perWrite.Observe(float64(frames) / float64(max(writes, 1)))
 }
 
-func (m *Metrics) readBytes(n int) { m.bytesIn.Add(float64(n)) }
+func (m *Metrics) recordRead(n int) { m.bytesIn.Add(float64(n)) }

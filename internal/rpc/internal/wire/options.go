@@ -11,7 +11,7 @@ import (
 	"starling/internal/certs"
 )
 
-// Defaults of [Options].
+// Default values for [Options].
 const (
 	DefaultQueueBytes             = 16 << 20
 	DefaultMaxPending             = 4096
@@ -29,78 +29,80 @@ const (
 	DefaultDrainTimeout           = 10 * time.Second
 )
 
-// Options serve both sides of a node. Node, Cluster, Metrics and Logger are
-// required; zero elsewhere is the default.
+// Options configures both the client and the server side of a node. Node, Cluster, Metrics and
+// Logger are required. A zero value in any other field selects the default.
 type Options struct {
 	Node [16]byte
-	// Cluster is this node's cluster ID now; zero until it has joined.
+	// Cluster returns this node's current cluster ID, which is zero until it has joined.
 	Cluster func() [16]byte
-	// Unjoined says which methods need no common cluster; nil: none.
-	Unjoined func(method uint8) bool
-	// Mistaken hears of every caller that takes this node for a member of a
-	// cluster that it does not belong to, before it is turned away; nil: nobody.
-	Mistaken func(caller Preface, from net.Addr)
-	Metrics  *Metrics
-	Logger   *slog.Logger
+	// AllowUnjoined reports whether a method may be called when one of the nodes has not joined a
+	// cluster. If it is nil, no method may.
+	AllowUnjoined func(method uint8) bool
+	// OnMisdirected, if non-nil, is called before rejecting a caller that expected a member of a
+	// different cluster at this node's address.
+	OnMisdirected func(caller Preface, from net.Addr)
+	Metrics       *Metrics
+	Logger        *slog.Logger
 
-	// Certs secures connections as its level says; nil: all are plain. The next three
-	// are required with it.
+	// Certs secures connections according to its security level. If it is nil, connections are
+	// unencrypted. Otherwise Admit, OnAuthFailure and RequiresTLS must also be set.
 	Certs *certs.Source
-	// Admit says why a node's verified certificate may not speak as the node with this ID.
+	// Admit returns an error if the verified certificate is not authorized to act as the given
+	// node.
 	Admit func(peer *certs.Peer, node [16]byte) error
-	// Refused hears of every caller that was turned away with [ErrRefused]. peer may be nil.
-	Refused func(from net.Addr, peer *certs.Peer, why error)
-	// Secret says which methods are served over TLS only.
-	Secret func(method uint8) bool
+	// OnAuthFailure is called for every caller that is rejected with [ErrUntrustedPeer]. peer may
+	// be nil.
+	OnAuthFailure func(from net.Addr, peer *certs.Peer, cause error)
+	// RequiresTLS reports whether a method may only be served over TLS.
+	RequiresTLS func(method uint8) bool
 
 	Versions Versions
 	Features uint64
 
-	// QueueBytes bounds what waits to be written on a connection.
+	// QueueBytes limits the size of each connection's send queue.
 	QueueBytes int
-	// MaxPending bounds the calls that wait for a reply on a connection.
+	// MaxPending limits the number of calls waiting for a reply on each connection.
 	MaxPending int
-	// MaxInFlight and MaxInFlightBytes (of payload) bound what a server
-	// runs for one connection.
+	// MaxInFlight and MaxInFlightBytes limit the number and total payload size of the requests that
+	// a server runs for one connection.
 	MaxInFlight, MaxInFlightBytes int
-	// MaxServerInFlight and MaxServerInFlightBytes bound what it runs for
-	// all of them together, but for a small part that each is sure of.
+	// MaxServerInFlight and MaxServerInFlightBytes are the corresponding limits across all
+	// connections. They may be exceeded by a small share that is reserved for each connection.
 	MaxServerInFlight, MaxServerInFlightBytes int
-	// MaxConns bounds a server's connections, and a pool's peers.
+	// MaxConns limits the number of connections to a server and the number of peers in a pool.
 	MaxConns int
 
-	// PingEvery is how long a side reads nothing before it pings, DeadAfter
-	// (at least twice that) before it gives up.
+	// If nothing is received for PingEvery, a ping is sent. If nothing is received for DeadAfter,
+	// the connection is closed. DeadAfter must be at least twice PingEvery.
 	PingEvery, DeadAfter time.Duration
-	// BusyPingEvery and BusyDeadAfter (at least twice that) take their
-	// place at the calling end while calls wait. What is on its way to the
-	// peer must fit into BusyDeadAfter: on links under 4 MB/s, whose send
-	// buffers take longer to empty, it has to be longer.
+	// BusyPingEvery and BusyDeadAfter replace PingEvery and DeadAfter on the client while calls are
+	// pending. BusyDeadAfter must be at least twice BusyPingEvery. It must also be long enough for
+	// the socket's send buffer to drain, so it has to be raised on links slower than 4 MB/s.
 	BusyPingEvery, BusyDeadAfter time.Duration
-	// PrefaceTimeout bounds the exchange of prefaces, DialTimeout that and
-	// the opening of the connection together.
+	// PrefaceTimeout limits the preface exchange. DialTimeout limits connecting and the preface
+	// exchange together.
 	PrefaceTimeout, DialTimeout time.Duration
-	// DrainTimeout is how long a stopping server waits for what runs.
+	// DrainTimeout is how long a server waits for running requests during shutdown.
 	DrainTimeout time.Duration
-	// Dial opens a connection; nil: TCP.
+	// Dial opens a connection. The default uses TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	maxPayload int // a smaller MaxPayload, for tests
+	maxPayload int // overrides MaxPayload in tests
 }
 
-// withDefaults fills in what is zero and checks the rest.
+// withDefaults returns a validated copy of o with zero fields set to their defaults.
 func (o Options) withDefaults() (*Options, error) {
 	if o.Cluster == nil || o.Metrics == nil || o.Logger == nil {
 		return nil, fmt.Errorf("wire: Cluster, Metrics and Logger are required")
 	}
-	if o.Unjoined == nil {
-		o.Unjoined = func(uint8) bool { return false }
+	if o.AllowUnjoined == nil {
+		o.AllowUnjoined = func(uint8) bool { return false }
 	}
-	if o.Certs != nil && (o.Admit == nil || o.Refused == nil || o.Secret == nil) {
-		return nil, errors.New("wire: Certs requires Admit, Refused and Secret")
+	if o.Certs != nil && (o.Admit == nil || o.OnAuthFailure == nil || o.RequiresTLS == nil) {
+		return nil, errors.New("wire: Certs requires Admit, OnAuthFailure and RequiresTLS")
 	}
-	if o.Mistaken == nil {
-		o.Mistaken = func(Preface, net.Addr) {}
+	if o.OnMisdirected == nil {
+		o.OnMisdirected = func(Preface, net.Addr) {}
 	}
 	if o.Versions == (Versions{}) {
 		o.Versions = Versions{Min: MinVersion, Max: MaxVersion}
@@ -121,7 +123,7 @@ func (o Options) withDefaults() (*Options, error) {
 	orDefault(&o.DrainTimeout, DefaultDrainTimeout)
 	orDefault(&o.maxPayload, MaxPayload)
 	if o.Dial == nil {
-		d := &net.Dialer{KeepAlive: -1} // the frames have their own
+		d := &net.Dialer{KeepAlive: -1} // the protocol has its own pings
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return d.DialContext(ctx, "tcp", addr)
 		}
@@ -129,7 +131,7 @@ func (o Options) withDefaults() (*Options, error) {
 	return &o, o.check()
 }
 
-// check is about options whose defaults are filled in.
+// check validates the options. Defaults must already have been applied.
 func (o *Options) check() error {
 	for name, v := range map[string]int64{
 		"QueueBytes": int64(o.QueueBytes), "MaxPending": int64(o.MaxPending),
@@ -158,7 +160,7 @@ func orDefault[T comparable](v *T, d T) {
 	}
 }
 
-// preface is what this node says of itself now.
+// preface returns the preface that this node currently sends.
 func (o *Options) preface() Preface {
 	return Preface{Versions: o.Versions, Features: o.Features, Cluster: o.Cluster(), Node: o.Node}
 }

@@ -11,39 +11,39 @@ import (
 )
 
 const (
-	// The wait after the first failed dial, and the longest. Short: a node
-	// that comes back on its address is to be found at once, and a refused
-	// dial is cheap.
+	// The initial and maximum backoff after a failed dial. Both are short, so that a restarted node
+	// is reconnected quickly. Dialling a closed port is cheap.
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = 250 * time.Millisecond
-	// slowDial is how long a failing dial may take before calls stop waiting
-	// for the next one: a black hole must not cost every call its deadline.
+	// If a dial fails after more than slowDial, calls do not wait for the next dial. Otherwise
+	// every call to an address that drops packets would block until its deadline.
 	slowDial = 250 * time.Millisecond
 )
 
-// Class keeps traffic apart that must not delay each other.
+// Class selects one of the connections to a peer. Each class has its own connection, so traffic in
+// one class cannot delay another.
 type Class uint8
 
-// The classes of connections to a peer.
+// The connection classes.
 const (
 	Interactive Class = iota
 	Bulk
-	// Secret uses TLS at every level.
+	// Secret connections use TLS regardless of the security level.
 	Secret
 )
 
-// Pool holds at most one connection for each address and class, opened on
-// demand by one dial that all calls share.
+// Pool holds at most one active connection for each address and class. Connections are opened on
+// demand, and concurrent calls share one dial.
 type Pool struct {
 	opts   *Options
-	ctx    context.Context // of dials
+	ctx    context.Context // context for dials; cancelled by Close
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // dials and connections
+	wg     sync.WaitGroup // tracks dial and connection goroutines
 
 	mu     sync.Mutex
 	closed bool
 	peers  map[peerKey]*peer
-	conns  map[*Conn]struct{} // all that have not ended, retired ones too
+	conns  map[*Conn]struct{} // all open connections, including retired ones
 }
 
 type peerKey struct {
@@ -52,24 +52,27 @@ type peerKey struct {
 }
 
 type peer struct {
-	conn     *Conn // for new calls; nil: none
-	dial     *dial // in progress; nil: none
-	failures int   // in a row
+	conn     *Conn // connection for new calls, or nil
+	dial     *dial // dial in progress, or nil
+	failures int   // consecutive failed dials
 	retryAt  time.Time
-	vain     [16]byte // the node that could not be reached last; zero: anyone
-	lastErr  error
-	slow     bool // calls do not wait for a dial: the last one failed slowly, or the peer fell silent
+	// the node that was last unreachable at this address; zero if unspecified
+	failedNode [16]byte
+	lastErr    error
+	// whether calls skip waiting for a dial, because the last dial failed slowly or the peer
+	// stopped responding
+	failFast bool
 }
 
-// dial is one attempt; the rest is set before done is closed.
+// dial is one connection attempt. conn and err are set before done is closed.
 type dial struct {
-	node [16]byte // for whose sake it was begun
+	node [16]byte // the node that the dial is expected to reach
 	done chan struct{}
 	conn *Conn
 	err  error
 }
 
-// NewPool checks the options; it dials nothing yet.
+// NewPool validates the options and returns an empty pool.
 func NewPool(o Options) (*Pool, error) {
 	opts, err := o.withDefaults()
 	if err != nil {
@@ -80,18 +83,20 @@ func NewPool(o Options) (*Pool, error) {
 	return p, nil
 }
 
-// Get is the connection to an address. It waits for a dial within ctx, but
-// fails at once during the backoff after a failed one, and while an address
-// that last failed slowly, or whose connection fell silent, is dialled again.
-// The node that is meant to be there, zero if any is, counts for that: a new one
-// on the address of one that died is not to suffer for it. Who is there, the
-// connection tells. Every error wraps ErrDown.
+// Get returns the connection to addr, dialling if necessary. It waits for the dial until ctx is
+// done. It fails immediately during the backoff after a failed dial, and while redialling an
+// address whose last dial failed slowly or whose peer stopped responding. All errors wrap ErrDown.
+//
+// node is the node that the caller expects at addr, or zero for any node. The backoff is reset when
+// node changes, so that a new node is not penalized for reusing the address of a dead one. Get does
+// not verify the peer's identity; use [Conn.Peer] for that.
 func (p *Pool) Get(ctx context.Context, addr string, node [16]byte, class Class) (*Conn, error) {
 	return p.get(ctx, peerKey{addr, class}, node, false)
 }
 
-// Open is the connection to an address if there is one, and otherwise nil. It does not dial.
-func (p *Pool) Open(addr string, class Class) *Conn {
+// Lookup returns the open connection to addr, or nil if there is no such connection. It never
+// dials.
+func (p *Pool) Lookup(addr string, class Class) *Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if pr := p.peers[peerKey{addr, class}]; pr != nil && !p.closed {
@@ -100,14 +105,14 @@ func (p *Pool) Open(addr string, class Class) *Conn {
 	return nil
 }
 
-// Probe is Get for somebody who asks only whether the peer is back: it waits
-// for the dial, however slow the last one was.
+// Probe is like Get, but waits for the dial even if the previous dial was slow. It is used to check
+// whether a peer has recovered.
 func (p *Pool) Probe(ctx context.Context, addr string, node [16]byte, class Class) (*Conn, error) {
 	return p.get(ctx, peerKey{addr, class}, node, true)
 }
 
-func (p *Pool) get(ctx context.Context, key peerKey, node [16]byte, patient bool) (*Conn, error) {
-	conn, d, err := p.find(key, node, patient)
+func (p *Pool) get(ctx context.Context, key peerKey, node [16]byte, alwaysWait bool) (*Conn, error) {
+	conn, d, err := p.connOrDial(key, node, alwaysWait)
 	if d == nil {
 		return conn, err
 	}
@@ -115,12 +120,12 @@ func (p *Pool) get(ctx context.Context, key peerKey, node [16]byte, patient bool
 	case <-d.done:
 		return d.conn, d.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: still dialling %s: %w", ErrDown, key.addr, ctx.Err())
+		return nil, fmt.Errorf("%w: still connecting to %s: %w", ErrDown, key.addr, ctx.Err())
 	}
 }
 
-// find is a connection, or a dial to wait for, or neither and why.
-func (p *Pool) find(key peerKey, node [16]byte, patient bool) (*Conn, *dial, error) {
+// connOrDial returns exactly one of an open connection, a dial to wait for, or an error.
+func (p *Pool) connOrDial(key peerKey, node [16]byte, alwaysWait bool) (*Conn, *dial, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -128,8 +133,8 @@ func (p *Pool) find(key peerKey, node [16]byte, patient bool) (*Conn, *dial, err
 	}
 	pr := p.peers[key]
 	if pr == nil {
-		if !p.roomForPeer() {
-			return nil, nil, fmt.Errorf("%w: connected to %d peers already", ErrDown, len(p.peers))
+		if !p.makeRoomForPeer() {
+			return nil, nil, fmt.Errorf("%w: limit of %d peers reached", ErrDown, len(p.peers))
 		}
 		pr = &peer{}
 		p.peers[key] = pr
@@ -138,24 +143,25 @@ func (p *Pool) find(key peerKey, node [16]byte, patient bool) (*Conn, *dial, err
 		return pr.conn, nil, nil
 	}
 	if pr.dial == nil {
-		if pr.isNew(node) {
-			pr.failures, pr.retryAt, pr.slow = 0, time.Time{}, false
+		if pr.isDifferentNode(node) {
+			pr.failures, pr.retryAt, pr.failFast = 0, time.Time{}, false
 		}
 		if time.Now().Before(pr.retryAt) {
 			return nil, nil, pr.lastErr
 		}
 		pr.dial = &dial{node: node, done: make(chan struct{})}
 		p.wg.Add(1)
-		go p.open(key, pr, pr.dial)
+		go p.dialAndRun(key, pr, pr.dial)
 	}
-	if pr.slow && !patient {
+	if pr.failFast && !alwaysWait {
 		return nil, nil, pr.lastErr
 	}
 	return nil, pr.dial, nil
 }
 
-// roomForPeer forgets peers that are of no more use when the table is full.
-func (p *Pool) roomForPeer() bool {
+// makeRoomForPeer reports whether another peer can be added. If the table is full, it first evicts
+// the peers that have no connection, dial or backoff.
+func (p *Pool) makeRoomForPeer() bool {
 	if len(p.peers) < p.opts.MaxConns {
 		return true
 	}
@@ -168,8 +174,8 @@ func (p *Pool) roomForPeer() bool {
 	return len(p.peers) < p.opts.MaxConns
 }
 
-// open dials, publishes the outcome, and then runs the connection.
-func (p *Pool) open(key peerKey, pr *peer, d *dial) {
+// dialAndRun dials a peer, publishes the result in d, and then runs the connection until it closes.
+func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 	defer p.wg.Done()
 	start := time.Now()
 	conn, err := p.connect(key, d.node)
@@ -179,7 +185,8 @@ func (p *Pool) open(key peerKey, pr *peer, d *dial) {
 	case p.closed:
 		err = ErrClosed
 	case conn.ours.Cluster != p.opts.Cluster():
-		err = ErrNotJoined // joined meanwhile: this one says that we have not
+		// this node joined during the dial, so the preface that it sent is out of date
+		err = ErrNotJoined
 	}
 	pr.dial = nil
 	if err == nil {
@@ -187,8 +194,8 @@ func (p *Pool) open(key peerKey, pr *peer, d *dial) {
 		d.conn = conn
 	} else {
 		d.err = fmt.Errorf("%w: %s: %w", ErrDown, key.addr, err)
-		pr.vain = d.node
-		pr.failed(d.err, time.Since(start))
+		pr.failedNode = d.node
+		pr.recordFailure(d.err, time.Since(start))
 	}
 	p.mu.Unlock()
 	close(d.done)
@@ -205,29 +212,29 @@ func (p *Pool) open(key peerKey, pr *peer, d *dial) {
 	p.mu.Unlock()
 }
 
-// adopt makes conn the peer's connection; p.mu is held.
+// adopt makes conn the peer's active connection. p.mu must be held.
 func (p *Pool) adopt(addr string, pr *peer, conn *Conn) {
-	pr.conn, pr.failures, pr.slow, pr.lastErr = conn, 0, false, nil
+	pr.conn, pr.failures, pr.failFast, pr.lastErr = conn, 0, false, nil
 	p.conns[conn] = struct{}{}
 	conn.onRetire = func(reason error) { p.drop(addr, pr, conn, reason) }
 }
 
-// isNew says whether a node is known to be another than the one that could not
-// be reached at the peer's address.
-func (pr *peer) isNew(node [16]byte) bool {
-	return node != [16]byte{} && pr.vain != [16]byte{} && node != pr.vain
+// isDifferentNode reports whether node is known to differ from the node that was last unreachable
+// at the peer's address.
+func (pr *peer) isDifferentNode(node [16]byte) bool {
+	return node != [16]byte{} && pr.failedNode != [16]byte{} && node != pr.failedNode
 }
 
-// failed starts the backoff after a dial that took so long; the pool's lock is
-// held.
-func (pr *peer) failed(err error, took time.Duration) {
+// recordFailure starts the backoff after a failed dial. took is the duration of the dial. The
+// pool's mutex must be held.
+func (pr *peer) recordFailure(err error, took time.Duration) {
 	pr.lastErr = err
-	pr.slow = took > slowDial
+	pr.failFast = took > slowDial
 	pr.failures++
 	pr.retryAt = time.Now().Add(backoff.Exponential{First: minBackoff, Max: maxBackoff}.Delay(pr.failures))
 }
 
-// connect opens a connection for the sake of a node and exchanges prefaces.
+// connect opens a connection and exchanges prefaces. node is the node that it expects to reach.
 func (p *Pool) connect(key peerKey, node [16]byte) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, p.opts.DialTimeout)
 	defer cancel()
@@ -236,7 +243,7 @@ func (p *Pool) connect(key peerKey, node [16]byte) (*Conn, error) {
 		return nil, err
 	}
 	c := &Conn{pending: map[uint64]*call{}}
-	c.init(p.opts, nc, c.failed)
+	c.init(p.opts, nc, c.onFailure)
 	if err := c.dial(ctx, node, key.class); err != nil {
 		nc.Close()
 		return nil, err
@@ -244,8 +251,8 @@ func (p *Pool) connect(key peerKey, node [16]byte) (*Conn, error) {
 	return c, nil
 }
 
-// drop takes a connection out of use for new calls. A peer that fell silent
-// most likely will not answer a dial either: calls do not wait for that.
+// drop stops using conn for new calls. If the peer stopped responding, a new dial will probably
+// hang too, so calls are set to fail without waiting for it.
 func (p *Pool) drop(addr string, pr *peer, conn *Conn, reason error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -254,37 +261,36 @@ func (p *Pool) drop(addr string, pr *peer, conn *Conn, reason error) {
 	}
 	pr.conn = nil
 	if errors.Is(reason, ErrDead) {
-		pr.vain = conn.Peer().Node
-		pr.slow, pr.lastErr = true, fmt.Errorf("%w: %s: %w", ErrDown, addr, reason)
+		pr.failedNode = conn.Peer().Node
+		pr.failFast, pr.lastErr = true, fmt.Errorf("%w: %s: %w", ErrDown, addr, reason)
 	}
 }
 
-// Rejoin retires the connections that were opened when this node belonged to
-// another cluster, or to none.
+// Rejoin retires the connections that were opened before this node joined its current cluster.
 func (p *Pool) Rejoin() {
 	cluster := p.opts.Cluster()
-	for _, c := range p.live() {
+	for _, c := range p.openConns() {
 		if c.ours.Cluster != cluster {
 			c.retire(ErrNotJoined)
 		}
 	}
 }
 
-// Close ends all connections and dials and waits for everything to return.
-// Calls that wait end as if the connection had been lost.
+// Close closes all connections, cancels all dials and waits for their goroutines to exit. Pending
+// calls fail as if the connection had been lost.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
 	p.cancel()
-	for _, c := range p.live() {
+	for _, c := range p.openConns() {
 		c.fail(ErrClosed)
 	}
 	p.wg.Wait()
 }
 
-// live are the connections that have not ended.
-func (p *Pool) live() []*Conn {
+// openConns returns all connections that have not been closed.
+func (p *Pool) openConns() []*Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	conns := make([]*Conn, 0, len(p.conns))

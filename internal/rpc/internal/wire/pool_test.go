@@ -103,7 +103,7 @@ func TestUnjoined(t *testing.T) {
 					}
 					return c.server
 				}
-				r.srv.Unjoined = func(m uint8) bool { return m == open }
+				r.srv.AllowUnjoined = func(m uint8) bool { return m == open }
 				r.start()
 				conn := r.get(t.Context())
 				joined.Store(true)
@@ -134,7 +134,7 @@ func TestRejoin(t *testing.T) {
 			return nil
 		})
 		r.opts.Cluster = func() [16]byte { return *cluster.Load() }
-		r.srv.Unjoined = func(m uint8) bool { return m == 9 }
+		r.srv.AllowUnjoined = func(m uint8) bool { return m == 9 }
 		r.start()
 		old := r.get(t.Context())
 		var wg sync.WaitGroup
@@ -196,7 +196,7 @@ func (c joinsOnWrite) Write(p []byte) (int, error) {
 }
 
 // Who hears that a connection has ended, and tries again, gets another one.
-func TestPoolHearsOfAnEndFirst(t *testing.T) {
+func TestPoolDropsConnectionBeforeCallsFail(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.start()
@@ -220,7 +220,7 @@ func TestPoolHearsOfAnEndFirst(t *testing.T) {
 	})
 }
 
-func TestPoolForgetsDeadPeers(t *testing.T) {
+func TestPoolEvictsDeadPeers(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.opts.MaxConns = 10

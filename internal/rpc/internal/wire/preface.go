@@ -8,48 +8,49 @@ import (
 	"io"
 )
 
-// The protocol versions that this build speaks.
+// The range of protocol versions that this build supports.
 const (
 	MinVersion = 2
 	MaxVersion = 2
 )
 
-// magic opens every preface. Its line end makes an HTTP server that was
-// dialled by mistake answer at once.
+// magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
+// responds immediately.
 const magic = "STARLN\r\n"
 
-// These take the place of a preface for a peer that is to learn nothing about this node.
+// These strings are sent instead of a preface to an unauthenticated peer, to avoid revealing
+// anything about this node.
 const (
 	magicNeedsTLS = "USETLS\r\n"
-	magicRefused  = "DENIED\r\n"
+	magicDenied   = "DENIED\r\n"
 )
 
 const (
-	// prefaceBodyBytes is the part of the body that this version knows. A
-	// later one may append to it.
+	// prefaceBodyBytes is the size of the preface body in this version. Later versions may append
+	// fields.
 	prefaceBodyBytes = 2 + 2 + 8 + 16 + 16 + 16
-	// maxPrefaceBodyBytes bounds what a later version may append.
+	// maxPrefaceBodyBytes limits the size of the preface body in any version.
 	maxPrefaceBodyBytes = 512
 )
 
-// Versions is a range of protocol versions, both ends included.
+// Versions is an inclusive range of protocol versions.
 type Versions struct{ Min, Max uint16 }
 
-// Preface is what each side says of itself before the first frame.
+// Preface identifies a node and its capabilities. Each side sends one before its first frame.
 type Preface struct {
 	Versions Versions
-	// Features are optional abilities, one bit each. None is defined yet.
+	// Features is a bit set of optional capabilities. No bits are defined yet.
 	Features uint64
-	// Cluster is zero for a node that has not joined one.
+	// Cluster is the node's cluster ID, or zero if it has not joined a cluster.
 	Cluster [16]byte
 	Node    [16]byte
-	// Callee is the node that the dialling side means to reach; zero for
-	// whoever is there, and from the accepting side.
+	// Callee is the node that the client expects to reach. It is zero if any node is acceptable,
+	// and in the server's preface.
 	Callee [16]byte
 }
 
-// AppendPreface appends magic, body length (uint16), body and the CRC32C of
-// all of it.
+// AppendPreface appends the encoding of p to dst: the magic, the body length as a uint16, the body,
+// and a CRC32C of all three.
 func AppendPreface(dst []byte, p Preface) []byte {
 	start := len(dst)
 	le := binary.LittleEndian
@@ -64,30 +65,30 @@ func AppendPreface(dst []byte, p Preface) []byte {
 	return le.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// ReadPreface takes a preface off r and not one byte more. It stops at the
-// first bytes that are not the magic, with ErrMagic.
+// ReadPreface reads a preface from r without reading beyond its end. It returns ErrMagic if the
+// stream does not start with the magic.
 func ReadPreface(r io.Reader) (Preface, error) {
 	head := make([]byte, len(magic)+2)
 	if _, err := io.ReadFull(r, head[:len(magic)]); err != nil {
-		return Preface{}, fmt.Errorf("wire: no preface: %w", err)
+		return Preface{}, fmt.Errorf("wire: read preface: %w", err)
 	}
 	if err := checkMagic(head[:len(magic)]); err != nil {
 		return Preface{}, err
 	}
 	if _, err := io.ReadFull(r, head[len(magic):]); err != nil {
-		return Preface{}, fmt.Errorf("wire: preface cut short: %w", err)
+		return Preface{}, fmt.Errorf("wire: truncated preface: %w", err)
 	}
 	n := int(binary.LittleEndian.Uint16(head[len(magic):]))
 	if n < prefaceBodyBytes || n > maxPrefaceBodyBytes {
-		return Preface{}, fmt.Errorf("%w: preface body of %d bytes", ErrCorrupt, n)
+		return Preface{}, fmt.Errorf("%w: invalid preface body length of %d bytes", ErrCorrupt, n)
 	}
 	rest := make([]byte, n+4)
 	if _, err := io.ReadFull(r, rest); err != nil {
-		return Preface{}, fmt.Errorf("wire: preface cut short: %w", err)
+		return Preface{}, fmt.Errorf("wire: truncated preface: %w", err)
 	}
 	body, sum := rest[:n], binary.LittleEndian.Uint32(rest[n:])
 	if crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body) != sum {
-		return Preface{}, fmt.Errorf("%w: preface checksum differs", ErrCorrupt)
+		return Preface{}, fmt.Errorf("%w: preface checksum mismatch", ErrCorrupt)
 	}
 	return parsePrefaceBody(body)
 }
@@ -97,15 +98,15 @@ func checkMagic(b []byte) error {
 	case string(b) == magic:
 		return nil
 	case string(b) == magicNeedsTLS:
-		return fmt.Errorf("%w, for it requires TLS: give this node a certificate (certs_dir), with security set to prefer or require", ErrRejected)
-	case string(b) == magicRefused:
-		return fmt.Errorf("%w's certificate, which is revoked or is another member's: its audit log says which", ErrRejected)
+		return fmt.Errorf("%w because it requires TLS: set certs_dir on this node, and set security to prefer or require", ErrRejectedByPeer)
+	case string(b) == magicDenied:
+		return fmt.Errorf("%w because this node's certificate is revoked or belongs to another member: see the peer's audit log", ErrRejectedByPeer)
 	case bytes.HasPrefix(b, []byte("\x16\x03")):
 		return errNoTLS
 	case bytes.HasPrefix(b, []byte("HTTP/")):
-		return fmt.Errorf("%w: the peer speaks HTTP; is this its HTTP address?", ErrMagic)
+		return fmt.Errorf("%w: the peer responded with HTTP; is this its HTTP address?", ErrMagic)
 	default:
-		return fmt.Errorf("%w: the peer began with %q", ErrMagic, b)
+		return fmt.Errorf("%w: the peer's first bytes were %q", ErrMagic, b)
 	}
 }
 
@@ -118,28 +119,28 @@ func parsePrefaceBody(b []byte) (Preface, error) {
 	copy(p.Node[:], b[28:])
 	copy(p.Callee[:], b[44:])
 	if p.Versions.Min > p.Versions.Max {
-		return Preface{}, fmt.Errorf("%w: version range %d to %d", ErrCorrupt, p.Versions.Min, p.Versions.Max)
+		return Preface{}, fmt.Errorf("%w: invalid version range %d to %d", ErrCorrupt, p.Versions.Min, p.Versions.Max)
 	}
 	return p, nil
 }
 
-// agree is the version that both sides speak, the highest; or why they cannot
-// talk. A node without a cluster may talk to any: what it may call is decided
-// per request.
-func agree(ours, theirs Preface) (version uint16, err error) {
+// negotiate returns the highest protocol version that both sides support. It returns an error if
+// there is no common version or the nodes belong to different clusters. A node without a cluster
+// may connect to any node; the methods that it may call are checked per request.
+func negotiate(ours, theirs Preface) (version uint16, err error) {
 	version = min(ours.Versions.Max, theirs.Versions.Max)
 	if version < max(ours.Versions.Min, theirs.Versions.Min) {
-		return 0, fmt.Errorf("%w: ours are %d to %d, theirs %d to %d", ErrVersion,
+		return 0, fmt.Errorf("%w: this node supports %d to %d, the peer supports %d to %d", ErrVersion,
 			ours.Versions.Min, ours.Versions.Max, theirs.Versions.Min, theirs.Versions.Max)
 	}
-	if err := sameCluster(ours.Cluster, theirs.Cluster); err != nil {
+	if err := checkSameCluster(ours.Cluster, theirs.Cluster); err != nil {
 		return 0, err
 	}
 	return version, nil
 }
 
-// sameCluster refuses two different clusters; none at all is not different.
-func sameCluster(ours, theirs [16]byte) error {
+// checkSameCluster returns an error if both cluster IDs are non-zero and they differ.
+func checkSameCluster(ours, theirs [16]byte) error {
 	var none [16]byte
 	if ours != none && theirs != none && ours != theirs {
 		return &WrongClusterError{Ours: ours, Theirs: theirs}
@@ -147,11 +148,11 @@ func sameCluster(ours, theirs [16]byte) error {
 	return nil
 }
 
-// mistakes says whether a caller takes the node that it reached for a member of
-// its own cluster, when that node belongs to another cluster or to none: its
-// address was that member's before. A caller that looks for a copy of itself does
-// not miss a member.
-func (p Preface) mistakes(callee Preface) bool {
+// isMisdirected reports whether the caller that sent p expected a member of its own cluster, but
+// reached a different node that belongs to another cluster or to no cluster. This happens when the
+// callee has taken over that member's address. A caller that dials its own node ID is checking for
+// a duplicate of itself, which does not count.
+func (p Preface) isMisdirected(callee Preface) bool {
 	var none [16]byte
 	return p.Cluster != none && p.Cluster != callee.Cluster && p.Callee != none && p.Callee != callee.Node && p.Callee != p.Node
 }

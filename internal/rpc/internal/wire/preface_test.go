@@ -34,7 +34,7 @@ func TestPrefaceOfLaterVersion(t *testing.T) {
 	}
 }
 
-func TestPrefaceRefused(t *testing.T) {
+func TestRejectsInvalidPreface(t *testing.T) {
 	good := AppendPreface(nil, Preface{Versions: Versions{1, 1}})
 	corrupt := bytes.Clone(good)
 	corrupt[20] ^= 1
@@ -46,13 +46,13 @@ func TestPrefaceRefused(t *testing.T) {
 		want error
 		text string
 	}{
-		{"HTTP server", []byte("HTTP/1.1 400 Bad Request\r\n"), ErrMagic, "speaks HTTP"},
+		{"HTTP server", []byte("HTTP/1.1 400 Bad Request\r\n"), ErrMagic, "responded with HTTP"},
 		{"something else", []byte("220 mail.example ESMTP\r\n"), ErrMagic, "220 mail"},
 		{"bad checksum", corrupt, ErrCorrupt, "checksum"},
 		{"body too long", long, ErrCorrupt, "65340"},
 		{"empty range", AppendPreface(nil, Preface{Versions: Versions{2, 1}}), ErrCorrupt, "2 to 1"},
-		{"nothing", nil, io.EOF, "no preface"},
-		{"cut short", good[:30], io.ErrUnexpectedEOF, "cut short"},
+		{"nothing", nil, io.EOF, "read preface"},
+		{"cut short", good[:30], io.ErrUnexpectedEOF, "truncated"},
 	} {
 		_, err := ReadPreface(bytes.NewReader(c.in))
 		if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) {
@@ -61,7 +61,7 @@ func TestPrefaceRefused(t *testing.T) {
 	}
 }
 
-func TestAgree(t *testing.T) {
+func TestNegotiate(t *testing.T) {
 	a, b := [16]byte{1}, [16]byte{2}
 	for _, c := range []struct {
 		name         string
@@ -78,12 +78,12 @@ func TestAgree(t *testing.T) {
 		{"they have not", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}}, 1, nil},
 		{"two clusters", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}, Cluster: b}, 0, ErrWrongCluster},
 	} {
-		v, err := agree(c.ours, c.theirs)
+		v, err := negotiate(c.ours, c.theirs)
 		if v != c.version || !errors.Is(err, c.err) {
 			t.Errorf("%s: got %d, %v", c.name, v, err)
 		}
 	}
-	_, err := agree(Preface{Cluster: a}, Preface{Cluster: b})
+	_, err := negotiate(Preface{Cluster: a}, Preface{Cluster: b})
 	var wrong *WrongClusterError
 	if !errors.As(err, &wrong) || wrong.Ours != a || wrong.Theirs != b {
 		t.Fatalf("got %v", err)
@@ -110,7 +110,7 @@ func FuzzPreface(f *testing.F) {
 	})
 }
 
-func TestMistakes(t *testing.T) {
+func TestIsMisdirected(t *testing.T) {
 	id := func(n byte) [16]byte { return [16]byte{n} }
 	here := Preface{Cluster: id(1), Node: id(10)}
 	for _, c := range []struct {
@@ -125,7 +125,7 @@ func TestMistakes(t *testing.T) {
 		{"is of the same cluster", Preface{Cluster: id(1), Node: id(20), Callee: id(21)}, false},
 		{"has no cluster", Preface{Node: id(20), Callee: id(21)}, false},
 	} {
-		if got := c.caller.mistakes(here); got != c.want {
+		if got := c.caller.isMisdirected(here); got != c.want {
 			t.Errorf("a caller that %s: %v", c.name, got)
 		}
 	}

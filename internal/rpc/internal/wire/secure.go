@@ -10,30 +10,31 @@ import (
 	"starling/internal/certs"
 )
 
-// ErrRefused is why a peer may not talk to this node: it has not proven who it is.
-var ErrRefused = errors.New("wire: peer is not authenticated")
+// ErrUntrustedPeer means that this node rejected a peer that failed to authenticate.
+var ErrUntrustedPeer = errors.New("wire: peer is not authenticated")
 
-// ErrRejected is the other side of ErrRefused: the peer does not accept this node.
-var ErrRejected = errors.New("wire: the peer refuses this node")
+// ErrRejectedByPeer means that the peer rejected this node because it failed to authenticate.
+var ErrRejectedByPeer = errors.New("wire: the peer rejected this node")
 
-// phaseOutTime is how long a connection that was taken out of the pool still accepts calls:
-// somebody may have got it a moment before.
+// phaseOutTime is how long a connection keeps accepting calls after it is removed from the pool. A
+// caller may have obtained it just before the removal.
 const phaseOutTime = time.Second
 
-// secure starts mutual TLS on a connection that this node has dialled, if its level or the
-// class asks for that.
-func (l *link) secure(class Class) error {
+// startTLS performs the client side of the mutual TLS handshake, if the security level or the
+// connection class requires it.
+func (l *link) startTLS(class Class) error {
 	if l.opts.Certs.Level() < certs.Prefer && class != Secret {
 		return nil
 	}
 	if l.opts.Certs == nil {
-		return fmt.Errorf("%w: this node has no certificate", ErrRefused)
+		return fmt.Errorf("%w: this node has no certificate", ErrUntrustedPeer)
 	}
 	return l.handshake(l.nc, true)
 }
 
-// detect answers a handshake if the peer begins one.
-func (l *link) detect() error {
+// acceptTLS performs the server side of the TLS handshake if the peer starts one. It rejects an
+// unencrypted connection if the security level requires TLS.
+func (l *link) acceptTLS() error {
 	if l.opts.Certs == nil {
 		return nil
 	}
@@ -44,35 +45,37 @@ func (l *link) detect() error {
 	case conn.TLS:
 		return l.handshake(conn, false)
 	case l.opts.Certs.Level() == certs.Require:
-		// Take its preface first: closing with unread input would reset the connection, and lose the answer.
+		// Read the peer's preface first. Closing a socket with unread input resets the connection,
+		// which would discard our response.
 		if _, err := ReadPreface(conn); err == nil {
 			_, _ = io.WriteString(conn, magicNeedsTLS)
 		}
-		return fmt.Errorf("%w: it does not use TLS", ErrRefused)
+		return fmt.Errorf("%w: connection does not use TLS", ErrUntrustedPeer)
 	}
-	l.use(conn)
+	l.setStream(conn)
 	return nil
 }
 
 func (l *link) handshake(conn net.Conn, dialled bool) error {
 	l.presented = l.opts.Certs.Certificate()
-	stream, peer, err := l.opts.Certs.Mutual(conn, dialled)
+	stream, peer, err := l.opts.Certs.MutualHandshake(conn, dialled)
 	l.cert = peer
 	var network *net.OpError
 	switch {
 	case err == nil:
-		l.use(stream)
+		l.setStream(stream)
 		return nil
 	case errors.Is(err, io.EOF), errors.As(err, &network) && (network.Op == "read" || network.Op == "write"):
-		return fmt.Errorf("no TLS handshake: %w", err) // nobody was refused: the peer is gone, slow, or has security off
+		// not an authentication failure: the peer is down, slow, or has security off
+		return fmt.Errorf("TLS handshake did not complete: %w", err)
 	default:
-		return fmt.Errorf("%w: %w", ErrRefused, err)
+		return fmt.Errorf("%w: %w", ErrUntrustedPeer, err)
 	}
 }
 
-// vet says why the peer's certificate does not, or no longer, let it speak as the node that
-// its preface named.
-func (l *link) vet() error {
+// verifyPeer returns an error if the peer's certificate is not currently valid for the node named
+// in its preface.
+func (l *link) verifyPeer() error {
 	if l.cert == nil {
 		return nil
 	}
@@ -81,33 +84,34 @@ func (l *link) vet() error {
 		err = l.opts.Admit(l.cert, l.peer.Node)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrRefused, err)
+		return fmt.Errorf("%w: %w", ErrUntrustedPeer, err)
 	}
 	return nil
 }
 
-// Review closes the connections of peers that would be refused now.
-func (s *Server) Review() {
-	for _, c := range s.live() {
+// Reverify closes the connections of peers whose certificates are no longer accepted.
+func (s *Server) Reverify() {
+	for _, c := range s.openConns() {
 		c.mu.Lock()
-		begun := c.begun
+		begun := c.established
 		c.mu.Unlock()
 		if !begun {
 			continue
 		}
-		if err := c.vet(); err != nil {
+		if err := c.verifyPeer(); err != nil {
 			c.fail(err)
-			s.opts.Refused(c.nc.RemoteAddr(), c.cert, err)
+			s.opts.OnAuthFailure(c.nc.RemoteAddr(), c.cert, err)
 		}
 	}
 }
 
-// Review replaces the connections that were opened with a certificate which this node no longer
-// has, or with one of the peer's that would be refused now. The peer may have a new one by now,
-// so no call fails for this: those under way finish, and the next one dials.
-func (p *Pool) Review() {
-	for _, c := range p.live() {
-		if c.cert != nil && (c.presented != p.opts.Certs.Certificate() || c.vet() != nil) {
+// Reverify replaces the connections that were opened with a previous certificate of this node, or
+// with a peer certificate that is no longer accepted. The peer may have a new certificate by now,
+// so no calls are failed: pending calls finish on the old connection, and the next call dials a new
+// one.
+func (p *Pool) Reverify() {
+	for _, c := range p.openConns() {
+		if c.cert != nil && (c.presented != p.opts.Certs.Certificate() || c.verifyPeer() != nil) {
 			c.onRetire(ErrClosed)
 			time.AfterFunc(phaseOutTime, func() { c.retire(ErrClosed) })
 		}

@@ -22,7 +22,7 @@ func TestLevels(t *testing.T) {
 		o := Options{
 			Cluster: func() [16]byte { return [16]byte{1} }, Metrics: metrics, Logger: slog.New(slog.DiscardHandler),
 			PrefaceTimeout: time.Minute, DialTimeout: time.Minute,
-			Admit: func(*certs.Peer, [16]byte) error { return nil }, Refused: func(net.Addr, *certs.Peer, error) {}, Secret: func(m uint8) bool { return m == secret },
+			Admit: func(*certs.Peer, [16]byte) error { return nil }, OnAuthFailure: func(net.Addr, *certs.Peer, error) {}, RequiresTLS: func(m uint8) bool { return m == secret },
 		}
 		if level != certs.Off {
 			o.Certs = ca.Node("n", level)

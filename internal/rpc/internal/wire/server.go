@@ -12,34 +12,34 @@ import (
 	"starling/internal/workers"
 )
 
-// ServerOptions are what the layer above puts in.
+// ServerOptions configures a [Server] and provides its callbacks.
 type ServerOptions struct {
 	Options
-	// Handle runs one request, in a goroutine of its own, and appends the
-	// reply. ctx has the caller's deadline and ends when the caller gives up
-	// or its connection does. The payload is the handler's to keep.
+	// Handle processes one request and appends the response to reply. Each request runs on its own
+	// goroutine. ctx has the caller's deadline, and is cancelled if the caller cancels the request
+	// or the connection closes. The handler may retain payload.
 	Handle func(ctx context.Context, method uint8, payload []byte, reply *Buffer) error
-	// EncodeError appends what a [RemoteError] will carry. err is the
-	// handler's or one of this package's.
+	// EncodeError appends the payload of a [RemoteError] to dst. err is an error from the handler
+	// or from this package.
 	EncodeError func(dst []byte, err error) []byte
-	// Done hears of every request how it ended; nil: nobody.
+	// Done, if non-nil, is called with the result of every request.
 	Done func(method uint8, err error)
 }
 
-// Server answers calls.
+// Server accepts connections and handles their requests.
 type Server struct {
-	opts *Options
-	do   ServerOptions
+	opts      *Options
+	callbacks ServerOptions
 
 	load    load
 	workers workers.Pool
 
 	mu     sync.Mutex
-	conns  map[*serverConn]struct{} // those still exchanging prefaces too
+	conns  map[*serverConn]struct{} // includes connections that are still exchanging prefaces
 	connWG sync.WaitGroup
 }
 
-// NewServer checks the options.
+// NewServer validates the options and returns a server.
 func NewServer(o ServerOptions) (*Server, error) {
 	opts, err := o.withDefaults()
 	if err != nil {
@@ -52,15 +52,15 @@ func NewServer(o ServerOptions) (*Server, error) {
 		o.Done = func(uint8, error) {}
 	}
 	return &Server{
-		opts: opts, do: o,
+		opts: opts, callbacks: o,
 		load:  load{maxRequests: int64(opts.MaxServerInFlight), maxBytes: int64(opts.MaxServerInFlightBytes)},
 		conns: map[*serverConn]struct{}{},
 	}, nil
 }
 
-// Serve accepts connections until ctx ends; then it closes ln, refuses further
-// requests, lets the running ones finish for at most DrainTimeout, and returns
-// nil when nothing of it is left. It may be called once.
+// Serve accepts connections until ctx is done. It then closes ln, rejects new requests, and waits
+// up to DrainTimeout for running requests to finish. It returns nil after all its goroutines have
+// exited. Serve may be called only once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	listening, cancel := context.WithCancel(ctx)
 	closed := make(chan struct{})
@@ -82,20 +82,20 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	return fmt.Errorf("wire: accept: %w", err)
 }
 
-// accept runs until the listener fails for good. What passes by itself (no
-// file descriptor left) is waited out.
+// accept accepts connections until the listener is closed. It retries after temporary errors, such
+// as running out of file descriptors.
 func (s *Server) accept(ctx context.Context, ln net.Listener) error {
 	const pause = 50 * time.Millisecond
 	for {
 		nc, err := ln.Accept()
 		if err == nil {
-			s.open(ctx, nc)
+			s.startConn(ctx, nc)
 			continue
 		}
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			return err
 		}
-		s.opts.Logger.Warn("rpc: accept failed", "error", err)
+		s.opts.Logger.Warn("rpc: failed to accept connection", "error", err)
 		select {
 		case <-ctx.Done():
 			return err
@@ -104,14 +104,14 @@ func (s *Server) accept(ctx context.Context, ln net.Listener) error {
 	}
 }
 
-// open starts serving a connection, if there is room.
-func (s *Server) open(ctx context.Context, nc net.Conn) {
+// startConn starts serving nc, or closes it if the server has reached MaxConns.
+func (s *Server) startConn(ctx context.Context, nc net.Conn) {
 	c := &serverConn{srv: s, running: map[uint64]*task{}}
-	c.init(s.opts, nc, c.failed)
+	c.init(s.opts, nc, c.onFailure)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.conns) >= s.opts.MaxConns {
-		s.opts.Metrics.refusedServer.Inc()
+		s.opts.Metrics.rejectedServer.Inc()
 		nc.Close()
 		return
 	}
@@ -126,10 +126,10 @@ func (s *Server) open(ctx context.Context, nc net.Conn) {
 	}()
 }
 
-// drain says goaway on all connections, waits for the clients to close them
-// after their last reply, and closes those that are left.
+// drain sends goaway on all connections and waits for the clients to close them after their last
+// reply. Connections that are still open after DrainTimeout are closed.
 func (s *Server) drain() {
-	conns := s.live()
+	conns := s.openConns()
 	for _, c := range conns {
 		c.goAway()
 	}
@@ -150,7 +150,7 @@ func (s *Server) drain() {
 	}
 }
 
-func (s *Server) live() []*serverConn {
+func (s *Server) openConns() []*serverConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	conns := make([]*serverConn, 0, len(s.conns))
@@ -160,15 +160,16 @@ func (s *Server) live() []*serverConn {
 	return conns
 }
 
-// admit decides whether a peer may call a method now. Either side may have
-// joined since the prefaces: only the peer's claim is of that time.
+// admit returns an error if a peer from the given cluster may not call method. Either node may have
+// joined a cluster since the prefaces were exchanged. admit uses this node's current cluster ID,
+// but only has the peer's ID from its preface.
 func (s *Server) admit(peer [16]byte, method uint8) error {
 	ours := s.opts.Cluster()
-	if err := sameCluster(ours, peer); err != nil {
+	if err := checkSameCluster(ours, peer); err != nil {
 		return err
 	}
 	var none [16]byte
-	if (ours == none || peer == none) && !s.opts.Unjoined(method) {
+	if (ours == none || peer == none) && !s.opts.AllowUnjoined(method) {
 		return ErrNotJoined
 	}
 	return nil
@@ -182,5 +183,5 @@ func (s *Server) handle(ctx context.Context, t *task, reply *Buffer) (err error)
 			err = &PanicError{Value: v}
 		}
 	}()
-	return s.do.Handle(ctx, t.method, t.payload, reply)
+	return s.callbacks.Handle(ctx, t.method, t.payload, reply)
 }

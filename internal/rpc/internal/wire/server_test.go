@@ -38,7 +38,7 @@ func TestServerBoundsItsConnections(t *testing.T) {
 	})
 }
 
-func TestServerRefusesGarbage(t *testing.T) {
+func TestServerRejectsGarbage(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
 		r.start()
@@ -75,7 +75,7 @@ func TestOptionsAreChecked(t *testing.T) {
 }
 
 // On real sockets too, nothing is left running.
-func TestNoGoroutineLeft(t *testing.T) {
+func TestNoGoroutineLeak(t *testing.T) {
 	before := runtime.NumGoroutine()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -11,19 +11,19 @@ import (
 	"starling/internal/certs"
 )
 
-// serverConn is the answering end of a connection.
+// serverConn is the server end of a connection.
 type serverConn struct {
 	link
 	srv *Server
 
-	mu       sync.Mutex
-	running  map[uint64]*task // nil once the connection has ended
-	bytes    int              // payload of what runs
-	begun    bool             // the prefaces are through: frames may be sent
-	draining bool
+	mu          sync.Mutex
+	running     map[uint64]*task // running requests by ID
+	bytes       int              // total payload size of the running requests
+	established bool             // whether the preface exchange is complete, so that frames may be sent
+	draining    bool
 }
 
-// task is one request that was let in.
+// task is an admitted request.
 type task struct {
 	conn    *serverConn
 	id      uint64
@@ -32,31 +32,32 @@ type task struct {
 	ctx     requestContext
 }
 
-// serve runs a connection from its preface to its end.
+// serve handles a connection from the preface exchange until it closes.
 func (c *serverConn) serve(ctx context.Context) {
 	log := c.opts.Logger.With("remote", c.nc.RemoteAddr().String())
 	if err := c.accept(ctx); err != nil {
 		c.fail(err)
-		if errors.Is(err, ErrRefused) {
-			c.opts.Refused(c.nc.RemoteAddr(), c.cert, err)
+		if errors.Is(err, ErrUntrustedPeer) {
+			c.opts.OnAuthFailure(c.nc.RemoteAddr(), c.cert, err)
 			return
 		}
-		level, stranger := log.Warn, c.cert == nil && c.opts.Certs.Level() == certs.Require
-		if stranger || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMistaken) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
-			level = log.Debug // a port check, Mistaken has heard of it, or we are stopping
+		level, unauthenticated := log.Warn, c.cert == nil && c.opts.Certs.Level() == certs.Require
+		if unauthenticated || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMisdirected) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
+			// expected for port probes, during shutdown, or already reported to OnMisdirected
+			level = log.Debug
 		}
-		level("rpc: connection refused", "error", err)
+		level("rpc: rejected connection", "error", err)
 		return
 	}
 	c.opts.Metrics.connsServer.Add(1)
 	defer c.opts.Metrics.connsServer.Add(-1)
-	c.begin()
+	c.markEstablished()
 	c.wg.Add(1)
 	go c.keepalive(nil)
 	err := c.read()
 	c.fail(err)
 	c.wg.Wait()
-	log.Debug("rpc: connection ended", "error", c.err)
+	log.Debug("rpc: connection closed", "error", c.err)
 }
 
 func (c *serverConn) read() error {
@@ -68,11 +69,11 @@ func (c *serverConn) read() error {
 		c.opts.Metrics.framesIn.Inc()
 		switch h.kind {
 		case kindRequest:
-			err = c.request(h, payload)
+			err = c.handleRequest(h, payload)
 		case kindCancel:
 			c.cancel(h.id)
 		case kindPing:
-			err = c.out.control(header{kind: kindPong})
+			err = c.out.sendControl(header{kind: kindPong})
 		}
 		if err != nil {
 			return err
@@ -80,11 +81,11 @@ func (c *serverConn) read() error {
 	}
 }
 
-// request lets a request in or refuses it. An error ends the connection.
-func (c *serverConn) request(h header, payload []byte) error {
-	if c.opts.Certs != nil && c.cert == nil && c.opts.Secret(h.method) {
-		err := fmt.Errorf("%w: it asked for secrets without TLS", ErrRefused)
-		c.opts.Refused(c.nc.RemoteAddr(), nil, err)
+// handleRequest starts or rejects a request. If it returns an error, the connection is closed.
+func (c *serverConn) handleRequest(h header, payload []byte) error {
+	if c.opts.Certs != nil && c.cert == nil && c.opts.RequiresTLS(h.method) {
+		err := fmt.Errorf("%w: secrets were requested without TLS", ErrUntrustedPeer)
+		c.opts.OnAuthFailure(c.nc.RemoteAddr(), nil, err)
 		return err
 	}
 	t := &task{conn: c, id: h.id, method: h.method, payload: payload}
@@ -94,7 +95,7 @@ func (c *serverConn) request(h header, payload []byte) error {
 	}
 	err := c.srv.admit(c.peer.Cluster, h.method)
 	if err == nil {
-		err = c.enter(t)
+		err = c.acquire(t)
 	}
 	if err == nil {
 		c.srv.workers.Go(t)
@@ -104,15 +105,15 @@ func (c *serverConn) request(h header, payload []byte) error {
 		return err
 	}
 	if errors.Is(err, ErrOverloaded) {
-		c.opts.Metrics.refusedServer.Inc()
+		c.opts.Metrics.rejectedServer.Inc()
 	}
-	c.srv.do.Done(h.method, err)
-	return c.refuse(h.id, err)
+	c.srv.callbacks.Done(h.method, err)
+	return c.sendError(h.id, err)
 }
 
-// enter books a request among those that run, within the bounds of the
-// connection and of the server.
-func (c *serverConn) enter(t *task) error {
+// acquire registers t as running. It returns an error if the connection is draining or if t would
+// exceed a limit of the connection or the server.
+func (c *serverConn) acquire(t *task) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -121,11 +122,11 @@ func (c *serverConn) enter(t *task) error {
 	case c.running[t.id] != nil:
 		return fmt.Errorf("%w: request id %d is in use", ErrCorrupt, t.id)
 	case len(c.running) >= c.opts.MaxInFlight:
-		return fmt.Errorf("%w: %d requests of this peer run", ErrOverloaded, len(c.running))
+		return fmt.Errorf("%w: %d requests from this peer are running", ErrOverloaded, len(c.running))
 	case c.bytes > 0 && c.bytes+len(t.payload) > c.opts.MaxInFlightBytes:
-		return fmt.Errorf("%w: requests of %d bytes of this peer run", ErrOverloaded, c.bytes)
+		return fmt.Errorf("%w: running requests from this peer hold %d bytes", ErrOverloaded, c.bytes)
 	}
-	if err := c.srv.load.enter(len(t.payload), len(c.running), c.bytes); err != nil {
+	if err := c.srv.load.acquire(len(t.payload), len(c.running), c.bytes); err != nil {
 		return err
 	}
 	c.running[t.id] = t
@@ -134,17 +135,17 @@ func (c *serverConn) enter(t *task) error {
 	return nil
 }
 
-// leave is the opposite of enter.
-func (c *serverConn) leave(t *task, size int) {
+// release unregisters t and returns the capacity reserved by acquire.
+func (c *serverConn) release(t *task, size int) {
 	c.mu.Lock()
 	delete(c.running, t.id)
 	c.bytes -= size
 	c.mu.Unlock()
-	c.srv.load.leave(size)
+	c.srv.load.release(size)
 	c.opts.Metrics.runningServer.Add(-1)
 }
 
-// cancel ends the context of a request whose caller has given up.
+// cancel cancels the context of a running request in response to a cancel frame.
 func (c *serverConn) cancel(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -153,30 +154,32 @@ func (c *serverConn) cancel(id uint64) {
 	}
 }
 
-// begin allows frames; a goaway from before is made up for.
-func (c *serverConn) begin() {
+// markEstablished allows frames to be sent. If draining started during the preface exchange, it
+// sends the postponed goaway.
+func (c *serverConn) markEstablished() {
 	c.mu.Lock()
-	c.begun = true
-	tell := c.draining
+	c.established = true
+	sendGoAway := c.draining
 	c.mu.Unlock()
-	if tell {
+	if sendGoAway {
 		c.goAway()
 	}
 }
 
-// goAway stops letting requests in and tells the client.
+// goAway stops admitting requests and sends goaway to the client.
 func (c *serverConn) goAway() {
 	c.mu.Lock()
 	c.draining = true
-	tell := c.begun
+	sendGoAway := c.established
 	c.mu.Unlock()
-	if tell {
-		_ = c.out.control(header{kind: kindGoAway}) // one that has ended needs no telling
+	if sendGoAway {
+		_ = c.out.sendControl(header{kind: kindGoAway}) // a closed connection does not need a goaway
 	}
 }
 
-// failed runs when the connection has ended: nobody waits for what runs.
-func (c *serverConn) failed(error) {
+// onFailure cancels all running requests after the connection has closed, because their replies can
+// no longer be delivered.
+func (c *serverConn) onFailure(error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range c.running {
@@ -185,16 +188,16 @@ func (c *serverConn) failed(error) {
 	c.draining = true
 }
 
-// refuse answers a request that did not run. When not even that can be queued,
-// the peer does not read: the connection ends.
-func (c *serverConn) refuse(id uint64, err error) error {
+// sendError queues an error frame for a request. If even that frame cannot be queued, the peer is
+// not reading, and the caller must close the connection.
+func (c *serverConn) sendError(id uint64, err error) error {
 	b := NewBuffer(0)
 	b.h = header{id: id, kind: kindError}
-	b.B = c.srv.do.EncodeError(b.B, err)
-	return c.out.controlBuffer(b)
+	b.B = c.srv.callbacks.EncodeError(b.B, err)
+	return c.out.sendControlBuffer(b)
 }
 
-// Run is a request's life in its worker.
+// Run executes the request on a worker goroutine.
 func (t *task) Run() {
 	reply := NewBuffer(0)
 	err := ErrExpired
@@ -208,37 +211,37 @@ func (t *task) Run() {
 	t.finish(reply, err)
 }
 
-// finish ends a request. It waits for nothing.
+// finish releases the request's resources and queues its reply. It does not block.
 func (t *task) finish(reply *Buffer, err error) {
 	c := t.conn
-	c.leave(t, len(t.payload))
-	gaveUp := errors.Is(t.ctx.Err(), context.Canceled)
+	c.release(t, len(t.payload))
+	canceled := errors.Is(t.ctx.Err(), context.Canceled)
 	t.ctx.cancel()
 	if err == nil && reply.payloadBytes() > c.opts.maxPayload {
-		err = fmt.Errorf("%w: it has %d bytes, at most %d", ErrReplyDropped, reply.payloadBytes(), c.opts.maxPayload)
+		err = fmt.Errorf("%w: reply has %d bytes, limit is %d", ErrReplyDropped, reply.payloadBytes(), c.opts.maxPayload)
 	}
-	c.srv.do.Done(t.method, err)
-	if gaveUp {
+	c.srv.callbacks.Done(t.method, err)
+	if canceled {
 		reply.Release()
 		return
 	}
 	c.reply(t.id, reply, err)
 }
 
-// reply queues the answer. One that finds the queue full is replaced by an
-// error that says so.
+// reply queues a response, or an error frame if err is non-nil. If the send queue is full, it sends
+// ErrReplyDropped instead of the response.
 func (c *serverConn) reply(id uint64, b *Buffer, err error) {
 	if err == nil {
 		b.h = header{id: id, kind: kindResponse}
 		if _, err = c.out.send(b); !errors.Is(err, ErrOverloaded) {
-			return // queued, or the connection has ended
+			return // the reply was queued, or the connection is closed
 		}
-		c.opts.Metrics.refusedServer.Inc()
+		c.opts.Metrics.rejectedServer.Inc()
 		err = fmt.Errorf("%w: %w", ErrReplyDropped, err)
 	} else {
 		b.Release()
 	}
-	if err := c.refuse(id, err); err != nil {
+	if err := c.sendError(id, err); err != nil {
 		c.fail(err)
 	}
 }

@@ -18,7 +18,7 @@ func holding(releases chan<- func(error)) func(context.Context, uint8, []byte, *
 }
 
 // However a started call ends, its receiver hears of it once, and of nothing that comes later.
-func TestStartedCallEndsOnce(t *testing.T) {
+func TestStartCallsReceiverOnce(t *testing.T) {
 	type call struct {
 		*Conn
 		id      uint64
@@ -78,7 +78,7 @@ func TestStartAfterTheDeadlineSendsNothing(t *testing.T) {
 }
 
 // Calls reuse each other's memory, and with it their timers.
-func TestDeadlineEndsNoLaterCall(t *testing.T) {
+func TestReusedTimerDoesNotStopLaterCall(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		releases := make(chan func(error), 1)
 		r := newRig(t, holding(releases))

@@ -11,43 +11,46 @@ import (
 )
 
 const (
-	// scratchBytes is the most that small frames are gathered into one write.
+	// scratchBytes is the maximum size of a write that coalesces small frames.
 	scratchBytes = 64 << 10
-	// gatheredBytes is the largest frame that is copied to be gathered.
-	gatheredBytes = 16 << 10
-	// pieceBytes is the most of a large frame that one write call takes, so
-	// that progress on a slow link can be seen.
-	pieceBytes = 256 << 10
-	// controlSlackBytes is what pings, cancels and refusals may queue beyond
-	// the bound for messages.
+	// maxCoalescedBytes is the size of the largest frame that is copied into a coalesced write.
+	// Larger frames are written directly.
+	maxCoalescedBytes = 16 << 10
+	// maxWriteBytes is the maximum size of one write call. Large frames are split so that keepalive
+	// can observe progress on a slow link.
+	maxWriteBytes = 256 << 10
+	// controlSlackBytes is the extra queue space, beyond the limit for messages, that pings,
+	// cancellations and error frames may use.
 	controlSlackBytes = 1 << 20
-	// flushYields is how often a flusher yields before it writes: a request passes
-	// through several goroutines on its way here. make bench NAME=versus compares values.
+	// flushYields is the number of times that a flusher yields before writing. One yield is not
+	// enough, because a request passes through several goroutines before it is queued. Use "make
+	// bench NAME=versus" to compare values.
 	flushYields = 4
-	// keptFrames is the longest queue whose slice is kept.
-	keptFrames = 4 << 10
+	// maxSpareFrames is the capacity of the largest queue slice that is kept for reuse.
+	maxSpareFrames = 4 << 10
 )
 
-// writer is the outgoing half of a connection: a queue bounded in bytes, and
-// at most one flusher, which exists while there is something to write.
+// writer is the sending half of a connection. It has a queue of bounded size and at most one
+// flusher goroutine, which runs only while there are frames to write.
 type writer struct {
 	out     io.Writer
 	bound   int
-	fail    func(error) // ends the connection
+	fail    func(error) // closes the connection
 	metrics *Metrics
-	wg      *sync.WaitGroup // of the connection: holds the flusher
-	workers workers.Pool    // a new goroutine would have to grow its stack on the way through TLS
+	wg      *sync.WaitGroup // the connection's WaitGroup; tracks the flusher
+	// reuses flusher goroutines, because a new one would have to grow its stack for TLS
+	workers workers.Pool
 	clock   clock
 
-	writes atomic.Uint64 // write calls that returned
+	writes atomic.Uint64 // number of completed write calls
 
 	mu       sync.Mutex
-	queue    []*Buffer // nil where a frame was withdrawn
+	queue    []*Buffer // withdrawn frames are nil
 	spare    []*Buffer
-	taken    uint64 // frames that a flusher has taken off the queue, ever
-	bytes    int    // queued and being written
+	taken    uint64 // total number of frames dequeued by flushers
+	bytes    int    // size of the frames that are queued or being written
 	flushing bool
-	flushers uint64 // started, ever
+	flushers uint64 // total number of flushers started
 	closed   error
 }
 
@@ -56,35 +59,37 @@ var scratches = sync.Pool{New: func() any {
 	return &b
 }}
 
-// send queues a message and sees to it that it is written. Its sequence number
-// serves withdraw and handed. It does not wait for the socket. An empty queue
-// takes any frame; otherwise the bound holds.
+// send queues a message and starts a flusher if needed. It does not wait for the socket. The
+// returned sequence number can be passed to withdraw and wasDequeued. An empty queue accepts a
+// frame of any size. Otherwise send returns ErrOverloaded if the frame would exceed the queue's
+// limit.
 func (w *writer) send(b *Buffer) (seq uint64, err error) {
-	seq, lead, err := w.push(b, w.bound)
-	if lead {
+	seq, startFlusher, err := w.push(b, w.bound)
+	if startFlusher {
 		w.workers.Go(w)
 	}
 	return seq, err
 }
 
-// control is send for the frames that keep a connection in order. They have
-// their own slack beyond the bound.
-func (w *writer) control(h header) error {
+// sendControl queues a control frame. Control frames may exceed the queue's limit by
+// controlSlackBytes.
+func (w *writer) sendControl(h header) error {
 	b := NewBuffer(0)
 	b.h = h
-	return w.controlBuffer(b)
+	return w.sendControlBuffer(b)
 }
 
-func (w *writer) controlBuffer(b *Buffer) error {
-	_, lead, err := w.push(b, w.bound+controlSlackBytes)
-	if lead {
-		go w.Run() // a ping is no reason to keep a goroutine
+func (w *writer) sendControlBuffer(b *Buffer) error {
+	_, startFlusher, err := w.push(b, w.bound+controlSlackBytes)
+	if startFlusher {
+		go w.Run() // bypass the pool, so that pings do not keep an idle goroutine alive
 	}
 	return err
 }
 
-// push queues b, or releases it and says why not. Whoever leads must flush.
-func (w *writer) push(b *Buffer, bound int) (seq uint64, lead bool, err error) {
+// push queues b. On error it releases b. If startFlusher is true, the caller must start the
+// flusher.
+func (w *writer) push(b *Buffer, bound int) (seq uint64, startFlusher bool, err error) {
 	n := len(b.B)
 	w.mu.Lock()
 	switch {
@@ -97,7 +102,7 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, lead bool, err error) {
 		w.bytes += n
 		seq = w.taken + uint64(len(w.queue))
 		if !w.flushing {
-			w.flushing, lead = true, true
+			w.flushing, startFlusher = true, true
 			w.flushers++
 			w.wg.Add(1)
 		}
@@ -106,10 +111,11 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, lead bool, err error) {
 	if err != nil {
 		b.Release()
 	}
-	return seq, lead, err
+	return seq, startFlusher, err
 }
 
-// withdraw takes a frame back. False: it was handed to the flusher.
+// withdraw removes a frame from the queue. It returns false if the flusher has already dequeued the
+// frame.
 func (w *writer) withdraw(seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -123,16 +129,16 @@ func (w *writer) withdraw(seq uint64) bool {
 	return true
 }
 
-// handed reports whether the flusher got the frame: if not, not one byte of it
+// wasDequeued reports whether the flusher has dequeued the frame. If not, no part of the frame has
 // reached the socket.
-func (w *writer) handed(seq uint64) bool {
+func (w *writer) wasDequeued(seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return seq <= w.taken
 }
 
-// close refuses further frames and drops what is queued. Sequence numbers
-// stay what they are: dropped frames were never handed over.
+// close rejects further frames and abandons the queued ones. It does not advance w.taken, so
+// wasDequeued remains false for the abandoned frames.
 func (w *writer) close(err error) {
 	w.workers.Close()
 	w.mu.Lock()
@@ -142,9 +148,9 @@ func (w *writer) close(err error) {
 	}
 }
 
-// progress is how far the writer has come: the write calls that returned, the
-// flushers that were started, and whether one is at work. A flusher that stays
-// at the same count of writes gets nowhere.
+// progress returns the number of completed writes, the number of flushers started, and whether a
+// flusher is running. If a flusher is running and the number of writes does not increase, the
+// writer is stalled.
 func (w *writer) progress() (writes, flushers uint64, flushing bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -154,15 +160,15 @@ func (w *writer) progress() (writes, flushers uint64, flushing bool) {
 // Run is the flusher: it writes until the queue is empty.
 func (w *writer) Run() {
 	defer w.wg.Done()
-	// Goroutines that are about to queue a frame go first, and share the write. With
-	// nothing else to run, a yield returns at once.
+	// Yield so that goroutines that are about to queue a frame can join this write. Yielding
+	// returns immediately if nothing else is runnable.
 	for range flushYields {
 		runtime.Gosched()
 	}
 	var done []*Buffer
 	doneBytes := 0
 	for {
-		batch := w.take(done, doneBytes)
+		batch := w.nextBatch(done, doneBytes)
 		if batch == nil {
 			return
 		}
@@ -174,14 +180,14 @@ func (w *writer) Run() {
 	}
 }
 
-// take accounts for the batch that was written and hands out the next; nil
-// ends the flusher.
-func (w *writer) take(done []*Buffer, doneBytes int) []*Buffer {
+// nextBatch releases the queue space of the batch that was just written and dequeues the next
+// batch. It returns nil if the flusher should exit.
+func (w *writer) nextBatch(done []*Buffer, doneBytes int) []*Buffer {
 	clear(done)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.bytes -= doneBytes
-	if cap(done) > 0 && cap(done) <= keptFrames {
+	if cap(done) > 0 && cap(done) <= maxSpareFrames {
 		w.spare = done[:0]
 	}
 	if w.closed != nil || len(w.queue) == 0 {
@@ -194,8 +200,8 @@ func (w *writer) take(done []*Buffer, doneBytes int) []*Buffer {
 	return batch
 }
 
-// write seals and writes a batch and releases its buffers. It returns the
-// bytes that the batch held.
+// write seals and writes a batch of frames and releases their buffers. It returns the total size of
+// the batch.
 func (w *writer) write(batch []*Buffer) (n int, err error) {
 	scratch := scratches.Get().(*[]byte)
 	defer scratches.Put(scratch)
@@ -215,11 +221,11 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 		b.seal(now, clock)
 		frames++
 		n += len(b.B)
-		if len(pending)+len(b.B) > scratchBytes || len(b.B) > gatheredBytes {
+		if len(pending)+len(b.B) > scratchBytes || len(b.B) > maxCoalescedBytes {
 			out(pending)
 			pending = pending[:0]
 		}
-		if len(b.B) > gatheredBytes {
+		if len(b.B) > maxCoalescedBytes {
 			out(b.B)
 		} else {
 			pending = append(pending, b.B...)
@@ -227,14 +233,14 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 		b.Release()
 	}
 	out(pending)
-	w.metrics.wrote(frames, n, writes)
+	w.metrics.recordFlush(frames, n, writes)
 	return n, err
 }
 
-// writeOut writes p in pieces.
+// writeOut writes p in chunks of at most maxWriteBytes.
 func (w *writer) writeOut(p []byte) error {
 	for len(p) > 0 {
-		n, err := w.out.Write(p[:min(len(p), pieceBytes)])
+		n, err := w.out.Write(p[:min(len(p), maxWriteBytes)])
 		w.writes.Add(1)
 		if err != nil {
 			return err

@@ -86,7 +86,7 @@ func TestWriterMixesSizes(t *testing.T) {
 	s := newGatedSocket()
 	w, wg := newTestWriter(t, s, 64<<20)
 	var want []string
-	for i, size := range []int{10, gatheredBytes, 2*pieceBytes + 1, 10, 10, scratchBytes - 30, 5, gatheredBytes + 1} {
+	for i, size := range []int{10, maxCoalescedBytes, 2*maxWriteBytes + 1, 10, 10, scratchBytes - 30, 5, maxCoalescedBytes + 1} {
 		want = append(want, strings.Repeat(string(rune('a'+i)), size))
 	}
 	for _, body := range want {
@@ -121,11 +121,11 @@ func TestWriterBound(t *testing.T) {
 	if _, err := w.send(message("")); !errors.Is(err, ErrOverloaded) {
 		t.Fatalf("beyond the bound, one write being stuck: %v", err)
 	}
-	if err := w.control(header{kind: kindPing}); err != nil {
+	if err := w.sendControl(header{kind: kindPing}); err != nil {
 		t.Fatalf("a control frame has slack: %v", err)
 	}
 	n := 0
-	for ; w.control(header{kind: kindPing}) == nil; n++ {
+	for ; w.sendControl(header{kind: kindPing}) == nil; n++ {
 		if n > controlSlackBytes {
 			t.Fatal("control frames have no bound")
 		}
@@ -145,13 +145,13 @@ func TestWriterWithdraw(t *testing.T) {
 	<-s.entered
 	second, _ := w.send(message("second"))
 	third, _ := w.send(message("third"))
-	if w.withdraw(first) || !w.handed(first) {
+	if w.withdraw(first) || !w.wasDequeued(first) {
 		t.Fatal("took back a frame that is being written")
 	}
-	if w.handed(second) || !w.withdraw(second) {
+	if w.wasDequeued(second) || !w.withdraw(second) {
 		t.Fatal("could not take back a frame that waits")
 	}
-	if w.handed(third) {
+	if w.wasDequeued(third) {
 		t.Fatal("a frame that waits passes for handed over")
 	}
 	close(s.gate)
@@ -159,7 +159,7 @@ func TestWriterWithdraw(t *testing.T) {
 	if got := strings.Join(s.bodies(t), ","); got != "first,third" {
 		t.Fatalf("wrote %s", got)
 	}
-	if !w.handed(third) || w.withdraw(third) {
+	if !w.wasDequeued(third) || w.withdraw(third) {
 		t.Fatal("a frame that was written passes for waiting")
 	}
 	if w.bytes != 0 {
@@ -180,7 +180,7 @@ func TestWriterFails(t *testing.T) {
 	if _, err := w.send(message("third")); !errors.Is(err, broken) {
 		t.Fatalf("got %v", err)
 	}
-	if !w.handed(first) || w.handed(second) {
+	if !w.wasDequeued(first) || w.wasDequeued(second) {
 		t.Fatal("only the first frame was handed to the socket")
 	}
 }

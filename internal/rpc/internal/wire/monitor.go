@@ -1,0 +1,118 @@
+package wire
+
+import "time"
+
+// livenessMonitor decides when to ping a peer and when to declare it dead, based on periodic
+// samples of the connection's activity. It performs no I/O and does not read the clock. See
+// "Liveness" in the package comment.
+//
+// It accumulates observed time instead of comparing timestamps. A late check counts as only one
+// interval. A check so late that this process must have been paused or suspended resets the timers.
+// As a result, a peer is never declared dead unless it was pinged and this process was running to
+// receive the response.
+type livenessMonitor struct {
+	pingEvery, deadAfter         time.Duration
+	busyPingEvery, busyDeadAfter time.Duration
+
+	busy bool // whether a call is pending or got no reply
+	// conns is the total number of connections on this node.
+	conns      int64
+	lastCheck  time.Time
+	lastSample activity
+
+	silent     time.Duration // time since data was last received
+	busySilent time.Duration // the part of silent that was spent in busy mode
+	stalled    time.Duration // time since the current write last made progress
+}
+
+// activity is a sample of a connection's cumulative I/O counters.
+type activity struct {
+	reads    uint64 // read calls that returned data
+	writes   uint64 // write calls that completed
+	flushers uint64 // flushers started
+	flushing bool   // whether a flusher is running
+}
+
+type action uint8
+
+const (
+	actionNone action = iota
+	actionPing
+	actionClose
+)
+
+func newLivenessMonitor(o *Options, now time.Time) livenessMonitor {
+	return livenessMonitor{
+		pingEvery: o.PingEvery, deadAfter: o.DeadAfter,
+		busyPingEvery: o.BusyPingEvery, busyDeadAfter: o.BusyDeadAfter, lastCheck: now,
+	}
+}
+
+// maxFullRateConns is the number of connections above which idle connections are checked less
+// often.
+const maxFullRateConns = 128
+
+// interval returns the time until the next check. For idle connections it grows with the number of
+// connections, so that their total cost does not exceed the cost of maxFullRateConns connections.
+func (w *livenessMonitor) interval() time.Duration {
+	if w.busy || w.conns <= maxFullRateConns {
+		return w.step()
+	}
+	return w.step() * time.Duration(w.conns) / maxFullRateConns
+}
+
+// step returns the maximum time that one check adds to the timers.
+func (w *livenessMonitor) step() time.Duration {
+	if w.busy {
+		return w.busyPingEvery / 2
+	}
+	return w.pingEvery / 4
+}
+
+// check records a new sample and returns the action to take.
+func (w *livenessMonitor) check(now time.Time, s activity) action {
+	took, last := now.Sub(w.lastCheck), w.lastSample
+	w.lastCheck, w.lastSample = now, s
+	if took > w.interval()+w.busyDeadAfter/2 {
+		w.silent, w.busySilent, w.stalled = 0, 0, 0
+		return actionNone
+	}
+	step := min(took, w.step())
+	w.advance(step, last)
+	switch {
+	case w.silent >= w.deadAfter, w.stalled >= w.deadAfter, w.busySilent >= w.busyDeadAfter:
+		return actionClose
+	case crossedMultiple(w.silent, step, w.pingEvery), crossedMultiple(w.busySilent, step, w.busyPingEvery):
+		return actionPing
+	default:
+		return actionNone
+	}
+}
+
+// advance adds step to each timer, and resets the timers for which the latest sample shows
+// progress.
+func (w *livenessMonitor) advance(step time.Duration, last activity) {
+	s := w.lastSample
+	w.silent += step
+	if w.busy {
+		w.busySilent += step
+	}
+	if s.reads != last.reads {
+		w.silent, w.busySilent = 0, 0
+	}
+	w.stalled += step
+	if !s.flushing || s.writes != last.writes {
+		w.stalled = 0
+	}
+	if s.flushing && last.flushing && s.flushers == last.flushers && s.writes != last.writes {
+		// The same flusher has been running since the previous check and is making progress, so a
+		// large batch is being sent over a slow link. Our ping may be queued behind that batch, so
+		// the peer cannot be expected to respond.
+		w.busySilent = 0
+	}
+}
+
+// crossedMultiple reports whether adding step made sum reach or pass a multiple of every.
+func crossedMultiple(sum, step, every time.Duration) bool {
+	return sum >= every && sum/every != (sum-step)/every
+}
