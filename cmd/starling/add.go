@@ -16,18 +16,18 @@ func newAddCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add BUCKET KEY DELTA",
 		Short: "Add to a counter",
-		Long: `Add a whole number, which may be negative, to a counter, and print what it is
-then. The bucket must have been declared with --conflicts counter. Increments from
-everywhere all count, each once. A counter that is not there begins at 0.
+		Long: `Add an integer, which may be negative, to a counter and print the new value. The
+bucket must have been created with --conflicts counter. Every increment is counted
+exactly once, whichever node receives it. A new counter starts at 0.
 
-Where it is not known whether an increment was made, the error says so. The same
-command with the same --idempotency-key counts once, if it comes in time: a counter
-is sure to know an increment for 30 minutes from when it was first asked for.`,
+If the outcome of an increment is unknown, the error message says so. You can then
+safely repeat the command with the same --idempotency-key for up to 30 minutes
+after the first attempt.`,
 		Example: `  starling bucket create visits --conflicts counter
   starling add visits home 1
   starling add visits home -5 --consistency all
   starling get visits home`,
-		Args: exactly("BUCKET", "KEY", "DELTA"),
+		Args: exactArgs("BUCKET", "KEY", "DELTA"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
@@ -36,30 +36,30 @@ is sure to know an increment for 30 minutes from when it was first asked for.`,
 		delta, err := strconv.ParseInt(args[2], 10, 64)
 		switch {
 		case err != nil:
-			return usagef("DELTA %s: it must be a whole number that 64 bits hold", args[2])
+			return usagef("invalid DELTA %s: must be an integer that fits in 64 bits", args[2])
 		case o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0:
-			return usagef("--ttl %v: it must be positive", o.TTL)
+			return usagef("invalid --ttl %v: must be positive", o.TTL)
 		}
 		o.Timeout = a.timeout
-		n, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Counted, error) {
+		n, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Counted, error) {
 			return c.Add(ctx, args[0], args[1], delta, &o)
 		})
 		if err != nil {
 			return err
 		}
-		return a.printCounted(args[0], args[1], n, asJSON)
+		return a.printCounter(args[0], args[1], n, asJSON)
 	}
 	f := cmd.Flags()
 	quorum.add(cmd, false, true)
-	f.DurationVar(&o.TTL, "ttl", 0, "how long the counter lives from now on, for example 1h (default for ever, or as the bucket says)")
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "name of this increment: two with the same name and delta are one (default drawn at random)")
-	f.BoolVar(&asJSON, "json", false, "the same as -o json")
+	durationVar(f, &o.TTL, "ttl", 0, "expire the counter after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this increment; a retry with the same ID and delta is counted once (default random)")
+	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	cmd.ValidArgsFunction = a.completeBucket
 	return cmd
 }
 
-// countedDoc is the JSON of an increment that was made.
-type countedDoc struct {
+// counterDoc is the JSON output of "starling add".
+type counterDoc struct {
 	Bucket      string `json:"bucket"`
 	Key         string `json:"key"`
 	Value       int64  `json:"value"`
@@ -70,12 +70,12 @@ type countedDoc struct {
 	Coordinator string `json:"coordinator"`
 }
 
-func (a *app) printCounted(bucket, key string, n *client.Counted, asJSON bool) error {
+func (a *app) printCounter(bucket, key string, n *client.Counted, asJSON bool) error {
 	if !asJSON && a.output != outputJSON {
 		return a.printLine(plain, "%d", n.Value)
 	}
-	counts := replicaCounts(n.Replicas)
-	return a.printJSON(countedDoc{
+	counts := parseReplicaCounts(n.Replicas)
+	return a.printJSON(counterDoc{
 		Bucket: bucket, Key: key, Value: n.Value, Context: n.Context,
 		Acked: counts["acked"], Hinted: counts["hinted"], Required: counts["required"], Coordinator: n.Coordinator,
 	})

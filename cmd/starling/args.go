@@ -11,30 +11,31 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// signed is an argument that can only be meant as it stands: no flag begins with
-// a digit.
-var signed = regexp.MustCompile(`^-\.?[0-9]`)
+// negativeNumber matches arguments that start like a negative number. They cannot be flags, because
+// no flag name starts with a digit.
+var negativeNumber = regexp.MustCompile(`^-\.?[0-9]`)
 
-// keepSigned gives a command line that means the same, with the arguments behind
-// --, if one of them begins like a negative number: -5 is a value, or a key.
-func keepSigned(root *cobra.Command, args []string) []string {
+// escapeNegativeArgs keeps cobra from parsing a positional argument such as -5 as a flag. If args
+// contains one, it returns an equivalent command line with all positional arguments after "--".
+// Otherwise it returns args unchanged.
+func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	cmd, given, err := root.Find(args)
 	if err != nil || cmd == root || slices.Contains(args, "--") {
 		return args
 	}
-	var flags, rest []string
+	var flags, positional []string
 	found := false
 	for i := 0; i < len(given); i++ {
 		arg := given[i]
 		switch {
-		case signed.MatchString(arg):
+		case negativeNumber.MatchString(arg):
 			found = true
-			rest = append(rest, arg)
+			positional = append(positional, arg)
 		case len(arg) < 2 || arg[0] != '-':
-			rest = append(rest, arg)
+			positional = append(positional, arg)
 		default:
 			flags = append(flags, arg)
-			if i+1 < len(given) && takesNext(cmd, arg) {
+			if i+1 < len(given) && flagTakesValue(cmd, arg) {
 				i++
 				flags = append(flags, given[i])
 			}
@@ -44,17 +45,17 @@ func keepSigned(root *cobra.Command, args []string) []string {
 		return args
 	}
 	path := strings.Fields(cmd.CommandPath())[1:]
-	return slices.Concat(path, flags, []string{"--"}, rest)
+	return slices.Concat(path, flags, []string{"--"}, positional)
 }
 
-// takesNext reports whether the argument behind a flag is its value.
-func takesNext(cmd *cobra.Command, flag string) bool {
-	for _, known := range []*pflag.FlagSet{cmd.Flags(), cmd.InheritedFlags()} {
+// flagTakesValue reports whether flag consumes the next argument as its value.
+func flagTakesValue(cmd *cobra.Command, flag string) bool {
+	for _, flags := range []*pflag.FlagSet{cmd.Flags(), cmd.InheritedFlags()} {
 		var f *pflag.Flag
 		if name, long := strings.CutPrefix(flag, "--"); long {
-			f = known.Lookup(name) // none has a = in it
+			f = flags.Lookup(name) // nil for --name=value, which already has its value
 		} else if len(flag) == 2 {
-			f = known.ShorthandLookup(flag[1:])
+			f = flags.ShorthandLookup(flag[1:])
 		}
 		if f != nil {
 			return f.NoOptDefVal == ""
@@ -63,22 +64,23 @@ func takesNext(cmd *cobra.Command, flag string) bool {
 	return false
 }
 
-// explainDash says what to do with an argument that was taken for a flag.
-func explainDash(_ *cobra.Command, err error) error {
+// addFlagErrorHint adds advice to an "unknown flag" error.
+func addFlagErrorHint(_ *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
 		if name := unknown.GetSpecifiedName(); name == "token" || name == "password" {
 			return fmt.Errorf("%w; other users can see arguments, so use --token-file, $%s or $%s", err, tokenEnv, passwordEnv)
 		}
-		return fmt.Errorf("%w; if it is no flag, put the arguments behind \" -- \"", err)
+		return fmt.Errorf("%w; if this is not a flag, put the arguments after \" -- \"", err)
 	}
 	return err
 }
 
-// refuseFlags is a usage error if one of some flags was given, which are only for another use of the command.
-func refuseFlags(cmd *cobra.Command, use string, names ...string) error {
+// rejectFlags returns a usage error if any of the named flags is set. requires is the mode of the
+// command that those flags belong to, for the error message.
+func rejectFlags(cmd *cobra.Command, requires string, names ...string) error {
 	if i := slices.IndexFunc(names, cmd.Flags().Changed); i >= 0 {
-		return usagef("--%s is only for %s", names[i], use)
+		return usagef("--%s can only be used with %s", names[i], requires)
 	}
 	return nil
 }

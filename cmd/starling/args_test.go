@@ -9,7 +9,7 @@ import (
 
 // What begins like a negative number is an argument, unless it is the value of
 // a flag.
-func TestKeepSigned(t *testing.T) {
+func TestEscapeNegativeArgs(t *testing.T) {
 	for given, want := range map[string]string{
 		"put b k -5":                     "put -- b k -5",
 		"put b k -.5e3":                  "put -- b k -.5e3",
@@ -33,12 +33,12 @@ func TestKeepSigned(t *testing.T) {
 		"put b k -5 --context":           "put --context -- b k -5",
 	} {
 		root := newRootCommand(&app{out: io.Discard, err: io.Discard, env: func(string) string { return "" }})
-		if got := strings.Join(keepSigned(root, strings.Fields(given)), " "); got != want {
+		if got := strings.Join(escapeNegativeArgs(root, strings.Fields(given)), " "); got != want {
 			t.Errorf("%s: %s, want %s", given, got, want)
 		}
 	}
 	root := newRootCommand(&app{out: io.Discard, err: io.Discard, env: func(string) string { return "" }})
-	if got := keepSigned(root, []string{"put", "b", "k", "-5 apples"}); !slices.Equal(got, []string{"put", "--", "b", "k", "-5 apples"}) {
+	if got := escapeNegativeArgs(root, []string{"put", "b", "k", "-5 apples"}); !slices.Equal(got, []string{"put", "--", "b", "k", "-5 apples"}) {
 		t.Errorf("%q", got)
 	}
 }

@@ -18,45 +18,48 @@ import (
 func newBackupCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup",
-		Short: "Take, list, verify and prune backups",
-		Long: `Take, list, verify and prune backups; "starling restore" restores them.
+		Short: "Create, list, verify and prune backups",
+		Long: `Create, list, verify and prune backups. To restore one, use "starling restore".
 
-TARGET is an absolute directory on the node's machine, or s3://BUCKET/PREFIX. It
-must be within the node's backup_targets. The node has the credentials and the
-key, and does the work. See docs/backup.md.`,
+TARGET is an absolute path to a directory on the node's machine, or
+s3://BUCKET/PREFIX. It must be allowed by the node's backup_targets setting. The
+node does the work, using its own storage credentials and encryption key.
+See docs/backup.md.`,
 	}
 	cmd.AddCommand(newBackupCreateCommand(a), newBackupLsCommand(a), newBackupShowCommand(a), newBackupVerifyCommand(a),
 		newBackupPruneCommand(a), newBackupStatusCommand(a), newBackupCancelCommand(a))
 	return cmd
 }
 
-// targetArgs wants a TARGET, and no empty selection: a shell variable that is not set would select everything.
+// targetArgs requires exactly one TARGET argument. It also rejects an empty --bucket or --backup,
+// because an unset shell variable would otherwise select everything.
 func targetArgs(cmd *cobra.Command, args []string) error {
 	for name, empty := range map[string]string{"bucket": "[]", "backup": ""} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == empty {
-			return fmt.Errorf("--%s is empty: name a %[1]s, or leave the flag out", name)
+			return fmt.Errorf("--%s is empty: specify a %[1]s, or omit the flag", name)
 		}
 	}
-	return exactly("TARGET")(cmd, args)
+	return exactArgs("TARGET")(cmd, args)
 }
 
 func newBackupCreateCommand(a *app) *cobra.Command {
 	r := client.BackupRequest{Kind: client.JobCreate}
 	cmd := &cobra.Command{
 		Use:   "create TARGET",
-		Short: "Back the cluster up while it serves",
-		Long: `Back up every write that was acknowledged before now. Only what has changed since
-the last backup in the target is sent, even if that one was interrupted. If the
-node that runs the backup dies, another that sees the target goes on.
+		Short: "Back up a running cluster",
+		Long: `Back up every write that was acknowledged before this command started. Backups are
+incremental: only the changes since the last backup in TARGET are uploaded, even
+if that backup was interrupted. If the node that runs the backup fails, another
+node with access to TARGET resumes it.
 
-TARGET must be within the setting backup_targets of the nodes.`,
+TARGET must be allowed by the nodes' backup_targets setting.`,
 		Example: `  starling backup create /mnt/backups
   starling backup create s3://acme/starling --bucket carts --bucket orders`,
 		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
 	}
-	cmd.Flags().StringSliceVar(&r.Buckets, "bucket", nil, "only this `bucket`; repeatable")
-	cmd.Flags().BoolVar(&r.Full, "full", false, "send everything, and share no file with earlier backups")
+	cmd.Flags().StringSliceVar(&r.Buckets, "bucket", nil, "back up only this `bucket`; repeatable")
+	cmd.Flags().BoolVar(&r.Full, "full", false, "upload all data instead of reusing files from earlier backups")
 	return cmd
 }
 
@@ -64,12 +67,12 @@ func newBackupLsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls TARGET",
 		Short: "List the backups in a target",
-		Long: `List the backups in a target, oldest first. SIZE is that of all files that a
-backup needs, and NEW that of those which it added.`,
+		Long: `List the backups in a target, oldest first. SIZE is the total size of the files
+that a backup needs. NEW is the size of the files that it added to the target.`,
 		Example: `  starling backup ls /mnt/backups`,
 		Args:    targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := askTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backups, error) { return c.Backups(ctx, args[0]) })
+			list, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backups, error) { return c.Backups(ctx, args[0]) })
 			if err != nil {
 				return err
 			}
@@ -82,7 +85,7 @@ backup needs, and NEW that of those which it added.`,
 				t.add(plain, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster), cmp.Or(strings.Join(b.Only, ","), "all"),
 					fmt.Sprint(b.Keys), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes), backupRemarks(b))
 			}
-			return a.printEither(list, t)
+			return a.printJSONOrTable(list, t)
 		},
 	}
 }
@@ -96,7 +99,7 @@ func backupRemarks(b client.Backup) string {
 		remarks = append(remarks, "encrypted")
 	}
 	if len(b.Missed) > 0 {
-		remarks = append(remarks, fmt.Sprintf("without %s (%d at a time)", words.List(b.Missed), b.MissedAtOnce))
+		remarks = append(remarks, fmt.Sprintf("skipped %s (at most %d at a time)", words.List(b.Missed), b.MissedAtOnce))
 	}
 	return strings.Join(remarks, ", ")
 }
@@ -104,13 +107,14 @@ func backupRemarks(b client.Backup) string {
 func newBackupShowCommand(a *app) *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
-		Use:     "show TARGET",
-		Short:   "Show a backup and its buckets",
-		Long:    `Show when and by whom a backup was taken, and how many keys each bucket has in it.`,
+		Use:   "show TARGET",
+		Short: "Show a backup and its buckets",
+		Long: `Show when a backup was created, by which node, and how many keys it holds for
+each bucket.`,
 		Example: `  starling backup show /mnt/backups`,
 		Args:    targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := askTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backup, error) {
+			b, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backup, error) {
 				return c.ShowBackup(ctx, args[0], id)
 			})
 			if err != nil {
@@ -132,15 +136,15 @@ func (a *app) printBackup(b client.Backup) error {
 	}
 	var l lines
 	l.add(bold, "Backup %s of cluster %s", b.ID, b.Cluster)
-	l.add(plain, "Taken by %s from %s to %s", b.Node, b.Began, b.Updated)
-	l.add(plain, "%s in %s, of which %s are new", words.Count(b.Keys, "key"), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes))
+	l.add(plain, "Created by %s; started %s, finished %s", b.Node, b.Began, b.Updated)
+	l.add(plain, "%s, %s in total, %s new", words.Count(b.Keys, "key"), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes))
 	if remarks := backupRemarks(b); remarks != "" {
 		l.add(plain, "Remarks: %s", remarks)
 	}
 	l.add(plain, "")
 	t := newTable("BUCKET", "CONFLICTS", "KEYS", "UNCOMPRESSED")
-	for _, in := range b.Buckets {
-		t.add(plain, in.Name, in.Conflicts, fmt.Sprint(in.Keys), words.Bytes(in.Bytes))
+	for _, bucket := range b.Buckets {
+		t.add(plain, bucket.Name, bucket.Conflicts, fmt.Sprint(bucket.Keys), words.Bytes(bucket.Bytes))
 	}
 	return errors.Join(a.printLines(l), a.printTable(t))
 }
@@ -149,14 +153,15 @@ func newBackupVerifyCommand(a *app) *cobra.Command {
 	r := client.BackupRequest{Kind: client.JobVerify}
 	cmd := &cobra.Command{
 		Use:   "verify TARGET",
-		Short: "Read every byte of the backups, and name what is damaged",
-		Long: `Read every file of all finished backups, check it and decode its objects. Files
-that are missing or damaged are named, and the exit code is then 1.`,
+		Short: "Check backups for missing or damaged files",
+		Long: `Read every file of all completed backups, verify its checksum and decode its
+objects. If any files are missing or damaged, they are listed and the exit code
+is 1.`,
 		Example: `  starling backup verify /mnt/backups`,
 		Args:    targetArgs,
 		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
 	}
-	cmd.Flags().StringVar(&r.Backup, "backup", "", "only the backup with this `ID`")
+	cmd.Flags().StringVar(&r.Backup, "backup", "", "verify only the backup with this `ID`")
 	return cmd
 }
 
@@ -166,17 +171,19 @@ func newBackupPruneCommand(a *app) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "prune TARGET",
-		Short: "Remove old backups, and free their space",
-		Long: `Remove this cluster's backups but those that --keep or --keep-for name, counted
-for each set of buckets; the latest always stays. --backup removes any one backup.
-In any case, remove what interrupted backups have left, and the files that no
-backup needs. It is safe while a backup is being taken.`,
-		Example: `  starling backup prune /mnt/backups --keep 7 --keep-for 720h --dry-run
+		Short: "Remove old backups and free their space",
+		Long: `Remove this cluster's backups, except those retained by --keep or --keep-for.
+Retention applies separately to each set of buckets that was backed up, and the
+latest backup is always kept. Use --backup to remove one specific backup.
+
+Pruning also removes the leftovers of interrupted backups and all files that no
+backup needs. It is safe to prune while a backup is running.`,
+		Example: `  starling backup prune /mnt/backups --keep 7 --keep-for 30d --dry-run
   starling backup prune /mnt/backups --keep 7 --yes`,
 		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.KeepSeconds = int64(keepFor.Seconds())
-			if err := a.confirmJob(yes || r.DryRun, "backups in "+args[0]+" are removed for good"); err != nil {
+			if err := a.confirmJob(yes || r.DryRun, "backups in "+args[0]+" will be removed permanently"); err != nil {
 				return err
 			}
 			return a.runJob(cmd.Context(), args[0], r)
@@ -184,27 +191,27 @@ backup needs. It is safe while a backup is being taken.`,
 	}
 	f := cmd.Flags()
 	f.Int64Var(&r.Keep, "keep", 0, "keep this `number` of the latest backups")
-	f.DurationVar(&keepFor, "keep-for", 0, "keep the backups that are younger than this")
+	durationVar(f, &keepFor, "keep-for", 0, "keep backups younger than this, for example 30d")
 	f.StringVar(&r.Backup, "backup", "", "remove the backup with this `ID`")
-	f.BoolVar(&r.DryRun, "dry-run", false, "say what would be removed")
-	f.BoolVar(&yes, "yes", false, "do not ask")
+	f.BoolVar(&r.DryRun, "dry-run", false, "show what would be removed, without removing it")
+	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
 }
 
 func newBackupStatusCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "List the running and the latest jobs of all members",
-		Long: `List the backups, verifications, prunes and restores that members are running or
-ran last, scheduled ones included. A node forgets them when it restarts.`,
+		Short: "List running and recent backup jobs on all members",
+		Long: `List the running and most recent backup, verify, prune and restore jobs of all
+members, including scheduled jobs. A node's job list is cleared when it restarts.`,
 		Example: `  starling backup status`,
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			list, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.BackupJobs, error) { return c.BackupJobs(ctx, "") })
+			list, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.BackupJobs, error) { return c.BackupJobs(ctx, "") })
 			if err != nil {
 				return err
 			}
-			a.noteSilent(list.Unreachable)
+			a.noteUnreachable(list.Unreachable)
 			t := newTable("JOB", "NODE", "KIND", "TARGET", "STATE", "STEPS", "ERROR")
 			for _, j := range list.Jobs {
 				kind := string(j.Request.Kind)
@@ -213,20 +220,21 @@ ran last, scheduled ones included. A node forgets them when it restarts.`,
 				}
 				t.add(plain, j.ID, j.Node, kind, j.Request.Target, string(j.State), fmt.Sprintf("%d/%d", j.Done, j.Total), j.Error)
 			}
-			return a.printEither(list, t)
+			return a.printJSONOrTable(list, t)
 		},
 	}
 }
 
 func newBackupCancelCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:     "cancel JOB",
-		Short:   "Stop a job",
-		Long:    `Stop a job that "starling backup status" lists. What it has done stays.`,
+		Use:   "cancel JOB",
+		Short: "Cancel a running job",
+		Long: `Cancel a job listed by "starling backup status". Work that the job has already
+done is not rolled back.`,
 		Example: `  starling backup cancel 20270104T030000.000-k3v7q2xa`,
-		Args:    exactly("JOB"),
+		Args:    exactArgs("JOB"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			job, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
+			job, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
 				return c.CancelBackupJob(ctx, args[0])
 			})
 			switch {
@@ -235,18 +243,19 @@ func newBackupCancelCommand(a *app) *cobra.Command {
 			case a.output == outputJSON:
 				return a.printJSON(job)
 			case job.State != client.JobRunning:
-				return a.printLine(plain, "The job had ended already: %s.", job.State)
+				return a.printLine(plain, "The job has already ended (state: %s).", job.State)
 			}
-			return a.printLine(plain, "%s stops the job.", job.Node)
+			return a.printLine(plain, "%s is canceling the job.", job.Node)
 		},
 	}
 }
 
-// askTarget is ask with the time that a node may take to reach its storage.
-func askTarget[T any](ctx context.Context, a *app, call func(*client.Client, context.Context) (T, error)) (T, error) {
+// callBackupTarget is like callNode, but with a longer default timeout, because the node has to
+// access the backup storage.
+func callBackupTarget[T any](ctx context.Context, a *app, call func(*client.Client, context.Context) (T, error)) (T, error) {
 	defer func(given time.Duration) { a.timeout = given }(a.timeout)
 	a.timeout = cmp.Or(a.timeout, client.BackupTimeout)
-	return ask(ctx, a, call)
+	return callNode(ctx, a, call)
 }
 
 func (a *app) confirmJob(confirmed bool, question string) error {
@@ -254,17 +263,18 @@ func (a *app) confirmJob(confirmed bool, question string) error {
 	case confirmed:
 		return nil
 	case !isTerminal(a.in) || !isTerminal(a.err):
-		return usagef("--yes is missing: %s (--dry-run shows what would happen)", question)
+		return usagef("--yes is required: %s (use --dry-run to preview)", question)
 	}
-	return askYes(a.in, a.err, question)
+	return promptConfirm(a.in, a.err, question)
 }
 
-// runJob has the first endpoint begin a job, follows it through any member, and prints the outcome.
+// runJob starts a backup job on the first endpoint, polls its progress through any member, and
+// prints the result.
 func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest) error {
 	r.Target = target
-	cluster, err := ask(ctx, a, (*client.Client).Cluster)
+	cluster, err := callNode(ctx, a, (*client.Client).Cluster)
 	if p, ok := errors.AsType[*client.Problem](err); ok && p.Status == http.StatusForbidden {
-		cluster = &client.Cluster{} // the refusal of the job names the right that is needed
+		cluster = &client.Cluster{} // starting the job will report the missing permission
 	} else if err != nil {
 		return err
 	}
@@ -279,37 +289,37 @@ func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest)
 		return err
 	}
 	defer c.Close()
-	interruptible := endAtSignal(ctx, func() {})
-	begun, err := askTarget(ctx, a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
+	interruptible := cancelOnSignal(ctx, func() {})
+	started, err := callBackupTarget(ctx, a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
 		return c.StartBackupJob(ctx, r)
 	})
 	if err != nil {
 		return err
 	}
-	bar, last := a.newBar(), *begun
+	bar, last := a.newProgressBar(), *started
 	job, err := c.AwaitBackupJob(interruptible, last, func(j client.BackupJob) {
 		if j.ID != last.ID {
 			bar.clear()
-			a.note("The job was interrupted at %s; %s goes on with it.", last.Node, j.Node)
+			a.note("The job was interrupted on %s and has resumed on %s.", last.Node, j.Node)
 		} else if j.State == client.JobRunning && j.Error != "" && last.Error == "" {
 			bar.clear()
 			a.note("Waiting: %s", j.Error)
 		}
 		last = j
-		bar.draw(jobLine(j))
+		bar.draw(jobProgressLine(j))
 	})
 	bar.clear()
 	if errors.Is(err, errSignal) {
 		if _, err := c.CancelBackupJob(ctx, job.ID); err != nil {
-			return fmt.Errorf("the job %s may still be running: %w", job.ID, err)
+			return fmt.Errorf("job %s may still be running: %w", job.ID, err)
 		}
-		return errors.New("the job was canceled; the same command goes on with it")
+		return errors.New("job canceled; run the same command again to resume it")
 	}
 	return errors.Join(a.printJob(job), err)
 }
 
-func jobLine(j client.BackupJob) string {
-	return fmt.Sprintf("%s: %s, %s", gauge(string(j.Request.Kind), float64(j.Done)/float64(max(j.Total, 1))),
+func jobProgressLine(j client.BackupJob) string {
+	return fmt.Sprintf("%s: %s, %s", renderBar(string(j.Request.Kind), float64(j.Done)/float64(max(j.Total, 1))),
 		words.Count(j.Keys, "key"), words.Bytes(j.SentBytes+j.FetchedBytes))
 }
 
@@ -319,7 +329,7 @@ func (a *app) printJob(j client.BackupJob) error {
 	}
 	var l lines
 	if j.Request.DryRun {
-		l.add(bold, "Dry run: nothing was changed. This would be the outcome.")
+		l.add(bold, "Dry run: nothing was changed. A real run would have this result:")
 	}
 	for _, id := range j.Pruned {
 		l.add(plain, "Removed %s.", id)
@@ -329,10 +339,10 @@ func (a *app) printJob(j client.BackupJob) error {
 		l = append(l, restoreLines(j)...)
 	case j.State != client.JobDone:
 	case kind == client.JobCreate:
-		l.add(green, "Backup %s is complete: %s read %s, and sent %s (keys and tombstones) in %s.",
+		l.add(green, "Backup %s is complete: %s read %s and uploaded %s (keys and tombstones), %s in total.",
 			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "object"), words.Bytes(j.SentBytes))
 	case kind == client.JobVerify:
-		l.add(green, "Intact: %s with %s, %s.", words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))
+		l.add(green, "No damage found: verified %s with %s, %s in total.", words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))
 	case kind == client.JobPrune:
 		l.add(plain, "Freed %s.", words.Bytes(j.FreedBytes))
 	}

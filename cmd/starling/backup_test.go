@@ -59,6 +59,6 @@ func TestBackupCommands(t *testing.T) {
 		}
 		fmt.Fprintf(&transcript, "%s%sexit %d\n\n", got.out, got.err, got.code)
 	}
-	fmt.Fprintln(&transcript, jobLine(client.BackupJob{Request: client.BackupRequest{Kind: client.JobCreate}, Done: 1, Total: 4, Keys: 7, SentBytes: 2048}))
+	fmt.Fprintln(&transcript, jobProgressLine(client.BackupJob{Request: client.BackupRequest{Kind: client.JobCreate}, Done: 1, Total: 4, Keys: 7, SentBytes: 2048}))
 	golden(t, "backup.txt", transcript.String())
 }

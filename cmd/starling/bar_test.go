@@ -9,28 +9,28 @@ import (
 	"starling/tools/load"
 )
 
-func TestBarLine(t *testing.T) {
+func TestBenchProgressLine(t *testing.T) {
 	for want, p := range map[string]load.Progress{
 		"[------------------------]   0% filling: 0 ops":                      {},
 		"[############------------]  50% filling: 7 ops":                      {Done: 0.5, Ops: 7, Elapsed: time.Millisecond},
-		"[########################] 100% filling: 2000 ops, 1000/s, 3 errors": {Done: 1, Ops: 2000, Errors: 3, Elapsed: 2 * time.Second},
+		"[########################] 100% filling: 2000 ops, 1000 ops/s, 3 errors": {Done: 1, Ops: 2000, Errors: 3, Elapsed: 2 * time.Second},
 	} {
-		if got := barLine("filling", p); got != want {
+		if got := benchProgressLine("filling", p); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }
 
-func TestBarClearsItself(t *testing.T) {
+func TestProgressBarClearsLine(t *testing.T) {
 	var err bytes.Buffer
 	a := &app{err: &err}
-	b := a.newBar()
+	b := a.newProgressBar()
 	b.show("x", load.Progress{})
 	b.clear()
 	if err.Len() != 0 {
 		t.Errorf("a bar where there is no terminal: %q", err.String())
 	}
-	b.shown = true
+	b.enabled = true
 	b.show("a long part", load.Progress{})
 	long := err.Len()
 	b.show("x", load.Progress{})

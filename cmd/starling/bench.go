@@ -16,7 +16,7 @@ import (
 	"starling/tools/load"
 )
 
-// benchFlags are those of bench and bench compare.
+// benchFlags holds the flags shared by "bench" and "bench compare".
 type benchFlags struct {
 	connections, records, valueBytes int
 	warmUp                           time.Duration
@@ -26,28 +26,28 @@ type benchFlags struct {
 
 func (b *benchFlags) add(cmd *cobra.Command, warmUp time.Duration) {
 	f := cmd.Flags()
-	f.IntVar(&b.connections, "connections", 32, "concurrent requests, each on a connection of its own")
-	f.IntVar(&b.records, "records", 10_000, "keys in the key space")
-	f.IntVar(&b.valueBytes, "value-bytes", 1024, "bytes of a value")
-	f.DurationVar(&b.warmUp, "warm-up", warmUp, "time before measuring starts")
+	f.IntVar(&b.connections, "connections", 32, "number of concurrent requests, each on its own connection")
+	f.IntVar(&b.records, "records", 10_000, "number of distinct keys")
+	f.IntVar(&b.valueBytes, "value-bytes", 1024, "size of each value in bytes")
+	durationVar(f, &b.warmUp, "warm-up", warmUp, "how long to run before measuring starts")
 	f.StringVar(&b.consistency, "consistency", "quorum", "consistency `level` of all requests")
-	f.StringVar(&b.bucket, "bucket", "bench", "bucket of the records")
-	f.Uint64Var(&b.seed, "seed", 1, "seed of the random choices")
-	complete(cmd, "consistency", levels...)
+	f.StringVar(&b.bucket, "bucket", "bench", "bucket to store the records in")
+	f.Uint64Var(&b.seed, "seed", 1, "seed for the random number generator")
+	completeFlag(cmd, "consistency", consistencyLevels...)
 }
 
-// check refuses what the load generator would not say as clearly.
-func (b *benchFlags) check() error {
+// validate checks the flags. The load generator checks them too, but its errors are less clear.
+func (b *benchFlags) validate() error {
 	if err := checkLevel(b.consistency, false); err != nil {
 		return err
 	}
 	for name, n := range map[string]int{"connections": b.connections, "records": b.records, "value-bytes": b.valueBytes} {
 		if n < 1 {
-			return usagef("--%s %d: 1 or more is allowed", name, n)
+			return usagef("invalid --%s %d: must be at least 1", name, n)
 		}
 	}
 	if b.warmUp < 0 {
-		return usagef("--warm-up %v: it must not be negative", b.warmUp)
+		return usagef("invalid --warm-up %v: must not be negative", b.warmUp)
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func (b *benchFlags) target(a *app) (load.Target, error) {
 	if a.timeout > 0 {
 		query.Set("timeout", a.timeout.String())
 	}
-	access, err := a.authenticated(client.Options{Endpoints: a.endpoints()})
+	access, err := a.withCredentials(client.Options{Endpoints: a.endpoints()})
 	return load.Target{Name: "starling", Endpoints: a.endpoints(), Bucket: b.bucket, Query: query.Encode(), Access: access}, err
 }
 
@@ -70,40 +70,41 @@ func newBenchCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure a cluster with a YCSB workload",
-		Long: `Drive a cluster with a YCSB workload of gets and puts and show throughput and
-latencies (microseconds):
+		Long: `Run a YCSB workload of gets and puts against a cluster, and report throughput and
+latency percentiles. The workloads are:
 
-  a  half reads, half updates, zipfian
-  b  95 % reads, 5 % updates, zipfian
-  c  reads, zipfian
-  d  95 % reads of what is new, 5 % inserts
-  f  half reads, half read-modify-writes, zipfian
+  a    50% reads, 50% updates, zipfian key distribution
+  b    95% reads, 5% updates, zipfian
+  c    100% reads, zipfian
+  d    95% reads of recently inserted keys, 5% inserts
+  f    50% reads, 50% read-modify-writes, zipfian
+  get  only gets, uniform key distribution
+  put  only puts, uniform
 
-The workloads get and put do only that, on uniformly chosen records.
+Missing records are written first. Connections are spread evenly over the
+endpoints. By default the benchmark is a closed loop: each connection sends its
+next request when the previous one completes, so the latencies apply to the
+throughput shown. With --rate, operations start on a fixed schedule, and time
+spent waiting for a free connection counts as latency.
 
-Missing records are written first. The connections are spread evenly over the
-endpoints. Without --rate it is a closed loop: the latencies are those at the
-throughput shown. With --rate operations fall due on a fixed schedule, and the
-time that one waits for a free connection counts as latency.
-
-With --redis the same load goes to any server of the Redis protocol, as GET and
-SET of keys that begin with "bench:". Replies are counted under the HTTP status
-of the same meaning.`,
+With --redis, the same load is sent to any server that speaks the Redis protocol,
+as GET and SET commands on keys that start with "bench:". Replies are counted
+under the equivalent HTTP status.`,
 		Example: `  starling bench --workload b --duration 30s
   starling bench --connections 64 --value-bytes 4096 --consistency one -o json
   starling bench --redis 127.0.0.1:4713,127.0.0.1:4723 --workload put --rate 2000`,
-		Args: exactly(),
+		Args: exactArgs(),
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		workload, err := load.ParseWorkload(name)
 		if err != nil {
 			return usageError{err}
 		}
-		if err := b.check(); err != nil {
+		if err := b.validate(); err != nil {
 			return err
 		}
 		if duration <= 0 {
-			return usagef("--duration %v: it must be positive", duration)
+			return usagef("invalid --duration %v: must be positive", duration)
 		}
 		target, err := b.target(a)
 		if err != nil {
@@ -111,7 +112,7 @@ of the same meaning.`,
 		}
 		if len(redis) > 0 {
 			if cmd.Flags().Changed("bucket") || cmd.Flags().Changed("consistency") {
-				return usagef("--bucket and --consistency are for HTTP: with --redis, the database and its bucket decide")
+				return usagef("--bucket and --consistency cannot be used with --redis: the Redis database and its bucket determine both")
 			}
 			target.Name, target.Endpoints, target.Redis = "redis", redis, true
 		}
@@ -122,14 +123,14 @@ of the same meaning.`,
 			return usageError{err}
 		}
 		defer l.Close()
-		ctx := endAtSignal(cmd.Context(), func() {})
-		bar := a.newBar()
+		ctx := cancelOnSignal(cmd.Context(), func() {})
+		bar := a.newProgressBar()
 		defer bar.clear()
-		if err := l.Fill(ctx, bar.part("filling")); err != nil {
+		if err := l.Fill(ctx, bar.phaseReporter("loading records")); err != nil {
 			return err
 		}
 		r, err := l.Run(ctx, load.Phase{
-			Workload: workload, WarmUp: b.warmUp, Duration: duration, Rate: float64(rate), Progress: bar.part("workload " + workload.Name),
+			Workload: workload, WarmUp: b.warmUp, Duration: duration, Rate: float64(rate), Progress: bar.phaseReporter("workload " + workload.Name),
 		})
 		bar.clear()
 		if err != nil && r.Ops == 0 {
@@ -144,11 +145,11 @@ of the same meaning.`,
 		return err
 	}
 	cmd.Flags().StringVar(&name, "workload", "a", "YCSB `workload`: a, b, c, d or f; or get or put")
-	cmd.Flags().Uint32Var(&rate, "rate", 0, "`operations` a second, in an open loop (default: as many as are answered)")
+	cmd.Flags().Uint32Var(&rate, "rate", 0, "run an open loop at this many `operations` per second (default: as fast as possible)")
 	cmd.Flags().StringSliceVar(&redis, "redis", nil, "use the Redis protocol at these `addresses`: host:port, or redis[s]://host:port/database")
-	cmd.Flags().DurationVar(&duration, "duration", 10*time.Second, "time measured")
+	durationVar(cmd.Flags(), &duration, "duration", 10*time.Second, "how long to measure")
 	b.add(cmd, 2*time.Second)
-	complete(cmd, "workload", "a", "b", "c", "d", "f", "get", "put")
+	completeFlag(cmd, "workload", "a", "b", "c", "d", "f", "get", "put")
 	cmd.AddCommand(newCompareCommand(a))
 	return cmd
 }
@@ -162,19 +163,19 @@ func (a *app) printBench(r *load.Result) error {
 		return err
 	}
 	if r.Unsent > 0 {
-		if err := a.printLine(red, "the rate is too high: %d operations were never sent, and are not in the latencies", r.Unsent); err != nil {
+		if err := a.printLine(red, "the rate is too high: %d operations were never sent and are not included in the latencies", r.Unsent); err != nil {
 			return err
 		}
 	}
 	t := newTable("OPERATION", "OPS/S", "OPS", "ERRORS", "P50", "P90", "P99", "P99.9", "MAX")
 	for _, name := range sortedKeys(r.Operations) {
 		o := r.Operations[name]
-		line := plain
+		color := plain
 		if o.Errors > 0 {
-			line = red
+			color = red
 		}
-		t.add(line, name, fmt.Sprintf("%.0f", o.OpsPerSecond), strconv.FormatInt(o.Ops, 10), strconv.FormatInt(o.Errors, 10),
-			us(o.Latency.P50), us(o.Latency.P90), us(o.Latency.P99), us(o.Latency.P999), us(o.Latency.Max))
+		t.add(color, name, fmt.Sprintf("%.0f", o.OpsPerSecond), strconv.FormatInt(o.Ops, 10), strconv.FormatInt(o.Errors, 10),
+			formatLatency(o.Latency.P50), formatLatency(o.Latency.P90), formatLatency(o.Latency.P99), formatLatency(o.Latency.P999), formatLatency(o.Latency.Max))
 	}
 	if err := a.printTable(t); err != nil || r.Errors == 0 {
 		return err
@@ -182,7 +183,7 @@ func (a *app) printBench(r *load.Result) error {
 	return a.printLine(red, "errors: %s", errorSummary(r))
 }
 
-// errorSummary lists what was answered instead of success.
+// errorSummary lists the number of failed requests by operation and status, and the first error.
 func errorSummary(r *load.Result) string {
 	var parts []string
 	for _, name := range sortedKeys(r.Operations) {
@@ -194,11 +195,12 @@ func errorSummary(r *load.Result) string {
 		}
 	}
 	if r.FirstError != "" {
-		parts = append(parts, "first: "+r.FirstError)
+		parts = append(parts, "first error: "+r.FirstError)
 	}
 	return strings.Join(parts, ", ")
 }
 
-func us(n int64) string { return strconv.FormatInt(n, 10) }
+// formatLatency formats a latency in microseconds as milliseconds, with the unit.
+func formatLatency(micros int64) string { return fmt.Sprintf("%.2f ms", float64(micros)/1000) }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

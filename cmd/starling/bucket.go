@@ -16,11 +16,11 @@ import (
 	"starling/store/datatype"
 )
 
-// newBucketCommand is about what buckets differ in.
+// newBucketCommand returns the "bucket" command group, which manages buckets and their properties.
 func newBucketCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bucket",
-		Short: "List, declare, show and drop buckets",
+		Short: "List, create, show and drop buckets",
 	}
 	cmd.AddCommand(newBucketListCommand(a), newBucketCreateCommand(a), newBucketShowCommand(a), newBucketDropCommand(a))
 	return cmd
@@ -32,21 +32,22 @@ func newBucketListCommand(a *app) *cobra.Command {
 	var count string
 	cmd := &cobra.Command{
 		Use:   "ls",
-		Short: "List the buckets, with their keys and bytes",
-		Long: `List every bucket that holds keys, was declared, or was dropped and is not forgotten
-yet. SIZE is that of the keys and values, counted once and before compression.
+		Short: "List buckets with their key counts and sizes",
+		Long: `List every bucket that holds keys, has been declared, or was dropped and is still
+tracked by the cluster. SIZE is the uncompressed size of one replica of the keys
+and values.
 
-Large buckets are estimated from a sample, and marked with ~. --count exact reads
-all their values instead. --count none works while nodes are down, but knows only
-the buckets that were declared or dropped. Counting a bucket needs the right to
-list all its keys.`,
+Figures for large buckets are estimated from a sample and marked with ~. Use
+--count exact to read all values instead. --count none works even while nodes are
+down, but lists only declared and dropped buckets. Counting a bucket requires
+permission to list all its keys.`,
 		Example: `  starling bucket ls
   starling bucket ls --count exact -o json | jq '.buckets[] | {name, usage}'`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.listBuckets(cmd.Context(), count) },
 	}
-	cmd.Flags().StringVar(&count, "count", "estimate", "`how` to count: "+strings.Join(countModes, ", "))
-	complete(cmd, "count", countModes...)
+	cmd.Flags().StringVar(&count, "count", "estimate", "`method` for counting keys: "+strings.Join(countModes, ", "))
+	completeFlag(cmd, "count", countModes...)
 	return cmd
 }
 
@@ -54,12 +55,12 @@ func newBucketShowCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show BUCKET",
 		Short: "Show the properties of a bucket",
-		Long: `Show the properties of a bucket. Every bucket has some: one that nobody declared
-has the defaults.`,
+		Long: `Show the properties of a bucket. A bucket that has not been declared has the
+default properties.`,
 		Example: `  starling bucket show sessions`,
-		Args:    exactly("BUCKET"),
+		Args:    exactArgs("BUCKET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := a.bucket(cmd.Context(), args[0])
+			b, err := a.fetchBucket(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -78,35 +79,42 @@ func newBucketCreateCommand(a *app) *cobra.Command {
 	var sloppy bool
 	cmd := &cobra.Command{
 		Use:   "create BUCKET",
-		Short: "Declare a bucket, or give it other properties",
-		Long: `Declare a bucket, or give a declared one other properties: what is not given is
-the default, whatever it was before. Buckets need not be declared to be used.
+		Short: "Declare a bucket or replace its properties",
+		Long: `Declare a bucket, or replace the properties of a declared bucket. Any property that
+you omit is reset to its default. A bucket can be used without being declared.
 
---conflicts says what becomes of concurrent writes of one key: siblings keeps all
-values until one replaces them, lww shows the newest, and max, min (numbers),
-union (JSON arrays), json-merge (JSON objects) and counter (increments) merge
-them; redis is for the keys of Redis clients. With linearizable, which only an
-empty bucket can get, the owners of a key agree on every read and write: that is
-for conditional writes and locks. The mode of a declared bucket can only change
-between siblings and lww: for another, drop the bucket first (exit code 5).
+--conflicts sets how concurrent writes to the same key are resolved:
 
-The first bucket with redis or linearizable rules out, for good, a downgrade to a
-release without that mode: see "starling cluster features".`,
+  siblings      keep all values until a later write replaces them
+  lww           return the newest value (last write wins)
+  max, min      keep the largest or smallest number
+  union         merge JSON arrays
+  json-merge    merge JSON objects
+  counter       add up increments
+  redis         hold the keys of Redis clients
+  linearizable  run consensus among the key's owners for every read and write,
+                as conditional writes and locks require; the bucket must be empty
+
+The mode of a declared bucket can only be changed between siblings and lww. Any
+other change fails with exit code 5; drop the bucket first.
+
+Once a redis or linearizable bucket has been created, the cluster can never be
+downgraded to a release that lacks that mode. See "starling cluster features".`,
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
   starling bucket create carts --conflicts union --consistency quorum`,
-		Args: exactly("BUCKET"),
+		Args: exactArgs("BUCKET"),
 	}
 	f := cmd.Flags()
-	f.StringVar(&p.Conflicts, "conflicts", "", "`mode` of concurrent writes: "+strings.Join(conflictModes, ", ")+" (default siblings)")
-	f.StringVar(&level, "consistency", "", "consistency `level` of requests that name none: "+strings.Join(levels[:len(levels)-1], ", ")+" (default quorum)")
-	f.IntVar(&p.R, "r", 0, "replicas that must answer such a read; wins over --consistency")
-	f.IntVar(&p.W, "w", 0, "replicas that must acknowledge such a write; wins over --consistency")
-	f.BoolVar(&sloppy, "sloppy", false, "let fallbacks stand in for owners that are down; --sloppy=false forbids it (default true, but false for redis and linearizable)")
-	f.DurationVar(&p.TTL, "ttl", 0, "how long values are kept that are put without a TTL (default for ever)")
-	f.IntVar(&p.MaxSiblings, "max-siblings", 0, "most siblings that a put may bring a key to (default the nodes')")
-	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "most bytes of a value (default the nodes')")
-	complete(cmd, "conflicts", conflictModes...)
-	complete(cmd, "consistency", levels[:len(levels)-1]...)
+	f.StringVar(&p.Conflicts, "conflicts", "", "conflict resolution `mode`: "+strings.Join(conflictModes, ", ")+" (default siblings)")
+	f.StringVar(&level, "consistency", "", "consistency `level` for requests that do not specify one: "+strings.Join(consistencyLevels[:len(consistencyLevels)-1], ", ")+" (default quorum)")
+	f.IntVar(&p.R, "r", 0, "default number of replicas that must respond to a read; overrides --consistency")
+	f.IntVar(&p.W, "w", 0, "default number of replicas that must acknowledge a write; overrides --consistency")
+	f.BoolVar(&sloppy, "sloppy", false, "use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for redis and linearizable)")
+	durationVar(f, &p.TTL, "ttl", 0, "TTL for values that are written without one, for example 24h or 30d (default: no expiry)")
+	f.IntVar(&p.MaxSiblings, "max-siblings", 0, "maximum number of siblings that a put may leave on a key (default: the node's setting)")
+	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "maximum size of a value in bytes (default: the node's setting)")
+	completeFlag(cmd, "conflicts", conflictModes...)
+	completeFlag(cmd, "consistency", consistencyLevels[:len(consistencyLevels)-1]...)
 	cmd.ValidArgsFunction = a.completeBucket
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if level != "" {
@@ -118,14 +126,14 @@ release without that mode: see "starling cluster features".`,
 			"r": p.R < 1, "w": p.W < 1, "ttl": p.TTL <= 0, "max-siblings": p.MaxSiblings < 1, "max-value-bytes": p.MaxValueBytes < 1,
 		} {
 			if bad && cmd.Flags().Changed(name) {
-				return usagef("--%s %s: it must be positive; leave it out for the default", name, cmd.Flag(name).Value)
+				return usagef("invalid --%s %s: must be positive; omit it to use the default", name, cmd.Flag(name).Value)
 			}
 		}
 		p.Consistency = client.Level(level)
 		if cmd.Flags().Changed("sloppy") {
 			p.Sloppy = &sloppy
 		}
-		b, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
+		b, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
 			return c.CreateBucket(ctx, args[0], p)
 		})
 		if err != nil {
@@ -140,25 +148,25 @@ func newBucketDropCommand(a *app) *cobra.Command {
 	var yes, dryRun bool
 	cmd := &cobra.Command{
 		Use:   "drop BUCKET",
-		Short: "Drop a bucket with all that is in it",
-		Long: `Permanently delete all keys and the properties of a bucket. The name can be used
-again at once, for an empty bucket. Disk space is freed in the background.
+		Short: "Delete a bucket and all its keys",
+		Long: `Permanently delete all keys and the properties of a bucket. The name can be reused
+immediately for a new, empty bucket. Disk space is freed in the background.
 
-A majority of the owners of every partition must be reachable. The command lists the
-members that are down. They learn of the drop when they return, and their old keys
+A majority of the owners of every partition must be reachable. The command lists
+any members that are down. They apply the drop when they return, so their old keys
 do not reappear.`,
 		Example: `  starling bucket drop sessions --dry-run
   starling bucket drop sessions --yes`,
-		Args: exactly("BUCKET"),
+		Args: exactArgs("BUCKET"),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do it without asking; needed where there is no terminal")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the bucket and change nothing")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation; required without a terminal")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the bucket without dropping it")
 	cmd.ValidArgsFunction = a.completeBucket
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, name := cmd.Context(), args[0]
 		question := "all keys in the bucket " + name + " will be deleted permanently"
 		if dryRun {
-			b, err := a.bucket(ctx, name)
+			b, err := a.fetchBucket(ctx, name)
 			if err != nil {
 				return err
 			}
@@ -166,15 +174,15 @@ do not reappear.`,
 		}
 		if !yes {
 			if !isTerminal(a.in) || !isTerminal(a.err) {
-				return usagef("--yes is missing: %s (--dry-run shows the bucket)", question)
+				return usagef("--yes is required: %s (use --dry-run to show the bucket)", question)
 			}
-			if err := askYes(a.in, a.err, question); err != nil {
+			if err := promptConfirm(a.in, a.err, question); err != nil {
 				return err
 			}
 		}
-		done, err := ask(ctx, a, func(c *client.Client, ctx context.Context) (*dropped, error) {
+		done, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*droppedDoc, error) {
 			pending, err := c.DropBucket(ctx, name)
-			return &dropped{Bucket: name, Pending: append([]string{}, pending...)}, err
+			return &droppedDoc{Bucket: name, Pending: append([]string{}, pending...)}, err
 		})
 		if err != nil {
 			return err
@@ -184,40 +192,40 @@ do not reappear.`,
 	return cmd
 }
 
-// dropped is the JSON of a bucket that was dropped.
-type dropped struct {
+// droppedDoc is the JSON output of "bucket drop".
+type droppedDoc struct {
 	Bucket string `json:"bucket"`
-	// Pending are the members that have not confirmed.
+	// Pending lists the members that have not yet confirmed the drop.
 	Pending []string `json:"pending"`
 }
 
-func (a *app) printDropped(d *dropped) error {
+func (a *app) printDropped(d *droppedDoc) error {
 	if a.output == outputJSON {
 		return a.printJSON(d)
 	}
-	if err := a.printLine(plain, "%s is dropped", d.Bucket); err != nil || len(d.Pending) == 0 {
+	if err := a.printLine(plain, "dropped bucket %s", d.Bucket); err != nil || len(d.Pending) == 0 {
 		return err
 	}
-	return a.printLine(amber, "%s will learn of the change after reconnecting", strings.Join(d.Pending, ", "))
+	return a.printLine(amber, "%s will apply the change after reconnecting", strings.Join(d.Pending, ", "))
 }
 
-func (a *app) bucket(ctx context.Context, name string) (*client.Bucket, error) {
-	return ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) { return c.ShowBucket(ctx, name) })
+func (a *app) fetchBucket(ctx context.Context, name string) (*client.Bucket, error) {
+	return callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) { return c.ShowBucket(ctx, name) })
 }
 
 func (a *app) countBuckets(ctx context.Context, count string) ([]client.Bucket, error) {
 	switch {
 	case !slices.Contains(countModes, count):
-		return nil, usagef("--count %s: %s are allowed", count, strings.Join(countModes, ", "))
+		return nil, usagef("invalid --count %s: must be one of %s", count, strings.Join(countModes, ", "))
 	case count == "none":
-		return ask(ctx, a, (*client.Client).Buckets)
+		return callNode(ctx, a, (*client.Client).Buckets)
 	}
 	a.timeout = cmp.Or(a.timeout, time.Minute) // the nodes' default max_timeout
-	list, err := ask(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
+	list, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
 		return c.CountBuckets(ctx, count == "exact")
 	})
 	if exitCode(err) == exitFailed {
-		err = fmt.Errorf("%w\nWith --count none, one node is enough to list the declared buckets", err)
+		err = fmt.Errorf("%w\nUse --count none to list the declared buckets, which needs only one node", err)
 	}
 	return list, err
 }
@@ -237,7 +245,7 @@ func (a *app) listBuckets(ctx context.Context, count string) error {
 	return a.printBuckets(list...)
 }
 
-// bucketDoc is the JSON of a bucket: what is the default is left out.
+// bucketDoc is the JSON form of a bucket. Properties that have their default value are omitted.
 type bucketDoc struct {
 	Name        string              `json:"name"`
 	Declared    bool                `json:"declared"`
@@ -275,20 +283,20 @@ func (a *app) printBucket(b *client.Bucket) error {
 	if err := a.printBuckets(*b); err != nil || len(b.Pending) == 0 {
 		return err
 	}
-	return a.printLine(amber, "%s will learn of the change after reconnecting", strings.Join(b.Pending, ", "))
+	return a.printLine(amber, "%s will apply the change after reconnecting", strings.Join(b.Pending, ", "))
 }
 
 func (a *app) printBuckets(list ...client.Bucket) error {
-	head := []string{"BUCKET", "DECLARED", "DROPPED", "CONFLICTS", "CONSISTENCY", "TTL", "MAX SIBLINGS", "MAX VALUE"}
+	header := []string{"BUCKET", "DECLARED", "DROPPED", "CONFLICTS", "CONSISTENCY", "TTL", "MAX SIBLINGS", "MAX VALUE"}
 	counted := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Usage != nil })
 	if counted {
-		head = slices.Insert(head, 1, "KEYS", "SIZE")
+		header = slices.Insert(header, 1, "KEYS", "SIZE")
 	}
-	t := newTable(head...)
+	t := newTable(header...)
 	for _, b := range list {
-		p, is := b.Properties, map[bool]string{true: "yes", false: "no"}
-		row := []string{b.Name, is[b.Declared], is[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, consistencyText(p), ttlText(p.TTL),
-			orDefault(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), orDefault(p.MaxValueBytes, words.Bytes)}
+		p, yesOrNo := b.Properties, map[bool]string{true: "yes", false: "no"}
+		row := []string{b.Name, yesOrNo[b.Declared], yesOrNo[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, formatConsistency(p), formatTTL(p.TTL),
+			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), formatOrDash(p.MaxValueBytes, words.Bytes)}
 		if counted {
 			row = slices.Insert(row, 1, usageCells(b.Usage)...)
 		}
@@ -301,16 +309,16 @@ func usageCells(u *client.BucketUsage) []string {
 	if u == nil {
 		return []string{"-", "-"}
 	}
-	about := ""
+	prefix := ""
 	if u.Estimated {
-		about = "~"
+		prefix = "~"
 	}
-	return []string{about + strconv.FormatInt(u.Keys, 10), about + words.Bytes(u.Bytes)}
+	return []string{prefix + strconv.FormatInt(u.Keys, 10), prefix + words.Bytes(u.Bytes)}
 }
 
-// consistencyText is the level, the numbers that override it, and whether
-// fallbacks are forbidden.
-func consistencyText(p client.BucketProperties) string {
+// formatConsistency formats a bucket's consistency level, followed by any R and W overrides and by
+// "sloppy=false" if fallbacks are disabled.
+func formatConsistency(p client.BucketProperties) string {
 	text := string(p.Consistency)
 	if p.R > 0 {
 		text += " r=" + strconv.Itoa(p.R)
@@ -324,26 +332,26 @@ func consistencyText(p client.BucketProperties) string {
 	return text
 }
 
-func ttlText(d time.Duration) string {
+func formatTTL(d time.Duration) string {
 	if d == 0 {
 		return "-"
 	}
 	return client.DurationText(d)
 }
 
-func orDefault(n int64, text func(int64) string) string {
+func formatOrDash(n int64, format func(int64) string) string {
 	if n == 0 {
 		return "-"
 	}
-	return text(n)
+	return format(n)
 }
 
-// completeBucket offers the buckets' names for the first argument.
+// completeBucket provides shell completion of bucket names for the first argument.
 func (a *app) completeBucket(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	list, err := ask(cmd.Context(), a, (*client.Client).Buckets)
+	list, err := callNode(cmd.Context(), a, (*client.Client).Buckets)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,11 +24,11 @@ const (
 	year = 365 * day
 )
 
-// lifetime is the value of --lifetime: a duration, which may be given in days.
+// lifetime is the value of the --lifetime flag: a duration between one second and ten years.
 type lifetime time.Duration
 
 func lifetimeFlag(cmd *cobra.Command, def time.Duration) *time.Duration {
-	cmd.Flags().Var((*lifetime)(&def), "lifetime", "how long it is valid, for example 12h or 30d")
+	cmd.Flags().Var((*lifetime)(&def), "lifetime", "validity period, for example 12h or 30d")
 	return &def
 }
 
@@ -37,21 +36,17 @@ func (l *lifetime) Type() string   { return "duration" }
 func (l *lifetime) String() string { return fmt.Sprintf("%dd", time.Duration(*l)/day) }
 
 func (l *lifetime) Set(text string) error {
-	d, err := time.ParseDuration(text)
-	if digits, ok := strings.CutSuffix(text, "d"); ok {
-		var days uint64
-		days, err = strconv.ParseUint(digits, 10, 16)
-		d = time.Duration(days) * day
-	}
+	d, err := words.ParseDuration(text)
 	if err != nil || d < time.Second || d > 10*year {
-		return errors.New("1s to 3650d are allowed")
+		return errors.New("must be a duration between 1s and 3650d")
 	}
 	*l = lifetime(d)
 	return nil
 }
 
-// expiry says when something ends, in the colour that this deserves.
-func expiry(at time.Time) (style, string) {
+// formatExpiry formats an expiry time. The style is red if the time has passed, and amber if it is
+// less than two days away.
+func formatExpiry(at time.Time) (style, string) {
 	switch date, left := at.UTC().Format(time.DateOnly), time.Until(at); {
 	case left <= 0:
 		return red, date + " (expired)"
@@ -65,11 +60,13 @@ func expiry(at time.Time) (style, string) {
 func newCertCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cert",
-		Short: "Make, list and revoke certificates",
-		Long: `Make a small certificate authority (CA), and certificates for nodes and clients.
-Each gets a directory with ca.crt, tls.crt and tls.key: copy it to its machine,
-and name it with --certs-dir. Keep ca.key off the nodes, because whoever has it
-can make an admin. Certificates of any other CA serve too; see docs/security.md.`,
+		Short: "Create, list and revoke certificates",
+		Long: `Create a small certificate authority (CA) and issue certificates for nodes and
+clients. Each node or client gets a directory with ca.crt, tls.crt and tls.key.
+Copy that directory to its machine and pass it to --certs-dir.
+
+Do not copy ca.key to the nodes: anyone who has it can issue an admin certificate.
+You can also use certificates from another CA; see docs/security.md.`,
 		Example: `  starling cert ca
   starling cert node n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
   starling --certs-dir certs/admin --endpoint 10.0.0.1:4700 status`,
@@ -82,7 +79,7 @@ can make an admin. Certificates of any other CA serve too; see docs/security.md.
 func openCA(dir string) (*certs.Authority, error) {
 	ca, err := certs.OpenAuthority(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%s holds no CA: make one with starling cert ca, or name its directory with --dir (%w)", dir, err)
+		err = fmt.Errorf("no CA found in %s: create one with starling cert ca, or set --dir to its directory (%w)", dir, err)
 	}
 	return ca, err
 }
@@ -90,47 +87,48 @@ func openCA(dir string) (*certs.Authority, error) {
 func newCACommand(a *app, dir *string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ca",
-		Short: "Make the CA and the first admin's certificate",
-		Long: `Make the CA, and a certificate for the user "admin", whom every cluster begins with.
+		Short: "Create the CA and the first admin's certificate",
+		Long: `Create the CA and a certificate for "admin", the initial user of every cluster.
 
-To replace the CA while the cluster serves, take three steps. After each, copy the
-directories to all nodes and clients; nothing needs a restart but the clients,
-once, after the first. Before the third, give them three minutes to reconnect.
-  1. starling cert ca --rotate      everybody trusts the old CA and the new one
+You can replace the CA without downtime in three steps. After each step, copy the
+directories to all nodes and clients. Restart the clients once, after step 1; the
+nodes need no restart. Before step 3, wait three minutes for reconnections.
+
+  1. starling cert ca --rotate      trust both the old and the new CA
   2. starling cert node --renew ... and cert client --renew ..., for all of them
-  3. starling cert ca --drop-old    nobody trusts the old CA`,
+  3. starling cert ca --drop-old    stop trusting the old CA`,
 		Example: "  starling cert ca",
-		Args:    exactly(),
+		Args:    exactArgs(),
 	}
-	life := lifetimeFlag(cmd, 10*year)
-	rotate := cmd.Flags().Bool("rotate", false, "sign with a new CA from now on, and trust both")
+	validity := lifetimeFlag(cmd, 10*year)
+	rotate := cmd.Flags().Bool("rotate", false, "create a new CA for signing, and keep trusting the old one")
 	dropOld := cmd.Flags().Bool("drop-old", false, "stop trusting the CAs that were rotated out")
 	cmd.MarkFlagsMutuallyExclusive("rotate", "drop-old")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !*rotate && !*dropOld {
-			return a.createCA(*dir, *life)
+			return a.createCA(*dir, *validity)
 		}
 		ca, err := openCA(*dir)
 		switch {
 		case err != nil:
 		case *rotate:
-			err = ca.Rotate(*life)
+			err = ca.Rotate(*validity)
 		default:
 			err = ca.DropOld()
 		}
 		if err != nil {
 			return err
 		}
-		defer a.note("Every ca.crt below %s has changed. Copy it to all nodes and clients before you go on.", *dir)
+		defer a.note("Every ca.crt under %s has changed. Copy it to all nodes and clients before you continue.", *dir)
 		return a.printCerts(filepath.Join(*dir, certs.CAFile))
 	}
 	return cmd
 }
 
-func (a *app) createCA(dir string, life time.Duration) error {
-	ca, err := certs.NewAuthority(dir, life)
+func (a *app) createCA(dir string, validity time.Duration) error {
+	ca, err := certs.NewAuthority(dir, validity)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s holds a CA already: choose another --dir, or replace it with --rotate", dir)
+		return fmt.Errorf("%s already contains a CA: choose another --dir, or replace the CA with --rotate", dir)
 	}
 	if err == nil {
 		_, err = ca.Issue(certs.Request{Role: certs.Client, Name: client.FirstAdmin, Lifetime: year})
@@ -138,39 +136,42 @@ func (a *app) createCA(dir string, life time.Duration) error {
 	if err != nil {
 		return err
 	}
-	defer a.note("Keep %s secret, and off the nodes. Next: starling cert node NAME=HOST ...", filepath.Join(dir, certs.CAKeyFile))
+	defer a.note("Keep %s secret and do not copy it to the nodes. Next: starling cert node NAME=HOST ...", filepath.Join(dir, certs.CAKeyFile))
 	return a.printCerts(filepath.Join(dir, certs.CAFile), filepath.Join(dir, client.FirstAdmin, certs.CertFile))
 }
 
 func newCertNodeCommand(a *app, dir *string) *cobra.Command {
-	return issuing(a, dir, certs.Node, &cobra.Command{
+	return newIssueCommand(a, dir, certs.Node, &cobra.Command{
 		Use:   "node NAME[=HOST,...] ...",
-		Short: "Make certificates for nodes",
-		Long: `Make a certificate for each node. NAME becomes the node's name. The hosts are the
-DNS names and IP addresses at which clients reach it, a load balancer's included;
-loopback is always added. Without hosts, a new certificate is for the DNS name
-NAME, and a renewed one keeps those it had.`,
+		Short: "Issue certificates for nodes",
+		Long: `Issue a certificate for each node. NAME becomes the node's name. The hosts are the
+DNS names and IP addresses that clients use to reach the node, including any
+load balancer's. Loopback addresses are always added.
+
+If you give no hosts, a new certificate is issued for the DNS name NAME, and a
+renewed certificate keeps its existing hosts.`,
 		Example: `  starling cert node n1=10.0.0.1,db1.example.com n2=10.0.0.2,db2.example.com
   starling cert node --renew n1 n2`,
 	})
 }
 
 func newCertClientCommand(a *app, dir *string) *cobra.Command {
-	return issuing(a, dir, certs.Client, &cobra.Command{
+	return newIssueCommand(a, dir, certs.Client, &cobra.Command{
 		Use:   "client USER ...",
-		Short: "Make certificates for users",
-		Long: `Make a certificate that authenticates its holder as USER. What that user may do is
-up to the cluster: see starling user.`,
+		Short: "Issue certificates for users",
+		Long: `Issue a certificate that authenticates its holder as USER. The user's permissions
+are stored in the cluster; see "starling user".`,
 		Example: `  starling cert client alice
   starling --certs-dir certs/alice whoami`,
 	})
 }
 
-// issuing completes a command that issues certificates. It checks all arguments before it writes anything.
-func issuing(a *app, dir *string, role certs.Role, cmd *cobra.Command) *cobra.Command {
-	life := lifetimeFlag(cmd, year)
+// newIssueCommand adds the flags and the implementation to cmd, which issues certificates with the
+// given role. The command validates all arguments before it writes any file.
+func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *cobra.Command {
+	validity := lifetimeFlag(cmd, year)
 	renew := cmd.Flags().Bool("renew", false, "replace existing certificates and their keys; the old ones stay valid unless revoked")
-	cmd.Args = func(cmd *cobra.Command, args []string) error { return exactly("NAME")(cmd, args[:min(len(args), 1)]) }
+	cmd.Args = func(cmd *cobra.Command, args []string) error { return exactArgs("NAME")(cmd, args[:min(len(args), 1)]) }
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		ca, err := openCA(*dir)
 		if err != nil {
@@ -179,14 +180,14 @@ func issuing(a *app, dir *string, role certs.Role, cmd *cobra.Command) *cobra.Co
 		requests, files := make([]certs.Request, len(args)), make([]string, len(args))
 		for i, arg := range args {
 			r := &requests[i]
-			r.Role, r.Name, r.Lifetime = role, arg, *life
+			r.Role, r.Name, r.Lifetime = role, arg, *validity
 			if name, hosts, ok := strings.Cut(arg, "="); ok && role == certs.Node {
 				r.Name, r.Hosts = name, strings.Split(hosts, ",")
 			}
 			if files[i] = filepath.Join(*dir, r.Name, certs.CertFile); slices.Contains(files[:i], files[i]) {
-				return usagef("%s is given twice", r.Name)
+				return usagef("%s is listed twice", r.Name)
 			}
-			if err := completeRequest(r, files[i], *renew); err != nil {
+			if err := prepareCertRequest(r, files[i], *renew); err != nil {
 				return usageError{err}
 			}
 		}
@@ -196,25 +197,26 @@ func issuing(a *app, dir *string, role certs.Role, cmd *cobra.Command) *cobra.Co
 			}
 		}
 		if *renew {
-			defer a.note("The old certificates stay valid until they expire, or until starling cert revoke --old NAME.")
+			defer a.note("The old certificates stay valid until they expire or you run starling cert revoke --old NAME.")
 		}
-		defer a.note("Copy each directory to its machine, and name it there with --certs-dir.")
+		defer a.note("Copy each directory to its machine and pass it to --certs-dir there.")
 		return a.printCerts(files...)
 	}
 	return cmd
 }
 
-// completeRequest holds a request against the certificate that it would replace, and gives a node its default hosts.
-func completeRequest(r *certs.Request, file string, renew bool) error {
+// prepareCertRequest checks r against the existing certificate in file, if there is one, and fills
+// in a node's default hosts.
+func prepareCertRequest(r *certs.Request, file string, renew bool) error {
 	hosts := []string{r.Name}
 	switch old, err := certs.Read(file); {
 	case errors.Is(err, fs.ErrNotExist) && renew:
-		return fmt.Errorf("there is no %s to renew: leave out --renew to make a new one", file)
+		return fmt.Errorf("cannot renew %s: it does not exist; omit --renew to issue a new certificate", file)
 	case err != nil:
 	case certs.RoleOf(old[0]) != r.Role:
-		return fmt.Errorf("%s exists, and is not that of a %s: choose another name", file, r.Role)
+		return fmt.Errorf("%s already exists and is not a %s certificate: choose another name", file, r.Role)
 	case !renew:
-		return fmt.Errorf("%s exists: use --renew to replace it", file)
+		return fmt.Errorf("%s already exists: use --renew to replace it", file)
 	default:
 		hosts = certs.Hosts(old[0])
 	}
@@ -227,9 +229,9 @@ func completeRequest(r *certs.Request, file string, renew bool) error {
 func newCertListCommand(a *app, dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Aliases: []string{"list"},
-		Short:   "List the certificates in a directory, and when they expire",
+		Short:   "List the certificates in a directory and their expiry dates",
 		Example: "  starling cert ls --dir /etc/starling/certs",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			dirs, err := certs.Issued(*dir)
 			if err != nil {
@@ -237,7 +239,7 @@ func newCertListCommand(a *app, dir *string) *cobra.Command {
 			}
 			files := []string{filepath.Join(*dir, certs.CAFile)}
 			for _, d := range append(dirs, *dir) {
-				if file := filepath.Join(d, certs.CertFile); exists(file) {
+				if file := filepath.Join(d, certs.CertFile); fileExists(file) {
 					files = append(files, file)
 				}
 			}
@@ -246,7 +248,7 @@ func newCertListCommand(a *app, dir *string) *cobra.Command {
 	}
 }
 
-// certDoc describes a certificate in a file.
+// certDoc is the JSON description of a certificate file.
 type certDoc struct {
 	Dir         string      `json:"dir"`
 	Role        string      `json:"role"`
@@ -274,29 +276,32 @@ func (a *app) printCerts(files ...string) error {
 		}
 		for _, c := range all {
 			doc := describeCert(file, c)
-			colour, expires := expiry(c.NotAfter)
+			colour, expires := formatExpiry(c.NotAfter)
 			t.add(colour, doc.Dir, doc.Role, doc.Name, expires, strings.Join(doc.Hosts, " "))
 			docs = append(docs, doc)
 		}
 	}
-	return a.printEither(map[string]any{"certificates": docs}, t)
+	return a.printJSONOrTable(map[string]any{"certificates": docs}, t)
 }
 
 func newCertRevokeCommand(a *app, dir *string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke NAME|FILE|FINGERPRINT",
-		Short: "Have the cluster refuse certificates for good",
-		Long: `Have the cluster refuse a client's or a node's certificates, on open connections
-too. This cannot be undone. NAME is a directory below --dir, and stands for its
-certificate and all that it has replaced. Fingerprints are in the audit log, and
-in starling cert ls -o json.
+		Short: "Revoke certificates permanently",
+		Long: `Revoke a client's or a node's certificates. The cluster then rejects them, even on
+connections that are already open. This cannot be undone.
 
-To replace a certificate without a pause: renew it, deploy it, and revoke --old.`,
+NAME is a subdirectory of --dir. It selects the current certificate in that
+directory and all earlier ones that it replaced. You can find fingerprints in the
+audit log and in the output of "starling cert ls -o json".
+
+To replace a certificate without downtime, renew it, deploy the new one, and then
+run this command with --old.`,
 		Example: "  starling cert revoke alice\n  starling cert revoke --old n2",
-		Args:    exactly("CERTIFICATE"),
+		Args:    exactArgs("CERTIFICATE"),
 	}
-	old := cmd.Flags().Bool("old", false, "revoke only the certificates that NAME's present one has replaced")
-	yes := cmd.Flags().Bool("yes", false, "revoke a node's present certificate, which cuts it off")
+	old := cmd.Flags().Bool("old", false, "revoke only NAME's earlier certificates, not the current one")
+	yes := cmd.Flags().Bool("yes", false, "confirm revoking a node's current certificate, which disconnects the node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args[0]) == 64 && strings.Trim(args[0], "0123456789abcdef") == "" {
 			return a.revokeCerts(cmd.Context(), args)
@@ -305,44 +310,45 @@ To replace a certificate without a pause: renew it, deploy it, and revoke --old.
 		if err != nil {
 			return usageError{err}
 		}
-		node := certs.RoleOf(found[0]) == certs.Node
-		if node && !*old && !*yes {
-			return usagef("this cuts %s off until it gets a new certificate: say --yes, or renew that first and revoke --old", found[0].Subject.CommonName)
+		isNode := certs.RoleOf(found[0]) == certs.Node
+		if isNode && !*old && !*yes {
+			return usagef("this disconnects %s until it gets a new certificate: confirm with --yes, or renew the certificate first and revoke with --old", found[0].Subject.CommonName)
 		}
 		var fingerprints []string
 		for _, c := range found {
 			fingerprints = append(fingerprints, certs.Fingerprint(c))
 		}
-		if err = a.revokeCerts(cmd.Context(), fingerprints); err == nil && node {
-			a.note(`A node knows the gossip key: run starling cluster keys rotate. See "A node that was taken over" in docs/security.md.`)
+		if err = a.revokeCerts(cmd.Context(), fingerprints); err == nil && isNode {
+			a.note(`The node still has the gossip key: run starling cluster keys rotate. See "A node that was taken over" in docs/security.md.`)
 		}
 		return err
 	}
 	return cmd
 }
 
-// findCerts returns the certificates that an argument of revoke stands for, at least one.
+// findCerts resolves the argument of "cert revoke", a directory or a file, to one or more
+// certificates.
 func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
 	for _, sub := range []string{filepath.Join(dir, arg), arg} {
-		present, err := certs.Read(filepath.Join(sub, certs.CertFile))
+		current, err := certs.Read(filepath.Join(sub, certs.CertFile))
 		if err != nil {
 			continue
 		}
 		found, err := certs.Replaced(sub)
 		if !onlyOld {
-			found = append(found, present[0])
+			found = append(found, current[0])
 		} else if err == nil && len(found) == 0 {
-			err = fmt.Errorf("the certificate in %s has replaced none that is still valid", sub)
+			err = fmt.Errorf("%s has no old certificates that are still valid", sub)
 		}
 		return found, err
 	}
 	switch chain, err := certs.Read(arg); {
 	case onlyOld:
-		return nil, fmt.Errorf("--old takes the name of a directory below %s, and %q is none", dir, arg)
+		return nil, fmt.Errorf("--old requires the name of a directory under %s, but got %q", dir, arg)
 	case err != nil:
-		return nil, fmt.Errorf("%q is not a directory below %s, a certificate file, or a fingerprint of 64 hex digits", arg, dir)
+		return nil, fmt.Errorf("%q is not a directory under %s, a certificate file, or a fingerprint of 64 hex digits", arg, dir)
 	case chain[0].IsCA:
-		return nil, fmt.Errorf("%s is a CA, which is not revoked but replaced: see starling cert ca --help", arg)
+		return nil, fmt.Errorf("%s is a CA certificate and cannot be revoked; to replace it, see starling cert ca --help", arg)
 	default:
 		return chain[:1], nil
 	}
@@ -360,11 +366,11 @@ func (a *app) revokeCerts(ctx context.Context, fingerprints []string) error {
 func newCertRevokedCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoked",
-		Short:   "List the certificates that the cluster refuses",
+		Short:   "List revoked certificates",
 		Example: "  starling --certs-dir certs/admin cert revoked",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, (*client.Client).Revocations)
+			doc, err := callNode(cmd.Context(), a, (*client.Client).Revocations)
 			if err != nil {
 				return err
 			}
@@ -372,7 +378,7 @@ func newCertRevokedCommand(a *app) *cobra.Command {
 			for _, r := range doc.Revocations {
 				t.add(plain, r.Fingerprint, formatTime(r.Revoked.Truncate(time.Second)))
 			}
-			return a.printEither(doc, t)
+			return a.printJSONOrTable(doc, t)
 		},
 	}
 }
@@ -380,7 +386,7 @@ func newCertRevokedCommand(a *app) *cobra.Command {
 func newKeysCommand(a *app) *cobra.Command {
 	show := func(call func(*client.Client, context.Context) (*client.Keyring, error)) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, call)
+			doc, err := callNode(cmd.Context(), a, call)
 			if err != nil {
 				return err
 			}
@@ -393,26 +399,26 @@ func newKeysCommand(a *app) *cobra.Command {
 				t.add(plain, key.ID, use, formatTime(key.Created.Truncate(time.Second)))
 			}
 			defer a.notePending(doc.Spread)
-			return a.printEither(doc, t)
+			return a.printJSONOrTable(doc, t)
 		}
 	}
 	cmd := &cobra.Command{
 		Use:   "keys",
 		Short: "List or rotate the keys that encrypt gossip",
-		Long: `List the keys that encrypt gossip. The nodes make these themselves, and pass them on
-over mutual TLS: nobody ever sees or copies one.`,
+		Long: `List the keys that encrypt gossip. The nodes generate these keys and exchange them
+over mutual TLS, so you never need to see or copy one.`,
 		Example: "  starling cluster keys\n  starling cluster keys rotate",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE:    show((*client.Client).GossipKeys),
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use:   "rotate",
-		Short: "Replace the gossip key while the cluster serves",
-		Long: `Have all members accept a new key, then encrypt with it, then refuse the old one. A
-member that is down fetches the new key when it returns. If this is interrupted,
-run it again.`,
+		Short: "Replace the gossip key without downtime",
+		Long: `Replace the gossip key in three phases: all members accept the new key, then
+encrypt with it, and then reject the old key. A member that is down fetches the
+new key when it returns. If the command is interrupted, run it again.`,
 		Example: "  starling cluster keys rotate",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE:    show((*client.Client).RotateGossipKey),
 	})
 	return cmd

@@ -12,19 +12,19 @@ import (
 
 var errNotForProduction = errors.New("the cluster is not ready for production")
 
-// point is one line of the production checklist. It is met if its check has no objection
-// and none of its findings is raised.
-type point struct {
-	name, wants string
-	check       func(*evidence) (objection string) // may be nil
-	findings    []string
+// checklistItem is one requirement of the production checklist. It is met if check reports no
+// problem and none of the named health findings is active.
+type checklistItem struct {
+	name, requirement string
+	check             func(*clusterState) (problem string) // may be nil
+	findings          []string
 }
 
-// checklist is also in docs/deploy.md; a test keeps the two equal.
-var checklist = []point{
-	{"health", "All members are up, and there is no fault.", (*evidence).faults, nil},
-	{"copies", "Every value has at least three copies.", (*evidence).copies, []string{"FewCopies"}},
-	{"zones", "The members are spread over at least three zones.", (*evidence).zones, nil},
+// checklist is the production checklist. A test checks that docs/deploy.md lists the same items.
+var checklist = []checklistItem{
+	{"health", "All members are up, and there is no fault.", (*clusterState).checkHealth, nil},
+	{"copies", "Every value has at least three copies.", (*clusterState).checkReplicas, []string{"FewCopies"}},
+	{"zones", "The members are spread over at least three zones.", (*clusterState).checkZones, nil},
 	{"durability", "Writes are synced to disk, and all repair is on.", nil, []string{"UnsafeSettings"}},
 	{"security", "TLS and credentials are required, and no audit log reports an error.", settingIsNot("security", "off"), []string{"Insecure", "AuditFailing"}},
 	{"certificates", "No certificate is unusable or about to expire.", nil, []string{"CertificateExpiring", "CertificateUnusable", "CertificateRefused"}},
@@ -36,46 +36,46 @@ var checklist = []point{
 	{"uniformity", "All members have the same release and settings.", nil, []string{"VersionsDiffer", "SettingsDiffer"}},
 }
 
-// pointDoc is the outcome of a point.
-type pointDoc struct {
-	Name  string `json:"name"`
-	Wants string `json:"wants"`
-	Met   bool   `json:"met"`
-	// Why is missing if the point is met.
+// checklistResult is the result of evaluating one checklistItem.
+type checklistResult struct {
+	Name        string `json:"name"`
+	Requirement string `json:"wants"`
+	Met         bool   `json:"met"`
+	// Why explains why the item is not met. It is empty if the item is met.
 	Why string `json:"why,omitempty"`
 }
 
-// evidence is what the checklist is judged by.
-type evidence struct {
+// clusterState holds the data that the checklist is evaluated against.
+type clusterState struct {
 	health  *client.Health
 	cluster *client.Cluster
-	nodes   map[string]*client.Node // of the members that answered, by name
+	nodes   map[string]*client.Node // by name; only members that responded
 }
 
-// verify goes through the checklist. What cannot be checked is not met.
-func (e *evidence) verify() (docs []pointDoc) {
-	silent := e.members(func(n client.NodeHealth) bool { return n.Vitals == nil })
-	for _, p := range checklist {
+// evaluateChecklist evaluates every item. An item that cannot be checked counts as not met.
+func (e *clusterState) evaluateChecklist() (results []checklistResult) {
+	unreported := e.memberNames(func(n client.NodeHealth) bool { return n.Vitals == nil })
+	for _, item := range checklist {
 		var why []string
-		if p.check != nil {
-			if objection := p.check(e); objection != "" {
-				why = append(why, objection)
+		if item.check != nil {
+			if problem := item.check(e); problem != "" {
+				why = append(why, problem)
 			}
 		}
 		for _, f := range e.health.Findings {
-			if slices.Contains(p.findings, f.Name) {
+			if slices.Contains(item.findings, f.Name) {
 				why = append(why, f.Summary)
 			}
 		}
-		if why == nil && p.findings != nil && silent != nil {
-			why = append(why, "There is no report from "+words.List(silent)+".")
+		if why == nil && item.findings != nil && unreported != nil {
+			why = append(why, "There is no report from "+words.List(unreported)+".")
 		}
-		docs = append(docs, pointDoc{Name: p.name, Wants: p.wants, Met: why == nil, Why: strings.Join(why, " ")})
+		results = append(results, checklistResult{Name: item.name, Requirement: item.requirement, Met: why == nil, Why: strings.Join(why, " ")})
 	}
-	return docs
+	return results
 }
 
-func (e *evidence) members(match func(client.NodeHealth) bool) (names []string) {
+func (e *clusterState) memberNames(match func(client.NodeHealth) bool) (names []string) {
 	for _, n := range e.health.Nodes {
 		if match(n) {
 			names = append(names, n.Name)
@@ -84,63 +84,64 @@ func (e *evidence) members(match func(client.NodeHealth) bool) (names []string) 
 	return names
 }
 
-func (e *evidence) faults() string {
+func (e *clusterState) checkHealth() string {
 	if e.health.Healthy {
 		return ""
 	}
-	return "See the findings."
+	return "See the findings above."
 }
 
-func (e *evidence) copies() string {
+func (e *clusterState) checkReplicas() string {
 	if e.cluster.Replicas >= 3 {
 		return ""
 	}
-	return fmt.Sprintf("replicas is %d; only a new cluster can have more.", e.cluster.Replicas)
+	return fmt.Sprintf("replicas is %d; it can only be raised by creating a new cluster.", e.cluster.Replicas)
 }
 
-func (e *evidence) zones() string {
+func (e *clusterState) checkZones() string {
 	zones := map[string][]string{}
-	for _, m := range remaining(e.cluster.Members) {
+	for _, m := range currentMembers(e.cluster.Members) {
 		zones[m.Zone] = append(zones[m.Zone], m.Name)
 	}
 	switch {
 	case zones[""] != nil:
-		return "zone is not set at " + words.List(zones[""]) + "."
+		return "zone is not set on " + words.List(zones[""]) + "."
 	case len(zones) < 3:
-		return "They are in " + words.Count(len(zones), "zone") + "."
+		return "The members span only " + words.Count(len(zones), "zone") + "."
 	}
 	return ""
 }
 
-// settingIsNot objects to one value of a setting. A release without the setting counts as having it.
-func settingIsNot(name, bad string) func(*evidence) string {
-	return func(e *evidence) string {
-		if unasked := e.members(func(n client.NodeHealth) bool { return e.nodes[n.Name] == nil }); unasked != nil {
-			return words.List(unasked) + " cannot be asked from here."
+// settingIsNot returns a check that fails if the named setting has the value bad on any member. It
+// also fails for a member whose release does not have the setting.
+func settingIsNot(name, bad string) func(*clusterState) string {
+	return func(e *clusterState) string {
+		if unreachable := e.memberNames(func(n client.NodeHealth) bool { return e.nodes[n.Name] == nil }); unreachable != nil {
+			return words.List(unreachable) + " cannot be reached from this machine."
 		}
-		at := e.members(func(n client.NodeHealth) bool {
+		offenders := e.memberNames(func(n client.NodeHealth) bool {
 			value := e.nodes[n.Name].Setting(name)
 			return value == bad || value == ""
 		})
-		if at == nil {
+		if offenders == nil {
 			return ""
 		}
-		return fmt.Sprintf("%s is %s at %s.", name, bad, words.List(at))
+		return fmt.Sprintf("%s is %s on %s.", name, bad, words.List(offenders))
 	}
 }
 
-// checklist adds the points, and why they are not met.
-func (l *lines) checklist(points []pointDoc) {
-	if len(points) > 0 {
+// addChecklist appends the checklist results, with the reason for each item that is not met.
+func (l *lines) addChecklist(results []checklistResult) {
+	if len(results) > 0 {
 		l.add(plain, "")
 		l.add(bold, "Production checklist")
 	}
-	for _, p := range points {
+	for _, p := range results {
 		if p.Met {
-			l.add(plain, "  ok  %-13s %s", p.Name, p.Wants)
+			l.add(plain, "  ok  %-13s %s", p.Name, p.Requirement)
 			continue
 		}
-		l.add(amber, "  NO  %-13s %s", p.Name, p.Wants)
+		l.add(amber, "  NO  %-13s %s", p.Name, p.Requirement)
 		l.add(plain, "      %-13s %s", "", p.Why)
 	}
 }

@@ -11,8 +11,8 @@ import (
 )
 
 // flawless is a cluster that meets every point.
-func flawless() *evidence {
-	e := &evidence{health: &client.Health{Healthy: true}, nodes: map[string]*client.Node{},
+func flawless() *clusterState {
+	e := &clusterState{health: &client.Health{Healthy: true}, nodes: map[string]*client.Node{},
 		cluster: &client.Cluster{Replicas: 3, Members: []client.Member{{Name: "gone", State: stateRemoved}}}}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		e.health.Nodes = append(e.health.Nodes, client.NodeHealth{Name: name, Up: true, Vitals: &client.Vitals{}})
@@ -27,24 +27,24 @@ func flawless() *evidence {
 func TestChecklist(t *testing.T) {
 	for _, c := range []struct {
 		unmet string
-		spoil func(*evidence)
+		spoil func(*clusterState)
 	}{
-		{"", func(*evidence) {}},
-		{"health", func(e *evidence) { e.health.Healthy = false }},
-		{"copies", func(e *evidence) { e.cluster.Replicas = 2 }},
-		{"zones", func(e *evidence) { e.cluster.Members[1].Zone = "" }},
-		{"zones", func(e *evidence) { e.cluster.Members[1].Zone = "n2" }},
-		{"security", func(e *evidence) { e.nodes["n2"].Settings[0].Value = "off" }},
-		{"draining", func(e *evidence) { e.nodes["n2"].Settings[1].Value = "0s" }},
-		{"backups", func(e *evidence) { e.nodes["n2"].Settings = e.nodes["n2"].Settings[:2] }},
-		{"durability", func(e *evidence) { e.health.Findings = []client.Finding{{Name: "UnsafeSettings"}} }},
-		{"security backups draining", func(e *evidence) { delete(e.nodes, "n3") }},
-		{"copies durability security certificates backups disks clocks descriptors uniformity", func(e *evidence) { e.health.Nodes[0].Vitals = nil }},
+		{"", func(*clusterState) {}},
+		{"health", func(e *clusterState) { e.health.Healthy = false }},
+		{"copies", func(e *clusterState) { e.cluster.Replicas = 2 }},
+		{"zones", func(e *clusterState) { e.cluster.Members[1].Zone = "" }},
+		{"zones", func(e *clusterState) { e.cluster.Members[1].Zone = "n2" }},
+		{"security", func(e *clusterState) { e.nodes["n2"].Settings[0].Value = "off" }},
+		{"draining", func(e *clusterState) { e.nodes["n2"].Settings[1].Value = "0s" }},
+		{"backups", func(e *clusterState) { e.nodes["n2"].Settings = e.nodes["n2"].Settings[:2] }},
+		{"durability", func(e *clusterState) { e.health.Findings = []client.Finding{{Name: "UnsafeSettings"}} }},
+		{"security backups draining", func(e *clusterState) { delete(e.nodes, "n3") }},
+		{"copies durability security certificates backups disks clocks descriptors uniformity", func(e *clusterState) { e.health.Nodes[0].Vitals = nil }},
 	} {
 		e := flawless()
 		c.spoil(e)
 		var unmet []string
-		for _, p := range e.verify() {
+		for _, p := range e.evaluateChecklist() {
 			if !p.Met {
 				unmet = append(unmet, p.Name)
 			}
@@ -55,13 +55,13 @@ func TestChecklist(t *testing.T) {
 	}
 }
 
-func TestChecklistIsDocumentedAndNamesRealFindings(t *testing.T) {
+func TestChecklistMatchesDocsAndFindings(t *testing.T) {
 	page, err := os.ReadFile("../../docs/deploy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range checklist {
-		if row := "| " + p.name + " | " + p.wants + " |"; !strings.Contains(string(page), row) {
+		if row := "| " + p.name + " | " + p.requirement + " |"; !strings.Contains(string(page), row) {
 			t.Errorf("docs/deploy.md lacks %s", row)
 		}
 		for _, name := range p.findings {
@@ -72,7 +72,7 @@ func TestChecklistIsDocumentedAndNamesRealFindings(t *testing.T) {
 	}
 }
 
-func TestDoctorForProduction(t *testing.T) {
+func TestDoctorProductionChecklist(t *testing.T) {
 	got := newCLI(t, fakeNodes(t)[0].URL).run("doctor", "--production")
 	_, points, _ := strings.Cut(got.out, "Production checklist\n")
 	if golden(t, "doctor-production.txt", points); got.code != exitUnhealthy {

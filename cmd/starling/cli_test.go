@@ -69,7 +69,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-func TestStatusOfARemovedMember(t *testing.T) {
+func TestStatusIgnoresRemovedMember(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["alive"], m[2]["settled"] = "removed", false, 0 })
 	if got := newCLI(t, f.URL).run("status"); got.code != 0 {
@@ -78,7 +78,7 @@ func TestStatusOfARemovedMember(t *testing.T) {
 }
 
 // A cluster is not settled while the asked node sends a member no requests.
-func TestStatusOfAnOpenBreaker(t *testing.T) {
+func TestStatusNotSettledWithOpenBreaker(t *testing.T) {
 	f := newFakeNode(t)
 	for breaker, want := range map[string]string{"open": `"settled": false`, "half_open": `"settled": true`} {
 		f.cluster(func(m []map[string]any) { m[1]["breaker"] = breaker })
@@ -120,7 +120,7 @@ func TestJSONFlag(t *testing.T) {
 	}
 }
 
-func TestGetOfSiblingsAndOfNothing(t *testing.T) {
+func TestGetSiblingsAndMissingKey(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	f.answer = func(w http.ResponseWriter) {
@@ -172,7 +172,7 @@ func TestExitCodes(t *testing.T) {
 		{"version", nil, 0, ""},
 		{"", nil, 0, ""},
 		{"put b k v", nil, 0, ""},
-		{"put b k v", node(500, ""), 1, "Title of x: The detail."},
+		{"put b k v", node(500, ""), 1, "The detail. (HTTP 500)"},
 		{"put b k v", node(507, ""), 1, "(nothing was written)"},
 		{"put b k v", node(504, `,"maybe_applied":true`), 1, "(the write may have been applied)"},
 		{"put b k v", node(409, ""), 5, "The detail."},
@@ -184,7 +184,7 @@ func TestExitCodes(t *testing.T) {
 		{"add b k", nil, 2, "DELTA is missing"},
 		{"add b -1", nil, 2, "DELTA is missing"},
 		{"add b k 1 2", nil, 2, `unexpected argument "2": starling add takes BUCKET KEY DELTA`},
-		{"add b k 1.5", nil, 2, "DELTA 1.5: it must be a whole number"},
+		{"add b k 1.5", nil, 2, "DELTA 1.5: must be an integer"},
 		{"add b k 9223372036854775808", nil, 2, "64 bits"},
 		{"add b k 1 --ttl 0s", nil, 2, "must be positive"},
 		{"add b k -x", nil, 2, "-x"},
@@ -195,7 +195,7 @@ func TestExitCodes(t *testing.T) {
 		{"lock locks report true", nil, 2, "starling lock takes BUCKET KEY -- COMMAND"},
 		{"--endpoint " + closed + " get b k", nil, 3, "--endpoint or $STARLING_ENDPOINT"},
 		{"put b -5", nil, 2, "VALUE|-|@FILE is missing"},
-		{"put b k -x", nil, 2, `put the arguments behind " -- "`},
+		{"put b k -x", nil, 2, `put the arguments after " -- "`},
 		{"put -- b k -x", nil, 0, ""},
 		{"get b k --previous", node(400, ""), 2, "The detail."},
 		{"put b k v", node(400, ""), 2, "The detail."},
@@ -219,7 +219,7 @@ func TestExitCodes(t *testing.T) {
 		{"repair", nil, 0, ""},
 		{"repair begin", nil, 2, "unknown command"},
 		{"repair start n1", nil, 2, `unexpected argument "n1"`},
-		{"repair start --partition -1", nil, 2, "0 or more is allowed"},
+		{"repair start --partition -1", nil, 2, "must not be negative"},
 		{"repair start --partition x", nil, 2, "--partition"},
 		{"repair start --node=", nil, 2, "--node is empty"},
 		{"repair start", nil, 1, "404"},
@@ -229,25 +229,25 @@ func TestExitCodes(t *testing.T) {
 		{"cluster plan n3", nil, 2, `unexpected argument "n3"`},
 		{"cluster plan", nil, 1, "404"},
 		{"cluster leave n3 n4 --yes", nil, 2, `unexpected argument "n4": starling cluster leave takes NODE`},
-		{"cluster leave n3", nil, 2, "--yes is missing"},
+		{"cluster leave n3", nil, 2, "--yes is required"},
 		{"cluster leave n3 --yes", nil, 1, "404"},
 		{"cluster remove --yes", nil, 2, "NODE is missing"},
-		{"cluster replace n3 --yes", nil, 2, "--by is missing"},
+		{"cluster replace n3 --yes", nil, 2, "--by is required"},
 		{"cluster replace --by n4", nil, 2, "DEAD is missing"},
-		{"cluster pace fast", nil, 2, "RATE fast: hold, default, or 64KiB to 64GiB a second is allowed"},
+		{"cluster pace fast", nil, 2, "RATE fast: must be hold, default, or between 64KiB and 64GiB per second"},
 		{"cluster pace hold n1", nil, 2, `unexpected argument "n1"`},
-		{"cluster pace hold --for 25h", nil, 2, "1s to 24h is allowed"},
-		{"cluster pace 8MiB --for 999ms", nil, 2, "1s to 24h is allowed"},
-		{"cluster pace --for 2h", nil, 2, "for a RATE or hold alone"},
-		{"cluster pace default --for 2h", nil, 2, "for a RATE or hold alone"},
-		{"cluster pace hold --node n9", nil, 2, "--node n9: there is no such member"},
+		{"cluster pace hold --for 25h", nil, 2, "must be between 1s and 24h"},
+		{"cluster pace 8MiB --for 999ms", nil, 2, "must be between 1s and 24h"},
+		{"cluster pace --for 2h", nil, 2, "can only be used with a RATE or hold"},
+		{"cluster pace default --for 2h", nil, 2, "can only be used with a RATE or hold"},
+		{"cluster pace hold --node n9", nil, 2, "--node n9: no such member"},
 		{"--endpoint " + closed + " cluster pace", nil, 3, "refused"},
 		{"--endpoint " + closed + " cluster pace hold", nil, 3, "refused"},
 		{"safe-to-stop n1 n2", nil, 2, `unexpected argument "n2"`},
 		{"safe-to-stop n1", nil, 1, "404"},
-		{"status --until-settled", nil, 2, "for --watch"},
-		{"status --interval 2s", nil, 2, "for --watch"},
-		{"status --watch --interval 1ms", nil, 2, "100ms or more is allowed"},
+		{"status --until-settled", nil, 2, "require --watch"},
+		{"status --interval 2s", nil, 2, "require --watch"},
+		{"status --watch --interval 1ms", nil, 2, "must be at least 100ms"},
 		{"--endpoint " + closed + " status --watch", nil, 3, "refused"},
 		{"--endpoint " + closed + " cluster plan", nil, 3, "refused"},
 		{"--endpoint " + closed + " cluster leave --yes", nil, 3, "refused"},
@@ -268,21 +268,21 @@ func TestExitCodes(t *testing.T) {
 		{"put --nonsense", nil, 2, "--nonsense"},
 		{"put b k v --ttl x", nil, 2, "--ttl"},
 		{"put b k v --ttl 0s", nil, 2, "must be positive"},
-		{"put b k v --consistency some", nil, 2, "one, two, three, quorum, all, any are allowed"},
-		{"get b k --consistency any", nil, 2, "one, two, three, quorum, all are allowed"},
-		{"put b k v --w 0", nil, 2, "--w 0: 1 up to"},
+		{"put b k v --consistency some", nil, 2, "valid levels are one, two, three, quorum, all, any"},
+		{"get b k --consistency any", nil, 2, "valid levels are one, two, three, quorum, all\n"},
+		{"put b k v --w 0", nil, 2, "--w 0: must be between 1 and"},
 		{"put b/c k v", nil, 2, "A-Z a-z 0-9"},
 		{"put b k @/does/not/exist", nil, 2, "no such file"},
 		{"delete b k --context c --r 2", nil, 2, "without --context"},
 		{"put b k v --context=", nil, 2, "--context is empty"},
 		{"delete b k --context=", nil, 2, "--context is empty"},
-		{"get b k -o yaml", nil, 2, "table and json are allowed"},
+		{"get b k -o yaml", nil, 2, "must be table or json"},
 		{"get b k --timeout -1s", nil, 2, "must be positive"},
 		{"--endpoint ftp://x get b k", nil, 2, "http or https"},
 		{"bench --workload e", nil, 2, "a, b, c, d and f are known"},
 		{"bench --connections 0", nil, 2, "--connections 0"},
 		{"bench --duration 0s", nil, 2, "--duration"},
-		{"bench compare", nil, 2, "--echo is missing"},
+		{"bench compare", nil, 2, "--echo is required"},
 		{"bench compare --echo x --rounds 0", nil, 2, "--rounds 0"},
 		{"bench-echo --bytes -1", nil, 2, "--bytes -1"},
 	} {
@@ -297,7 +297,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-func TestAPortInUse(t *testing.T) {
+func TestServeFailsWhenPortInUse(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -309,7 +309,7 @@ func TestAPortInUse(t *testing.T) {
 	}
 }
 
-func TestExitCodeOfATimeout(t *testing.T) {
+func TestTimeoutExitCode(t *testing.T) {
 	if got := exitCode(fmt.Errorf("x: %w", context.DeadlineExceeded)); got != exitUnreachable {
 		t.Errorf("a deadline: %d", got)
 	}
@@ -322,7 +322,7 @@ func TestExitCodeOfATimeout(t *testing.T) {
 }
 
 // Flags reach the request.
-func TestRequests(t *testing.T) {
+func TestFlagsAreSentInRequests(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	file := filepath.Join(t.TempDir(), "value")
@@ -386,7 +386,7 @@ func TestRequests(t *testing.T) {
 
 // A value is written to standard output byte for byte, and in JSON as base64
 // where it is not UTF-8.
-func TestGetOfBytes(t *testing.T) {
+func TestGetBinaryValue(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	f.answer = func(w http.ResponseWriter) { _, _ = w.Write([]byte("\x1b[31m\xff\x00\n")) }
@@ -466,7 +466,7 @@ func TestColour(t *testing.T) {
 	}
 }
 
-func TestCompletionOfCommands(t *testing.T) {
+func TestCommandCompletion(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
 	for line, want := range map[string]string{
@@ -482,9 +482,9 @@ func TestCompletionOfCommands(t *testing.T) {
 	}
 }
 
-func TestCompletionOfFlags(t *testing.T) {
+func TestFlagCompletion(t *testing.T) {
 	got := newCLI(t).run("__complete", "put", "--consistency", "")
-	for _, level := range levels {
+	for _, level := range consistencyLevels {
 		if !strings.Contains(got.out, level+"\n") {
 			t.Errorf("completion of --consistency: %q", got.out)
 		}

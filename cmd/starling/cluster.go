@@ -12,11 +12,11 @@ import (
 	"starling/internal/words"
 )
 
-// newClusterCommand is about who is a member of the cluster.
+// newClusterCommand returns the "cluster" command group, which manages cluster membership.
 func newClusterCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Plan and make changes to the members, and limit the transfers",
+		Short: "Plan and make membership changes, and throttle transfers",
 	}
 	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newAcceptLossCommand(a), newPaceCommand(a), newKeysCommand(a), newFeaturesCommand(a))
 	return cmd
@@ -26,31 +26,35 @@ func newPlanCommand(a *app) *cobra.Command {
 	var p client.Proposal
 	cmd := &cobra.Command{
 		Use:   "plan",
-		Short: "Show what a change of the members would move, without making it",
-		Long: `Show what a change of the members would move: for each node how many partitions
-it owns before and after, those that it gets and gives away, and the bytes that
-it receives and sends; how long that takes at the configured pace; how many
-nodes, or zones, may fail at once before and after; and what would be lost.
-Nothing is changed. Several changes are planned as one. Without any, the plan
-shows what is still to be moved.
+		Short: "Preview a membership change without applying it",
+		Long: `Preview a membership change without applying it. The plan shows:
 
-All flags may be repeated. Nodes that join, and other weights and zones, are
-made by starting nodes: see --join, --weight and --zone of starling serve.`,
+  - for each node, the partitions that it owns before and after the change, the
+    partitions that it gains and loses, and the bytes that it receives and sends
+  - how long the transfers take at the configured rate limit
+  - how many node or zone failures the cluster tolerates before and after
+  - any data that would be lost
+
+All flags are repeatable, and several changes are combined into one plan. Without
+flags, the plan shows the transfers that are still outstanding.
+
+To actually add a node or change a weight or zone, start the node with --join,
+--weight or --zone; see "starling serve".`,
 		Example: `  starling cluster plan --join n6 --join n7:rack-b
   starling cluster plan --leave n3
   starling cluster plan --replace n2:n6 --weight n1:200 -o json`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.showPlan(cmd.Context(), p) },
 	}
 	f := cmd.Flags()
-	f.StringArrayVar(&p.Leave, "leave", nil, "a `node` that leaves")
-	f.StringArrayVar(&p.Remove, "remove", nil, "a dead `node` that is taken out")
-	f.StringArrayVar(&p.Join, "join", nil, "a new node, as `NAME[:ZONE[:WEIGHT]]`")
-	f.StringArrayVar(&p.Weight, "weight", nil, "another weight of a node, as `NODE:WEIGHT`")
-	f.StringArrayVar(&p.Zone, "zone", nil, "another zone of a node, as `NODE:ZONE`")
-	f.StringArrayVar(&p.Replace, "replace", nil, "a dead node and the one that takes its place, as `DEAD:NEW`")
-	a.completeMembers(cmd, "leave")
-	a.completeMembers(cmd, "remove")
+	f.StringArrayVar(&p.Leave, "leave", nil, "plan for this `node` to leave")
+	f.StringArrayVar(&p.Remove, "remove", nil, "plan to remove this dead `node`")
+	f.StringArrayVar(&p.Join, "join", nil, "plan to add a node, given as `NAME[:ZONE[:WEIGHT]]`")
+	f.StringArrayVar(&p.Weight, "weight", nil, "plan to change a node's weight, given as `NODE:WEIGHT`")
+	f.StringArrayVar(&p.Zone, "zone", nil, "plan to change a node's zone, given as `NODE:ZONE`")
+	f.StringArrayVar(&p.Replace, "replace", nil, "plan to replace a dead node, given as `DEAD:NEW`")
+	a.completeMemberFlag(cmd, "leave")
+	a.completeMemberFlag(cmd, "remove")
 	return cmd
 }
 
@@ -59,32 +63,32 @@ func newLeaveCommand(a *app) *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "leave [NODE]",
-		Short: "Have a node hand over all that it holds, leave for good, and stop",
-		Long: `Have a node leave the cluster: it hands over its partitions and the hints that it
-keeps, is removed, and its process ends with exit code 0. Without NODE the one
-that --endpoint names leaves. A node that leaves cannot be kept after all: it
-may join again as a new member, with an empty data directory.
+		Short: "Decommission a running node",
+		Long: `Decommission a node. It transfers its partitions and hints to other members, is
+removed from the cluster, and exits with code 0. NODE defaults to the node at
+--endpoint. Leaving cannot be canceled, but the node can later join as a new member
+with an empty data directory.
 
-The command returns when the node has begun. With --wait it ends when the node
-has left, or after --timeout where that is given; the node goes on without it.
-Asking again, of a node that leaves already, does no harm.`,
+The command returns as soon as the node has started to leave. With --wait, it
+returns when the node has left or --timeout expires. The node continues to leave
+even if the command stops waiting. It is safe to repeat the command.`,
 		Example: `  starling cluster leave n3 --dry-run
   starling cluster leave n3 --yes --wait`,
-		Args: upToOne("NODE"),
+		Args: optionalArg("NODE"),
 	}
 	o.add(cmd)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node has left")
 	cmd.ValidArgsFunction = a.completeMember
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
-		node, err := a.nodeMeant(ctx, args)
+		node, err := a.targetNode(ctx, args)
 		if err != nil {
 			return err
 		}
-		return a.change(ctx, memberChange{
+		return a.changeMembership(ctx, memberChange{
 			proposal: client.Proposal{Leave: []string{node}},
-			question: node + " hands over what it holds, leaves the cluster for good, and stops",
-			make:     func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Leave(ctx, node) },
+			question: node + " will transfer its data, leave the cluster permanently and stop",
+			apply:    func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Leave(ctx, node) },
 			wait:     wait,
 		}, &o)
 	}
@@ -96,31 +100,31 @@ func newRemoveCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
-		Short: "Take a dead node out of the cluster, for ever",
-		Long: `Take a node that is dead and does not come back out of the cluster. Others become
-owners of its partitions and copy them from the owners that are left. Its data
-directory is refused from then on. A node that runs should leave instead.
+		Short: "Permanently remove a dead node from the cluster",
+		Long: `Remove a dead node that will not return. Other members take over its partitions and
+stream the data from the remaining owners. The node can never rejoin with its old
+data directory. To remove a running node, use "starling cluster leave" instead.
 
-The cluster refuses, with exit code 5, while the node is alive, and where a
-partition would be left without a complete copy: the plan of --dry-run shows
-which. Bring the node back, or wait until what moves has moved. --force removes
-it all the same, and what it alone holds is lost.
+The command fails with exit code 5 if the node is alive, or if a partition would be
+left without a complete replica. Use --dry-run to see which partitions are
+affected. In that case, restart the node or wait for running transfers to finish.
+--force removes the node anyway, and any data stored only on that node is lost.
 
-A partition that loses two owners at once, even without --force, stops serving
-its linearizable keys: see starling cluster accept-loss.`,
+If a partition loses two owners at once, even without --force, its linearizable
+keys become unavailable. See "starling cluster accept-loss".`,
 		Example: `  starling cluster remove n3 --dry-run
   starling cluster remove n3 --yes`,
-		Args: exactly("NODE"),
+		Args: exactArgs("NODE"),
 	}
 	o.add(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "remove it even where data is lost with it")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if data would be lost")
 	cmd.ValidArgsFunction = a.completeMember
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		node := args[0]
-		return a.change(cmd.Context(), memberChange{
+		return a.changeMembership(cmd.Context(), memberChange{
 			proposal: client.Proposal{Remove: []string{node}},
-			question: node + " is taken out of the cluster for ever, with all that it alone holds",
-			make:     func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Remove(ctx, node, force) },
+			question: node + " will be removed permanently, and any data stored only there will be lost",
+			apply:    func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Remove(ctx, node, force) },
 		}, &o)
 	}
 	return cmd
@@ -130,8 +134,8 @@ func newAcceptLossCommand(a *app) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "accept-loss",
-		Short: "Serve keys again that may have lost writes",
-		Long: `Make keys available again that are blocked because their latest writes may be lost.
+		Short: "Unblock keys that may have lost writes",
+		Long: `Unblock keys that are unavailable because their latest writes may have been lost.
 "starling status" reports such keys with one of three findings:
 
   KeysLost     The keys were damaged on the disks of all their replicas.
@@ -139,33 +143,33 @@ func newAcceptLossCommand(a *app) *cobra.Command {
   KeysInDoubt  Two owners of a partition were removed or replaced at once. This blocks
                only the keys of linearizable buckets.
 
-The cluster then serves the data that is left. A key may have an older value or none,
-and a lease may be forgotten while it is held. Versions and fencing numbers still grow.
-This cannot be undone.
+The cluster then serves the remaining data. A key may revert to an older value or
+disappear, and a lease may be lost while it is held. Versions and fencing numbers
+still only increase. This cannot be undone.
 
 If you removed or replaced nodes, first make sure that they are stopped, and wait until
 "starling status" shows no pending partitions.`,
 		Example: `  starling cluster accept-loss --yes`,
-		Args:    exactly(),
+		Args:    exactArgs(),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !yes {
-			const question = "Keys may go back to older values"
+			const question = "keys may revert to older values"
 			if !isTerminal(a.in) || !isTerminal(a.err) {
-				return usagef("--yes is missing. %s", question)
+				return usagef("--yes is required: %s", question)
 			}
-			if err := askYes(a.in, a.err, question); err != nil {
+			if err := promptConfirm(a.in, a.err, question); err != nil {
 				return err
 			}
 		}
-		switch doc, err := ask(cmd.Context(), a, (*client.Client).AcceptLoss); {
+		switch doc, err := callNode(cmd.Context(), a, (*client.Client).AcceptLoss); {
 		case err != nil:
 			return err
 		case a.output == outputJSON:
 			return a.printJSON(doc)
 		case doc.Partitions == 0:
-			return a.printLine(plain, "nothing is in doubt")
+			return a.printLine(plain, "no keys are blocked; nothing was changed")
 		default:
 			return a.printLine(plain, "accepted the loss in %s", words.Count(doc.Partitions, "partition"))
 		}
@@ -179,33 +183,33 @@ func newReplaceCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "replace DEAD --by NODE",
-		Short: "Give a dead node's place to one that has joined",
-		Long: `Take a node that is dead and does not come back out of the cluster, and give its
-place to another member: with the same weight and zone, that one gets its
-partitions and nothing else moves. A new node can do so as it joins: see
---replace of starling serve.
+		Short: "Replace a dead node with another member",
+		Long: `Remove a dead node that will not return, and assign its place in the ring to another
+member. If that member has the same weight and zone, it receives the dead node's
+partitions and no other data moves. A new node can also replace a dead one as it
+joins; see "starling serve --replace".
 
-The cluster refuses as it does for starling cluster remove, and so does --force
-overrule it.`,
+The safety checks are the same as for "starling cluster remove", and --force
+overrides them in the same way.`,
 		Example: `  starling cluster replace n3 --by n6 --dry-run
   starling cluster replace n3 --by n3-2 --yes`,
-		Args: exactly("DEAD"),
+		Args: exactArgs("DEAD"),
 	}
 	o.add(cmd)
 	f := cmd.Flags()
-	f.StringVar(&by, "by", "", "the `node` that takes the place")
-	f.BoolVar(&force, "force", false, "replace it even where data is lost with it")
-	a.completeMembers(cmd, "by")
+	f.StringVar(&by, "by", "", "the replacement `node`")
+	f.BoolVar(&force, "force", false, "replace the node even if data would be lost")
+	a.completeMemberFlag(cmd, "by")
 	cmd.ValidArgsFunction = a.completeMember
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dead := args[0]
 		if by == "" {
-			return usagef("--by is missing: the node that takes the place of %s", dead)
+			return usagef("--by is required: specify the node that replaces %s", dead)
 		}
-		return a.change(cmd.Context(), memberChange{
+		return a.changeMembership(cmd.Context(), memberChange{
 			proposal: client.Proposal{Replace: []string{dead + ":" + by}},
-			question: by + " takes the place of " + dead + ", which is taken out of the cluster for ever",
-			make: func(c *client.Client, ctx context.Context) (*client.Change, error) {
+			question: by + " will replace " + dead + ", which will be removed from the cluster permanently",
+			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
 				return c.Replace(ctx, dead, by, force)
 			},
 		}, &o)
@@ -213,118 +217,119 @@ overrule it.`,
 	return cmd
 }
 
-// changeFlags are those of every command that changes the members.
+// changeFlags holds the flags shared by all commands that change the membership.
 type changeFlags struct{ yes, dryRun bool }
 
 func (o *changeFlags) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.yes, "yes", false, "do it without asking; needed where there is no terminal")
-	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show the plan and change nothing")
+	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not prompt for confirmation; required without a terminal")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show the plan without applying it")
 }
 
-// memberChange is a change of the members, and the same as a proposal.
+// memberChange describes a membership change: how to preview, confirm and apply it.
 type memberChange struct {
 	proposal client.Proposal
-	question string // what is about to happen, without an end mark
-	make     func(*client.Client, context.Context) (*client.Change, error)
+	question string // confirmation prompt, without final punctuation
+	apply    func(*client.Client, context.Context) (*client.Change, error)
 	wait     bool
 }
 
-// change carries out a command that changes the members.
-func (a *app) change(ctx context.Context, c memberChange, o *changeFlags) error {
+// changeMembership previews the change for --dry-run. Otherwise it confirms and applies it.
+func (a *app) changeMembership(ctx context.Context, c memberChange, o *changeFlags) error {
 	if o.dryRun {
 		return a.showPlan(ctx, c.proposal)
 	}
 	if !o.yes {
-		if err := a.confirm(ctx, c); err != nil {
+		if err := a.confirmChange(ctx, c); err != nil {
 			return err
 		}
 	}
-	var others []string // whom to ask when the node that was asked has left
+	var others []string // addresses to poll once the leaving node has stopped
 	if c.wait {
 		var err error
-		if others, err = a.addresses(ctx); err != nil {
+		if others, err = a.memberAddresses(ctx); err != nil {
 			return err
 		}
 	}
-	done, err := ask(ctx, a, c.make)
+	result, err := callNode(ctx, a, c.apply)
 	if err != nil {
-		return explainRefusal(err)
+		return addLossDetails(err)
 	}
 	if c.wait {
-		if err := a.awaitLeft(ctx, done.ID, others, watchPause); err != nil {
+		if err := a.awaitRemoval(ctx, result.ID, others, defaultWatchInterval); err != nil {
 			return err
 		}
-		done.State = stateRemoved
+		result.State = stateRemoved
 	}
-	return a.printChange(done)
+	return a.printChange(result)
 }
 
-// explainRefusal adds what a refused change would lose.
-func explainRefusal(err error) error {
+// addLossDetails extends the error of a rejected membership change with the partitions that the
+// change would lose or put at risk.
+func addLossDetails(err error) error {
 	var p *client.Problem
 	if errors.As(err, &p) && p.Type == client.ProblemPrecondition {
-		for _, part := range verdict(p.LostPartitions, p.AtRiskPartitions) {
-			err = fmt.Errorf("%w\n  %s", err, part)
+		for _, line := range describeLoss(p.LostPartitions, p.AtRiskPartitions) {
+			err = fmt.Errorf("%w\n  %s", err, line)
 		}
 	}
 	return err
 }
 
-// confirm shows the plan of a change and asks whether to make it.
-func (a *app) confirm(ctx context.Context, c memberChange) error {
+// confirmChange shows the plan for a change and prompts for confirmation.
+func (a *app) confirmChange(ctx context.Context, c memberChange) error {
 	if !isTerminal(a.in) || !isTerminal(a.err) {
-		return usagef("--yes is missing: %s (--dry-run shows the plan)", c.question)
+		return usagef("--yes is required: %s (use --dry-run to show the plan)", c.question)
 	}
-	plan, err := a.plan(ctx, c.proposal)
+	plan, err := a.fetchPlan(ctx, c.proposal)
 	if err != nil {
 		return err
 	}
-	people := *a
-	people.out = a.err // standard output is for the result
-	if err := people.printPlan(plan); err != nil {
+	toStderr := *a
+	toStderr.out = a.err // standard output is reserved for the result
+	if err := toStderr.printPlan(plan); err != nil {
 		return err
 	}
-	return askYes(a.in, a.err, c.question)
+	return promptConfirm(a.in, a.err, c.question)
 }
 
-// errKept ends a command whose question was not answered with yes.
-var errKept = errors.New("nothing was changed")
+// errAborted is returned when the user declines a confirmation prompt.
+var errAborted = errors.New("aborted; nothing was changed")
 
-func askYes(in io.Reader, out io.Writer, question string) error {
-	if _, err := fmt.Fprintf(out, "%s. Go on? [y/N] ", printable(question)); err != nil {
+func promptConfirm(in io.Reader, out io.Writer, question string) error {
+	if _, err := fmt.Fprintf(out, "%s. Continue? [y/N] ", printable(question)); err != nil {
 		return err
 	}
 	var answer string
 	if _, err := fmt.Fscanln(in, &answer); err != nil || answer != "y" && answer != "yes" {
-		return errKept
+		return errAborted
 	}
 	return nil
 }
 
-// printChange tells what has begun.
-func (a *app) printChange(done *client.Change) error {
+// printChange prints the state and plan of a membership change that has started.
+func (a *app) printChange(change *client.Change) error {
 	if a.output == outputJSON {
-		return a.printJSON(done)
+		return a.printJSON(change)
 	}
-	if err := a.printLine(plain, "%s is %s", done.Node, done.State); err != nil {
+	if err := a.printLine(plain, "%s is %s", change.Node, change.State); err != nil {
 		return err
 	}
-	if a.secured() {
-		defer a.note("Once %s is gone, revoke its certificate (starling cert revoke) and rotate the gossip key (starling cluster keys rotate).", done.Node)
+	if a.hasCredentials() {
+		defer a.note("Once %s is gone, revoke its certificate (starling cert revoke) and rotate the gossip key (starling cluster keys rotate).", change.Node)
 	}
-	return a.printPlan(&done.Plan)
+	return a.printPlan(&change.Plan)
 }
 
-// nodeMeant is the node that an argument names; without one, the node that the
-// only endpoint is.
-func (a *app) nodeMeant(ctx context.Context, args []string) (string, error) {
+// targetNode returns the node named in args. If args is empty, it returns the name of the node at
+// the endpoint, of which there must be exactly one.
+func (a *app) targetNode(ctx context.Context, args []string) (string, error) {
 	if len(args) > 0 {
 		return args[0], nil
 	}
 	if len(a.endpoints()) > 1 {
-		return "", usagef("NODE is missing: with several endpoints it must be named")
+		return "", usagef("NODE is required when several endpoints are given")
 	}
-	doc, err := ask(ctx, a, (*client.Client).Cluster)
+	doc, err := callNode(ctx, a, (*client.Client).Cluster)
 	if err != nil {
 		return "", err
 	}
@@ -334,7 +339,7 @@ func (a *app) nodeMeant(ctx context.Context, args []string) (string, error) {
 	return doc.Node, nil
 }
 
-// completeMember offers the members' names for the first argument.
+// completeMember provides shell completion of member names for the first argument.
 func (a *app) completeMember(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp

@@ -126,12 +126,12 @@ func TestClusterRequests(t *testing.T) {
 
 // What changes the members needs --yes where nobody can be asked, and then
 // nothing is sent.
-func TestChangesNeedYes(t *testing.T) {
+func TestMembershipChangesRequireConfirmation(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	c.in = "y\n" // not from a terminal
 	for _, args := range []string{"cluster leave n3", "cluster leave n3 --wait", "cluster remove n3 --force", "cluster replace n3 --by n4"} {
-		if got := c.run(strings.Fields(args)...); got.code != exitUsage || !strings.Contains(got.err, "--yes is missing") || got.out != "" {
+		if got := c.run(strings.Fields(args)...); got.code != exitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}
@@ -140,25 +140,25 @@ func TestChangesNeedYes(t *testing.T) {
 	}
 }
 
-func TestAskYes(t *testing.T) {
-	for answer, want := range map[string]error{"y\n": nil, "yes\n": nil, "\n": errKept, "": errKept, "n\n": errKept, "yesterday\n": errKept, "no y\n": errKept} {
+func TestPromptConfirm(t *testing.T) {
+	for answer, want := range map[string]error{"y\n": nil, "yes\n": nil, "\n": errAborted, "": errAborted, "n\n": errAborted, "yesterday\n": errAborted, "no y\n": errAborted} {
 		var out bytes.Buffer
-		if err := askYes(strings.NewReader(answer), &out, "n3\x1b leaves"); !errors.Is(err, want) {
+		if err := promptConfirm(strings.NewReader(answer), &out, "n3\x1b leaves"); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", answer, err, want)
 		}
-		if out.String() != "n3\uFFFD leaves. Go on? [y/N] " {
+		if out.String() != "n3\uFFFD leaves. Continue? [y/N] " {
 			t.Errorf("asked %q", out.String())
 		}
 	}
 }
 
 // A node that is not named is the one endpoint, or nobody.
-func TestWhichNodeIsMeant(t *testing.T) {
+func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
 	f.docs["/v1/cluster/leave"], f.docs["/v1/cluster/safe-to-stop"] = changeDoc("leaving"), safetyDoc(true)
 	for _, command := range [][]string{{"cluster", "leave", "--yes"}, {"safe-to-stop"}} {
-		if got := newCLI(t, f.URL, f.URL).run(command...); got.code != exitUsage || !strings.Contains(got.err, "NODE is missing") {
+		if got := newCLI(t, f.URL, f.URL).run(command...); got.code != exitUsage || !strings.Contains(got.err, "NODE is required") {
 			t.Errorf("%v at two endpoints: %+v", command, got)
 		}
 		if got := newCLI(t, f.URL, f.URL).run(append(command, "n3")...); got.code != exitDone {
@@ -173,7 +173,7 @@ func TestWhichNodeIsMeant(t *testing.T) {
 
 // A refusal is final, whatever other endpoints there are, and says what would
 // be lost.
-func TestRefusedChange(t *testing.T) {
+func TestRejectedChangeReportsDataLoss(t *testing.T) {
 	asked := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		asked++
@@ -205,11 +205,11 @@ func leaveAt(t *testing.T, timeout time.Duration, answers ...map[string]any) (to
 	defer other.Close()
 	var out bytes.Buffer
 	a := &app{err: &out, endpointFlag: []string{refusing(t)}, timeout: timeout, env: func(string) string { return "" }}
-	failed = a.awaitLeft(context.Background(), "03", []string{other.URL}, time.Millisecond)
+	failed = a.awaitRemoval(context.Background(), "03", []string{other.URL}, time.Millisecond)
 	return out.String(), failed
 }
 
-func TestLeaveWaits(t *testing.T) {
+func TestAwaitRemoval(t *testing.T) {
 	member := func(state string, alive bool) map[string]any {
 		return map[string]any{"name": "n3", "id": "03", "state": state, "alive": alive, "settled": 2}
 	}
@@ -219,22 +219,22 @@ func TestLeaveWaits(t *testing.T) {
 		told, says string
 	}{
 		"to the end":        {[]map[string]any{going, nil, going, gone}, "", ""},
-		"through its death": {[]map[string]any{going, dead, dead, going, gone}, "n3 is not alive; it goes on leaving when it is started again\n", ""},
+		"through its death": {[]map[string]any{going, dead, dead, going, gone}, "n3 is not alive; it will resume leaving when it is restarted\n", ""},
 		"nobody answers":    {[]map[string]any{going, nil}, "", "not-ready"},
-		"nobody knows it":   {[]map[string]any{{"id": "04"}}, "", "does not know"},
+		"nobody knows it":   {[]map[string]any{{"id": "04"}}, "", "is not in the queried node's member list"},
 	} {
 		told, err := leaveAt(t, 0, tc.answers...)
 		if told != tc.told || (err == nil) != (tc.says == "") || err != nil && !strings.Contains(err.Error(), tc.says) {
 			t.Errorf("%s: %q, %v", name, told, err)
 		}
 	}
-	if _, err := leaveAt(t, 30*time.Millisecond, going); err == nil || !strings.Contains(err.Error(), "goes on leaving") || exitCode(err) != exitFailed {
+	if _, err := leaveAt(t, 30*time.Millisecond, going); err == nil || !strings.Contains(err.Error(), "continues to leave") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
 	}
 }
 
 // The command line waits, and says in the end that the node has left.
-func TestLeaveOfTheCommandLineWaits(t *testing.T) {
+func TestLeaveWaitFlag(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster/leave"] = changeDoc("leaving")
 	left := false
@@ -251,14 +251,14 @@ func TestLeaveOfTheCommandLineWaits(t *testing.T) {
 	}
 }
 
-func TestPlanTexts(t *testing.T) {
+func TestPlanFormatting(t *testing.T) {
 	for want, got := range map[string]string{
-		"nothing is to be copied":                         movesText(&client.Plan{}),
-		"1 copy to make, of 1 partition, 7 B together":    movesText(&client.Plan{Partitions: 1, Replicas: 1, Bytes: 7}),
-		"nothing, a partition is without a quorum":        failuresText(client.Failures{Nodes: -1, Zones: -1}),
-		"0 nodes or 2 zones":                              failuresText(client.Failures{Zones: 2}),
-		"3 partitions (4, 2, 9)":                          partitionsText([]int{4, 2, 9}),
-		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)": partitionsText(make([]int, 11)),
+		"no data needs to be transferred":                         formatTransfers(&client.Plan{}),
+		"transfers 1 replica of 1 partition, 7 B in total":    formatTransfers(&client.Plan{Partitions: 1, Replicas: 1, Bytes: 7}),
+		"none (a partition has no quorum)":        formatTolerance(client.Failures{Nodes: -1, Zones: -1}),
+		"0 nodes or 2 zones":                              formatTolerance(client.Failures{Zones: 2}),
+		"3 partitions (4, 2, 9)":                          formatPartitions([]int{4, 2, 9}),
+		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)": formatPartitions(make([]int, 11)),
 		"0 B":         words.Bytes(0),
 		"1023 B":      words.Bytes(1023),
 		"1.0 KiB":     words.Bytes(1 << 10),
@@ -266,13 +266,13 @@ func TestPlanTexts(t *testing.T) {
 		"1.0 MiB":     words.Bytes(1<<20 - 1),
 		"1.5 GiB":     words.Bytes(3 << 29),
 		"8.0 EiB":     words.Bytes(1<<63 - 1),
-		"1 s":         durationText(0.2),
-		"119 s":       durationText(118.5),
-		"10 min 10 s": durationText(610),
-		"2 min 00 s":  durationText(120),
-		"1 h 00 min":  durationText(3600),
-		"30 h 05 min": durationText(30*3600 + 359),
-		"lost, no complete copy is left: 1 partition (3)": strings.Join(verdict([]int{3}, nil), ";"),
+		"1 s":         formatDuration(0.2),
+		"119 s":       formatDuration(118.5),
+		"10 min 10 s": formatDuration(610),
+		"2 min 00 s":  formatDuration(120),
+		"1 h 00 min":  formatDuration(3600),
+		"30 h 05 min": formatDuration(30*3600 + 359),
+		"would be lost (no complete replica left): 1 partition (3)": strings.Join(describeLoss([]int{3}, nil), ";"),
 	} {
 		if got != want {
 			t.Errorf("%q, want %q", got, want)
@@ -280,9 +280,9 @@ func TestPlanTexts(t *testing.T) {
 	}
 }
 
-func TestConfirmOfFilesIsNone(t *testing.T) {
+func TestConfirmRequiresTerminal(t *testing.T) {
 	a := &app{in: strings.NewReader("y\n"), err: io.Discard, env: func(string) string { return "" }}
-	if err := a.confirm(context.Background(), memberChange{question: "q"}); exitCode(err) != exitUsage {
+	if err := a.confirmChange(context.Background(), memberChange{question: "q"}); exitCode(err) != exitUsage {
 		t.Error(err)
 	}
 }

@@ -12,15 +12,15 @@ import (
 	"starling/tools/load"
 )
 
-// The goals of a release: the part of a bare HTTP server's throughput that a
-// cluster of one machine reaches at quorum.
+// The performance goals for a release: the throughput of a single-machine cluster at quorum
+// consistency, as a fraction of the throughput of a bare HTTP echo server.
 const (
 	defaultPutGoal = 0.07
 	defaultGetGoal = 0.16
 )
 
-// errGoalMissed ends a comparison that has printed its figures.
-var errGoalMissed = errors.New("the goals are not reached")
+// errGoalMissed is returned, after the results have been printed, if a comparison does not pass.
+var errGoalMissed = errors.New("the performance goals were not met")
 
 func newCompareCommand(a *app) *cobra.Command {
 	var b benchFlags
@@ -28,40 +28,41 @@ func newCompareCommand(a *app) *cobra.Command {
 	o := load.CompareOptions{}
 	cmd := &cobra.Command{
 		Use:   "compare --echo URL",
-		Short: "Measure a cluster beside a bare echo server",
-		Long: `Measure PUT and GET of a cluster and of a bare echo server in turns (echo PUT,
-store PUT, echo GET, store GET, each for --round-duration), and show the ratio
-of each round and the medians: figures that mean the same on any machine.
+		Short: "Compare a cluster's throughput with a bare echo server",
+		Long: `Measure PUT and GET throughput against a cluster and a bare HTTP echo server. Each
+round runs four phases of --round-duration: echo PUT, store PUT, echo GET and store
+GET. The output shows the store-to-echo ratio for each round and the medians.
+Unlike absolute throughput, these ratios are comparable across machines.
 
-The load goes to the endpoints in turn, whichever nodes own the keys, and
-uniformly over the records. The exit code is 1 where a median ratio is below its
-goal or a measured request failed.`,
+Keys are chosen uniformly, and requests are spread over the endpoints regardless of
+which nodes own the keys. The exit code is 1 if a median ratio is below its goal or
+a measured request failed.`,
 		Example: `  starling bench-echo --listen 127.0.0.1:4699 &
   starling bench compare --echo http://127.0.0.1:4699 --endpoint http://127.0.0.1:4710,http://127.0.0.1:4720`,
-		Args: exactly(),
+		Args: exactArgs(),
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := b.check(); err != nil {
+		if err := b.validate(); err != nil {
 			return err
 		}
 		switch {
 		case echo == "":
-			return usagef("--echo is missing: the address of a running bench-echo")
+			return usagef("--echo is required: specify the URL of a running bench-echo")
 		case o.Rounds < 1:
-			return usagef("--rounds %d: 1 or more is allowed", o.Rounds)
+			return usagef("invalid --rounds %d: must be at least 1", o.Rounds)
 		case o.RoundDuration <= 0:
-			return usagef("--round-duration %v: it must be positive", o.RoundDuration)
+			return usagef("invalid --round-duration %v: must be positive", o.RoundDuration)
 		}
 		target, err := b.target(a)
 		if err != nil {
 			return err
 		}
-		bar := a.newBar()
+		bar := a.newProgressBar()
 		defer bar.clear()
 		o.Store, o.Echo = target, load.Target{Name: "echo", Endpoints: []string{echo}, Bucket: b.bucket}
 		o.Connections, o.Records, o.ValueBytes = b.connections, b.records, b.valueBytes
 		o.Seed, o.WarmUp, o.Progress = b.seed, b.warmUp, bar.show
-		c, err := load.Compare(endAtSignal(cmd.Context(), func() {}), o)
+		c, err := load.Compare(cancelOnSignal(cmd.Context(), func() {}), o)
 		if err != nil {
 			return err
 		}
@@ -75,11 +76,11 @@ goal or a measured request failed.`,
 		return nil
 	}
 	f := cmd.Flags()
-	f.StringVar(&echo, "echo", "", "`URL` of a bench-echo")
-	f.IntVar(&o.Rounds, "rounds", 5, "rounds; the median decides")
-	f.DurationVar(&o.RoundDuration, "round-duration", 6*time.Second, "time measured for each of a round's four parts")
-	f.Float64Var(&o.PutGoal, "put-goal", defaultPutGoal, "least median ratio of PUT")
-	f.Float64Var(&o.GetGoal, "get-goal", defaultGetGoal, "least median ratio of GET")
+	f.StringVar(&echo, "echo", "", "`URL` of a running starling bench-echo")
+	f.IntVar(&o.Rounds, "rounds", 5, "number of rounds; the result is their median")
+	durationVar(f, &o.RoundDuration, "round-duration", 6*time.Second, "duration of each of the four phases of a round")
+	f.Float64Var(&o.PutGoal, "put-goal", defaultPutGoal, "minimum median ratio for PUT")
+	f.Float64Var(&o.GetGoal, "get-goal", defaultGetGoal, "minimum median ratio for GET")
 	b.add(cmd, 500*time.Millisecond)
 	return cmd
 }
@@ -88,30 +89,30 @@ func (a *app) printComparison(c *load.Comparison) error {
 	if a.output == outputJSON {
 		return a.printJSON(c)
 	}
-	if err := a.printLine(bold, "%s, %s of %s, operations a second:",
+	if err := a.printLine(bold, "%s, %s of %s; throughput in ops/s:",
 		words.Count(c.Connections, "connection"), words.Count(c.Records, "record"), words.Count(c.ValueBytes, "byte")); err != nil {
 		return err
 	}
 	t := newTable("ROUND", "ECHO PUT", "STORE PUT", "RATIO", "ECHO GET", "STORE GET", "RATIO")
-	line := func(name string, s style, r load.Round) {
+	addRow := func(name string, s style, r load.Round) {
 		n := func(f float64) string { return strconv.FormatFloat(f, 'f', 0, 64) }
 		t.add(s, name, n(r.EchoPut), n(r.StorePut), fmt.Sprintf("%.3f", r.PutRatio), n(r.EchoGet), n(r.StoreGet), fmt.Sprintf("%.3f", r.GetRatio))
 	}
 	for i, r := range c.Rounds {
-		line(strconv.Itoa(i+1), plain, r)
+		addRow(strconv.Itoa(i+1), plain, r)
 	}
-	line("median", bold, c.Median)
+	addRow("median", bold, c.Median)
 	if err := a.printTable(t); err != nil {
 		return err
 	}
 	if c.Errors > 0 {
-		if err := a.printLine(red, "%s failed, so the figures mean little; first: %s", words.Count(c.Errors, "request"), dash(c.FirstError)); err != nil {
+		if err := a.printLine(red, "%s failed, so the results are unreliable; first error: %s", words.Count(c.Errors, "request"), orDash(c.FirstError)); err != nil {
 			return err
 		}
 	}
-	verdict, s := "PASS", green
+	result, s := "PASS", green
 	if !c.Pass {
-		verdict, s = "FAIL", red
+		result, s = "FAIL", red
 	}
-	return a.printLine(s, "%s: PUT %.3f (goal %.3f), GET %.3f (goal %.3f)", verdict, c.Median.PutRatio, c.PutGoal, c.Median.GetRatio, c.GetGoal)
+	return a.printLine(s, "%s: PUT %.3f (goal %.3f), GET %.3f (goal %.3f)", result, c.Median.PutRatio, c.PutGoal, c.Median.GetRatio, c.GetGoal)
 }

@@ -11,7 +11,8 @@ import (
 	"starling/server"
 )
 
-// newConfigCommand checks and shows what serve would run with.
+// newConfigCommand returns the "config" command group, which checks and prints the settings that
+// "serve" would use.
 func newConfigCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
@@ -21,7 +22,7 @@ func newConfigCommand(a *app) *cobra.Command {
 		Use:     "check",
 		Short:   "Check the settings and certificates, and print every problem",
 		Example: "  starling config check --config /etc/starling.yaml",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err == nil {
@@ -31,7 +32,7 @@ func newConfigCommand(a *app) *cobra.Command {
 				return usageError{err}
 			}
 			for _, name := range cfg.Ignored {
-				if err := a.printLine(amber, "%s is no setting, and is ignored", name); err != nil {
+				if err := a.printLine(amber, "%s is not a known setting and is ignored", name); err != nil {
 					return err
 				}
 			}
@@ -42,7 +43,7 @@ func newConfigCommand(a *app) *cobra.Command {
 		Use:     "show",
 		Short:   "Print each setting, its value and where it came from",
 		Example: "  starling config show\n  starling config show -o json",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return showConfig(a, cmd) },
 	}
 	for _, c := range []*cobra.Command{check, show} {

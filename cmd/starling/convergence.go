@@ -19,26 +19,29 @@ import (
 func newConvergenceCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "convergence",
-		Short: "Show whether the replicas are proven equal, and what stands in the way",
-		Long: `Ask every member when its replicas were last proven equal to those of the other
-owners, and say whether the cluster is converged or what is missing.
+		Short: "Show whether all replicas are in sync, and if not, why",
+		Long: `Show whether the cluster has converged, that is, whether all replicas are known to
+be equal, and if not, what is outstanding.
 
-The proof for a pair, two owners of a partition, is valid until one of them was
-down or restarted, or a comparison ended differently. Pairs without a valid proof
-are counted for each two nodes. Deleted keys that are not purged yet are shown with
-what blocks the purge; they do not count against convergence. -o json prints the
-answer of GET /v1/convergence?stale=true, which lists the pairs without a proof.
+Two owners of a partition form a pair. When they compare their data and find it
+equal, the result is recorded as a proof. A proof stays valid until one of the two
+nodes goes down or restarts, or a later comparison finds a difference. The table
+counts the pairs without a valid proof for each two nodes.
 
-Proofs compare hashes and do not read the values from disk. The scrub does that
-(see starling scrub), and the output gives the age of the oldest member's last one.
+Deleted keys that have not been purged yet are shown with whatever blocks the
+purge. They do not affect convergence. -o json prints the response of
+GET /v1/convergence?stale=true, which lists every pair without a valid proof.
 
-The exit code is 4 if the cluster is not converged.`,
+Comparisons use hashes and do not read values from disk; "starling scrub" does
+that. The output also shows the age of the least recent scrub among the members.
+
+The exit code is 4 if the cluster has not converged.`,
 		Example: `  starling convergence
   starling convergence -o json | jq '{converged, oldest_proof_seconds, hints}'
   until starling convergence >/dev/null 2>&1; do sleep 1; done`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := a.stalePairs(cmd.Context())
+			doc, err := a.fetchStalePairs(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -53,8 +56,8 @@ The exit code is 4 if the cluster is not converged.`,
 	}
 }
 
-func (a *app) stalePairs(ctx context.Context) (*client.Convergence, error) {
-	return ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Convergence, error) {
+func (a *app) fetchStalePairs(ctx context.Context) (*client.Convergence, error) {
+	return callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Convergence, error) {
 		return c.Convergence(ctx, client.StalePairs)
 	})
 }
@@ -63,15 +66,15 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 	if a.output == outputJSON {
 		return a.printJSON(doc)
 	}
-	line := green
+	color := green
 	if !doc.Converged {
-		line = red
+		color = red
 	}
-	if err := a.printLine(line, "%s", convergenceText(doc)); err != nil {
+	if err := a.printLine(color, "%s", formatConvergence(doc)); err != nil {
 		return err
 	}
 	if groups := staleGroups(doc.Pairs); len(groups) > 0 {
-		t := newTable("A", "B", "PAIRS", "NEVER PROVEN", "OLDEST PROOF")
+		t := newTable("NODE A", "NODE B", "PAIRS", "NEVER PROVEN", "OLDEST PROOF")
 		for _, g := range groups {
 			t.add(amber, g.a, g.b, strconv.Itoa(g.pairs), strconv.Itoa(g.unproven), g.oldest())
 		}
@@ -79,57 +82,57 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 			return err
 		}
 	}
-	if err := a.printLine(plain, "%s", verifiedText(doc)); err != nil {
+	if err := a.printLine(plain, "%s", formatLastScrub(doc)); err != nil {
 		return err
 	}
 	if doc.Tombstones > 0 {
-		if err := a.printLine(plain, "%s of deleted keys not purged yet", words.Count(doc.Tombstones, "copy")); err != nil {
+		if err := a.printLine(plain, "%s not purged yet, counting all replicas", words.Count(doc.Tombstones, "tombstone")); err != nil {
 			return err
 		}
 	}
 	for _, b := range doc.PurgeBlockers {
-		if err := a.printLine(amber, "purge waits for %s: %s", b.Node, b.Reason); err != nil {
+		if err := a.printLine(amber, "tombstone purge is blocked by %s: %s", b.Node, b.Reason); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// convergenceText is one line: since when the replicas are proven equal, or
-// what stands in the way.
-func convergenceText(doc *client.Convergence) string {
+// formatConvergence returns a one-line summary: the age of the oldest proof if the cluster has
+// converged, or else the reasons why it has not.
+func formatConvergence(doc *client.Convergence) string {
 	if !doc.Converged {
-		return "not converged: " + strings.Join(obstacles(doc), ", ")
+		return "not converged: " + strings.Join(convergenceBlockers(doc), ", ")
 	}
 	if doc.PairsTotal == 0 || doc.OldestProofSeconds == nil {
 		return "converged, no partition has two owners"
 	}
-	return "converged, oldest proof " + secondsText(*doc.OldestProofSeconds) + " ago"
+	return "converged, oldest proof " + formatSeconds(*doc.OldestProofSeconds) + " ago"
 }
 
-// obstacles are what keeps a cluster from being converged.
-func obstacles(doc *client.Convergence) []string {
+// convergenceBlockers lists the reasons why the cluster has not converged.
+func convergenceBlockers(doc *client.Convergence) []string {
 	var list []string
 	if doc.Stale > 0 {
-		list = append(list, words.Count(doc.Stale, "pair"))
+		list = append(list, words.Count(doc.Stale, "unverified replica pair"))
 	}
 	if len(doc.Unreachable) > 0 {
 		list = append(list, strings.Join(doc.Unreachable, ", ")+" unreachable")
 	}
 	if doc.Hints > 0 {
-		list = append(list, words.Count(doc.Hints, "hint"))
+		list = append(list, words.Count(doc.Hints, "undelivered hint"))
 	}
 	if doc.Filling > 0 {
-		list = append(list, words.Count(doc.Filling, "partition")+" being filled")
+		list = append(list, words.Count(doc.Filling, "partition")+" bootstrapping")
 	}
 	if len(list) == 0 {
-		list = append(list, "the node does not say why")
+		list = append(list, "no reason reported")
 	}
 	return list
 }
 
-// secondsText rounds to what a person reads.
-func secondsText(seconds float64) string {
+// formatSeconds formats a number of seconds, with less precision for longer times.
+func formatSeconds(seconds float64) string {
 	switch {
 	case seconds < 10:
 		return fmt.Sprintf("%.1f s", seconds)
@@ -140,7 +143,7 @@ func secondsText(seconds float64) string {
 	}
 }
 
-// staleGroup sums up the pairs of the same two nodes that do not hold.
+// staleGroup aggregates the replica pairs of two nodes that have no valid proof.
 type staleGroup struct {
 	a, b            string
 	pairs, unproven int
@@ -151,10 +154,10 @@ func (g *staleGroup) oldest() string {
 	if g.unproven == g.pairs {
 		return "-"
 	}
-	return secondsText(g.oldestSeconds) + " ago"
+	return formatSeconds(g.oldestSeconds) + " ago"
 }
 
-// staleGroups are sorted, those with the most pairs first.
+// staleGroups groups the pairs without a valid proof by their two nodes, largest group first.
 func staleGroups(pairs []client.ConvergencePair) []*staleGroup {
 	groups := make(map[[2]string]*staleGroup)
 	for _, p := range pairs {

@@ -63,7 +63,7 @@ func TestConvergenceGolden(t *testing.T) {
 	}
 }
 
-func TestConvergenceText(t *testing.T) {
+func TestFormatConvergence(t *testing.T) {
 	age := func(seconds float64) *float64 { return &seconds }
 	for want, doc := range map[string]client.Convergence{
 		"converged, oldest proof 0.0 s ago":                 {Converged: true, PairsTotal: 1, OldestProofSeconds: age(0)},
@@ -71,21 +71,21 @@ func TestConvergenceText(t *testing.T) {
 		"converged, oldest proof 10 s ago":                  {Converged: true, PairsTotal: 1, OldestProofSeconds: age(10)},
 		"converged, oldest proof 2m0s ago":                  {Converged: true, PairsTotal: 1, OldestProofSeconds: age(120.9)},
 		"converged, no partition has two owners":            {Converged: true, OldestProofSeconds: age(0)},
-		"not converged: 34 pairs, n4 unreachable":           {Stale: 34, Unreachable: []string{"n4"}, PairsTotal: 40},
-		"not converged: 1 pair":                             {Stale: 1},
-		"not converged: n4, n5 unreachable, 1 hint":         {Unreachable: []string{"n4", "n5"}, Hints: 1},
-		"not converged: 2 hints, 3 partitions being filled": {Hints: 2, Filling: 3},
-		"not converged: 1 partition being filled":           {Filling: 1},
-		"not converged: the node does not say why":          {},
+		"not converged: 34 unverified replica pairs, n4 unreachable":           {Stale: 34, Unreachable: []string{"n4"}, PairsTotal: 40},
+		"not converged: 1 unverified replica pair":                             {Stale: 1},
+		"not converged: n4, n5 unreachable, 1 undelivered hint":         {Unreachable: []string{"n4", "n5"}, Hints: 1},
+		"not converged: 2 undelivered hints, 3 partitions bootstrapping": {Hints: 2, Filling: 3},
+		"not converged: 1 partition bootstrapping":           {Filling: 1},
+		"not converged: no reason reported":          {},
 	} {
-		if got := convergenceText(&doc); got != want {
+		if got := formatConvergence(&doc); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }
 
 // status has a line of its own for convergence, and does not depend on it.
-func TestStatusOfConvergence(t *testing.T) {
+func TestStatusShowsConvergence(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
 	c := newCLI(t, f.URL)
@@ -94,8 +94,8 @@ func TestStatusOfConvergence(t *testing.T) {
 		says string
 	}{
 		"converged":     {wellConvergence(), "converged, oldest proof 12 s ago\n"},
-		"not converged": {illConvergence(), "not converged: 4 pairs, n2, n4"},
-		"unknown":       {nil, "convergence not known: convergence: status 404: "},
+		"not converged": {illConvergence(), "not converged: 4 unverified replica pairs, n2, n4"},
+		"unknown":       {nil, "convergence unknown: The detail. (HTTP 404)"},
 	} {
 		f.docs["/v1/convergence"] = tc.doc
 		if tc.doc == nil {
@@ -117,7 +117,7 @@ func TestStatusOfConvergence(t *testing.T) {
 }
 
 // A node that has not joined is not asked whether it has converged.
-func TestStatusBeforeJoiningAsksNoMore(t *testing.T) {
+func TestStatusSkipsConvergenceBeforeJoining(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
 	f.docs["/v1/convergence"] = func(r *http.Request) any {

@@ -17,27 +17,29 @@ func newDeleteCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.DeleteOptions
 	var asJSON bool
-	var many prefixFlags
+	var bulk prefixFlags
 	cmd := &cobra.Command{
 		Use:   "delete BUCKET (KEY | --prefix PREFIX)",
-		Short: "Delete a value, or all keys with a prefix",
-		Long: `Delete what --context has seen or, without it, what a read at this consistency
-sees. A concurrent write survives, except in a bucket with conflicts lww, where
-the later of the two wins. Deleting an absent key is no error. A counter starts
-again at 0.
+		Short: "Delete a key, or all keys with a prefix",
+		Long: `Delete a key. With --context, only the values covered by that context are deleted.
+Otherwise the key is first read at the given consistency, and the values found are
+deleted. A concurrent write survives the delete, except in an lww bucket, where
+the later operation wins. Deleting a key that does not exist is not an error.
+Deleting a counter resets it to 0.
 
-With --prefix, list the keys that begin with it and delete them, in byte order.
-If that is interrupted, run it again: it finds the keys that are left. Keys that
-are written meanwhile may stay. To empty a whole bucket, use bucket drop.`,
+With --prefix, all keys that start with the prefix are deleted in byte order. If
+the command is interrupted, run it again to delete the remaining keys. Keys that
+are written while it runs may survive. To empty a whole bucket, use
+"starling bucket drop".`,
 		Example: `  starling delete carts alice
   starling delete carts alice --consistency all
   starling delete carts alice --context "$(starling get carts alice -o json | jq -r .context)"
   starling delete carts --prefix guest/ --yes`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("prefix") {
-				return exactly("BUCKET")(cmd, args)
+				return exactArgs("BUCKET")(cmd, args)
 			}
-			return exactly("BUCKET", "KEY")(cmd, args)
+			return exactArgs("BUCKET", "KEY")(cmd, args)
 		},
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -48,20 +50,20 @@ are written meanwhile may stay. To empty a whole bucket, use bucket drop.`,
 			a.output = outputJSON
 		}
 		if cmd.Flags().Changed("prefix") {
-			if err := refuseFlags(cmd, "a single key", "context", "if-match", "idempotency-key"); err != nil {
+			if err := rejectFlags(cmd, "a single key", "context", "if-match", "idempotency-key"); err != nil {
 				return err
 			}
-			many.consistency = o.Consistency
-			return a.deletePrefix(cmd.Context(), args[0], &many)
+			bulk.consistency = o.Consistency
+			return a.deletePrefix(cmd.Context(), args[0], &bulk)
 		}
-		if err := refuseFlags(cmd, "--prefix", "after", "yes", "dry-run"); err != nil {
+		if err := rejectFlags(cmd, "--prefix", "after", "yes", "dry-run"); err != nil {
 			return err
 		}
 		if err := checkContext(cmd, o.Context); err != nil {
 			return err
 		}
 		if o.Context != "" && (quorum.r > 0 || quorum.pr > 0) {
-			return usagef("--r and --pr are for a delete without --context, which reads first")
+			return usagef("--r and --pr apply only to a delete without --context, which reads the key first")
 		}
 		o.Timeout = a.timeout
 		c, err := a.dial(client.Options{})
@@ -69,7 +71,7 @@ are written meanwhile may stay. To empty a whole bucket, use bucket drop.`,
 			return err
 		}
 		defer c.Close()
-		ctx, cancel := a.within(cmd.Context())
+		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
 		w, err := c.Delete(ctx, args[0], args[1], &o)
 		if err != nil {
@@ -79,25 +81,25 @@ are written meanwhile may stay. To empty a whole bucket, use bucket drop.`,
 	}
 	f := cmd.Flags()
 	quorum.add(cmd, true, true)
-	f.StringVar(&o.Context, "context", "", "`token` of what this delete supersedes")
-	addIfMatch(cmd, &o.IfMatch)
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "name of this delete (default drawn at random)")
-	f.BoolVar(&asJSON, "json", false, "the same as -o json")
-	f.StringVar(&many.prefix, "prefix", "", "delete all keys that begin with this `text`")
-	f.StringVar(&many.after, "after", "", "with --prefix: only those after this `key`, where an earlier run stopped")
-	f.BoolVar(&many.yes, "yes", false, "with --prefix: do not ask; needed where there is no terminal")
-	f.BoolVar(&many.dryRun, "dry-run", false, "with --prefix: count the keys and delete nothing")
+	f.StringVar(&o.Context, "context", "", "context `token` from an earlier read; delete only the values that it covers")
+	addIfMatchFlag(cmd, &o.IfMatch)
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this delete, which makes retries safe (default random)")
+	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
+	f.StringVar(&bulk.prefix, "prefix", "", "delete all keys that start with this `text`")
+	f.StringVar(&bulk.after, "after", "", "with --prefix: start after this `key`, to resume an earlier run")
+	f.BoolVar(&bulk.yes, "yes", false, "with --prefix: do not prompt for confirmation; required without a terminal")
+	f.BoolVar(&bulk.dryRun, "dry-run", false, "with --prefix: count the keys without deleting them")
 	return cmd
 }
 
-// prefixFlags are those of a delete of many keys.
+// prefixFlags holds the flags of "delete --prefix".
 type prefixFlags struct {
 	prefix, after string
 	yes, dryRun   bool
 	consistency   client.Consistency
 }
 
-// deletedDoc is what became of a delete of many keys.
+// deletedDoc is the JSON output of "delete --prefix".
 type deletedDoc struct {
 	Bucket   string `json:"bucket"`
 	Keys     int    `json:"keys"`
@@ -106,15 +108,15 @@ type deletedDoc struct {
 }
 
 func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) error {
-	question := fmt.Sprintf("all keys of %s that begin with %q will be deleted", bucket, f.prefix)
+	question := fmt.Sprintf("all keys in bucket %s that start with %q will be deleted", bucket, f.prefix)
 	switch {
-	case f.prefix == "": // most likely a variable that was not set
+	case f.prefix == "": // most likely an unset shell variable
 		return usagef("--prefix is empty: to delete all keys, use starling bucket drop")
 	case f.yes || f.dryRun:
 	case !isTerminal(a.in) || !isTerminal(a.err):
-		return usagef("--yes is missing: %s (--dry-run counts them)", question)
+		return usagef("--yes is required: %s (use --dry-run to count them)", question)
 	default:
-		if err := askYes(a.in, a.err, question); err != nil {
+		if err := promptConfirm(a.in, a.err, question); err != nil {
 			return err
 		}
 	}
@@ -123,13 +125,13 @@ func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) e
 		return err
 	}
 	defer c.Close()
-	ctx = endAtSignal(ctx, func() {})
-	doc, bar, last := deletedDoc{Bucket: bucket, DryRun: f.dryRun}, a.newBar(), ""
+	ctx = cancelOnSignal(ctx, func() {})
+	doc, bar, last := deletedDoc{Bucket: bucket, DryRun: f.dryRun}, a.newProgressBar(), ""
 	list := client.KeysOptions{Prefix: f.prefix, After: f.after, Level: f.consistency.Level, R: f.consistency.R, Timeout: batch.Timeout}
 	if list.Level == "any" {
 		list.Level = "one"
 	}
-	err = inDeletes(c.Keys(ctx, bucket, &list), func(ops []client.Op) error {
+	err = forEachDeleteBatch(c.Keys(ctx, bucket, &list), func(ops []client.Op) error {
 		if !f.dryRun {
 			results, err := c.Batch(ctx, bucket, ops, &batch)
 			for _, r := range results {
@@ -140,21 +142,22 @@ func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) e
 			}
 		}
 		doc.Keys, last = doc.Keys+len(ops), ops[len(ops)-1].Key
-		bar.draw(listLine(doc.Keys, last))
+		bar.draw(listProgressLine(doc.Keys, last))
 		return nil
 	})
 	bar.clear()
 	switch doc.Complete = err == nil; {
-	case err == nil && a.secured():
-		a.notePartial(ctx, c, bucket, f.prefix, client.RightList)
+	case err == nil && a.hasCredentials():
+		a.warnIfPartialAccess(ctx, c, bucket, f.prefix, client.RightList)
 	case err != nil && last != "" && last == printable(last) && !f.dryRun:
-		a.note("run the command again to continue; --after %s saves passing over what is deleted", words.Shell(last))
+		a.note("run the command again to resume; add --after %s to skip the keys that are already deleted", words.Shell(last))
 	}
 	return errors.Join(err, a.printDeleted(doc))
 }
 
-// inDeletes passes deletes of the keys to send, a batch at a time, until something fails.
-func inDeletes(keys iter.Seq2[client.Key, error], send func([]client.Op) error) error {
+// forEachDeleteBatch turns keys into batches of delete operations and calls send for each batch. It
+// stops at the first error.
+func forEachDeleteBatch(keys iter.Seq2[client.Key, error], send func([]client.Op) error) error {
 	var ops []client.Op
 	for key, err := range keys {
 		if err != nil {
@@ -178,7 +181,7 @@ func (a *app) printDeleted(d deletedDoc) error {
 	case a.output == outputJSON:
 		return a.printJSON(d)
 	case !d.Complete:
-		return a.printLine(amber, "stopped after at least %s", keys)
+		return a.printLine(amber, "stopped after deleting at least %s", keys)
 	case d.DryRun:
 		return a.printLine(plain, "would delete %s", keys)
 	default:

@@ -16,7 +16,7 @@ func TestDeletePrefix(t *testing.T) {
 	c.run("delete", "b", "--prefix", "k").want(t, exitUsage, "--yes")
 	c.run("delete", "b", "--prefix", "", "--yes").want(t, exitUsage, "bucket drop")
 	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, exitUsage)
-	c.run("delete", "b", "j", "--dry-run").want(t, exitUsage, "only for --prefix")
+	c.run("delete", "b", "j", "--dry-run").want(t, exitUsage, "can only be used with --prefix")
 	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, exitDone, "would delete 10 keys")
 	if n.batches != 0 {
 		t.Fatalf("%d batches before anything was to be deleted", n.batches)

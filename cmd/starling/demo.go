@@ -12,35 +12,36 @@ import (
 	"starling/tools/lab/demo"
 )
 
-// newDemoCommand runs a scratch cluster with a prompt.
+// newDemoCommand returns the "demo" command, which runs a temporary cluster with an interactive
+// prompt.
 func newDemoCommand(a *app) *cobra.Command {
 	var nodes, rate int
 	var sample bool
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a cluster to play with, until Ctrl-C",
-		Long: `Run a cluster to try things out. At its prompt, or with the buttons of its console,
-you can read and write, kill, pause and cut off nodes, and follow a request from
-node to node. Each node is a process on free loopback ports, with its data in a
-temporary directory. Nothing is left behind. It needs bash.
+		Short: "Run a temporary local cluster to experiment with",
+		Long: `Run a temporary cluster to experiment with. From the prompt or the web console, you
+can read and write keys, kill, pause and isolate nodes, and trace a request from
+node to node. Each node is a process that listens on free loopback ports and keeps
+its data in a temporary directory. Everything is removed on exit. Requires bash.
 
-Commands can be piped in. The cluster runs on at the end of the input, until
-"quit" or a signal.`,
+You can also pipe commands in. The cluster keeps running after the end of the
+input, until it receives "quit" or a signal.`,
 		Example: "  starling demo\n  starling demo --nodes 3 --sample --load 20",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if nodes < 1 || nodes > lab.MaxNodes {
-				return usagef("--nodes %d: 1 to %d", nodes, lab.MaxNodes)
+				return usagef("invalid --nodes %d: must be between 1 and %d", nodes, lab.MaxNodes)
 			}
 			if rate < 0 || rate > demo.MaxRate {
-				return usagef("--load %d: 0 to %d", rate, demo.MaxRate)
+				return usagef("invalid --load %d: must be between 0 and %d", rate, demo.MaxRate)
 			}
-			var first []string
+			var initial []string
 			if sample {
-				first = append(first, "sample")
+				initial = append(initial, "sample")
 			}
 			if rate > 0 {
-				first = append(first, fmt.Sprint("load ", rate))
+				initial = append(initial, fmt.Sprint("load ", rate))
 			}
 			return withConsole(cmd.Context(), func(ctx context.Context, console *demo.Console) error {
 				d, err := demo.Start(ctx, lab.Options{Nodes: nodes})
@@ -52,13 +53,13 @@ Commands can be piped in. The cluster runs on at the end of the input, until
 					fmt.Fprintf(a.out, "n%d  %s\n", i+1, endpoint)
 				}
 				fmt.Fprintf(a.out, demoWelcome, console.URL, d.Endpoints()[0])
-				return errors.Join(a.converse(ctx, d, first), d.Close())
+				return errors.Join(a.runDemoPrompt(ctx, d, initial), d.Close())
 			})
 		},
 	}
 	cmd.Flags().IntVar(&nodes, "nodes", 5, "number of nodes, at most 9")
-	cmd.Flags().BoolVar(&sample, "sample", false, "begin with some carts, a set and a counter")
-	cmd.Flags().IntVar(&rate, "load", 0, "send so many `requests` a second in the background")
+	cmd.Flags().BoolVar(&sample, "sample", false, "load sample data: some carts, a set and a counter")
+	cmd.Flags().IntVar(&rate, "load", 0, "send this many background `requests` per second")
 	return cmd
 }
 
@@ -71,23 +72,24 @@ Or type here: "put demo/hello world", then "kill n1", then "get demo/hello".
 
 `
 
-// withConsole serves the lab's console while use runs. A signal is the usual way to end that.
-func withConsole(ctx context.Context, use func(context.Context, *demo.Console) error) error {
-	ctx = endAtSignal(ctx, func() {})
+// withConsole serves the lab's web console while fn runs. A signal is the normal way to stop fn, so
+// it is not reported as an error.
+func withConsole(ctx context.Context, fn func(context.Context, *demo.Console) error) error {
+	ctx = cancelOnSignal(ctx, func() {})
 	console, err := demo.OpenConsole()
 	if err != nil {
 		return err
 	}
-	if err = use(ctx, console); errors.Is(context.Cause(ctx), errSignal) {
+	if err = fn(ctx, console); errors.Is(context.Cause(ctx), errSignal) {
 		err = nil
 	}
 	return errors.Join(err, console.Close())
 }
 
-// converse carries out some first commands, and then those of the input.
-func (a *app) converse(ctx context.Context, d *demo.Demo, first []string) error {
+// runDemoPrompt runs the initial commands, and then reads and runs commands from standard input.
+func (a *app) runDemoPrompt(ctx context.Context, d *demo.Demo, initial []string) error {
 	p := demo.NewPrompt(a.in, a.out)
-	for _, line := range first {
+	for _, line := range initial {
 		p.Show(d.Run(ctx, line))
 	}
 	for {

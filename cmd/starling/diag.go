@@ -23,15 +23,15 @@ import (
 )
 
 const (
-	// diagTimeout bounds the wait for one answer of one node.
+	// diagTimeout is the timeout for each request to a node.
 	diagTimeout = 10 * time.Second
-	// diagCPU is how long the CPU is profiled, and mostDiagCPU the longest.
-	diagCPU, mostDiagCPU = 10 * time.Second, 30 * time.Second
+	// defaultCPUProfile and maxCPUProfile are the default and maximum duration of a CPU profile.
+	defaultCPUProfile, maxCPUProfile = 10 * time.Second, 30 * time.Second
 )
 
 type diagFile struct{ name, path string }
 
-// diagFiles is what is asked of every node, by the name in the archive.
+// diagFiles lists the documents to fetch from every node, with their file names in the archive.
 var diagFiles = []diagFile{
 	{"node.json", "/v1/node"},
 	{"peers.json", "/v1/node/peers"},
@@ -48,14 +48,14 @@ var diagFiles = []diagFile{
 	{"metrics.txt", "/metrics"},
 }
 
-// diagProfiles is what --profiles adds.
+// diagProfiles lists the additional files that --profiles fetches.
 var diagProfiles = []diagFile{
 	{"heap.pprof", "/debug/pprof/heap"},
 	{"goroutines.txt", "/debug/pprof/goroutine?debug=2"},
 	{"mutex.pprof", "/debug/pprof/mutex"},
 }
 
-// diagOptions are the flags of diag.
+// diagOptions holds the flags of "starling diag".
 type diagOptions struct {
 	path     string
 	profiles bool
@@ -63,42 +63,43 @@ type diagOptions struct {
 }
 
 func newDiagCommand(a *app) *cobra.Command {
-	o := diagOptions{cpu: diagCPU}
+	o := diagOptions{cpu: defaultCPUProfile}
 	cmd := &cobra.Command{
 		Use:   "diag [FILE]",
-		Short: "Collect what helps to find out what is wrong, from all nodes, in one archive",
-		Long: `Write FILE (starling-diag-TIME.tar.gz by default), a compressed tar archive with
-a folder for each node: its build, settings and clock, how it reaches the others,
-members, ring, hints, repair, scrub, buckets' names and properties, metrics; and
-beside them convergence, what moves, and the findings of starling doctor. With
---profiles also memory, goroutines and CPU of every process.
+		Short: "Collect diagnostics from all nodes into one archive",
+		Long: `Collect diagnostics into FILE (default starling-diag-TIME.tar.gz), a compressed tar
+archive. It has one directory per node, with the node's build, settings, clock,
+peer connectivity, members, ring, hints, repair and scrub status, bucket names and
+properties, and metrics. It also has the cluster's convergence status, pending
+transfers and the findings of "starling doctor". --profiles adds memory, goroutine
+and CPU profiles of every node.
 
-It contains no keys, values or secrets, but names and addresses of nodes, names of
-buckets, and paths.
+The archive contains no keys, values or secrets. It does contain node names and
+addresses, bucket names and file paths.
 
-Nodes that do not answer are skipped: errors.txt says which, and why. The exit code
-is 0 if the archive was written, even with gaps.`,
+Nodes that do not respond are skipped and listed in errors.txt with the reason. The
+exit code is 0 if the archive was written, even if it is incomplete.`,
 		Example: `  starling diag
   starling diag --profiles --cpu 20s before.tar.gz`,
-		Args: upToOne("FILE"),
+		Args: optionalArg("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if o.cpu < time.Second || o.cpu > mostDiagCPU {
-				return usagef("--cpu %v: 1s to %v is allowed", o.cpu, mostDiagCPU)
+			if o.cpu < time.Second || o.cpu > maxCPUProfile {
+				return usagef("invalid --cpu %v: must be between 1s and %v", o.cpu, maxCPUProfile)
 			}
 			o.path = "starling-diag-" + time.Now().UTC().Format("20060102T150405Z") + ".tar.gz"
 			if len(args) > 0 {
 				o.path = args[0]
 			}
-			return a.collect(cmd.Context(), o)
+			return a.writeDiagArchive(cmd.Context(), o)
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&o.profiles, "profiles", false, "add profiles of memory, goroutines and CPU")
-	f.DurationVar(&o.cpu, "cpu", o.cpu, "how long the CPU is profiled, with --profiles")
+	f.BoolVar(&o.profiles, "profiles", false, "include memory, goroutine and CPU profiles")
+	durationVar(f, &o.cpu, "cpu", o.cpu, "with --profiles: duration of the CPU profile")
 	return cmd
 }
 
-// diagDoc is the JSON of diag.
+// diagDoc is the JSON output of "starling diag".
 type diagDoc struct {
 	File   string   `json:"file"`
 	Bytes  int64    `json:"bytes"`
@@ -107,10 +108,10 @@ type diagDoc struct {
 	Failed []string `json:"failed"`
 }
 
-// collect writes the archive under another name first: a file of the name that
-// was given is whole.
-func (a *app) collect(ctx context.Context, o diagOptions) (err error) {
-	members, err := a.members(ctx)
+// writeDiagArchive collects the diagnostics into o.path. It writes to a temporary file and then
+// renames it, so that o.path never holds a partial archive.
+func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
+	members, err := a.fetchMembers(ctx)
 	if err != nil {
 		return err
 	}
@@ -123,17 +124,17 @@ func (a *app) collect(ctx context.Context, o diagOptions) (err error) {
 		return err
 	}
 	defer c.Close()
-	part, err := os.CreateTemp(filepath.Dir(o.path), filepath.Base(o.path)+".*")
+	tmp, err := os.CreateTemp(filepath.Dir(o.path), filepath.Base(o.path)+".*")
 	if err != nil {
 		return usageError{err}
 	}
-	defer func() { _ = os.Remove(part.Name()) }() // it has another name by then, unless this failed
-	d := newDiag(part)
-	a.fill(ctx, d, c, members, o)
-	if err := errors.Join(d.close(), part.Close()); err != nil {
+	defer func() { _ = os.Remove(tmp.Name()) }() // a no-op after a successful rename
+	d := newDiagArchive(tmp)
+	a.fetchDiagnostics(ctx, d, c, members, o)
+	if err := errors.Join(d.close(), tmp.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(part.Name(), o.path); err != nil {
+	if err := os.Rename(tmp.Name(), o.path); err != nil {
 		return err
 	}
 	d.doc.File = o.path
@@ -148,20 +149,20 @@ func (a *app) collect(ctx context.Context, o diagOptions) (err error) {
 			return err
 		}
 	}
-	return a.printLine(plain, "%s: %s from %s, %s", o.path, words.Count(d.doc.Files, "file"), words.Count(len(d.doc.Nodes), "node"), words.Count(d.doc.Bytes, "byte"))
+	return a.printLine(plain, "%s: %s from %s, %s", o.path, words.Count(d.doc.Files, "file"), words.Count(len(d.doc.Nodes), "node"), words.Bytes(d.doc.Bytes))
 }
 
-// fill asks for everything.
-func (a *app) fill(ctx context.Context, d *diag, c *client.Client, members []client.Member, o diagOptions) {
-	convergence, err := a.stalePairs(ctx)
+// fetchDiagnostics adds the cluster-wide documents and every member's files to d.
+func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Client, members []client.Member, o diagOptions) {
+	convergence, err := a.fetchStalePairs(ctx)
 	d.addJSON("convergence.json", convergence, err)
-	plan, err := a.plan(ctx, client.Proposal{})
+	plan, err := a.fetchPlan(ctx, client.Proposal{})
 	d.addJSON("plan.json", plan, err)
-	doctor, err := a.examine(ctx)
+	doctor, err := a.diagnose(ctx)
 	d.addJSON("doctor.json", doctor, err)
 	d.addJSON("cli.json", readVersion(), nil)
-	folders := d.begin(members)
-	eachMember(members, func(i int, m client.Member) {
+	folders := d.assignFolders(members)
+	forEachMember(members, func(i int, m client.Member) {
 		files := diagFiles
 		if o.profiles {
 			files = slices.Concat(files, diagProfiles, []diagFile{{"cpu.pprof", fmt.Sprintf("/debug/pprof/profile?seconds=%d", int(o.cpu.Seconds()))}})
@@ -170,36 +171,36 @@ func (a *app) fill(ctx context.Context, d *diag, c *client.Client, members []cli
 			body, err := c.Fetch(ctx, m.HTTP, f.path)
 			d.add(folders[i], f.name, body, err)
 			if errors.Is(err, client.ErrUnreachable) {
-				return // the rest would only wait
+				return // the remaining requests would fail too
 			}
 		}
 	})
 }
 
-// diag is an archive that is being written, by several at once.
-type diag struct {
+// diagArchive is a diagnostics archive that is being written. Files may be added concurrently.
+type diagArchive struct {
 	gz  *gzip.Writer
 	tar *tar.Writer
 	now time.Time
 
 	mu  sync.Mutex
 	doc diagDoc
-	err error // of writing; nothing is written after it
+	err error // first write error; later writes are skipped
 }
 
-func newDiag(w io.Writer) *diag {
+func newDiagArchive(w io.Writer) *diagArchive {
 	gz := gzip.NewWriter(w)
-	return &diag{gz: gz, tar: tar.NewWriter(gz), now: time.Now(), doc: diagDoc{Nodes: []string{}, Failed: []string{}}}
+	return &diagArchive{gz: gz, tar: tar.NewWriter(gz), now: time.Now(), doc: diagDoc{Nodes: []string{}, Failed: []string{}}}
 }
 
-// begin gives each node a folder of its own.
-func (d *diag) begin(members []client.Member) (folders []string) {
+// assignFolders returns a distinct folder name for each member.
+func (d *diagArchive) assignFolders(members []client.Member) (folders []string) {
 	taken := map[string]bool{}
 	for _, m := range members {
 		d.doc.Nodes = append(d.doc.Nodes, m.Name)
-		folder := folderOf(m.Name)
-		if taken[folder] { // names are labels: two nodes may have one
-			folder = folderOf(m.Name + "-" + m.ID)
+		folder := nodeFolder(m.Name)
+		if taken[folder] { // node names need not be unique
+			folder = nodeFolder(m.Name + "-" + m.ID)
 		}
 		taken[folder] = true
 		folders = append(folders, folder)
@@ -207,21 +208,21 @@ func (d *diag) begin(members []client.Member) (folders []string) {
 	return folders
 }
 
-// add puts a file into a folder, which ends in a slash or is empty; where it
-// could not be had it is noted instead.
-func (d *diag) add(folder, name string, body []byte, err error) {
+// add writes a file to folder, which is empty or ends in a slash. If err is not nil, the file is
+// recorded as missing instead.
+func (d *diagArchive) add(folder, name string, body []byte, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	full := folder + name
 	if err != nil {
-		d.doc.Failed = append(d.doc.Failed, full+": "+message(err))
+		d.doc.Failed = append(d.doc.Failed, full+": "+errorText(err))
 		return
 	}
-	d.write(full, body)
+	d.writeLocked(full, body)
 }
 
-// addJSON puts a document at the top.
-func (d *diag) addJSON(name string, doc any, err error) {
+// addJSON writes doc as a JSON file at the top level of the archive.
+func (d *diagArchive) addJSON(name string, doc any, err error) {
 	var text []byte
 	if err == nil {
 		text, err = json.MarshalIndent(doc, "", "  ")
@@ -229,8 +230,8 @@ func (d *diag) addJSON(name string, doc any, err error) {
 	d.add("", name, text, err)
 }
 
-// folderOf makes a folder's name of a node's, which is any text.
-func folderOf(node string) string {
+// nodeFolder returns a safe folder name for a node, whose name may contain any characters.
+func nodeFolder(node string) string {
 	safe := strings.Map(func(r rune) rune {
 		if r == '-' || r == '_' || r == '.' || r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' {
 			return r
@@ -240,8 +241,8 @@ func folderOf(node string) string {
 	return "nodes/" + cmp.Or(strings.TrimLeft(safe, "."), "_") + "/"
 }
 
-// write adds a file. The lock is held.
-func (d *diag) write(name string, body []byte) {
+// writeLocked adds a file to the archive. d.mu must be held.
+func (d *diagArchive) writeLocked(name string, body []byte) {
 	if d.err != nil {
 		return
 	}
@@ -252,10 +253,10 @@ func (d *diag) write(name string, body []byte) {
 	d.doc.Files++
 }
 
-// close ends the archive with what is missing.
-func (d *diag) close() error {
+// close writes errors.txt, which lists the missing files, and finishes the archive.
+func (d *diagArchive) close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.write("errors.txt", []byte(strings.Join(append(d.doc.Failed, ""), "\n")))
+	d.writeLocked("errors.txt", []byte(strings.Join(append(d.doc.Failed, ""), "\n")))
 	return errors.Join(d.err, d.tar.Close(), d.gz.Close())
 }

@@ -99,13 +99,13 @@ func TestDiag(t *testing.T) {
 }
 
 // Names are any text, and two nodes may have one.
-func TestFoldersOfNodes(t *testing.T) {
+func TestDiagFolderNamesAreSafeAndUnique(t *testing.T) {
 	var members []client.Member
 	for _, name := range []string{"n1", "../a b\x1b/..", "n1", ".."} {
 		members = append(members, client.Member{Name: name, ID: "7"})
 	}
 	want := []string{"nodes/n1/", "nodes/_a_b__../", "nodes/n1-7/", "nodes/_/"}
-	if got := newDiag(io.Discard).begin(members); !slices.Equal(got, want) {
+	if got := newDiagArchive(io.Discard).assignFolders(members); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

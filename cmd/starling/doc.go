@@ -1,20 +1,19 @@
-// Command starling is a node, a client and the tools of a Starling cluster.
+// Command starling is the server, the client and the administration tool of a Starling cluster.
 //
-// Every command is one file with one constructor, listed in root.go. A command
-// parses its arguments, calls the package that does the work, and prints:
+// Each command has a constructor that is listed in root.go. A command parses its arguments, calls
+// the package that does the work, and prints the result. All commands follow these conventions:
 //
-//  1. Results go to standard output, everything else to standard error.
-//  2. With -o json the output is one JSON document whose names are stable;
-//     status --watch prints one for each look.
-//  3. Exit codes: 0 done; 1 failed (a key that is not there included); 2 the
-//     command line, or the request that it makes, is wrong; 3 no node could
-//     be reached; 4 the cluster is not healthy, or a node not safe to stop; 5 a
-//     precondition does not hold (409 and 412: too many siblings, a context
-//     not yet visible, a change of the members that would lose data). A
-//     second SIGTERM or SIGINT ends a command at once with 1.
-//  4. What changes the members asks on a terminal, and takes --yes elsewhere.
-//     --dry-run shows its plan and changes nothing.
-//  5. Colour is for terminals alone, and not with NO_COLOR.
-//  6. Text that comes from the cluster is printed so that it cannot drive a
-//     terminal; only the raw bytes of a get are as they are.
+//  1. Results go to standard output, and everything else to standard error.
+//  2. With -o json, the output is a single JSON document with stable field names. "status --watch"
+//     prints one document per refresh.
+//  3. The exit code is 0 on success; 1 on failure, including a missing key; 2 if the command line
+//     or the resulting request is invalid; 3 if no node could be reached; 4 if the cluster is
+//     unhealthy or a node is not safe to stop; 5 if a precondition failed (HTTP 409 and 412: too
+//     many siblings, a context that is not yet visible, a membership change that would lose data);
+//     and 6 if access was denied. A second SIGTERM or SIGINT exits immediately with code 1.
+//  4. Commands that change the membership prompt for confirmation on a terminal, and require --yes
+//     otherwise. --dry-run shows the plan without applying it.
+//  5. Color is used only on terminals, and is disabled by NO_COLOR.
+//  6. Control characters in text from the cluster are replaced, so that the text cannot manipulate
+//     the terminal. The only exception is the raw value that "get" prints.
 package main

@@ -13,42 +13,42 @@ import (
 	"starling/internal/words"
 )
 
-// doctorDoc is the JSON of doctor.
+// doctorDoc is the JSON output of "starling doctor".
 type doctorDoc struct {
 	*client.Health
-	// Unreachable has the members that are up, but that this machine cannot ask at their
-	// HTTP address, each with the reason. No node can know that.
+	// Unreachable maps each member that is up, but whose HTTP address cannot be reached from this
+	// machine, to the reason. The nodes cannot detect this themselves.
 	Unreachable map[string]string `json:"unreachable"`
-	// Checklist is there with --production.
-	Checklist []pointDoc `json:"checklist,omitempty"`
+	// Checklist is set only with --production.
+	Checklist []checklistResult `json:"checklist,omitempty"`
 
-	answers map[string]*client.Node // by name
+	nodeInfo map[string]*client.Node // by member name
 }
 
 func newDoctorCommand(a *app) *cobra.Command {
 	var production bool
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Say what is wrong, since when, and what to do",
-		Long: `Show the version, uptime, clock and disk of every member, and all findings in
-full: what is wrong, since when, what it means for clients, and what to do. They
-are the same as in starling status, the console and the alerts. The severities:
+		Short: "Diagnose problems and suggest how to fix them",
+		Long: `Show the version, uptime, clock offset and disk usage of every member, followed by
+all health findings. Each finding says what is wrong, since when, how it affects
+clients, and what to do. "starling status", the console and the alerts report the
+same findings. The severities are:
 
-  critical   clients feel it now
-  warning    a fault that the cluster works around, or that is about to happen
-  planned    a restart, a join or a leave is not over yet
-  note       advice about settings and versions
+  critical  clients are affected now
+  warning   a fault that the cluster is tolerating, or one that is imminent
+  planned   a restart, join or leave is in progress
+  note      advice about settings and versions
 
-It also tries the HTTP address of every member from this machine.
+The command also checks that every member's HTTP address is reachable from this
+machine. With --production, it also evaluates the checklist in docs/deploy.md.
 
-With --production it goes through the checklist of docs/deploy.md as well.
-
-The exit code is 4 if there is a finding that is not a note, or a point of the
-checklist that is not met.`,
+The exit code is 4 if there is any finding other than a note, or if a checklist
+item is not met.`,
 		Example: `  starling doctor
   starling doctor --production
   starling doctor -o json | jq -r '.findings[] | select(.severity == "critical") | .summary'`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.doctor(cmd.Context(), production) },
 	}
 	cmd.Flags().BoolVar(&production, "production", false, "also verify the production checklist")
@@ -56,31 +56,32 @@ checklist that is not met.`,
 }
 
 func (a *app) doctor(ctx context.Context, production bool) error {
-	doc, err := a.examine(ctx)
+	doc, err := a.diagnose(ctx)
 	if err != nil {
 		return err
 	}
 	if production && len(doc.Nodes) > 0 {
-		cluster, err := ask(ctx, a, (*client.Client).Cluster)
+		cluster, err := callNode(ctx, a, (*client.Client).Cluster)
 		if err != nil {
 			return err
 		}
-		doc.Checklist = (&evidence{doc.Health, cluster, doc.answers}).verify()
+		doc.Checklist = (&clusterState{doc.Health, cluster, doc.nodeInfo}).evaluateChecklist()
 	}
 	switch err := a.printDoctor(doc); {
 	case err != nil:
 		return err
 	case !doc.Healthy:
 		return errUnhealthy
-	case slices.ContainsFunc(doc.Checklist, func(p pointDoc) bool { return !p.Met }):
+	case slices.ContainsFunc(doc.Checklist, func(p checklistResult) bool { return !p.Met }):
 		return errNotForProduction
 	}
 	return nil
 }
 
-// examine asks one member for its judgement, and tries to reach all that are up.
-func (a *app) examine(ctx context.Context) (*doctorDoc, error) {
-	health, err := ask(ctx, a, (*client.Client).Health)
+// diagnose fetches the health findings from one member, and then checks that every live member is
+// reachable from this machine.
+func (a *app) diagnose(ctx context.Context) (*doctorDoc, error) {
+	health, err := callNode(ctx, a, (*client.Client).Health)
 	if err != nil {
 		return nil, err
 	}
@@ -92,16 +93,16 @@ func (a *app) examine(ctx context.Context) (*doctorDoc, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	answers, err := askMembers(ctx, a, up, (*client.Client).Node)
-	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, answers: map[string]*client.Node{}}
-	for _, answer := range answers {
-		switch m := answer.member; {
-		case answer.err != nil:
-			doc.Unreachable[m.Name] = message(answer.err)
-		case !strings.HasPrefix(m.Name+"-", answer.doc.Name+"-"): // a member's name may have been given a number
-			doc.Unreachable[m.Name] = answer.doc.Name + " answers there; check advertise_http"
+	responses, err := callMembers(ctx, a, up, (*client.Client).Node)
+	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, nodeInfo: map[string]*client.Node{}}
+	for _, resp := range responses {
+		switch m := resp.member; {
+		case resp.err != nil:
+			doc.Unreachable[m.Name] = errorText(resp.err)
+		case !strings.HasPrefix(m.Name+"-", resp.doc.Name+"-"): // a member's name may have a numeric suffix, as in n3-2
+			doc.Unreachable[m.Name] = resp.doc.Name + " responds at that address; check advertise_http"
 		default:
-			doc.answers[m.Name] = answer.doc
+			doc.nodeInfo[m.Name] = resp.doc
 		}
 	}
 	return doc, err
@@ -115,30 +116,30 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 	t := newTable("NAME", "UP", "VERSION", "UPTIME", "CLOCK", "STORE", "DISK FREE", "HTTP")
 	for _, n := range doc.Nodes {
 		if why, ok := doc.Unreachable[n.Name]; ok {
-			text.add(amber, "%s is up, but cannot be asked from here at %s: %s", n.Name, n.HTTP, why)
+			text.add(amber, "%s is up, but cannot be reached from this machine at %s: %s", n.Name, n.HTTP, why)
 		}
 		v := n.Vitals
 		if v == nil {
-			t.add(styleOf(doc.Findings, n.Name), n.Name, yesNo(n.Up), "?", "?", "?", "?", "?", n.HTTP)
+			t.add(nodeStyle(doc.Findings, n.Name), n.Name, yesNo(n.Up), "?", "?", "?", "?", "?", n.HTTP)
 			continue
 		}
 		free := "?"
 		if v.DiskFreeBytes >= 0 {
 			free = words.Bytes(v.DiskFreeBytes) + " of " + words.Bytes(v.DiskTotalBytes)
 		}
-		t.add(styleOf(doc.Findings, n.Name), n.Name, yesNo(n.Up), v.Version, durationText(v.UptimeSeconds),
+		t.add(nodeStyle(doc.Findings, n.Name), n.Name, yesNo(n.Up), v.Version, formatDuration(v.UptimeSeconds),
 			fmt.Sprintf("%+.3f s", v.ClockOffsetSeconds), words.Bytes(v.DiskUsedBytes), free, n.HTTP)
 	}
 	for _, f := range doc.Findings {
 		text.add(plain, "")
-		text.finding(f, doc.At.Time)
-		text.advice(f, a.endpointFlag)
+		text.addFinding(f, doc.At.Time)
+		text.addAdvice(f, a.endpointFlag)
 	}
 	if doc.Healthy {
 		text.add(plain, "")
 		text.add(green, "healthy: %s up, no fault found", words.Count(len(doc.Nodes), "node"))
 	}
-	text.checklist(doc.Checklist)
+	text.addChecklist(doc.Checklist)
 	if err := a.printTable(t); err != nil {
 		return err
 	}
@@ -147,8 +148,9 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 
 var severityStyles = map[client.Severity]style{client.Critical: red, client.Warning: amber, client.Planned: bold}
 
-// styleOf is that of the worst finding about a node.
-func styleOf(findings []client.Finding, name string) style {
+// nodeStyle returns the style for the most severe finding about the named node. findings must be
+// sorted by severity, worst first.
+func nodeStyle(findings []client.Finding, name string) style {
 	for _, f := range findings {
 		if f.About(name) {
 			return severityStyles[f.Severity]
@@ -157,19 +159,19 @@ func styleOf(findings []client.Finding, name string) style {
 	return plain
 }
 
-// finding adds the line that says what is wrong, and since when.
-func (l *lines) finding(f client.Finding, now time.Time) {
+// addFinding appends a line with the finding's summary and the time at which it started.
+func (l *lines) addFinding(f client.Finding, now time.Time) {
 	if f.Severity == client.Note {
 		l.add(plain, "%s: %s (%s)", f.Severity, f.Summary, f.Name)
 		return
 	}
 	l.add(severityStyles[f.Severity], "%s: %s (%s since %s, for %s)", f.Severity, f.Summary, f.Name,
-		formatTime(f.Since.Truncate(time.Second)), durationText(now.Sub(f.Since.Time).Seconds()))
+		formatTime(f.Since.Truncate(time.Second)), formatDuration(now.Sub(f.Since.Time).Seconds()))
 }
 
-// advice adds what a finding means, and what to do about it. Commands that ask a node get
-// the endpoints that were given as flags.
-func (l *lines) advice(f client.Finding, endpoints []string) {
+// addAdvice appends a finding's impact and the steps to resolve it. If endpoints were given as
+// flags, they are added to the suggested commands that contact a node.
+func (l *lines) addAdvice(f client.Finding, endpoints []string) {
 	l.add(plain, "  %s", f.Impact)
 	for _, step := range f.Steps {
 		l.add(plain, "  - %s", step.Text)

@@ -88,7 +88,7 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-func TestAdviceKeepsTheEndpoint(t *testing.T) {
+func TestAdviceIncludesEndpointFlag(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[1]["alive"] = false })
 	if got := newCLI(t).run("status", "--endpoint", f.URL); !strings.Contains(got.out, "starling status --watch --endpoint "+f.URL+"\n") {

@@ -13,22 +13,22 @@ import (
 	"starling/tools/load"
 )
 
-// newBenchEchoCommand is the yardstick of bench compare: a process of its own,
-// as the nodes are.
+// newBenchEchoCommand returns the hidden "bench-echo" command, the baseline for "bench compare".
+// The echo server runs as a separate process, as the nodes do.
 func newBenchEchoCommand(a *app) *cobra.Command {
 	var listen string
 	var valueBytes int
 	cmd := &cobra.Command{
 		Use:    "bench-echo",
-		Short:  "Serve bench compare as a bare echo server",
+		Short:  "Run the bare echo server for bench compare",
 		Hidden: true,
-		Long: `Answer every GET with a fixed value and every PUT with 204, and nothing more.
-The address is printed once it is ready; an interrupt ends it.`,
+		Long: `Respond to every GET with a fixed value and to every PUT with 204. The server prints
+its address when it is ready, and runs until it is interrupted.`,
 		Example: `  starling bench-echo --listen 127.0.0.1:0 --bytes 1024`,
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if valueBytes < 0 || valueBytes > maxInputBytes {
-				return usagef("--bytes %d: 0 to %d are allowed", valueBytes, maxInputBytes)
+				return usagef("invalid --bytes %d: must be between 0 and %d", valueBytes, maxInputBytes)
 			}
 			l, err := net.Listen("tcp", listen)
 			if err != nil {
@@ -37,16 +37,16 @@ The address is printed once it is ready; an interrupt ends it.`,
 			if err := a.printLine(plain, "http://%s", l.Addr()); err != nil {
 				return errors.Join(err, l.Close())
 			}
-			return serveUntil(endAtSignal(cmd.Context(), func() {}), l, load.Echo(valueBytes))
+			return serveUntil(cancelOnSignal(cmd.Context(), func() {}), l, load.Echo(valueBytes))
 		},
 	}
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "`address` to listen on; port 0 takes a free one")
-	cmd.Flags().IntVar(&valueBytes, "bytes", 1024, "bytes of the value that a GET answers")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "`address` to listen on; port 0 picks a free port")
+	cmd.Flags().IntVar(&valueBytes, "bytes", 1024, "size of the GET response body in bytes")
 	return cmd
 }
 
-// serveUntil serves HTTP until the context ends, and waits for what is under
-// way then.
+// serveUntil serves HTTP until ctx is done, and then gives in-flight requests two seconds to
+// finish.
 func serveUntil(ctx context.Context, l net.Listener, h http.Handler) error {
 	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)

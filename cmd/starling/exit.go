@@ -13,7 +13,7 @@ import (
 	"starling/client"
 )
 
-// Exit codes; they are part of the command line's contract.
+// Exit codes. Scripts depend on them, so they must not change.
 const (
 	exitDone         = 0
 	exitFailed       = 1
@@ -24,26 +24,26 @@ const (
 	exitDenied       = 6
 )
 
-// usageError is a mistake in the command line.
+// usageError marks an error as caused by an invalid command line.
 type usageError struct{ error }
 
-// Unwrap gives the mistake.
+// Unwrap returns the underlying error.
 func (e usageError) Unwrap() error { return e.error }
 
 func usagef(format string, args ...any) error {
 	return usageError{fmt.Errorf(format, args...)}
 }
 
-// These end commands that have printed what is wrong.
+// Commands return these errors after they have printed the details, to set the exit code.
 var (
-	errUnhealthy    = errors.New("the cluster is not healthy")
-	errNotConverged = errors.New("the cluster is not converged")
-	errNotSafe      = errors.New("it is not safe to stop the node")
-	errSiblings     = errors.New("concurrent values")
-	errLeftOut      = errors.New("not everything can be carried over")
+	errUnhealthy     = errors.New("the cluster is not healthy")
+	errNotConverged  = errors.New("the cluster is not converged")
+	errNotSafe       = errors.New("it is not safe to stop the node")
+	errSiblings      = errors.New("concurrent values")
+	errPartialImport = errors.New("some data could not be imported")
 )
 
-// exitCode maps an error to the code that scripts see.
+// exitCode returns the process exit code for err.
 func exitCode(err error) int {
 	var usage usageError
 	var problem *client.Problem
@@ -60,7 +60,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
 		return exitUnhealthy
-	case errors.Is(err, errSiblings), errors.Is(err, errLeftOut), errors.Is(err, errTooOld):
+	case errors.Is(err, errSiblings), errors.Is(err, errPartialImport), errors.Is(err, errTooOld):
 		return exitPrecondition
 	case errors.As(err, &problem):
 		switch problem.Status {
@@ -73,7 +73,7 @@ func exitCode(err error) int {
 		}
 		return exitFailed
 	case errors.As(err, &network) && network.Op == "listen":
-		return exitFailed // an address of this process, not of a node that it calls
+		return exitFailed // this process failed to listen; no node was contacted
 	case errors.Is(err, client.ErrUnreachable), errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
 		return exitUnreachable
 	default:
@@ -81,32 +81,33 @@ func exitCode(err error) int {
 	}
 }
 
-// connectionHint says which flag mends a wrong address, an error of TLS or missing credentials; empty for other errors.
-func connectionHint(err error, secured bool) string {
+// connectionHint returns advice for an error that was caused by a wrong address, a TLS problem or
+// missing credentials. For other errors it returns "".
+func connectionHint(err error, hasCredentials bool) string {
 	switch text := err.Error(); {
 	case !errors.As(err, new(*client.Error)):
 	case strings.Contains(text, "remote error: tls:"):
-		return "Is this the node's port for clients? That is 4700 by default; 4701 is for other nodes."
+		return "Check that this is the node's client port, 4700 by default. Port 4701 is for traffic between nodes."
 	case strings.Contains(text, ":443: "):
-		return "An endpoint without a port means 443. A node serves clients on 4700 by default."
+		return "An endpoint without a port uses port 443, but nodes serve clients on port 4700 by default."
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "Nothing listens there. Start the node, or name another with --endpoint or $" + endpointEnv + "."
+		return "Nothing is listening at that address. Start the node, or choose another one with --endpoint or $" + endpointEnv + "."
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "Name a directory that has this cluster's ca.crt with --certs-dir or $" + certsEnv + "."
+		return "Set --certs-dir or $" + certsEnv + " to a directory that contains this cluster's ca.crt."
 	case errors.As(err, new(x509.HostnameError)):
 		return "Use one of the certificate's hosts as --endpoint, or add this one with starling cert node --renew NAME=HOST,..."
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return "The node runs without TLS: use http://, and give no certificates or credentials."
-	case exitCode(err) == exitDenied && !secured:
-		return "The cluster is secure: give --certs-dir with your certificate, or with ca.crt and a token in $" + tokenEnv + "."
+		return "The node does not use TLS: use http:// and omit certificates and credentials."
+	case exitCode(err) == exitDenied && !hasCredentials:
+		return "The cluster requires authentication: set --certs-dir to a directory with your certificate, or to one with ca.crt and put a token in $" + tokenEnv + "."
 	}
 	return ""
 }
 
-// message is an error's text without the names of packages that its parts
-// begin with, and without control characters but ends of lines.
-func message(err error) string {
-	text := err.Error()
+// errorText formats err for the user. It shortens errors that a node returned, removes package name
+// prefixes, and replaces all control characters except newlines.
+func errorText(err error) string {
+	text := shortenProblem(err)
 	for _, prefix := range []string{"client: ", "load: ", "config: ", "node: "} {
 		text = strings.ReplaceAll(strings.TrimPrefix(text, prefix), ": "+prefix, ": ")
 	}
@@ -115,4 +116,25 @@ func message(err error) string {
 		lines[i] = printable(lines[i])
 	}
 	return strings.Join(lines, "\n")
+}
+
+// shortenProblem returns the text of err. If err wraps an error response from a node, the text
+// normally starts with the name of the call, the HTTP status and a generic title, before the detail
+// that says what went wrong. shortenProblem drops the name and the title, and moves the status
+// after the detail. A bucket, key or number of attempts in the prefix is kept.
+func shortenProblem(err error) string {
+	text := err.Error()
+	p, ok := errors.AsType[*client.Problem](err)
+	if !ok || p.Detail == "" {
+		return text
+	}
+	long := p.Error()
+	_, suffix, found := strings.Cut(long, p.Detail)
+	if !found {
+		return text
+	}
+	if call, ok := errors.AsType[*client.Error](err); ok {
+		text = strings.Replace(text, call.Op+": "+long, long, 1)
+	}
+	return strings.ReplaceAll(text, long, fmt.Sprintf("%s%s (HTTP %d)", p.Detail, suffix, p.Status))
 }

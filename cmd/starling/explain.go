@@ -14,20 +14,23 @@ import (
 func newExplainCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "explain BUCKET KEY",
-		Short: "Show what every node holds for a key, and whether they agree",
-		Long: `Ask every owner of a key, and every possible fallback, what it holds, and explain
-the result. Equal copies have the same HASH; a hash in brackets is that of a hint,
-which the node keeps for the nodes listed in HINTS. STORED counts the values and
-deletes in a copy, before the bucket's mode resolves them for a read. ERROR says why
-the node you asked got no copy from another; "starling status" says who is down.
+		Short: "Show what each replica stores for a key, and whether they agree",
+		Long: `Query every owner and every possible fallback of a key, and explain the result.
 
-The key need not exist, and no value is shown. -o json prints the answer of
-GET /v1/explain.`,
+  HASH    is the same for equal replicas. A hash in parentheses belongs to a hint,
+          which the node stores for the nodes listed under HINTS.
+  STORED  is the number of values and tombstones in the replica, before the
+          bucket's conflict mode resolves them for a read.
+  ERROR   is the reason why the replica could not be read. "starling status" shows
+          which nodes are down.
+
+The key does not have to exist, and values are never shown. -o json prints the
+response of GET /v1/explain.`,
 		Example: `  starling explain carts alice
   starling explain carts alice -o json | jq '.replicas[] | {node, vector, siblings}'`,
-		Args: exactly("BUCKET", "KEY"),
+		Args: exactArgs("BUCKET", "KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			doc, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Explanation, error) {
+			doc, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Explanation, error) {
 				return c.Explain(ctx, args[0], args[1])
 			})
 			if err != nil {
@@ -53,21 +56,21 @@ func (a *app) printExplanation(doc *client.Explanation) error {
 	if err := a.printTable(t); err != nil {
 		return err
 	}
-	line := amber
+	color := amber
 	if doc.Agree {
-		line = green
+		color = green
 	}
-	return a.printLine(line, "partition %d: %s", doc.Partition, doc.Verdict)
+	return a.printLine(color, "partition %d: %s", doc.Partition, doc.Verdict)
 }
 
 func hashCell(r client.ExplainedReplica) string {
 	if r.Hinted {
 		return "(" + r.Hash + ")"
 	}
-	return dash(r.Hash)
+	return orDash(r.Hash)
 }
 
-// storedCell counts values and deletes.
+// storedCell formats the number of siblings and how many of them are tombstones.
 func storedCell(siblings []client.ExplainedSibling) string {
 	deleted := 0
 	for _, s := range siblings {
@@ -82,7 +85,7 @@ func storedCell(siblings []client.ExplainedSibling) string {
 	return text
 }
 
-// hintsCell counts the hints and says whom they are for.
+// hintsCell formats the number of hints that a replica holds and their target nodes.
 func hintsCell(r client.ExplainedReplica) string {
 	if r.Hints == 0 {
 		return "0"

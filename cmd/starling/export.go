@@ -23,24 +23,25 @@ import (
 	"starling/server/auth/registry"
 )
 
-// exportPart is the file that an export is written to until it is whole. What the
-// export is of is part of the name: no other goes on with it.
-func exportPart(path, bucket, of string) string {
-	if of != "" {
-		sum := sha256.Sum256([]byte(of))
+// partialExportPath returns the path of the file that holds an export until it is complete. The
+// name includes the bucket and a hash of the filter, so that an export of different keys never
+// resumes from it.
+func partialExportPath(path, bucket, filter string) string {
+	if filter != "" {
+		sum := sha256.Sum256([]byte(filter))
 		bucket += "-" + hex.EncodeToString(sum[:4])
 	}
 	return path + "." + bucket + ".part"
 }
 
-// exportOptions say which keys of a bucket are exported, and which of their values.
+// exportOptions selects the keys and values to export.
 type exportOptions struct {
 	client.KeysOptions
-	since time.Time // values that were written earlier are left out
+	since time.Time // values written before this time are skipped
 }
 
-// of tells exports of one bucket apart.
-func (o *exportOptions) of() string {
+// filterID returns a string that distinguishes exports of the same bucket with different filters.
+func (o *exportOptions) filterID() string {
 	if o.since.IsZero() {
 		return o.Prefix
 	}
@@ -52,16 +53,16 @@ func newExportCommand(a *app) *cobra.Command {
 	var level string
 	cmd := &cobra.Command{
 		Use:   "export BUCKET [FILE]",
-		Short: "Write the keys and values of a bucket as lines of JSON",
-		Long: `Write one line for each key of a bucket, in byte order, to FILE or to standard
-output, in the format that import reads: key and value (key_base64 and value_base64
-if they are not UTF-8), content_type, meta, and the remaining ttl of a value that
-expires. A key with siblings has one line for each, the latest last: an import
-keeps that one.
+		Short: "Export the keys and values of a bucket as JSON lines",
+		Long: `Export a bucket to FILE or standard output, as one line of JSON per key in byte
+order. "starling import" reads this format. Each line has key and value (or
+key_base64 and value_base64 if they are not UTF-8), content_type, meta, and the
+remaining ttl if the value expires. A key with siblings has one line per sibling,
+newest last; an import keeps only the last one.
 
-FILE appears when it is complete. Until then the lines are in FILE.BUCKET.part, and
-an interrupted export resumes there when it is run again. The keys are read page by
-page, so one that is written or deleted meanwhile may or may not be in the file.`,
+The export is written to FILE.BUCKET.part and renamed to FILE when it is complete.
+If it is interrupted, run the same command again to resume. An export is not a
+snapshot: keys that are written or deleted while it runs may or may not be included.`,
 		Example: `  starling export carts carts.ndjson
   starling export carts --prefix user/ | jq -r .key
   starling export carts --since 2026-03-01T12:00:00Z`,
@@ -69,7 +70,7 @@ page, so one that is written or deleted meanwhile may or may not be in the file.
 			if len(args) == 2 {
 				return nil
 			}
-			return exactly("BUCKET")(cmd, args)
+			return exactArgs("BUCKET")(cmd, args)
 		},
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -79,43 +80,43 @@ page, so one that is written or deleted meanwhile may or may not be in the file.
 			}
 		}
 		o.Level, o.Timeout, o.Values = client.Level(level), a.timeout, true
-		ctx := endAtSignal(cmd.Context(), func() {})
+		ctx := cancelOnSignal(cmd.Context(), func() {})
 		if len(args) == 1 || args[1] == "-" {
 			return a.exportTo(ctx, args[0], &o, a.out)
 		}
 		return a.exportFile(ctx, args[0], &o, args[1])
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Prefix, "prefix", "", "prefix of the keys")
-	f.Func("since", "only values that were written at this `time` or later: 2026-03-01T12:00:00Z, or 2026-03-01 (UTC)", func(text string) (err error) {
+	f.StringVar(&o.Prefix, "prefix", "", "export only keys with this prefix")
+	f.Func("since", "export only values written at or after this `time`: 2026-03-01T12:00:00Z, or 2026-03-01 (UTC)", func(text string) (err error) {
 		o.since, err = parseSince(text)
 		return err
 	})
-	f.StringVar(&level, "consistency", "", "consistency `level`: "+strings.Join(levelsOf(false), ", ")+" (default quorum)")
-	complete(cmd, "consistency", levelsOf(false)...)
+	f.StringVar(&level, "consistency", "", "consistency `level`: "+strings.Join(allowedLevels(false), ", ")+" (default quorum)")
+	completeFlag(cmd, "consistency", allowedLevels(false)...)
 	return cmd
 }
 
-// parseSince reads a time, or the beginning of a day.
+// parseSince parses an RFC 3339 time, or a date, which means midnight UTC.
 func parseSince(text string) (time.Time, error) {
 	for _, layout := range []string{time.RFC3339Nano, time.DateOnly} {
 		if t, err := time.Parse(layout, text); err == nil {
 			return t, nil
 		}
 	}
-	return time.Time{}, errors.New("write a time like 2026-03-01T12:00:00Z (or +02:00 in place of Z), or a day like 2026-03-01")
+	return time.Time{}, errors.New("must be a time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z), or a date such as 2026-03-01")
 }
 
-// exportFile exports to a file that gets its name when it is whole.
+// exportFile exports a bucket to a partial file, and renames that to path once it is complete.
 func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, path string) error {
-	part := exportPart(path, bucket, o.of())
+	part := partialExportPath(path, bucket, o.filterID())
 	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return usageError{err}
 	}
 	if o.After, err = resumeExport(f); err == nil {
 		if o.After != "" {
-			a.note("going on behind %q; remove %s to begin anew", o.After, part)
+			a.note("resuming after key %q; remove %s to start over", o.After, part)
 		}
 		err = a.exportTo(ctx, bucket, o, f)
 	}
@@ -131,16 +132,16 @@ func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, p
 	return syncDir(filepath.Dir(path))
 }
 
-// resumeExport cuts a part of an export behind the last key that is whole in it,
-// and gives that key. The last key there may lack siblings, so it is written
-// again.
+// resumeExport prepares a partial export file for appending, and returns the key after which to
+// continue. The last key in the file may be missing some of its siblings, so its lines are
+// truncated and exported again.
 func resumeExport(f *os.File) (after string, err error) {
 	r := newLineReader(f, 0, 0)
-	var last string // of the lines up to offset; its own begin at begins
-	var offset, begins int64
+	var last string // the last key before offset; its lines start at lastStart
+	var offset, lastStart int64
 	for {
-		line, err := r.raw()
-		if errors.Is(err, io.EOF) { // the rest is no line
+		line, err := r.readLine()
+		if errors.Is(err, io.EOF) { // ignore an incomplete final line
 			break
 		}
 		if err != nil {
@@ -148,21 +149,21 @@ func resumeExport(f *os.File) (after string, err error) {
 		}
 		op, err := parseRecord(bytes.TrimSpace(line))
 		if err != nil {
-			return "", fmt.Errorf("%s is no part of an export: %w", f.Name(), err)
+			return "", fmt.Errorf("%s is not a partial export: %w", f.Name(), err)
 		}
 		if op.Key != last || offset == 0 {
-			after, last, begins = last, op.Key, offset
+			after, last, lastStart = last, op.Key, offset
 		}
 		offset += int64(len(line))
 	}
-	if err := f.Truncate(begins); err != nil {
+	if err := f.Truncate(lastStart); err != nil {
 		return "", err
 	}
-	_, err = f.Seek(begins, io.SeekStart)
+	_, err = f.Seek(lastStart, io.SeekStart)
 	return after, err
 }
 
-// exportTo writes the lines.
+// exportTo writes the selected keys of bucket to out.
 func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out io.Writer) error {
 	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
@@ -170,11 +171,11 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	}
 	defer c.Close()
 	w := bufio.NewWriterSize(out, 256<<10)
-	bar := a.newBar()
+	bar := a.newProgressBar()
 	defer bar.clear()
-	keys, several, lines, last, shown := 0, 0, 0, "", time.Time{}
-	for key, failed := range c.Keys(ctx, bucket, &o.KeysOptions) {
-		if err = failed; err == nil {
+	keys, withSiblings, lines, last, lastDrawn := 0, 0, 0, "", time.Time{}
+	for key, listErr := range c.Keys(ctx, bucket, &o.KeysOptions) {
+		if err = listErr; err == nil {
 			err = context.Cause(ctx)
 		}
 		if err == nil {
@@ -186,11 +187,11 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		last = key.Name
 		keys += min(lines, 1)
 		if lines > 1 {
-			several++
+			withSiblings++
 		}
-		if now := time.Now(); now.Sub(shown) >= listTick {
-			bar.draw(listLine(keys, last))
-			shown = now
+		if now := time.Now(); now.Sub(lastDrawn) >= listDrawInterval {
+			bar.draw(listProgressLine(keys, last))
+			lastDrawn = now
 		}
 	}
 	err = errors.Join(err, w.Flush())
@@ -198,11 +199,11 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	if err == nil && out != a.out {
 		a.note("%s exported", words.Count(keys, "key"))
 	}
-	if err == nil && a.secured() {
-		a.notePartial(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
+	if err == nil && a.hasCredentials() {
+		a.warnIfPartialAccess(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
 	}
-	if several > 0 {
-		a.note("%s siblings: each is a line, the newest the last", words.Count(several, "key")+words.Form(several, " has", " have"))
+	if withSiblings > 0 {
+		a.note("%s siblings; each sibling is on its own line, newest last", words.Count(withSiblings, "key")+words.Form(withSiblings, " has", " have"))
 	}
 	if err != nil && keys > 0 {
 		err = fmt.Errorf("%w; %s written, up to %q", err, words.Count(keys, "key")+words.Form(keys, " was", " were"), last)
@@ -210,17 +211,19 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	return err
 }
 
-// notePartial warns if the caller's grants may have left keys out: an export is easily taken for a backup.
-func (a *app) notePartial(ctx context.Context, c *client.Client, bucket, prefix string, rights ...client.Right) {
+// warnIfPartialAccess prints a warning if the caller's grants may have hidden some keys. Without
+// it, a partial export could be mistaken for a full backup.
+func (a *app) warnIfPartialAccess(ctx context.Context, c *client.Client, bucket, prefix string, rights ...client.Right) {
 	s, err := c.Session(ctx)
 	if err != nil {
-		a.note("whether your grants cover all these keys is not known: %s", message(err))
+		a.note("could not check whether your grants cover all these keys: %s", errorText(err))
 	} else if slices.ContainsFunc(rights, func(r client.Right) bool { return !registry.Grants(s.Grants).Allow(r, bucket, prefix) }) {
-		a.note("this is only the part of %s that %s may %s", bucket, s.User, words.List(rights))
+		a.note("this covers only the keys in %s that %s may %s", bucket, s.User, words.List(rights))
 	}
 }
 
-// writeRecords writes the lines of a key, without the values that were written before since, and counts them.
+// writeRecords writes one line for each value of key that was written at or after since. It returns
+// the number of lines written.
 func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int, err error) {
 	v := key.Value
 	siblings := v.Siblings
@@ -233,8 +236,8 @@ func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int
 			continue
 		}
 		doc := recordDoc{ContentType: s.ContentType, Meta: s.Meta}
-		doc.Key, doc.KeyBase64 = eitherText([]byte(key.Name))
-		doc.Value, doc.ValueBase64 = eitherText(s.Data)
+		doc.Key, doc.KeyBase64 = encodeField([]byte(key.Name))
+		doc.Value, doc.ValueBase64 = encodeField(s.Data)
 		if doc.ContentType == defaultContentType {
 			doc.ContentType = ""
 		}

@@ -191,7 +191,7 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 		return doc
 	}
 	f.docs["/v1/explain/carts/a%2Fb"] = map[string]any{
-		"bucket": "carts", "key": "a/b", "node": "n1", "partition": 3, "agree": false, "verdict": "1 of 2 owners holds the same version; n2 did not answer; n3 holds a hint for n2",
+		"bucket": "carts", "key": "a/b", "node": "n1", "partition": 3, "agree": false, "verdict": "1 of 2 owners holds the same version; n2 did not respond; n3 holds a hint for n2",
 		"replicas": []map[string]any{
 			{"node": "n1", "role": "owner", "hash": "00000000000000aa", "vector": map[string]any{"feed": 2}, "hints": 0,
 				"siblings": []map[string]any{{"dot": "feed:1", "bytes": 0, "deleted": true}, {"dot": "feed:2", "bytes": 12}}, "held_for": []any{}, "error": ""},

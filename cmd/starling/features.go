@@ -17,17 +17,18 @@ var errTooOld = errors.New("this release cannot run in the cluster")
 func newFeaturesCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "features",
-		Short: "Show which features are on, and whether this release can run in the cluster",
-		Long: `Show the features that earlier releases lack. Each switches on by itself when all
-members have it. Some leave data that a release without them would misread: once
-one of these has been used, such a release refuses to start.
+		Short: "Show enabled features and check whether a downgrade is possible",
+		Long: `Show the features that earlier releases do not support. Each feature is enabled
+automatically once all members support it. Some features write data that older
+releases would misread. After such a feature has been used, a release without it
+will not start.
 
-Before a downgrade, run this command with the older program. The exit code is 5
-if it lacks a feature that the cluster requires.`,
+Before a downgrade, run this command with the older binary. The exit code is 5 if
+that binary lacks a feature that the cluster requires.`,
 		Example: "  starling cluster features",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, (*client.Client).Cluster)
+			doc, err := callNode(cmd.Context(), a, (*client.Client).Cluster)
 			if err != nil {
 				return err
 			}
@@ -48,22 +49,22 @@ func (a *app) printFeatures(features []client.Feature) error {
 	}
 	t := newTable("FEATURE", "STATE", "DOWNGRADE")
 	for _, f := range features {
-		line, status, downgrade := plain, "on", "possible"
+		color, status, downgrade := plain, "on", "possible"
 		if len(f.Lacking) > 0 {
-			line, status = amber, "off: waits for "+words.List(f.Lacking)
+			color, status = amber, "off: not supported by "+words.List(f.Lacking)
 		}
 		switch {
 		case f.Required:
-			downgrade = "impossible: it has been used"
+			downgrade = "impossible: already used"
 		case f.Permanent:
-			downgrade = "possible until it is first used"
+			downgrade = "possible until first use"
 		}
-		t.add(line, f.Name, status, downgrade)
+		t.add(color, f.Name, status, downgrade)
 	}
 	return a.printTable(t)
 }
 
-// checkSupported fails if this build lacks a feature that is required.
+// checkSupported returns an error if this binary lacks a feature that the cluster requires.
 func checkSupported(features []client.Feature) error {
 	var supported []string
 	for f := range state.Supported.All() {
@@ -71,7 +72,7 @@ func checkSupported(features []client.Feature) error {
 	}
 	for _, f := range features {
 		if f.Required && !slices.Contains(supported, f.Name) {
-			return fmt.Errorf("%w: it lacks %s", errTooOld, f.Name)
+			return fmt.Errorf("%w: it does not support %s", errTooOld, f.Name)
 		}
 	}
 	return nil

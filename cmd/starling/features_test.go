@@ -20,7 +20,7 @@ func TestFeatures(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	features[2].Required = true
-	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != exitPrecondition || !strings.Contains(got.err, "lacks telepathy") {
+	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != exitPrecondition || !strings.Contains(got.err, "does not support telepathy") {
 		t.Errorf("with a feature of a later release: %+v", got)
 	}
 }

@@ -17,20 +17,20 @@ func newGetCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get BUCKET KEY",
 		Short: "Read a value",
-		Long: `Read a value and write its bytes, and nothing else, to standard output.
+		Long: `Read a value and write its raw bytes to standard output.
 
-The exit code is 1 if the key has no value, and 5 if it has several that were
-written concurrently. These are printed as a table, or as JSON with -o json, and
-standard error shows the context that a put needs to replace them. The exit code
-is also 5 if --context asks for more than the reachable replicas have.
+The exit code is 1 if the key has no value. It is 5 if the key has several
+concurrent values (siblings). The siblings are then printed as a table, or as JSON
+with -o json, and standard error shows the context that a put needs to replace
+them. The exit code is also 5 if the reachable replicas are older than --context.
 
-In a bucket with conflicts lww, --previous shows the values that lost to the
-newest one, newest first: at most three, each for ten minutes after it lost.`,
+In an lww bucket, --previous shows the values that lost to the current one, newest
+first. Up to three such values are kept, each for ten minutes.`,
 		Example: `  starling get carts alice
   starling get carts alice --consistency one
   starling get carts alice -o json
   starling get sessions alice --previous`,
-		Args: exactly("BUCKET", "KEY"),
+		Args: exactArgs("BUCKET", "KEY"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), false); err != nil {
@@ -42,53 +42,53 @@ newest one, newest first: at most three, each for ten minutes after it lost.`,
 			return err
 		}
 		defer c.Close()
-		ctx, cancel := a.within(cmd.Context())
+		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
 		p := valuePrinter{app: a, bucket: args[0], key: args[1], json: asJSON || a.output == outputJSON}
 		if previous {
-			lost, err := c.Previous(ctx, args[0], args[1], &o)
+			prev, err := c.Previous(ctx, args[0], args[1], &o)
 			if err != nil {
 				return err
 			}
-			return p.printPrevious(lost)
+			return p.printPrevious(prev)
 		}
 		v, err := c.Get(ctx, args[0], args[1], &o)
-		if several, ok := client.Siblings(err); ok {
-			v, err = several, nil
+		if siblings, ok := client.Siblings(err); ok {
+			v, err = siblings, nil
 		}
 		return p.print(v, err)
 	}
 	quorum.add(cmd, true, false)
-	cmd.Flags().StringVar(&o.Context, "context", "", "`token` of an earlier answer: accept nothing older")
-	cmd.Flags().BoolVar(&previous, "previous", false, "show values that lost to the newest one, in a bucket with conflicts lww")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "the same as -o json")
+	cmd.Flags().StringVar(&o.Context, "context", "", "context `token` from an earlier response; do not return anything older")
+	cmd.Flags().BoolVar(&previous, "previous", false, "in an lww bucket, show the values that lost to the current one")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	return cmd
 }
 
-// previousDoc is the JSON of what lost.
+// previousDoc is the JSON output of "get --previous".
 type previousDoc struct {
 	Bucket      string       `json:"bucket"`
 	Key         string       `json:"key"`
 	Context     string       `json:"context"`
 	Previous    []siblingDoc `json:"previous"`
 	Received    int          `json:"received"`
-	Hinted      int          `json:"hinted"` // of those received
+	Hinted      int          `json:"hinted"` // included in Received
 	Required    int          `json:"required"`
 	Coordinator string       `json:"coordinator"`
 }
 
-func (p *valuePrinter) printPrevious(lost *client.Previous) error {
+func (p *valuePrinter) printPrevious(prev *client.Previous) error {
 	if !p.json {
-		return p.printTable(siblingsTable(lost.Values))
+		return p.printTable(siblingsTable(prev.Values))
 	}
-	n := replicaCounts(lost.Replicas)
+	n := parseReplicaCounts(prev.Replicas)
 	return p.printJSON(previousDoc{
-		Bucket: p.bucket, Key: p.key, Context: lost.Context, Previous: append([]siblingDoc{}, siblingDocs(lost.Values)...),
-		Received: n["acked"] + n["hinted"], Hinted: n["hinted"], Required: n["required"], Coordinator: lost.Coordinator,
+		Bucket: p.bucket, Key: p.key, Context: prev.Context, Previous: append([]siblingDoc{}, siblingDocs(prev.Values)...),
+		Received: n["acked"] + n["hinted"], Hinted: n["hinted"], Required: n["required"], Coordinator: prev.Coordinator,
 	})
 }
 
-// valueDoc is the JSON of a get.
+// valueDoc is the JSON output of "starling get".
 type valueDoc struct {
 	Bucket      string            `json:"bucket"`
 	Key         string            `json:"key"`
@@ -103,7 +103,7 @@ type valueDoc struct {
 	Value       *string           `json:"value,omitempty"`
 	Siblings    []siblingDoc      `json:"siblings,omitempty"`
 	Received    int               `json:"received,omitempty"`
-	Hinted      int               `json:"hinted,omitempty"` // of those received
+	Hinted      int               `json:"hinted,omitempty"` // included in Received
 	Required    int               `json:"required,omitempty"`
 	Coordinator string            `json:"coordinator,omitempty"`
 }
@@ -118,7 +118,7 @@ type siblingDoc struct {
 	Value       string            `json:"value"`
 }
 
-// valuePrinter prints what a read came to.
+// valuePrinter prints the result of a read.
 type valuePrinter struct {
 	*app
 	bucket, key string
@@ -126,11 +126,11 @@ type valuePrinter struct {
 }
 
 func (p *valuePrinter) print(v *client.Value, err error) error {
-	var absent *client.NotFoundError
+	var notFound *client.NotFoundError
 	switch {
-	case errors.As(err, &absent):
+	case errors.As(err, &notFound):
 		if p.json {
-			if jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: absent.Context}); jerr != nil {
+			if jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: notFound.Context}); jerr != nil {
 				return jerr
 			}
 		}
@@ -147,7 +147,7 @@ func (p *valuePrinter) print(v *client.Value, err error) error {
 }
 
 func (p *valuePrinter) doc(v *client.Value) valueDoc {
-	n := replicaCounts(v.Replicas)
+	n := parseReplicaCounts(v.Replicas)
 	d := valueDoc{
 		Bucket: p.bucket, Key: p.key, Found: true, Context: v.Context, ETag: v.ETag,
 		Received: n["acked"] + n["hinted"], Hinted: n["hinted"], Required: n["required"], Coordinator: v.Coordinator,
@@ -179,8 +179,8 @@ func siblingsTable(siblings []client.Sibling) *table {
 	return t
 }
 
-// printSiblings ends in an error, so that no script takes what it prints for the
-// value.
+// printSiblings prints the concurrent values of a key. It always returns an error, so that a script
+// cannot mistake the output for the value.
 func (p *valuePrinter) printSiblings(v *client.Value) (err error) {
 	if p.json {
 		err = p.printJSON(p.doc(v))
@@ -194,7 +194,7 @@ func (p *valuePrinter) printSiblings(v *client.Value) (err error) {
 		p.bucket, p.key, len(v.Siblings), errSiblings, p.bucket, p.key, v.Context)
 }
 
-// preview is the beginning of a value on one line.
+// preview returns the start of a value as a quoted, single-line string.
 func preview(data []byte) string {
 	const previewBytes = 48
 	text := strconv.Quote(string(data[:min(len(data), previewBytes)]))

@@ -12,122 +12,122 @@ import (
 	"starling/internal/words"
 )
 
-// newHintsCommand is about the writes that nodes keep for others.
+// newHintsCommand returns the "hints" command group. A hint is a write that a node stores on behalf
+// of an unavailable replica.
 func newHintsCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hints",
-		Short: "Show or deliver the writes that nodes keep for others",
+		Short: "List or deliver the writes stored for unavailable nodes",
 	}
 	list := &cobra.Command{
 		Use:   "ls",
 		Short: "List the hints of all members, by holder and target",
-		Long: `Ask every member for the hints that it keeps, and list them by the node that
-holds them and the node that they are for. STATE is waiting while the target is
-down, draining while hints are on their way, and idle when there is nothing to
-do.
+		Long: `List the hints on all members, grouped by the node that stores them (HOLDER) and the
+node that they are destined for (TARGET). STATE is "waiting" while the target is
+down, "draining" while hints are being delivered, and "idle" otherwise.
 
-A member that is not alive is passed over with a note; what it holds is not in
-the list. The exit code is 1 where a member that is alive does not answer.`,
+Members that are down are skipped with a note, so their hints are not listed. The
+exit code is 1 if a live member does not respond.`,
 		Example: `  starling hints ls
   starling hints ls -o json | jq .hints`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.listHints(cmd.Context()) },
 	}
 	var target string
 	replay := &cobra.Command{
 		Use:   "replay",
-		Short: "Ask all members to deliver their hints now",
-		Long: `Ask every member to deliver the hints that it keeps, for one node or for all,
-without waiting for the next look at the target. Hints are delivered unaided
-too; asking twice does no harm, and a target that is down stays so. PENDING is
-how many hints there were when the member was asked.`,
+		Short: "Make all members deliver their hints now",
+		Long: `Make every member deliver its hints now, to one node or to all, instead of waiting
+for its next check of the target. Hints are also delivered automatically, and it is
+safe to repeat this command. It has no effect while the target is down. PENDING is
+the number of hints that the member held when it received the request.`,
 		Example: `  starling hints replay
   starling hints replay --target n3`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.replayHints(cmd.Context(), target) },
 	}
-	replay.Flags().StringVar(&target, "target", "", "the `node` to deliver to (default all)")
-	a.completeMembers(replay, "target")
+	replay.Flags().StringVar(&target, "target", "", "deliver only to this `node` (default all)")
+	a.completeMemberFlag(replay, "target")
 	cmd.AddCommand(list, replay)
 	return cmd
 }
 
-// completeMembers offers the members' names for a flag in shell completion.
-func (a *app) completeMembers(cmd *cobra.Command, flag string) {
+// completeMemberFlag registers shell completion of member names for a flag.
+func (a *app) completeMemberFlag(cmd *cobra.Command, flag string) {
 	err := cmd.RegisterFlagCompletionFunc(flag, func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		return a.memberNames(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
 	})
 	if err != nil {
-		panic(err) // the flag does not exist: no command line can work
+		panic(err) // programming error: the flag is not defined
 	}
 }
 
-// memberNames are offered in shell completion; none where nobody answers.
+// memberNames returns the member names for shell completion, or nil if no node responds.
 func (a *app) memberNames(ctx context.Context) (names []string) {
-	doc, err := ask(ctx, a, (*client.Client).Cluster)
+	doc, err := callNode(ctx, a, (*client.Client).Cluster)
 	if err != nil {
 		return nil
 	}
-	for _, m := range byName(doc.Members) {
+	for _, m := range sortedByName(doc.Members) {
 		names = append(names, m.Name)
 	}
 	return names
 }
 
-// askAtOnce bounds the members that are asked at a time.
-const askAtOnce = 16
+// maxConcurrentCalls is the maximum number of members that a command contacts concurrently.
+const maxConcurrentCalls = 16
 
-// absent tells of the members that did not answer. It is an error where one
-// of them is alive, or where none answered.
-func absent[T any](a *app, answers []memberAnswer[T]) ([]unanswered, error) {
-	silent := []unanswered{}
+// checkResponses returns the members that did not respond, and prints a note for each one that is
+// known to be down. It returns an error if a live member did not respond, or if no member did.
+func checkResponses[T any](a *app, responses []memberResponse[T]) ([]memberFailure, error) {
+	failures := []memberFailure{}
 	var incomplete, last error
-	for _, r := range answers {
+	for _, r := range responses {
 		if r.err == nil {
 			continue
 		}
 		last = fmt.Errorf("%s: %w", r.member.Name, r.err)
-		silent = append(silent, unanswered{Node: r.member.Name, Alive: r.member.Alive, Error: message(r.err)})
-		if r.member.Alive { // its error is its own, not that of the whole command
-			incomplete = fmt.Errorf("%s did not answer: %s", r.member.Name, message(r.err))
+		failures = append(failures, memberFailure{Node: r.member.Name, Alive: r.member.Alive, Error: errorText(r.err)})
+		if r.member.Alive { // not wrapped, so one member's error does not set the exit code
+			incomplete = fmt.Errorf("%s did not respond: %s", r.member.Name, errorText(r.err))
 			continue
 		}
-		a.note("%s is not alive and was passed over", r.member.Name)
+		a.note("skipped %s, which is down", r.member.Name)
 	}
-	if len(silent) == len(answers) {
-		return silent, last
+	if len(failures) == len(responses) {
+		return failures, last
 	}
-	return silent, incomplete
+	return failures, incomplete
 }
 
-// unanswered is a member that could not be asked.
-type unanswered struct {
+// memberFailure describes a failed request to one member.
+type memberFailure struct {
 	Node  string `json:"node"`
 	Alive bool   `json:"alive"`
 	Error string `json:"error"`
 }
 
-// hintsDoc is the JSON of hints ls.
+// hintsDoc is the JSON output of "hints ls".
 type hintsDoc struct {
-	Hints      int64          `json:"hints"`
-	Bytes      int64          `json:"bytes"`
-	Holders    []client.Hints `json:"holders"`
-	Unanswered []unanswered   `json:"unanswered"`
+	Hints      int64           `json:"hints"`
+	Bytes      int64           `json:"bytes"`
+	Holders    []client.Hints  `json:"holders"`
+	Unanswered []memberFailure `json:"unanswered"`
 }
 
 func (a *app) listHints(ctx context.Context) error {
-	members, err := a.members(ctx)
+	members, err := a.fetchMembers(ctx)
 	if err != nil {
 		return err
 	}
-	answers, err := askMembers(ctx, a, members, (*client.Client).Hints)
+	responses, err := callMembers(ctx, a, members, (*client.Client).Hints)
 	if err != nil {
 		return err
 	}
 	doc := hintsDoc{Holders: []client.Hints{}}
 	var failed error
-	doc.Unanswered, failed = absent(a, answers)
-	for _, r := range answers {
+	doc.Unanswered, failed = checkResponses(a, responses)
+	for _, r := range responses {
 		if r.err == nil {
 			doc.Holders = append(doc.Holders, *r.doc)
 			doc.Hints += r.doc.Hints
@@ -141,31 +141,31 @@ func (a *app) listHints(ctx context.Context) error {
 }
 
 func (a *app) printHints(doc *hintsDoc) error {
-	t := newTable("HOLDER", "TARGET", "HINTS", "BYTES", "STATE", "LAST ERROR")
+	t := newTable("HOLDER", "TARGET", "HINTS", "SIZE", "STATE", "LAST ERROR")
 	for _, h := range doc.Holders {
 		for _, target := range h.Targets {
 			if target.Hints == 0 && target.LastError == "" {
 				continue
 			}
-			line := plain
+			color := plain
 			if target.LastError != "" {
-				line = amber
+				color = amber
 			}
-			t.add(line, h.Node, target.Target, strconv.FormatInt(target.Hints, 10), strconv.FormatInt(target.Bytes, 10),
-				target.State, dash(target.LastError))
+			t.add(color, h.Node, target.Target, strconv.FormatInt(target.Hints, 10), words.Bytes(target.Bytes),
+				target.State, orDash(target.LastError))
 		}
 	}
 	if err := a.printTable(t); err != nil {
 		return err
 	}
-	return a.printLine(plain, "%s of %s at %s", words.Count(doc.Hints, "hint"), words.Count(doc.Bytes, "byte"), words.Count(len(doc.Holders), "member"))
+	return a.printLine(plain, "%s (%s) on %s", words.Count(doc.Hints, "hint"), words.Bytes(doc.Bytes), words.Count(len(doc.Holders), "member"))
 }
 
-// replayDoc is the JSON of hints replay.
+// replayDoc is the JSON output of "hints replay".
 type replayDoc struct {
-	Pending    int64          `json:"pending"`
-	Holders    []replayHolder `json:"holders"`
-	Unanswered []unanswered   `json:"unanswered"`
+	Pending    int64           `json:"pending"`
+	Holders    []replayHolder  `json:"holders"`
+	Unanswered []memberFailure `json:"unanswered"`
 }
 
 type replayHolder struct {
@@ -173,29 +173,29 @@ type replayHolder struct {
 	Pending int64  `json:"pending"`
 }
 
-// problemNoNode is the type of the answer of a member that knows no such
-// target and keeps nothing for it.
+// problemNoNode is the problem type that a member returns if the target node is unknown to it and
+// it holds no hints for that node.
 const problemNoNode = "/problems/no-such-node"
 
 func (a *app) replayHints(ctx context.Context, target string) error {
-	members, err := a.members(ctx)
+	members, err := a.fetchMembers(ctx)
 	if err != nil {
 		return err
 	}
-	answers, err := askMembers(ctx, a, members, func(c *client.Client, ctx context.Context, address string) (*int64, error) {
+	responses, err := callMembers(ctx, a, members, func(c *client.Client, ctx context.Context, address string) (*int64, error) {
 		pending, err := c.ReplayHints(ctx, address, target)
 		return &pending, err
 	})
 	if err != nil {
 		return err
 	}
-	if err := forgiveStrangers(answers); err != nil {
+	if err := ignoreUnknownTarget(responses); err != nil {
 		return err
 	}
 	doc := replayDoc{Holders: []replayHolder{}}
 	var failed error
-	doc.Unanswered, failed = absent(a, answers)
-	for _, r := range answers {
+	doc.Unanswered, failed = checkResponses(a, responses)
+	for _, r := range responses {
 		if r.err == nil {
 			doc.Holders = append(doc.Holders, replayHolder{Node: r.member.Name, Pending: *r.doc})
 			doc.Pending += *r.doc
@@ -207,25 +207,26 @@ func (a *app) replayHints(ctx context.Context, target string) error {
 	return errors.Join(a.printReplay(&doc), failed)
 }
 
-// forgiveStrangers makes "no such node" an answer of nothing pending, unless
-// that is all that the members say: a node that has left the map is known to
-// those alone that keep something for it.
-func forgiveStrangers(answers []memberAnswer[int64]) error {
+// ignoreUnknownTarget clears the "no such node" errors in responses, so that those members count as
+// having no pending hints. This is needed because a node that is no longer in the cluster map is
+// known only to the members that still hold hints for it. If no member knows the target, the error
+// is returned.
+func ignoreUnknownTarget(responses []memberResponse[int64]) error {
 	known := false
-	var stranger error
-	for i := range answers {
+	var unknownErr error
+	for i := range responses {
 		var p *client.Problem
-		switch r := &answers[i]; {
+		switch r := &responses[i]; {
 		case r.err == nil:
 			known = true
 		case errors.As(r.err, &p) && p.Type == problemNoNode:
-			stranger, r.err = r.err, nil
+			unknownErr, r.err = r.err, nil
 		}
 	}
 	if known {
 		return nil
 	}
-	return stranger
+	return unknownErr
 }
 
 func (a *app) printReplay(doc *replayDoc) error {

@@ -68,7 +68,7 @@ func TestHintsGolden(t *testing.T) {
 			}
 			for _, format := range []string{outputTable, outputJSON} {
 				got := c.run(append(args, "-o", format)...)
-				if got.code != 0 || strings.Contains(got.err, "n2 is not alive") != ill {
+				if got.code != 0 || strings.Contains(got.err, "skipped n2, which is down") != ill {
 					t.Errorf("%s: %+v", name, got)
 				}
 				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], strings.ReplaceAll(got.out, dead, "ADDRESS"))
@@ -80,7 +80,7 @@ func TestHintsGolden(t *testing.T) {
 	}
 }
 
-func TestHintsOfSilentMembers(t *testing.T) {
+func TestHintsWithUnresponsiveMembers(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
 	dead := refusing(t)
@@ -89,7 +89,7 @@ func TestHintsOfSilentMembers(t *testing.T) {
 		code   int
 		says   string
 	}{
-		"one that is alive": {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not answer: "},
+		"one that is alive": {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
 		"one that has left": {func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false }, exitDone, ""},
 		"all, of whom some are dead": {func(m []map[string]any) {
 			m[0]["http"], m[1]["http"], m[2]["http"], m[1]["alive"] = dead, dead, dead, false
@@ -107,7 +107,7 @@ func TestHintsOfSilentMembers(t *testing.T) {
 	}
 }
 
-func TestReplayOfATarget(t *testing.T) {
+func TestHintsReplayToTarget(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
 	if got := c.run("hints", "replay", "--target", "n 4"); got.code != 0 {
@@ -130,7 +130,7 @@ func TestReplayOfATarget(t *testing.T) {
 		delete(f.docs, "/v1/hints/replay")
 		f.missing = "no-such-node"
 	}
-	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed || !strings.Contains(got.err, "no-such-node") {
+	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed || !strings.Contains(got.err, "(HTTP 404)") {
 		t.Errorf("nobody knows it: %+v", got)
 	}
 }

@@ -11,26 +11,26 @@ import (
 	"syscall"
 )
 
-// useHugePages asks Linux to back the next so many bytes of the heap with huge pages. The
-// store's memtables and caches lie there and are accessed at random, so that with small
-// pages nearly every access misses the TLB. The error says why nothing was asked for.
+// useHugePages advises Linux to back the next bytes of heap growth with huge pages. The store's
+// memtables and caches live on the heap and are accessed at random, so with small pages nearly
+// every access misses the TLB. It returns an error if huge pages cannot or should not be used.
 //
-// Go has no setting for this, and the advice holds only for memory that is already mapped.
-// So the heap is grown by blocks that are never touched, and thus take no memory. The
-// runtime reuses their addresses before it maps others, and never unmaps them.
+// Go has no setting for this, and madvise applies only to memory that is already mapped. So
+// useHugePages grows the heap by allocating blocks that it never touches, which take no physical
+// memory. The runtime reuses their addresses before it maps new ones, and never unmaps them.
 func useHugePages(bytes int64) error {
 	mode, err := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled")
 	switch {
 	case err != nil:
 		return err
 	case !strings.Contains(string(mode), "[madvise]"):
-		return fmt.Errorf("the kernel takes no advice: %s", strings.TrimSpace(string(mode)))
+		return fmt.Errorf("transparent huge pages are not in madvise mode: %s", strings.TrimSpace(string(mode)))
 	case debug.SetMemoryLimit(-1) != math.MaxInt64:
 		return errors.New("GOMEMLIMIT is set, and the runtime would not count the unused parts of huge pages")
 	case bytes > math.MaxInt/4:
 		return errors.New("the address space is too small")
 	}
-	// The runtime ends the process if a mapping is refused, so try a larger one first.
+	// The runtime crashes if it cannot map memory, so first check that a larger mapping succeeds.
 	trial, err := syscall.Mmap(-1, 0, 2*int(bytes), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_PRIVATE|syscall.MAP_ANON)
 	if err == nil {
 		err = syscall.Munmap(trial)
@@ -39,7 +39,8 @@ func useHugePages(bytes int64) error {
 		return fmt.Errorf("mapping %d bytes: %w", 2*bytes, err)
 	}
 	defer debug.FreeOSMemory()
-	// Not one large block: the runtime clears all of a block if any of its pages was used before.
+	// Allocate many small blocks instead of a large one, because the runtime zeroes an entire block
+	// if any of its pages was used before.
 	const blockBytes = 8 << 20
 	blocks := make([][]byte, bytes/blockBytes)
 	for i := range blocks {

@@ -7,7 +7,7 @@ import (
 )
 
 // A cache that is larger than the machine must not keep a node from starting.
-func TestHugePagesAreNotAskedForBeyondLimits(t *testing.T) {
+func TestUseHugePagesRejectsOversizedRequest(t *testing.T) {
 	if useHugePages(math.MaxInt/4) == nil && math.MaxInt > math.MaxInt32 {
 		t.Error("exabytes were mapped")
 	}

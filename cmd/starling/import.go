@@ -14,11 +14,11 @@ import (
 	"starling/internal/words"
 )
 
-// Bounds of the batches of an import.
+// Limits on the lines and bytes in an import batch, and on the number of concurrent batches.
 const (
-	maxImportLines = 500
-	maxImportBytes = 1 << 20
-	maxImporters   = 64
+	maxImportLines       = 500
+	maxImportBytes       = 1 << 20
+	maxImportConcurrency = 64
 )
 
 func newImportCommand(a *app) *cobra.Command {
@@ -27,47 +27,48 @@ func newImportCommand(a *app) *cobra.Command {
 	var store storeFlags
 	cmd := &cobra.Command{
 		Use:   "import BUCKET [FILE]",
-		Short: "Write many keys from lines of JSON, or from another store",
-		Long: `Write one key for each line of FILE, or of standard input. A line is a JSON object
-with key and value, and optionally content_type, meta and ttl (counted from the
-import). Keys and values that are not UTF-8 are given as key_base64 and
-value_base64. The file is UTF-8, with or without a byte order mark.
+		Short: "Import keys from JSON lines or from another store",
+		Long: `Import one key from each line of FILE or standard input. Each line is a JSON object
+with key and value, and optionally content_type, meta and ttl (measured from the
+time of the import). Use key_base64 and value_base64 for data that is not UTF-8.
+The file must be UTF-8, with or without a byte order mark.
 
-A value replaces what its key has, so a file can be imported twice; if several
-lines have the same key, the last one stays. Lines are sent in batches of up to
-500 or 1 MiB, several at once. Buckets of counters accept no values, and so no
-imports.
+An imported value replaces the key's current value, so it is safe to import a file
+twice. If several lines have the same key, the last one wins. Lines are sent in
+concurrent batches of up to 500 lines or 1 MiB. Counter buckets do not accept
+values and cannot be imported into.
 
-An interrupted import of a file resumes when it is run again: FILE.import-state, or
---state, remembers up to where all lines are acknowledged, and is deleted at the
-end. A line that is sent again counts as the same put, and does not overwrite what
-others have written since. An import stops at the first line that cannot be
-written; all lines before it are written. --dry-run only checks the form of the lines.
+If the import of a file is interrupted, run the same command again to resume it.
+Progress is saved in FILE.import-state (or --state), which is deleted at the end.
+A line that is sent again counts as a retry of the same put, and does not overwrite
+newer writes. The import stops at the first line that cannot be written; all
+earlier lines have then been written. --dry-run only checks the syntax of the lines.
 
-With --from, the keys come from another store:
+Use --from to import from another store:
 
-  redis     FILE is an RDB file of Redis or Valkey; database N goes to BUCKET-N
-  etcd      FILE is from etcdctl snapshot save
-  consul    FILE is from consul kv export, or consul snapshot save
+  redis     FILE is a Redis or Valkey RDB file; database N goes to BUCKET-N
+  etcd      FILE is the output of etcdctl snapshot save
+  consul    FILE is the output of consul kv export or consul snapshot save
   dynamodb  FILE is the directory of an export to S3, or the output of a scan
-  riak      the only argument is the running nodes, HOST[:8087],...
+  riak      the only argument is a list of running nodes, HOST[:8087],...
 
-Such an import declares its buckets, and writes each key that is absent or differs.
-So it can be run again, and a --dry-run afterwards verifies it. It counts and names
-what it had to change or leave out, and exits with 5 if anything was left out.
-docs/moving-in.md says what becomes of each kind of data.`,
+These imports create the buckets that they need, and write only keys that are
+missing or different. You can therefore repeat an import, or verify it afterwards
+with --dry-run. The output lists the data that had to be changed or left out, and
+the exit code is 5 if anything was left out. docs/moving-in.md describes how each
+kind of data is converted.`,
 		Example: `  starling import carts carts.ndjson
   starling export carts | starling import carts-copy
   starling import --from redis sessions dump.rdb --dry-run --report notes.ndjson
   starling import --from riak riak1,riak2,riak3 --riak-bucket default --riak-bucket maps/users`,
-		Args: store.check,
+		Args: store.validate,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
 		}
-		if o.concurrency < 1 || o.concurrency > maxImporters {
-			return usagef("--concurrency %d: 1 to %d are allowed", o.concurrency, maxImporters)
+		if o.concurrency < 1 || o.concurrency > maxImportConcurrency {
+			return usagef("invalid --concurrency %d: must be between 1 and %d", o.concurrency, maxImportConcurrency)
 		}
 		if store.from != "ndjson" {
 			return a.importStore(cmd.Context(), o, &store, store.source(args, o.concurrency))
@@ -75,7 +76,7 @@ docs/moving-in.md says what becomes of each kind of data.`,
 		o.bucket = args[0]
 		if len(args) == 1 || args[1] == "-" {
 			if o.statePath != "" {
-				return usagef("--state: standard input cannot be gone on with; give a FILE")
+				return usagef("--state requires a FILE: an import from standard input cannot be resumed")
 			}
 			return a.importFrom(cmd.Context(), o, a.in, nil)
 		}
@@ -83,7 +84,7 @@ docs/moving-in.md says what becomes of each kind of data.`,
 		if err != nil {
 			return usageError{err}
 		}
-		defer func() { _ = f.Close() }() // only read from
+		defer func() { _ = f.Close() }() // the file is read-only
 		info, err := f.Stat()
 		switch {
 		case err != nil:
@@ -91,8 +92,8 @@ docs/moving-in.md says what becomes of each kind of data.`,
 		case info.IsDir():
 			return usagef("%s is a directory", args[1])
 		case !info.Mode().IsRegular() && o.statePath != "":
-			return usagef("--state: %s cannot be gone on with, it is no regular file", args[1])
-		case !info.Mode().IsRegular(), o.dryRun: // no state is kept of a pipe, such as <(zcat lines.gz)
+			return usagef("--state requires a regular file: an import from %s cannot be resumed", args[1])
+		case !info.Mode().IsRegular(), o.dryRun: // a pipe, such as <(zcat lines.gz), cannot be resumed
 			return a.importFrom(cmd.Context(), o, f, nil)
 		case o.statePath == "":
 			o.statePath = args[1] + ".import-state"
@@ -100,35 +101,36 @@ docs/moving-in.md says what becomes of each kind of data.`,
 		return a.importFrom(cmd.Context(), o, f, f)
 	}
 	f := cmd.Flags()
-	f.IntVar(&o.concurrency, "concurrency", 4, "concurrent batches")
-	f.StringVar(&o.statePath, "state", "", "`file` that remembers how far the import is (default FILE.import-state)")
-	f.BoolVar(&o.dryRun, "dry-run", false, "say what would be done, and write nothing")
+	f.IntVar(&o.concurrency, "concurrency", 4, "number of batches to send concurrently")
+	f.StringVar(&o.statePath, "state", "", "`file` in which to save the progress of the import (default FILE.import-state)")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be imported, without writing anything")
 	store.add(cmd)
 	quorum.add(cmd, true, true)
 	return cmd
 }
 
-// importOptions are those of one import.
+// importOptions holds the flags and arguments of "starling import".
 type importOptions struct {
 	bucket      string
 	consistency client.Consistency
 	concurrency int
 	dryRun      bool
-	statePath   string // empty: none is kept
+	statePath   string // empty if progress is not saved
 }
 
-// importFrom imports lines. file is nil where the input is not one.
+// importFrom imports the JSON lines in input. file is the same input as a regular file, or nil if
+// the import is not resumable.
 func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, file *os.File) error {
 	imp := &lineImporter{opts: o, state: newImportState(o.bucket), file: file}
 	var size int64
 	if file != nil {
 		_, err := os.Stat(o.statePath)
-		again := !errors.Is(err, os.ErrNotExist)
+		resuming := !errors.Is(err, os.ErrNotExist)
 		if imp.state, err = loadImportState(o.statePath, o.bucket, file); err != nil {
 			return err
 		}
-		if again {
-			imp.repeated = imp.state.Lines + int64((maxAhead*maxImporters+1)*maxImportLines)
+		if resuming {
+			imp.lastMaybeSent = imp.state.Lines + int64((windowFactor*maxImportConcurrency+1)*maxImportLines)
 		}
 		if _, err = file.Seek(imp.state.Offset, io.SeekStart); err != nil {
 			return err
@@ -138,7 +140,7 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 			return err
 		}
 		if size = info.Size(); imp.state.Offset > 0 {
-			a.note("going on behind line %d", imp.state.Lines)
+			a.note("resuming after line %d", imp.state.Lines)
 		}
 	}
 	c, batch, err := a.dialBulk(o.consistency)
@@ -154,11 +156,11 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 		batch.FirstTry = first
 		return c.Batch(ctx, o.bucket, ops, &batch)
 	}
-	bar := a.newBar()
+	bar := a.newProgressBar()
 	defer bar.clear()
 	start, before := time.Now(), imp.state
-	imp.progress = func(s importState) { bar.draw(importLine(s, before, size, time.Since(start))) }
-	err = imp.run(endAtSignal(ctx, func() {}), input)
+	imp.progress = func(s importState) { bar.draw(importProgressLine(s, before, size, time.Since(start))) }
+	err = imp.run(cancelOnSignal(ctx, func() {}), input)
 	bar.clear()
 	done := importDoc{Bucket: o.bucket, Lines: imp.state.Lines, Bytes: imp.state.Offset, Complete: err == nil,
 		Written: imp.state.Lines - before.Lines, Seconds: time.Since(start).Seconds()}
@@ -168,8 +170,8 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 	return errors.Join(err, a.printImport(done))
 }
 
-// importDoc is what became of an import. Lines and Bytes are those of the input
-// that are acknowledged, Written the lines of this call.
+// importDoc is the JSON output of an import of JSON lines. Lines and Bytes measure the acknowledged
+// part of the input, including earlier runs. Written counts only the lines of this run.
 type importDoc struct {
 	Bucket   string  `json:"bucket"`
 	Lines    int64   `json:"lines"`
@@ -191,18 +193,19 @@ func (a *app) printImport(d importDoc) error {
 	if !d.Complete {
 		s, state = amber, "stopped after"
 	}
-	return a.printLine(s, "%s %s, %s; %s written in %.1f s, %.0f/s",
-		state, words.Count(d.Lines, "line"), words.Count(d.Bytes, "byte"), words.Count(d.Written, "line"), d.Seconds, float64(d.Written)/max(d.Seconds, 1e-3))
+	return a.printLine(s, "%s %s (%s); %s written in %.1f s, %.0f lines/s",
+		state, words.Count(d.Lines, "line"), words.Bytes(d.Bytes), words.Count(d.Written, "line"), d.Seconds, float64(d.Written)/max(d.Seconds, 1e-3))
 }
 
-// importLine is the progress of an import of size bytes; 0: not known.
-func importLine(now, before importState, size int64, took time.Duration) string {
-	line := words.Count(now.Lines, "line") + ", " + words.Count(now.Offset, "byte")
+// importProgressLine formats the progress of an import. size is the size of the input in bytes, or
+// 0 if it is unknown.
+func importProgressLine(now, before importState, size int64, elapsed time.Duration) string {
+	line := words.Count(now.Lines, "line") + ", " + words.Bytes(now.Offset)
 	if size > 0 {
-		line = gauge("importing", float64(now.Offset)/float64(size)) + ": " + words.Count(now.Lines, "line")
+		line = renderBar("importing", float64(now.Offset)/float64(size)) + ": " + words.Count(now.Lines, "line")
 	}
-	if seconds := took.Seconds(); seconds >= 1 {
-		line += fmt.Sprintf(", %.0f/s", float64(now.Lines-before.Lines)/seconds)
+	if seconds := elapsed.Seconds(); seconds >= 1 {
+		line += fmt.Sprintf(", %.0f lines/s", float64(now.Lines-before.Lines)/seconds)
 	}
 	return line
 }

@@ -194,7 +194,7 @@ func TestImportAndExport(t *testing.T) {
 	}
 	c.in = linesOf(3)
 	c.run("import", "b").want(t, 0, "imported 3 lines")
-	c.run("import", "b", "-", "--state", out).want(t, 2, "cannot be gone on with")
+	c.run("import", "b", "-", "--state", out).want(t, 2, "cannot be resumed")
 }
 
 // Files as some tools write them: with a byte order mark, also where two of them
@@ -213,7 +213,7 @@ func TestImportWithByteOrderMark(t *testing.T) {
 				text = order.AppendUint16(text, unit)
 			}
 			c.in = string(text)
-			c.run("import", "b").want(t, 1, "line 1", "UTF-16", "convert the input to UTF-8")
+			c.run("import", "b").want(t, 1, "line 1", "UTF-16", "convert it to UTF-8")
 			if t.Failed() {
 				t.Fatalf("%s endian, mark %q", name, mark)
 			}
@@ -222,7 +222,7 @@ func TestImportWithByteOrderMark(t *testing.T) {
 }
 
 // Of several lines of one key the last stays, wherever they are.
-func TestImportOfRepeatedKeys(t *testing.T) {
+func TestImportKeepsLastDuplicateKey(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	c.in = linesOf(600) + `{"key":"k0599","value":"value x"}` + "\n" + `{"key":"k0599","value":"value 599"}` + "\n" + `{"key":"k0001","value":"other"}` + "\n\n" + `{"key":"k0001","value":"value 1"}`
@@ -234,7 +234,7 @@ func TestImportOfRepeatedKeys(t *testing.T) {
 	n.wantLines(t, 600)
 }
 
-func TestImportGoesOn(t *testing.T) {
+func TestImportResumes(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	path := writeFile(t, linesOf(3000))
@@ -249,7 +249,7 @@ func TestImportGoesOn(t *testing.T) {
 	n.refuse = nil
 	before := len(n.ops)
 	c.run("import", "c", path).want(t, 2, "bucket b")
-	c.run("import", "b", path, "-o", "json").want(t, 0, `"written": 1500`, "going on behind line 1500")
+	c.run("import", "b", path, "-o", "json").want(t, 0, `"written": 1500`, "resuming after line 1500")
 	n.wantLines(t, 3000)
 	if doubled := len(n.ops) - 3000; doubled != 0 || before <= 1500 {
 		t.Errorf("%d lines were other puts than before (%d done at first)", doubled, before)
@@ -274,10 +274,10 @@ func TestImportGoesOn(t *testing.T) {
 	if err := os.WriteFile(path, append(text[:at:at], append([]byte("x"), text[at:]...)...), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.run("import", "b", path).want(t, 2, "of another file")
+	c.run("import", "b", path).want(t, 2, "different or modified input file")
 }
 
-func TestImportOfBadLines(t *testing.T) {
+func TestImportRejectsInvalidLines(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	for name, line := range map[string]string{
@@ -296,7 +296,7 @@ func TestImportOfBadLines(t *testing.T) {
 	}
 	c.run("import", "b", "x", "y").want(t, 2)
 	c.run("import", "b", t.TempDir()).want(t, 2, "is a directory")
-	c.run("import", "b", "/dev/null", "--state", "s").want(t, 2, "no regular file")
+	c.run("import", "b", "/dev/null", "--state", "s").want(t, 2, "requires a regular file")
 	c.run("import", "b", "/dev/null").want(t, 0, "imported 0 lines")
 	c.run("import", "b", "--concurrency", "0").want(t, 2)
 	c.run("import", "b", filepath.Join(t.TempDir(), "none")).want(t, 2)
@@ -304,7 +304,7 @@ func TestImportOfBadLines(t *testing.T) {
 
 // The first line of a key is not sent again once the second was sent: by then
 // it is on disk that the first is acknowledged.
-func TestImportKeepsItsPlaceBetweenLinesOfAKey(t *testing.T) {
+func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 	path := writeFile(t, linesOf(1)+`{"key":"k0000","value":"second"}`+"\n")
 	f, err := os.Open(path)
 	if err != nil {
@@ -333,7 +333,7 @@ func TestImportKeepsItsPlaceBetweenLinesOfAKey(t *testing.T) {
 }
 
 // An import that cannot keep its place is not complete, whatever it had done.
-func TestImportThatCannotKeepItsPlace(t *testing.T) {
+func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 	path := writeFile(t, linesOf(3*maxImportLines))
 	f, err := os.Open(path)
 	if err != nil {
@@ -349,7 +349,7 @@ func TestImportThatCannotKeepItsPlace(t *testing.T) {
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]client.Result, error) {
 		imp.mu.Lock()
 		defer imp.mu.Unlock()
-		imp.kept = time.Time{}
+		imp.lastSaved = time.Time{}
 		return make([]client.Result, len(ops)), os.RemoveAll(dir)
 	}
 	if err := imp.run(t.Context(), f); !errors.Is(err, os.ErrNotExist) || imp.state.Lines == 3*maxImportLines {
@@ -359,7 +359,7 @@ func TestImportThatCannotKeepItsPlace(t *testing.T) {
 
 // What an import writes beside its input goes away with it, and a file that one
 // left behind that was killed is no hindrance.
-func TestImportLeavesNothingBehind(t *testing.T) {
+func TestImportRemovesStateFiles(t *testing.T) {
 	n := newBucketNode()
 	path := writeFile(t, linesOf(10))
 	if err := os.WriteFile(path+".import-state.new", []byte("half a sta"), 0o600); err != nil {
@@ -372,7 +372,7 @@ func TestImportLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestExportOfSiblingsAndItsResumption(t *testing.T) {
+func TestExportSiblingsAndResume(t *testing.T) {
 	n := newBucketNode()
 	n.values = map[string][]string{"a": {"1"}, "b": {"old", "new"}, "c": {"3"}}
 	c := n.cli(t)
@@ -392,10 +392,10 @@ func TestExportOfSiblingsAndItsResumption(t *testing.T) {
 	if o := c.run("export", "b", "--since", "2026-11-03"); o.code != 0 || o.out != "" {
 		t.Errorf("what was written since a day: %+v", o)
 	}
-	c.run("export", "b", "--since", "yesterday").want(t, 2, "a day like 2026-03-01")
+	c.run("export", "b", "--since", "yesterday").want(t, 2, "a date such as 2026-03-01")
 	path := filepath.Join(t.TempDir(), "out")
 	for cut := range len(want) + 1 { // wherever it was ended
-		if err := os.WriteFile(exportPart(path, "b", ""), []byte(want[:cut]), 0o600); err != nil {
+		if err := os.WriteFile(partialExportPath(path, "b", ""), []byte(want[:cut]), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c.run("export", "b", path).want(t, 0)
@@ -403,13 +403,13 @@ func TestExportOfSiblingsAndItsResumption(t *testing.T) {
 			t.Fatalf("cut at %d: %s", cut, got)
 		}
 	}
-	if err := os.WriteFile(exportPart(path, "b", ""), []byte("something else\n"), 0o600); err != nil {
+	if err := os.WriteFile(partialExportPath(path, "b", ""), []byte("something else\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.run("export", "b", path).want(t, 1, "no part of an export")
+	c.run("export", "b", path).want(t, 1, "not a partial export")
 	// A part is gone on with by the export that it is of.
-	for _, other := range []string{exportPart(path, "c", ""), exportPart(path, "b", "a"), exportPart(path, "b", "b")} {
-		if other == exportPart(path, "b", "") {
+	for _, other := range []string{partialExportPath(path, "c", ""), partialExportPath(path, "b", "a"), partialExportPath(path, "b", "b")} {
+		if other == partialExportPath(path, "b", "") {
 			t.Errorf("%s is of several exports", other)
 		}
 	}

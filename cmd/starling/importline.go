@@ -8,19 +8,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 	"unicode/utf8"
 
 	"starling/client"
+	"starling/internal/words"
 )
 
 const (
-	// maxLineBytes bounds a line of an import: a value of 16 MiB in base64.
+	// maxLineBytes is the maximum length of an input line. It fits a 16 MiB value in base64.
 	maxLineBytes = 24 << 20
 )
 
-// recordDoc is the JSON of a line that is imported or exported: one of key and
-// key_base64, one of value and value_base64.
+// recordDoc is one line of an import or export. Exactly one of Key and KeyBase64 is set, and
+// exactly one of Value and ValueBase64.
 type recordDoc struct {
 	Key         *string           `json:"key,omitempty"`
 	KeyBase64   *string           `json:"key_base64,omitempty"`
@@ -28,23 +28,23 @@ type recordDoc struct {
 	ValueBase64 *string           `json:"value_base64,omitempty"`
 	ContentType string            `json:"content_type,omitempty"`
 	Meta        map[string]string `json:"meta,omitempty"`
-	// TTL is how long the value lives from when it is written.
+	// TTL is the lifetime of the value, measured from the time at which it is imported.
 	TTL string `json:"ttl,omitempty"`
 }
 
-// defaultContentType is left out of lines.
+// defaultContentType is omitted from exported lines.
 const defaultContentType = "application/octet-stream"
 
-// byteOrderMark is what some tools begin a file with, in UTF-8.
+// byteOrderMark is the UTF-8 byte order mark, which some tools write at the start of a file.
 var byteOrderMark = []byte("\ufeff")
 
-// parseRecord reads a line.
+// parseRecord parses one input line into a put operation.
 func parseRecord(line []byte) (op client.Op, err error) {
-	if bytes.IndexByte(line, 0) >= 0 { // no JSON has it
-		return op, errors.New("there are zero bytes in it, as in UTF-16 and UTF-32: convert the input to UTF-8, for example with iconv -f UTF-16 -t UTF-8; the dump of another store needs --from")
+	if bytes.IndexByte(line, 0) >= 0 { // never valid in JSON
+		return op, errors.New("input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; to import a dump of another store, use --from")
 	}
 	if !utf8.Valid(line) {
-		return op, errors.New("it is not UTF-8: give such keys and values as key_base64 and value_base64; the dump of another store needs --from")
+		return op, errors.New("input is not UTF-8: use key_base64 and value_base64 for binary data; to import a dump of another store, use --from")
 	}
 	var doc recordDoc
 	d := json.NewDecoder(bytes.NewReader(line))
@@ -53,40 +53,40 @@ func parseRecord(line []byte) (op client.Op, err error) {
 		return op, err
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return op, errors.New("something follows the object")
+		return op, errors.New("unexpected data after the JSON object")
 	}
-	key, err := eitherOf("key", doc.Key, doc.KeyBase64)
+	key, err := decodeField("key", doc.Key, doc.KeyBase64)
 	if err == nil && (len(key) == 0 || len(key) > client.MaxKeyBytes) {
-		err = fmt.Errorf("the key has %d bytes; 1 to %d are allowed", len(key), client.MaxKeyBytes)
+		err = fmt.Errorf("key is %d bytes long; must be between 1 and %d", len(key), client.MaxKeyBytes)
 	}
 	if err != nil {
 		return op, err
 	}
 	op = client.Op{Kind: client.OpPut, Key: string(key), ContentType: doc.ContentType, Meta: doc.Meta}
-	if op.Data, err = eitherOf("value", doc.Value, doc.ValueBase64); err != nil || doc.TTL == "" {
+	if op.Data, err = decodeField("value", doc.Value, doc.ValueBase64); err != nil || doc.TTL == "" {
 		return op, err
 	}
-	op.TTL, err = time.ParseDuration(doc.TTL)
+	op.TTL, err = words.ParseDuration(doc.TTL)
 	if err == nil && op.TTL <= 0 {
-		err = fmt.Errorf("ttl %q: it must be positive", doc.TTL)
+		err = fmt.Errorf("invalid ttl %q: must be positive", doc.TTL)
 	}
 	return op, err
 }
 
-// eitherOf is a field that is given as text or in base64.
-func eitherOf(name string, text, encoded *string) ([]byte, error) {
+// decodeField returns the bytes of a field that is given either as text or in base64.
+func decodeField(name string, text, encoded *string) ([]byte, error) {
 	switch {
 	case text != nil && encoded == nil:
 		return []byte(*text), nil
 	case text == nil && encoded != nil:
 		return base64.StdEncoding.DecodeString(*encoded)
 	default:
-		return nil, fmt.Errorf("one of %s and %s_base64 is to be given", name, name)
+		return nil, fmt.Errorf("exactly one of %s and %s_base64 is required", name, name)
 	}
 }
 
-// eitherText is the inverse of eitherOf.
-func eitherText(b []byte) (text, encoded *string) {
+// encodeField is the inverse of decodeField. It uses base64 only if b is not valid UTF-8.
+func encodeField(b []byte) (text, encoded *string) {
 	encoding, s := encodeText(b)
 	if encoding == "utf-8" {
 		return &s, nil
@@ -94,23 +94,23 @@ func eitherText(b []byte) (text, encoded *string) {
 	return nil, &s
 }
 
-// lineReader gives the lines of an input, and knows where it is.
+// lineReader reads lines and tracks its position in the input.
 type lineReader struct {
 	r      *bufio.Reader
-	offset int64 // behind the last line
-	lines  int64 // so far
+	offset int64 // byte offset just past the last line read
+	lines  int64 // number of lines read so far
 }
 
 func newLineReader(r io.Reader, offset, lines int64) *lineReader {
 	return &lineReader{r: bufio.NewReaderSize(r, 256<<10), offset: offset, lines: lines}
 }
 
-// next is the next line that is not blank, without its end, and without a byte
-// order mark, which may also stand where two files were joined; io.EOF behind the
-// last. The line is the caller's.
+// next returns the next non-blank line, or io.EOF at the end of the input. It strips surrounding
+// white space and a leading byte order mark, which can appear on any line if files were
+// concatenated. The caller may retain the returned slice.
 func (l *lineReader) next() ([]byte, error) {
 	for {
-		line, err := l.raw()
+		line, err := l.readLine()
 		if len(line) > 0 {
 			l.lines++
 		}
@@ -123,8 +123,8 @@ func (l *lineReader) next() ([]byte, error) {
 	}
 }
 
-// raw is the next line with its end, which the last one may lack.
-func (l *lineReader) raw() (line []byte, err error) {
+// readLine returns the next line including its newline. The last line may have no newline.
+func (l *lineReader) readLine() (line []byte, err error) {
 	for {
 		part, err := l.r.ReadSlice('\n')
 		line = append(line, part...)
@@ -133,7 +133,7 @@ func (l *lineReader) raw() (line []byte, err error) {
 			return line, err
 		}
 		if len(line) > maxLineBytes {
-			return nil, fmt.Errorf("line %d has more than %d bytes", l.lines+1, maxLineBytes)
+			return nil, fmt.Errorf("line %d is longer than %d bytes", l.lines+1, maxLineBytes)
 		}
 	}
 }

@@ -13,89 +13,89 @@ import (
 )
 
 const (
-	// importShow and importKeep are how often progress is shown, and kept on
-	// disk.
-	importShow = 200 * time.Millisecond
-	importKeep = time.Second
-	// maxAhead is how many batches there are at most, for each that may be under
-	// way, whose lines are not all before the place that the import has reached.
-	maxAhead = 4
+	// importDrawInterval is how often the progress bar is redrawn, and importSaveInterval is how
+	// often the progress is saved to disk.
+	importDrawInterval = 200 * time.Millisecond
+	importSaveInterval = time.Second
+	// windowFactor limits how far an import can run ahead of its oldest unacknowledged batch: by at
+	// most windowFactor times the concurrency, in batches.
+	windowFactor = 4
 )
 
-// lineImporter sends the lines of an input in batches, several at once, and knows
-// up to where all are acknowledged.
+// lineImporter sends the lines of an input in concurrent batches, and tracks the offset up to which
+// all lines have been acknowledged.
 //
-// Before the second line of a key is sent, the first is acknowledged, and that
-// is on disk: two of them are never under way together, and after an import was
-// ended the first is not sent again while the second stays. A line replaces what
-// its key has, whatever the bucket's mode.
+// If two lines have the same key, the second is sent only after the first has been acknowledged and
+// that progress has been saved to disk. The two lines are therefore never in flight together, and a
+// resumed import never resends the first line on top of the second. Each line replaces the key's
+// current value, whatever the bucket's conflict mode.
 type lineImporter struct {
 	opts importOptions
-	file *os.File // the input where a state is kept of it; else nil
-	// repeated is the last line that an earlier run of this import may have sent.
-	repeated int64
-	send     func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error)
-	progress func(importState)
+	file *os.File // the input if the import is resumable, otherwise nil
+	// lastMaybeSent is the number of the last line that an earlier run of this import may have
+	// sent.
+	lastMaybeSent int64
+	send          func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error)
+	progress      func(importState)
 
-	state importState // of what is acknowledged; guarded by mu while batches are under way
+	state importState // acknowledged progress; guarded by mu while batches are in flight
 
-	mu      sync.Mutex
-	batches []*importBatch      // that were begun, in order; those at the front that are done go away
-	keys    map[string]struct{} // of lines that the state on disk does not cover
-	acked   []string            // keys that go from there when it does
-	ahead   chan struct{}       // an element for each of batches
-	shown   time.Time
-	kept    time.Time
-	failure error // of the first lines among those that failed
-	failed  int64 // the number of the first of these lines
+	mu          sync.Mutex
+	batches     []*importBatch      // started batches in input order; removed from the front when done
+	unsavedKeys map[string]struct{} // keys of the lines that the saved state does not cover yet
+	acked       []string            // keys to remove from unsavedKeys at the next save
+	window      chan struct{}       // semaphore with one element for each entry in batches
+	lastDrawn   time.Time
+	lastSaved   time.Time
+	failure     error // error of the failed batch that comes first in the input
+	failedLine  int64 // number of the first line of that batch
 }
 
-// importBatch is lines that are sent together.
+// importBatch is a group of lines that are sent in one request.
 type importBatch struct {
 	ops   []client.Op
-	lines []int64 // their numbers in the input
+	lines []int64 // line number of each operation
 	bytes int
-	// end is the offset, and last the number of lines, up to which the batch
-	// and those before it go.
-	end, last int64
-	done      bool
+	// endOffset and lastLine are the input position just past the last line of the batch.
+	endOffset, lastLine int64
+	done                bool
 }
 
-// run imports until the input or ctx ends, or a line cannot be written: then the
-// batches under way are ended, but no other is begun.
+// run imports lines until the input ends, ctx is done, or a line cannot be written. After a failure
+// it starts no new batches, but waits for those in flight.
 func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	stop, cancel := context.WithCancel(ctx)
 	defer cancel()
-	i.keys = map[string]struct{}{}
-	if err := i.keep(); err != nil { // what the operations are derived from comes before the first of them
+	i.unsavedKeys = map[string]struct{}{}
+	if err := i.saveState(); err != nil { // persist the import ID before any idempotency key uses it
 		return err
 	}
-	var under sync.WaitGroup
-	places := make(chan struct{}, i.opts.concurrency)
-	i.ahead = make(chan struct{}, maxAhead*i.opts.concurrency)
-	begin := func(b *importBatch) {
+	var inFlight sync.WaitGroup
+	slots := make(chan struct{}, i.opts.concurrency)
+	i.window = make(chan struct{}, windowFactor*i.opts.concurrency)
+	startBatch := func(b *importBatch) {
 		if len(b.ops) == 0 {
 			return
 		}
 		select {
-		case i.ahead <- struct{}{}:
+		case i.window <- struct{}{}:
 		case <-stop.Done():
 			return
 		}
-		places <- struct{}{} // batches end with ctx
+		slots <- struct{}{} // cannot block forever: batches end when ctx is done
 		i.mu.Lock()
 		i.batches = append(i.batches, b)
 		i.mu.Unlock()
-		under.Go(func() {
-			defer func() { <-places }()
-			if err := i.carry(ctx, b); err != nil {
-				i.fail(b, err)
+		inFlight.Go(func() {
+			defer func() { <-slots }()
+			if err := i.sendBatch(ctx, b); err != nil {
+				i.recordFailure(b, err)
 				cancel()
 			}
 		})
 	}
-	err := i.gather(stop, input, begin, &under)
-	under.Wait()
+	err := i.readBatches(stop, input, startBatch, &inFlight)
+	inFlight.Wait()
 	switch {
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
@@ -105,23 +105,24 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	return errors.Join(err, i.finish(err == nil))
 }
 
-// fail keeps the error of a batch, if it is the first in the input so far.
-func (i *lineImporter) fail(b *importBatch, err error) {
+// recordFailure records the error of a batch, unless an earlier batch in the input has also failed.
+func (i *lineImporter) recordFailure(b *importBatch, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if first := b.lines[0]; i.failure == nil || first < i.failed {
-		i.failure, i.failed = err, first
+	if first := b.lines[0]; i.failure == nil || first < i.failedLine {
+		i.failure, i.failedLine = err, first
 	}
 }
 
-// gather makes batches of the lines. It is nil only at the end of the input.
-func (i *lineImporter) gather(ctx context.Context, input io.Reader, begin func(*importBatch), under *sync.WaitGroup) error {
+// readBatches groups the input lines into batches and calls startBatch for each. It returns nil
+// only if it reached the end of the input.
+func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBatch func(*importBatch), inFlight *sync.WaitGroup) error {
 	lines := newLineReader(input, i.state.Offset, i.state.Lines)
 	b := &importBatch{}
 	for ctx.Err() == nil {
 		line, err := lines.next()
 		if err != nil {
-			begin(b)
+			startBatch(b)
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
@@ -129,21 +130,21 @@ func (i *lineImporter) gather(ctx context.Context, input io.Reader, begin func(*
 		}
 		op, err := parseRecord(line)
 		if err != nil {
-			begin(b)
+			startBatch(b)
 			return fmt.Errorf("line %d: %w", lines.lines, err)
 		}
 		op.IdempotencyKey = i.state.idempotencyKey(lines.offset, line)
 		op.Replace = true
-		if i.underWay(op.Key) {
-			begin(b)
+		if i.hasUnsavedLine(op.Key) {
+			startBatch(b)
 			b = &importBatch{}
-			under.Wait()
-			if err := errors.Join(i.keep(), ctx.Err()); err != nil {
+			inFlight.Wait()
+			if err := errors.Join(i.saveState(), ctx.Err()); err != nil {
 				return err
 			}
 		}
 		if len(b.ops) == maxImportLines || len(b.ops) > 0 && b.bytes+len(line) > maxImportBytes {
-			begin(b)
+			startBatch(b)
 			b = &importBatch{}
 		}
 		i.add(b, op, lines, len(line))
@@ -151,26 +152,27 @@ func (i *lineImporter) gather(ctx context.Context, input io.Reader, begin func(*
 	return ctx.Err()
 }
 
-// underWay says whether a line of the key is not acknowledged and on disk yet.
-func (i *lineImporter) underWay(key string) bool {
+// hasUnsavedLine reports whether an earlier line with this key is not yet covered by the saved
+// state.
+func (i *lineImporter) hasUnsavedLine(key string) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_, ok := i.keys[key]
+	_, ok := i.unsavedKeys[key]
 	return ok
 }
 
 func (i *lineImporter) add(b *importBatch, op client.Op, lines *lineReader, bytes int) {
 	b.ops, b.lines = append(b.ops, op), append(b.lines, lines.lines)
 	b.bytes += bytes
-	b.end, b.last = lines.offset, lines.lines
+	b.endOffset, b.lastLine = lines.offset, lines.lines
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.keys[op.Key] = struct{}{}
+	i.unsavedKeys[op.Key] = struct{}{}
 }
 
-// carry sends a batch, and is nil when all its lines are acknowledged.
-func (i *lineImporter) carry(ctx context.Context, b *importBatch) error {
-	results, err := i.send(ctx, b.ops, b.lines[0] > i.repeated)
+// sendBatch sends b. It returns nil if all its lines were acknowledged.
+func (i *lineImporter) sendBatch(ctx context.Context, b *importBatch) error {
+	results, err := i.send(ctx, b.ops, b.lines[0] > i.lastMaybeSent)
 	if err != nil {
 		return fmt.Errorf("lines %d to %d: %w", b.lines[0], b.lines[len(b.lines)-1], err)
 	}
@@ -182,59 +184,59 @@ func (i *lineImporter) carry(ctx context.Context, b *importBatch) error {
 	return i.acknowledge(b)
 }
 
-// acknowledge goes on to the end of the batches that are done.
+// acknowledge marks b as done and advances the import's position past all leading batches that are
+// done.
 func (i *lineImporter) acknowledge(b *importBatch) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	b.done = true
 	for len(i.batches) > 0 && i.batches[0].done {
 		first := i.batches[0]
-		i.state.Offset, i.state.Lines = first.end, first.last
+		i.state.Offset, i.state.Lines = first.endOffset, first.lastLine
 		for _, op := range first.ops {
 			i.acked = append(i.acked, op.Key)
 		}
 		i.batches = i.batches[1:]
-		<-i.ahead
+		<-i.window
 	}
 	now := time.Now()
-	if now.Sub(i.shown) >= importShow {
-		i.shown = now
+	if now.Sub(i.lastDrawn) >= importDrawInterval {
+		i.lastDrawn = now
 		i.progress(i.state)
 	}
-	if i.file != nil && now.Sub(i.kept) < importKeep {
+	if i.file != nil && now.Sub(i.lastSaved) < importSaveInterval {
 		return nil
 	}
-	return i.keepLocked()
+	return i.saveStateLocked()
 }
 
-func (i *lineImporter) keep() error {
+func (i *lineImporter) saveState() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.keepLocked()
+	return i.saveStateLocked()
 }
 
-// keepLocked puts the state on disk, if one is kept.
-func (i *lineImporter) keepLocked() (err error) {
+// saveStateLocked saves the state to disk if the import is resumable. i.mu must be held.
+func (i *lineImporter) saveStateLocked() (err error) {
 	if i.file != nil {
-		i.kept = time.Now()
+		i.lastSaved = time.Now()
 		if i.state.Before, err = digestBefore(i.file, i.state.Offset); err == nil {
 			err = i.state.save(i.opts.statePath)
 		}
 	}
 	if err == nil {
 		for _, key := range i.acked {
-			delete(i.keys, key)
+			delete(i.unsavedKeys, key)
 		}
 		i.acked = nil
 	}
 	return err
 }
 
-// finish keeps the state of an import that was ended; that of a complete one is
-// of no use any more.
+// finish saves the state of an interrupted import, or removes the state file of a complete one.
 func (i *lineImporter) finish(complete bool) error {
 	if i.file == nil || !complete {
-		return i.keep()
+		return i.saveState()
 	}
 	if err := os.Remove(i.opts.statePath); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err

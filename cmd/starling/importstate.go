@@ -13,48 +13,48 @@ import (
 	"path/filepath"
 )
 
-// importState is what an import remembers in a file of its own, so that one
-// that was ended goes on where it was.
+// importState is the progress of an import. It is saved to a file so that an interrupted import can
+// resume.
 type importState struct {
 	Version int    `json:"version"`
 	Bucket  string `json:"bucket"`
-	// ID names the import: the operations of its lines are derived from it, so
-	// that a line that is sent again is the same put.
+	// ID identifies the import. Each line's idempotency key is derived from it, so that a line that
+	// is sent again counts as a retry of the same put.
 	ID string `json:"import_id"`
-	// All lines before Offset are acknowledged; Lines counts them.
+	// Offset is the byte offset before which all lines are acknowledged. Lines is their number.
 	Offset int64 `json:"offset"`
 	Lines  int64 `json:"lines"`
-	// Before is a digest of the bytes before Offset, so that another file, or
-	// one that was edited, is noticed.
+	// Before is a digest of the bytes just before Offset. It detects that the input has been
+	// replaced or edited.
 	Before string `json:"before"`
 }
 
 const (
 	importStateVersion = 1
-	// stateWindow is how many bytes before the offset the digest is of.
-	stateWindow = 4 << 10
-	// maxStateBytes bounds the file of a state.
+	// digestWindow is the number of bytes before the offset that the digest covers.
+	digestWindow = 4 << 10
+	// maxStateBytes is the maximum size of a state file.
 	maxStateBytes = 64 << 10
 )
 
 func newImportState(bucket string) importState {
 	var id [16]byte
-	_, _ = rand.Read(id[:]) // it never fails
+	_, _ = rand.Read(id[:]) // never fails
 	return importState{Version: importStateVersion, Bucket: bucket, ID: hex.EncodeToString(id[:])}
 }
 
-// idempotencyKey names the put of a line that ends at an offset. Where it stands
-// is part of it: the same line further down is another put, for the value of its
-// key may be another in between.
+// idempotencyKey returns the idempotency key for the line that ends at offset end. The offset is
+// part of the key because an identical line later in the input is a separate put: another line may
+// have changed the value in between.
 func (s *importState) idempotencyKey(end int64, line []byte) string {
 	h := sha256.New()
-	_, _ = fmt.Fprintf(h, "%s %d ", s.ID, end) // a hash takes every write
+	_, _ = fmt.Fprintf(h, "%s %d ", s.ID, end) // writing to a hash never fails
 	h.Write(line)
 	return "import-" + hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// loadImportState reads the state of an import of this input; a new one where
-// there is no file.
+// loadImportState reads the state file at path and checks that it matches bucket and input. If the
+// file does not exist, it returns a new state.
 func loadImportState(path, bucket string, input io.ReaderAt) (importState, error) {
 	text, err := readBounded(path, maxStateBytes)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -66,17 +66,17 @@ func loadImportState(path, bucket string, input io.ReaderAt) (importState, error
 	}
 	switch {
 	case err != nil:
-		return s, fmt.Errorf("the state %s: %w", path, err)
+		return s, fmt.Errorf("read state file %s: %w", path, err)
 	case s.Version != importStateVersion || s.ID == "" || s.Offset < 0 || s.Lines < 0:
-		return s, fmt.Errorf("the state %s is of another version of this program", path)
-	case s.Bucket != bucket && s.Offset == 0: // it was refused before its first line
+		return s, fmt.Errorf("state file %s was written by a different version of starling", path)
+	case s.Bucket != bucket && s.Offset == 0: // the earlier import failed before its first line
 		return newImportState(bucket), nil
 	case s.Bucket != bucket:
-		return s, usagef("the state %s is of an import into bucket %s; remove it to begin anew", path, s.Bucket)
+		return s, usagef("state file %s belongs to an import into bucket %s; remove it to start over", path, s.Bucket)
 	}
 	before, err := digestBefore(input, s.Offset)
 	if err != nil || before != s.Before {
-		return s, usagef("the state %s is of another file, or of one that was changed; remove it to begin anew", path)
+		return s, usagef("state file %s belongs to a different or modified input file; remove it to start over", path)
 	}
 	return s, nil
 }
@@ -86,13 +86,13 @@ func readBounded(path string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // only read from
+	defer func() { _ = f.Close() }() // the file is read-only
 	return io.ReadAll(io.LimitReader(f, limit))
 }
 
-// digestBefore is a digest of the bytes before an offset.
+// digestBefore returns a digest of up to digestWindow bytes that precede offset.
 func digestBefore(input io.ReaderAt, offset int64) (string, error) {
-	b := make([]byte, min(offset, stateWindow))
+	b := make([]byte, min(offset, digestWindow))
 	if _, err := input.ReadAt(b, offset-int64(len(b))); err != nil && !(err == io.EOF && len(b) == 0) {
 		return "", err
 	}
@@ -100,31 +100,30 @@ func digestBefore(input io.ReaderAt, offset int64) (string, error) {
 	return hex.EncodeToString(sum[:8]), nil
 }
 
-// save puts the state on disk in place of the last one. The file that it is
-// written to first has always the same name: one that a killed import left behind
-// is written over.
+// save atomically replaces the state file at path. The temporary file has a fixed name, so a
+// leftover from a killed import is overwritten.
 func (s *importState) save(path string) error {
 	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	next := path + ".new"
-	f, err := os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	tmp := path + ".new"
+	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return fmt.Errorf("keeping the place of the import (--state says where): %w", err)
+		return fmt.Errorf("save import progress (use --state to choose another file): %w", err)
 	}
 	_, err = f.Write(append(text, '\n'))
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err == nil {
-		err = os.Rename(next, path)
+		err = os.Rename(tmp, path)
 	}
 	if err != nil {
-		return errors.Join(err, os.Remove(next))
+		return errors.Join(err, os.Remove(tmp))
 	}
 	return syncDir(filepath.Dir(path))
 }
 
-// syncDir makes a rename durable.
+// syncDir syncs a directory, which makes a rename within it durable.
 func syncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {

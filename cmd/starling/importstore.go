@@ -25,7 +25,7 @@ import (
 
 var importFormats = []string{"ndjson", "redis", "etcd", "consul", "dynamodb", "riak"}
 
-// formatFlags are the flags of import that only some formats take.
+// formatFlags lists the import flags that are valid only with certain --from formats.
 var formatFlags = []struct{ flags, formats []string }{
 	{[]string{"state", "r", "pr", "sloppy"}, []string{"ndjson"}},
 	{[]string{"report", "rename"}, importFormats[1:]},
@@ -34,7 +34,7 @@ var formatFlags = []struct{ flags, formats []string }{
 	{[]string{"riak-bucket", "riak-http"}, []string{"riak"}},
 }
 
-// storeFlags are those of an import from another store.
+// storeFlags holds the flags for importing from another store.
 type storeFlags struct {
 	from, report string
 	rename       map[string]string
@@ -46,37 +46,37 @@ type storeFlags struct {
 func (s *storeFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&s.from, "from", "ndjson", "`format`: "+strings.Join(importFormats, ", "))
-	f.StringVar(&s.report, "report", "", "new `file` for a line of JSON about each key that was left out, changed, skipped or replaced")
-	f.StringToStringVar(&s.rename, "rename", nil, "give a bucket another name than it would get: `OLD=NEW`")
+	f.StringVar(&s.report, "report", "", "write a JSON line to this new `file` for each key that was left out, changed, skipped or replaced")
+	f.StringToStringVar(&s.rename, "rename", nil, "import a bucket under a different name: `OLD=NEW`")
 	f.BoolVar(&s.skipLeased, "skip-leased", false, "etcd, consul: skip keys that have a lease or are locked")
-	f.StringSliceVar(&s.dynamoDB.Key, "key", nil, "dynamodb: the attributes of the table's key, `PARTITION[,SORT]`")
-	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "", "dynamodb: `name` of the attribute that says when an item expires")
-	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil, "riak: what to read, `TYPE[/BUCKET]`; may be repeated")
+	f.StringSliceVar(&s.dynamoDB.Key, "key", nil, "dynamodb: the table's key attributes, `PARTITION[,SORT]`")
+	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "", "dynamodb: `name` of the attribute that holds an item's expiry time")
+	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil, "riak: bucket type or bucket to import, `TYPE[/BUCKET]`; repeatable")
 	f.StringVar(&s.riak.HTTP, "riak-http", "", "riak: `URL` of a node's HTTP interface (default port 8098 of the first node)")
-	complete(cmd, "from", importFormats...)
+	completeFlag(cmd, "from", importFormats...)
 }
 
-// check checks the flags and arguments against the format.
-func (s *storeFlags) check(cmd *cobra.Command, args []string) error {
+// validate checks that the flags and arguments are valid for the --from format.
+func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	if !slices.Contains(importFormats, s.from) {
-		return usagef("--from %s: %s are allowed", s.from, strings.Join(importFormats, ", "))
+		return usagef("invalid --from %s: must be one of %s", s.from, strings.Join(importFormats, ", "))
 	}
 	for _, only := range formatFlags {
-		if err := refuseFlags(cmd, "--from "+strings.Join(only.formats, ", "), only.flags...); err != nil && !slices.Contains(only.formats, s.from) {
+		if err := rejectFlags(cmd, "--from "+strings.Join(only.formats, ", "), only.flags...); err != nil && !slices.Contains(only.formats, s.from) {
 			return err
 		}
 	}
 	switch {
 	case s.from == "riak" && len(s.riak.Buckets) == 0:
-		return usagef("--riak-bucket is missing: Riak does not tell clients its bucket types, so name each one that riak admin bucket-type list shows, default included")
+		return usagef("--riak-bucket is required: Riak does not let clients list bucket types, so pass each type shown by riak admin bucket-type list, including default")
 	case s.from == "riak":
-		return exactly("NODE[,NODE...]")(cmd, args)
+		return exactArgs("NODE[,NODE...]")(cmd, args)
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
 		return usagef("--key must name the table's partition key, and its sort key if it has one: --key id,created")
 	case s.from == "ndjson" && len(args) != 2:
-		return exactly("BUCKET")(cmd, args)
+		return exactArgs("BUCKET")(cmd, args)
 	}
-	return exactly("BUCKET", "FILE")(cmd, args)
+	return exactArgs("BUCKET", "FILE")(cmd, args)
 }
 
 func (s *storeFlags) source(args []string, concurrency int) source.Source {
@@ -103,7 +103,7 @@ func (s *storeFlags) source(args []string, concurrency int) source.Source {
 	return s.riak
 }
 
-// importStore imports from another store.
+// importStore copies the data of another store into the cluster and prints a report.
 func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, from source.Source) (err error) {
 	c, batch, err := a.dialBulk(o.consistency)
 	if err != nil {
@@ -112,7 +112,7 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 	defer c.Close()
 	notes := bufio.NewWriter(io.Discard)
 	if s.report != "" {
-		f, openErr := os.OpenFile(s.report, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // a slip must not overwrite the dump
+		f, openErr := os.OpenFile(s.report, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // O_EXCL: a typo must not overwrite the dump
 		if openErr != nil {
 			return usagef("--report: %w", openErr)
 		}
@@ -124,27 +124,28 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 		limits := config.Config{MaxValueBytes: a.maxValueBytes(ctx)}
 		opts.MaxValueBytes, opts.MaxObjectBytes = int(limits.MaxValueBytes), limits.MaxObjectBytes()
 	}
-	bar, start, shown, keys := a.newBar(), time.Now(), time.Now(), 0
-	bar.draw("looking through the source")
+	bar, start, lastDrawn, keys := a.newProgressBar(), time.Now(), time.Now(), 0
+	bar.draw("scanning the source")
 	opts.Done = func(r source.Record) error {
-		if keys++; time.Since(shown) >= importShow {
-			shown = time.Now()
-			bar.draw(fmt.Sprintf("%s, %.0f/s, in %s", words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), printable(r.Bucket.Origin)))
+		if keys++; time.Since(lastDrawn) >= importDrawInterval {
+			lastDrawn = time.Now()
+			bar.draw(fmt.Sprintf("%s, %.0f keys/s, reading %s", words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), printable(r.Bucket.Origin)))
 		}
 		return writeNotes(notes, r)
 	}
-	report, err := importer.Copy(endAtSignal(ctx, func() {}), from, opts)
+	report, err := importer.Copy(cancelOnSignal(ctx, func() {}), from, opts)
 	bar.clear()
-	doc := copiedDoc{Report: report, DryRun: o.dryRun, Complete: err == nil}
+	doc := storeImportDoc{Report: report, DryRun: o.dryRun, Complete: err == nil}
 	if err == nil && slices.ContainsFunc(report.Notes, func(n *importer.NoteCount) bool { return n.Outcome == source.LeftOut }) {
-		err = errLeftOut
+		err = errPartialImport
 	}
-	return errors.Join(err, a.printCopied(doc))
+	return errors.Join(err, a.printStoreImport(doc))
 }
 
-// maxValueBytes asks a node for that setting, which takes the right to operate.
+// maxValueBytes fetches a node's max_value_bytes setting, which requires the operate permission. If
+// that fails, it returns the default.
 func (a *app) maxValueBytes(ctx context.Context) int64 {
-	node, err := ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
+	node, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
 		return c.Node(ctx, a.endpoints()[0])
 	})
 	if err == nil {
@@ -152,11 +153,11 @@ func (a *app) maxValueBytes(ctx context.Context) int64 {
 			return size
 		}
 	}
-	a.note("the node does not tell its max_value_bytes; assuming the default of 1 MiB")
+	a.note("could not read the node's max_value_bytes; assuming the default of 1 MiB")
 	return 1 << 20
 }
 
-// noteDoc is a line of --report.
+// noteDoc is one line of the --report file.
 type noteDoc struct {
 	Origin    string  `json:"origin"`
 	Bucket    string  `json:"bucket"`
@@ -168,7 +169,7 @@ type noteDoc struct {
 func writeNotes(w io.Writer, r source.Record) error {
 	for _, note := range r.Notes {
 		doc := noteDoc{Origin: r.Bucket.Origin, Bucket: r.Bucket.Name, Note: note}
-		doc.Key, doc.KeyBase64 = eitherText([]byte(r.Key))
+		doc.Key, doc.KeyBase64 = encodeField([]byte(r.Key))
 		if err := json.NewEncoder(w).Encode(doc); err != nil {
 			return err
 		}
@@ -176,14 +177,14 @@ func writeNotes(w io.Writer, r source.Record) error {
 	return nil
 }
 
-// copiedDoc is what became of an import from another store.
-type copiedDoc struct {
+// storeImportDoc is the JSON output of an import from another store.
+type storeImportDoc struct {
 	importer.Report
 	DryRun   bool `json:"dry_run"`
 	Complete bool `json:"complete"`
 }
 
-func (a *app) printCopied(d copiedDoc) error {
+func (a *app) printStoreImport(d storeImportDoc) error {
 	switch {
 	case a.output == outputJSON:
 		return a.printJSON(d)
@@ -205,13 +206,13 @@ func (a *app) printCopied(d copiedDoc) error {
 			l.add(plain, "    %s", example)
 		}
 		if more := n.Count - int64(len(n.Examples)); more > 0 {
-			l.add(plain, "    and %d more, which --report names", more)
+			l.add(plain, "    and %d more; use --report to list them", more)
 		}
 	}
 	if d.DryRun {
 		l.add(plain, "this was a dry run: nothing was written")
 	} else if !d.Complete {
-		l.add(amber, "stopped before the end; running it again doubles nothing")
+		l.add(amber, "the import is incomplete; it is safe to run it again")
 	}
 	return errors.Join(a.printTable(t), a.printLines(l))
 }

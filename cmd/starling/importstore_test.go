@@ -52,24 +52,24 @@ func TestImportFromAnotherStore(t *testing.T) {
 
 	for args, text := range map[string]string{
 		"--from mysql b f": "redis, etcd", "--from redis b": "FILE", "--from riak host": "--riak-bucket", "--from dynamodb b f": "--key",
-		"--from redis b f --skip-leased": "only for --from etcd", "b f --report r": "only for", "--from etcd b f --state s": "only for",
+		"--from redis b f --skip-leased": "can only be used with --from etcd", "b f --report r": "can only be used with", "--from etcd b f --state s": "can only be used with",
 	} {
 		c.run(strings.Fields("import "+args)...).want(t, exitUsage, text)
 	}
 }
 
-func TestAddressesOfRiak(t *testing.T) {
+func TestRiakAddressDefaults(t *testing.T) {
 	got := (&storeFlags{from: "riak"}).source([]string{"a,b:1,[::1]"}, 1)
 	if want := (source.Riak{Nodes: []string{"a:8087", "b:1", "[::1]:8087"}, HTTP: "http://a:8098", Readers: 4}); !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }
 
-func TestDryRunOfLines(t *testing.T) {
+func TestImportDryRun(t *testing.T) {
 	n := newBucketNode()
 	path := writeFile(t, linesOf(3)+"x\n")
 	n.cli(t).run("import", "b", path, "--dry-run").want(t, exitFailed, "checked 3 lines", "line 4")
-	if n.batches > 0 || exists(path+".import-state") {
+	if n.batches > 0 || fileExists(path+".import-state") {
 		t.Errorf("a dry run sent %d batches, or left a state", n.batches)
 	}
 }

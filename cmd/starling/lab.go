@@ -15,14 +15,14 @@ import (
 	"starling/tools/lab/chaos"
 )
 
-// newLabCommand groups the commands that break a cluster on purpose.
+// newLabCommand returns the "lab" command group, which injects faults into a local cluster.
 func newLabCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lab",
-		Short: "Break a cluster on this machine, and see what happens",
+		Short: "Inject faults into a local cluster and watch what happens",
 		Long: `The lab runs real nodes on loopback, and kills, pauses and partitions them. It
-needs bash, but no privileges. It always starts a cluster of its own, and cannot
-touch any other. Ctrl-C leaves no process and no data behind.`,
+requires bash, but no special privileges. It always starts its own cluster and
+cannot affect any other. Ctrl-C stops all its processes and removes their data.`,
 		Example: "  starling lab tour\n  starling lab chaos --duration 10m",
 	}
 	cmd.AddCommand(newTourCommand(a), newChaosCommand(a), newCheckCommand(a))
@@ -34,35 +34,36 @@ func newChaosCommand(a *app) *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "chaos",
-		Short: "Strike a busy cluster with random faults, and check every answer",
-		Long: `Start a cluster, keep twelve clients busy with it, and strike every few seconds:
+		Short: "Inject random faults under load and check every response",
+		Long: `Start a cluster, run twelve clients against it, and inject a fault every few seconds:
 
-  kill    SIGKILL one or two nodes, and start them again
-  pause   SIGSTOP a node
-  cut     split the cluster, cut one link, or cut all links into a node
-  slow    delay a node's links, or drop some of their packets
-  disk    have a disk report that it is full, or sync slowly
-  clock   make a clock jump ahead or back
+  kill   SIGKILL one or two nodes, and restart them
+  pause  SIGSTOP a node
+  cut    partition the cluster, cut one link, or cut all links into a node
+  slow   delay a node's links, or drop some of their packets
+  disk   make a disk report that it is full, or sync slowly
+  clock  make a clock jump forward or backward
 
-Calls may fail meanwhile, but no answer may be wrong. In the end the cluster must
-heal, and the whole history is checked. A violation is printed with the calls that
-show it, and the exit code is 1. The history and the nodes' logs are kept.
+Requests may fail during the faults, but no response may be incorrect. At the end
+the cluster must recover, and the whole history is checked. Any violation is printed
+with the requests that demonstrate it, and the exit code is 1. The history and the
+nodes' logs are saved.
 
-Ctrl-C judges the calls so far, also with exit code 1. They are kept only if they
-show a violation, or if the faults were already over.`,
+Ctrl-C checks the history so far and exits with code 1. In that case the history is
+saved only if it shows a violation or if fault injection had already finished.`,
 		Example: "  starling lab chaos\n  starling lab chaos --duration 10m --faults kill,pause,cut,slow,disk,clock",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			o.Seed = cmp.Or(o.Seed, 1+rand.Uint64N(1e6))
 			s, err := chaos.Plan(o)
 			if err != nil {
 				return usageError{err}
 			}
-			ctx := endAtSignal(cmd.Context(), func() {})
+			ctx := cancelOnSignal(cmd.Context(), func() {})
 			dir = cmp.Or(dir, fmt.Sprint(time.Now().Format("chaos-20060102-150405-"), os.Getpid()))
-			// Find out now, not in ten minutes, if the history cannot be kept.
+			// Check that the directory can be created now, instead of failing after a long run.
 			if err := os.Mkdir(dir, 0o755); err != nil {
-				return usagef("%v: name a new directory with --keep", err)
+				return usagef("%v: specify a new directory with --keep", err)
 			}
 			if err := os.Remove(dir); err != nil {
 				return err
@@ -77,43 +78,43 @@ show a violation, or if the faults were already over.`,
 			}
 			v := report.Judge()
 			if ctx.Err() != nil && time.Since(report.Began) < o.Duration && (len(v.Violations) == 0 || v.Writes == 0) {
-				fmt.Fprintln(timeline) // nothing is worth keeping
-			} else if unsaved := report.Save(dir); unsaved != nil {
-				err = errors.Join(err, unsaved)
+				fmt.Fprintln(timeline) // interrupted without a violation: save nothing
+			} else if saveErr := report.Save(dir); saveErr != nil {
+				err = errors.Join(err, saveErr)
 			} else {
-				fmt.Fprintf(timeline, "\nThe history and the logs are kept. To check again: starling lab check %s\n\n", words.Shell(dir))
+				fmt.Fprintf(timeline, "\nThe history and the logs were saved. To check them again: starling lab check %s\n\n", words.Shell(dir))
 			}
-			return errors.Join(err, a.printVerdict(v))
+			return errors.Join(err, a.printChaosResult(v))
 		},
 	}
 	f := cmd.Flags()
-	f.DurationVar(&o.Duration, "duration", time.Minute, "how long clients work and faults strike")
-	f.StringSliceVar(&o.Faults, "faults", chaos.Faults(), "the faults to make, comma-separated")
+	durationVar(f, &o.Duration, "duration", time.Minute, "how long to run the clients and inject faults")
+	f.StringSliceVar(&o.Faults, "faults", chaos.Faults(), "faults to inject, comma-separated")
 	f.IntVar(&o.Nodes, "nodes", 5, "number of nodes, 3 to 9")
-	f.IntVar(&o.Rate, "rate", 100, "calls a second at most, 1 to 1000")
-	f.Uint64Var(&o.Seed, "seed", 0, "repeat the faults of an earlier run (default random)")
+	f.IntVar(&o.Rate, "rate", 100, "maximum requests per second, 1 to 1000")
+	f.Uint64Var(&o.Seed, "seed", 0, "random seed; reuse one to repeat the faults of an earlier run (default random)")
 	f.StringVar(&dir, "keep", "", "new `directory` for the history and the logs (default chaos-DATE-TIME-PID)")
-	complete(cmd, "faults", chaos.Faults()...)
+	completeFlag(cmd, "faults", chaos.Faults()...)
 	return cmd
 }
 
 func newCheckCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "check DIR",
-		Short:   "Check the history that a run of chaos has kept",
+		Short:   "Check a history saved by lab chaos",
 		Example: "  starling lab check chaos-20270102-150405-4711",
-		Args:    exactly("DIR"),
+		Args:    exactArgs("DIR"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			report, err := chaos.Load(args[0])
 			if err != nil {
 				return err
 			}
-			return a.printVerdict(report.Judge())
+			return a.printChaosResult(report.Judge())
 		},
 	}
 }
 
-func (a *app) printVerdict(v chaos.Verdict) (err error) {
+func (a *app) printChaosResult(v chaos.Verdict) (err error) {
 	if a.output == outputJSON {
 		err = a.printJSON(v)
 	} else {
@@ -121,7 +122,7 @@ func (a *app) printVerdict(v chaos.Verdict) (err error) {
 	}
 	switch {
 	case len(v.Violations) > 0:
-		return errors.New("the cluster broke a promise")
+		return errors.New("the cluster violated a consistency guarantee")
 	case v.Unread > 0:
 		return errors.New("the run is incomplete")
 	}

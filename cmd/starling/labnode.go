@@ -14,14 +14,15 @@ import (
 	"starling/tools/lab/rig"
 )
 
-// newLabNodeCommand is serve on a machine that fails on request. It is the only way to get one.
+// newLabNodeCommand returns the hidden "lab-node" command, which is "serve" with fault injection.
+// No other command can enable fault injection.
 func newLabNodeCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "lab-node FAULTS",
-		Short:   "Run a node of a local cluster, with the faults that a file lists",
+		Short:   "Run a lab node that injects the faults listed in a file",
 		Example: "  LAB=1 deploy/local/cluster.sh up   # runs starling lab-node",
 		Hidden:  true,
-		Args:    exactly("FAULTS"),
+		Args:    exactArgs("FAULTS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err != nil {
@@ -29,16 +30,16 @@ func newLabNodeCommand(a *app) *cobra.Command {
 			}
 			for _, addr := range []string{cfg.HTTP, cfg.RPC, cfg.Gossip, cfg.Redis} {
 				if at, _ := netip.ParseAddrPort(addr); addr != "" && !at.Addr().IsLoopback() {
-					return usagef("%s: a node of the lab listens on loopback only; use starling serve", addr)
+					return usagef("%s: lab nodes may only listen on loopback; use starling serve for other addresses", addr)
 				}
 			}
 			ctx, stop := context.WithCancelCause(cmd.Context())
 			defer stop(nil)
 			m := &rig.Machine{File: args[0], Connect: socket.Dial, Abandoned: stop}
 			if _, err := fmt.Sscanf(cfg.Name, "n%d", &m.Node); err != nil {
-				return usagef("--name %s: the nodes of the lab are n1 to n9", cfg.Name)
+				return usagef("invalid --name %s: lab nodes must be named n1 to n9", cfg.Name)
 			}
-			// The script gives node I the ten ports from base + 10*I on.
+			// deploy/local/cluster.sh assigns node i the ten ports starting at base + 10*i.
 			base := portOf(cfg.HTTP) - 10*m.Node
 			m.NodeAt = func(addr string) int { return (portOf(addr) - base) / 10 }
 			if _, err := rig.Read(m.File); err != nil {
@@ -59,7 +60,7 @@ func newLabNodeCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// portOf is the port of an ip:port, and 0 for anything else.
+// portOf returns the port of an ip:port address, or 0 if addr is invalid.
 func portOf(addr string) int {
 	at, _ := netip.ParseAddrPort(addr)
 	return int(at.Port())

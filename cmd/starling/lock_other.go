@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-func ownGroup(*exec.Cmd) {}
+func setProcessGroup(*exec.Cmd) {}
 
-// sendSignal can only kill a command here.
+// sendSignal kills the command, because this platform does not support other signals.
 func sendSignal(cmd *exec.Cmd, _ syscall.Signal) bool { return cmd.Process.Kill() == nil }
 
-func refuseSuspension(*exec.Cmd) (undo func()) { return func() {} }
+func ignoreSuspend(*exec.Cmd) (undo func()) { return func() {} }

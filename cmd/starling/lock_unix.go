@@ -9,10 +9,12 @@ import (
 	"syscall"
 )
 
-// ownGroup has signals reach the children of a command too.
-func ownGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+// setProcessGroup makes cmd start in its own process group, so that signals also reach its
+// children.
+func setProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// sendSignal signals a command, and reports whether anything of it was still there.
+// sendSignal sends s to the command, or to its process group if it has its own. It reports whether
+// any process received the signal.
 func sendSignal(cmd *exec.Cmd, s syscall.Signal) bool {
 	if cmd.SysProcAttr != nil {
 		return syscall.Kill(-cmd.Process.Pid, s) == nil
@@ -20,8 +22,9 @@ func sendSignal(cmd *exec.Cmd, s syscall.Signal) bool {
 	return cmd.Process.Signal(s) == nil
 }
 
-// refuseSuspension keeps Ctrl-Z from stopping the renewals of a command that it does not reach.
-func refuseSuspension(cmd *exec.Cmd) (undo func()) {
+// ignoreSuspend ignores SIGTSTP (Ctrl-Z) if cmd runs in its own process group. The signal would
+// otherwise suspend lease renewal while the command keeps running.
+func ignoreSuspend(cmd *exec.Cmd) (undo func()) {
 	ignored := make(chan os.Signal, 1)
 	if cmd.SysProcAttr != nil {
 		signal.Notify(ignored, syscall.SIGTSTP)

@@ -15,8 +15,8 @@ import (
 	"starling/internal/words"
 )
 
-// listTick is how often the progress of a list is shown.
-const listTick = 100 * time.Millisecond
+// listDrawInterval is how often the progress of a key listing is redrawn.
+const listDrawInterval = 100 * time.Millisecond
 
 func newLsCommand(a *app) *cobra.Command {
 	var o client.KeysOptions
@@ -24,18 +24,18 @@ func newLsCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ls BUCKET",
 		Short: "List the keys of a bucket",
-		Long: `List the keys of a bucket in byte order, one per line; with --values, a table with
-the start of each value. Characters that a terminal cannot show are replaced;
--o json prints the keys unchanged.
+		Long: `List the keys of a bucket in byte order, one per line. --values prints a table that
+includes the start of each value. Unprintable characters are replaced; use -o json
+to get the exact keys.
 
-The keys are read page by page, so one that is written or deleted while the command
-runs may or may not be listed. --consistency says how many owners of every
-partition are read; fallbacks are not asked.`,
+The listing is not a snapshot: keys that are written or deleted while it runs may
+or may not appear. --consistency sets how many owners of each partition are read.
+Fallback nodes are never read.`,
 		Example: `  starling ls carts
   starling ls carts --prefix user/ --limit 20
   starling ls carts --after user/42 --values
   starling ls carts -o json | jq -r '.keys[].key'`,
-		Args: exactly("BUCKET"),
+		Args: exactArgs("BUCKET"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if level != "" {
@@ -45,29 +45,29 @@ partition are read; fallbacks are not asked.`,
 		}
 		switch {
 		case o.Limit < 0:
-			return usagef("--limit %d: 1 or more is allowed, 0 for all", o.Limit)
+			return usagef("invalid --limit %d: must be positive, or 0 for no limit", o.Limit)
 		case cmd.Flags().Changed("r") && o.R < 1:
-			return usagef("--r %d: 1 up to the number of replicas is allowed", o.R)
+			return usagef("invalid --r %d: must be between 1 and the number of replicas", o.R)
 		}
 		o.Level, o.Timeout = client.Level(level), a.timeout
 		return a.listKeys(cmd.Context(), args[0], &o)
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Prefix, "prefix", "", "prefix of the keys")
+	f.StringVar(&o.Prefix, "prefix", "", "list only keys with this prefix")
 	f.StringVar(&o.After, "after", "", "list keys after this one")
 	f.IntVar(&o.Limit, "limit", 0, "maximum number of keys; 0 for all")
 	f.BoolVar(&o.Values, "values", false, "list the values too")
-	f.StringVar(&level, "consistency", "", "consistency `level`: "+strings.Join(levelsOf(false), ", ")+" (default quorum)")
-	f.IntVar(&o.R, "r", 0, "owners of each part that must answer; wins over --consistency")
-	complete(cmd, "consistency", levelsOf(false)...)
+	f.StringVar(&level, "consistency", "", "consistency `level`: "+strings.Join(allowedLevels(false), ", ")+" (default quorum)")
+	f.IntVar(&o.R, "r", 0, "number of owners of each partition that must respond; overrides --consistency")
+	completeFlag(cmd, "consistency", allowedLevels(false)...)
 	return cmd
 }
 
-// keysPrinter prints keys as they come.
+// keysPrinter prints a stream of keys in one output format.
 type keysPrinter interface {
 	begin() error
 	add(k *client.Key) error
-	// end is called however far it came.
+	// end finishes the output. It is called even if the listing failed.
 	end() error
 }
 
@@ -86,11 +86,11 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 	}
 	bar := a.newListBar()
 	defer bar.clear()
-	n, last, shown := 0, "", time.Time{}
+	n, last, lastDrawn := 0, "", time.Time{}
 	err = p.begin()
-	for key, failed := range c.Keys(ctx, bucket, o) {
+	for key, listErr := range c.Keys(ctx, bucket, o) {
 		if err == nil {
-			err = failed
+			err = listErr
 		}
 		if err == nil {
 			err = p.add(&key)
@@ -99,52 +99,52 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 			break
 		}
 		n, last = n+1, key.Name
-		if now := time.Now(); now.Sub(shown) >= listTick {
-			bar.draw(listLine(n, last))
-			shown = now
+		if now := time.Now(); now.Sub(lastDrawn) >= listDrawInterval {
+			bar.draw(listProgressLine(n, last))
+			lastDrawn = now
 		}
 	}
-	if bad := p.end(); err == nil {
-		err = bad
+	if endErr := p.end(); err == nil {
+		err = endErr
 	}
 	if err != nil && n > 0 {
-		err = fmt.Errorf("%w; %s listed, go on with --after %q", err, words.Count(n, "key")+words.Form(n, " was", " were"), last)
+		err = fmt.Errorf("%w; %s listed, resume with --after %q", err, words.Count(n, "key")+words.Form(n, " was", " were"), last)
 	}
 	return err
 }
 
-// newListBar is a bar that is not shown where the keys themselves are.
-func (a *app) newListBar() *bar {
-	b := a.newBar()
-	b.shown = b.shown && !isTerminal(a.out)
+// newListBar returns a progress bar that is disabled if the keys are printed to the terminal too.
+func (a *app) newListBar() *progressBar {
+	b := a.newProgressBar()
+	b.enabled = b.enabled && !isTerminal(a.out)
 	return b
 }
 
-func listLine(n int, last string) string {
-	const most = 40
+func listProgressLine(n int, last string) string {
+	const maxRunes = 40
 	text := printable(last)
-	if utf8.RuneCountInString(text) > most {
-		text = string([]rune(text)[:most]) + "…"
+	if utf8.RuneCountInString(text) > maxRunes {
+		text = string([]rune(text)[:maxRunes]) + "…"
 	}
 	return fmt.Sprintf("%s, up to %s", words.Count(n, "key"), text)
 }
 
-// keyLines prints a key a line.
+// keyLines prints one key per line.
 type keyLines struct{ *app }
 
 func (p *keyLines) begin() error            { return nil }
 func (p *keyLines) add(k *client.Key) error { return p.printLine(plain, "%s", k.Name) }
 func (p *keyLines) end() error              { return nil }
 
-// keysTable prints keys with the beginnings of their values, as many at a time
-// as have one width of columns.
+// keysTable prints keys with a preview of their values. It buffers up to tableRows rows at a time
+// to align the columns.
 type keysTable struct {
 	*app
-	rows *table
-	next bool // rows is not the first part
+	rows    *table
+	flushed bool // whether earlier rows have already been printed
 }
 
-// tableRows is how many rows are aligned with each other.
+// tableRows is the number of rows that keysTable aligns together.
 const tableRows = 100
 
 func (p *keysTable) begin() error {
@@ -157,7 +157,7 @@ func (p *keysTable) add(k *client.Key) error {
 	if n := len(v.Siblings); n > 0 {
 		p.rows.add(amber, k.Name, "-", "-", "-", fmt.Sprintf("%d concurrent values", n))
 	} else {
-		p.rows.add(plain, k.Name, strconv.Itoa(len(v.Data)), dash(v.ContentType), dash(formatTime(v.Modified)), preview(v.Data))
+		p.rows.add(plain, k.Name, strconv.Itoa(len(v.Data)), orDash(v.ContentType), orDash(formatTime(v.Modified)), preview(v.Data))
 	}
 	if len(p.rows.rows) < tableRows {
 		return nil
@@ -166,7 +166,7 @@ func (p *keysTable) add(k *client.Key) error {
 }
 
 func (p *keysTable) end() error {
-	if p.next && len(p.rows.rows) == 0 {
+	if p.flushed && len(p.rows.rows) == 0 {
 		return nil
 	}
 	return p.flush()
@@ -174,19 +174,19 @@ func (p *keysTable) end() error {
 
 func (p *keysTable) flush() error {
 	full := p.rows
-	p.rows, p.next = &table{}, true
+	p.rows, p.flushed = &table{}, true
 	return p.printTable(full)
 }
 
-// keysJSON prints one document, of which the keys are written as they come.
+// keysJSON streams the keys as a single JSON document.
 type keysJSON struct {
 	*app
-	bucket string
-	some   bool
+	bucket  string
+	hasKeys bool
 }
 
-// listedDoc is a key in it; KeyBase64 takes the place of Key where that is not
-// UTF-8.
+// listedDoc is one key in the JSON output of "starling ls". KeyBase64 replaces Key if the key is
+// not valid UTF-8.
 type listedDoc struct {
 	Key         string            `json:"key,omitempty"`
 	KeyBase64   string            `json:"key_base64,omitempty"`
@@ -214,8 +214,8 @@ func (p *keysJSON) add(k *client.Key) error {
 		return err
 	}
 	separator := ",\n    "
-	if !p.some {
-		p.some, separator = true, "\n    "
+	if !p.hasKeys {
+		p.hasKeys, separator = true, "\n    "
 	}
 	_, err = fmt.Fprintf(p.out, "%s%s", separator, line)
 	return err
@@ -242,7 +242,7 @@ func newListedDoc(k *client.Key) (d listedDoc) {
 }
 
 func (p *keysJSON) end() error {
-	if p.some {
+	if p.hasKeys {
 		_, err := fmt.Fprint(p.out, "\n  ]\n}\n")
 		return err
 	}

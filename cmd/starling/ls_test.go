@@ -71,8 +71,8 @@ func TestLsFlags(t *testing.T) {
 		t.Errorf("%+v, query %v", got, q)
 	}
 	for line, says := range map[string]string{
-		"ls": "BUCKET is missing", "ls a b": `unexpected argument "b"`, "ls carts --limit -1": "1 or more", "ls carts --r 0": "1 up to",
-		"ls carts --consistency any": "one, two, three, quorum, all are allowed", "ls a/b": "A-Z a-z 0-9",
+		"ls": "BUCKET is missing", "ls a b": `unexpected argument "b"`, "ls carts --limit -1": "must be positive", "ls carts --r 0": "must be between 1 and",
+		"ls carts --consistency any": "valid levels are one, two, three, quorum, all\n", "ls a/b": "A-Z a-z 0-9",
 	} {
 		if got := c.run(strings.Fields(line)...); got.code != exitUsage || !strings.Contains(got.err, says) {
 			t.Errorf("%s: %+v", line, got)
@@ -81,7 +81,7 @@ func TestLsFlags(t *testing.T) {
 }
 
 // A list that ends early says where to go on, and its JSON is still whole.
-func TestLsThatFails(t *testing.T) {
+func TestLsFailureReportsResumeKey(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	f.docs["/v1/buckets/carts/keys"] = func(r *http.Request) any {
@@ -91,13 +91,13 @@ func TestLsThatFails(t *testing.T) {
 		return map[string]any{"keys": []any{map[string]any{"key": "alice"}}, "next": "alice", "complete": false}
 	}
 	got := c.run("ls", "carts", "-o", "json")
-	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, go on with --after "alice"`) || !json.Valid([]byte(got.out)) {
+	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after "alice"`) || !json.Valid([]byte(got.out)) {
 		t.Errorf("%+v", got)
 	}
 }
 
-func TestListLine(t *testing.T) {
-	if got := listLine(3, "é\x1b"+strings.Repeat("x", 50)); got != "3 keys, up to é\uFFFD"+strings.Repeat("x", 38)+"…" {
+func TestListProgressLine(t *testing.T) {
+	if got := listProgressLine(3, "é\x1b"+strings.Repeat("x", 50)); got != "3 keys, up to é\uFFFD"+strings.Repeat("x", 38)+"…" {
 		t.Errorf("%q", got)
 	}
 }

@@ -7,37 +7,38 @@ import (
 	"starling/client"
 )
 
-// eachMember calls do for each of some members, several at once.
-func eachMember(members []client.Member, do func(i int, m client.Member)) {
-	free := make(chan struct{}, askAtOnce)
-	var under sync.WaitGroup
+// forEachMember calls fn for every member, with up to maxConcurrentCalls calls running
+// concurrently, and waits for them to return.
+func forEachMember(members []client.Member, fn func(i int, m client.Member)) {
+	slots := make(chan struct{}, maxConcurrentCalls)
+	var wg sync.WaitGroup
 	for i, m := range members {
-		free <- struct{}{}
-		under.Go(func() {
-			defer func() { <-free }()
-			do(i, m)
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			fn(i, m)
 		})
 	}
-	under.Wait()
+	wg.Wait()
 }
 
-// members asks for those that have not left for good. They are alive if status says so: the
-// failure detector takes some seconds longer.
-func (a *app) members(ctx context.Context) ([]client.Member, error) {
-	s, err := ask(ctx, a, askStatus)
+// fetchMembers returns the members that have not been removed. Their Alive field comes from the
+// health report, which detects a failure several seconds before the failure detector does.
+func (a *app) fetchMembers(ctx context.Context) ([]client.Member, error) {
+	s, err := callNode(ctx, a, fetchStatus)
 	if err != nil {
 		return nil, err
 	}
-	members := remaining(s.cluster.Members)
+	members := currentMembers(s.cluster.Members)
 	for i := range members {
 		members[i].Alive = s.Members[i].Alive
 	}
 	return members, nil
 }
 
-// remaining are the members that have not left for good, by name.
-func remaining(members []client.Member) (list []client.Member) {
-	for _, m := range byName(members) {
+// currentMembers returns the members that have not been removed, sorted by name.
+func currentMembers(members []client.Member) (list []client.Member) {
+	for _, m := range sortedByName(members) {
 		if m.State != stateRemoved {
 			list = append(list, m)
 		}

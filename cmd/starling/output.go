@@ -16,7 +16,7 @@ import (
 	"golang.org/x/term"
 )
 
-// style is how a terminal shows a line of a table.
+// style is the ANSI escape sequence that sets the color or weight of a line.
 type style string
 
 const (
@@ -28,26 +28,26 @@ const (
 	reset       = "\x1b[0m"
 )
 
-// isTerminal tells whether a stream is one.
+// isTerminal reports whether stream is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// colourful tells whether standard output takes colours.
-func (a *app) colourful() bool {
+// useColor reports whether output to standard output should be colored.
+func (a *app) useColor() bool {
 	return isTerminal(a.out) && a.env("NO_COLOR") == "" && a.env("TERM") != "dumb"
 }
 
-// table is lines of cells in aligned columns, the first line being the head.
+// table holds rows of cells to print in aligned columns. The first row is the header.
 type table struct {
 	rows   [][]string
 	styles []style
 }
 
-func newTable(head ...string) *table {
+func newTable(header ...string) *table {
 	t := &table{}
-	t.add(bold, head...)
+	t.add(bold, header...)
 	return t
 }
 
@@ -58,8 +58,8 @@ func (t *table) add(s style, cells ...string) {
 	t.rows, t.styles = append(t.rows, cells), append(t.styles, s)
 }
 
-// print aligns first and colours whole lines after that, so that escape
-// sequences have no part in the widths.
+// print writes the table to w. It aligns the columns before it adds colors, so that escape
+// sequences do not count towards the column widths.
 func (t *table) print(w io.Writer, colour bool) error {
 	var aligned bytes.Buffer
 	tw := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
@@ -84,20 +84,20 @@ func (t *table) print(w io.Writer, colour bool) error {
 	return nil
 }
 
-// printTable prints to standard output.
-func (a *app) printTable(t *table) error { return t.print(a.out, a.colourful()) }
+// printTable prints t to standard output.
+func (a *app) printTable(t *table) error { return t.print(a.out, a.useColor()) }
 
-// printLine prints one line to standard output, in colour on a terminal.
+// printLine prints one line to standard output, in the given style if that is a terminal.
 func (a *app) printLine(s style, format string, args ...any) error {
 	line := printable(fmt.Sprintf(format, args...))
-	if s != plain && a.colourful() {
+	if s != plain && a.useColor() {
 		line = string(s) + line + reset
 	}
 	_, err := fmt.Fprintln(a.out, line)
 	return err
 }
 
-// lines are text for standard output.
+// lines is a buffer of styled lines for standard output.
 type lines []styledLine
 
 type styledLine struct {
@@ -118,12 +118,12 @@ func (a *app) printLines(l lines) error {
 	return nil
 }
 
-// note tells people something beside the result.
+// note prints a message for the user to standard error.
 func (a *app) note(format string, args ...any) {
-	_, _ = fmt.Fprintln(a.err, printable(fmt.Sprintf(format, args...))) // a lost note is no failure
+	_, _ = fmt.Fprintln(a.err, printable(fmt.Sprintf(format, args...))) // notes are best effort
 }
 
-// printJSON prints one document to standard output.
+// printJSON prints doc to standard output as indented JSON.
 func (a *app) printJSON(doc any) error {
 	e := json.NewEncoder(a.out)
 	e.SetEscapeHTML(false)
@@ -131,7 +131,7 @@ func (a *app) printJSON(doc any) error {
 	return e.Encode(doc)
 }
 
-// printable replaces what could drive a terminal.
+// printable replaces unprintable characters with U+FFFD, so that s cannot control the terminal.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
@@ -141,7 +141,8 @@ func printable(s string) string {
 	}, s)
 }
 
-// encodeText puts bytes into a JSON string: as they are if they are UTF-8.
+// encodeText encodes b for use in a JSON string: unchanged if it is valid UTF-8, and otherwise in
+// base64. It also returns the name of the encoding.
 func encodeText(b []byte) (encoding, text string) {
 	if utf8.Valid(b) {
 		return "utf-8", string(b)
@@ -149,7 +150,7 @@ func encodeText(b []byte) (encoding, text string) {
 	return "base64", base64.StdEncoding.EncodeToString(b)
 }
 
-// formatTime is empty for the zero time.
+// formatTime formats t in UTC with up to millisecond precision. It returns "" for the zero time.
 func formatTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -157,8 +158,8 @@ func formatTime(t time.Time) string {
 	return t.UTC().Format("2006-01-02T15:04:05.999Z07:00")
 }
 
-// printEither prints a document or its table, as -o says.
-func (a *app) printEither(doc any, t *table) error {
+// printJSONOrTable prints doc if the output format is JSON, and t otherwise.
+func (a *app) printJSONOrTable(doc any, t *table) error {
 	if a.output == outputJSON {
 		return a.printJSON(doc)
 	}

@@ -15,45 +15,47 @@ import (
 	"starling/internal/words"
 )
 
-// What may be asked for in the place of a rate.
+// Keywords that "cluster pace" accepts in place of a rate.
 const paceHold, paceDefault = "hold", "default"
 
-const defaultPaceFor = time.Hour
+const defaultPaceDuration = time.Hour
 
-// paceText is the pace in force, for people.
-func paceText(p *client.Pace) string {
+// formatPace formats a member's current transfer rate limit.
+func formatPace(p *client.Pace) string {
 	if p.Held {
 		return "held"
 	}
 	return words.Bytes(p.BytesPerSecond) + "/s"
 }
 
-// paceCall asks one member for its pace, or for another.
+// paceCall is a request that reads or changes the transfer rate limit of one member.
 type paceCall func(*client.Client, context.Context, string) (*client.Pace, error)
 
 func newPaceCommand(a *app) *cobra.Command {
 	var nodes []string
-	span := defaultPaceFor
+	duration := defaultPaceDuration
 	cmd := &cobra.Command{
 		Use:   "pace [RATE|hold|default]",
-		Short: "Show, slow down or hold the transfers of partitions, for a while",
-		Long: `Show the pace at which every member transfers partitions, or change it for a
-while. RATE is in bytes a second, 65536 or more, or with a unit, such as 8MiB. hold has no partition transferred, for the peak hour; default goes back to
-the setting transfer_bytes_per_second of each node.
+		Short: "Show, limit or pause partition transfers",
+		Long: `Show every member's rate limit for partition transfers, or override it temporarily,
+for example to leave more capacity for clients during peak hours.
 
-A pace that was set ends by itself, after --for, and with the node's process: it
-is for the hours in which clients need all that the nodes have. What is held is
-only slower to be whole again, and nothing is lost; but a node that joins waits
-for its share meanwhile, and one that leaves cannot go.
+  RATE     bytes per second: at least 65536, or a size with a unit such as 8MiB
+  hold     pause all transfers
+  default  return to each node's transfer_bytes_per_second setting
 
-Every member is told by itself, or those that --node names. Which pace each has
-now is then shown; the exit code is not 0 where one could not be reached or
-refused. To ask again does no harm.`,
+An override expires after --for, or when the node restarts. Pausing transfers delays
+recovery, but loses no data. While transfers are paused, a joining node does not
+receive its partitions and a leaving node cannot finish.
+
+The change is sent to every member, or only to those given with --node, and the
+resulting limits are shown. The exit code is non-zero if a member is unreachable or
+rejects the change. It is safe to repeat the command.`,
 		Example: `  starling cluster pace
   starling cluster pace hold --for 2h
   starling cluster pace 8MiB --node n3 --node n4
   starling cluster pace default`,
-		Args: upToOne("RATE, hold or default"),
+		Args: optionalArg("RATE, hold or default"),
 		ValidArgsFunction: func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
@@ -62,74 +64,75 @@ refused. To ask again does no harm.`,
 		},
 	}
 	f := cmd.Flags()
-	f.DurationVar(&span, "for", span, "how long a RATE or hold is in force, 1s to 24h")
-	f.StringArrayVar(&nodes, "node", nil, "only this `node`; may be repeated")
-	a.completeMembers(cmd, "node")
+	durationVar(f, &duration, "for", duration, "how long RATE or hold stays in effect, 1s to 24h")
+	f.StringArrayVar(&nodes, "node", nil, "apply only to this `node`; repeatable")
+	a.completeMemberFlag(cmd, "node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 || args[0] == paceDefault {
 			if f.Changed("for") {
-				return usagef("--for %v: it is for a RATE or hold alone", span)
+				return usagef("--for %v can only be used with a RATE or hold", duration)
 			}
 		}
-		call, err := parsePace(args, span)
+		call, err := parsePace(args, duration)
 		if err != nil {
 			return err
 		}
-		return a.pace(cmd.Context(), call, len(args) > 0, nodes)
+		return a.runPace(cmd.Context(), call, len(args) > 0, nodes)
 	}
 	return cmd
 }
 
-// parsePace is what an argument asks for; without one, to be told.
-func parsePace(args []string, span time.Duration) (paceCall, error) {
+// parsePace returns the request for the command's argument. Without an argument, the request only
+// reads the current limit.
+func parsePace(args []string, duration time.Duration) (paceCall, error) {
 	switch {
 	case len(args) == 0:
 		return (*client.Client).Pace, nil
 	case args[0] == paceDefault:
 		return (*client.Client).ResetPace, nil
-	case span < time.Second || span > client.MaxPaceFor:
-		return nil, usagef("--for %v: 1s to 24h is allowed", span)
+	case duration < time.Second || duration > client.MaxPaceFor:
+		return nil, usagef("invalid --for %v: must be between 1s and 24h", duration)
 	}
 	rate, err := parseRate(args[0])
 	if err != nil {
 		return nil, err
 	}
 	return func(c *client.Client, ctx context.Context, address string) (*client.Pace, error) {
-		return c.SetPace(ctx, address, rate, span)
+		return c.SetPace(ctx, address, rate, duration)
 	}, nil
 }
 
-// parseRate is in bytes per second; 0 for hold.
+// parseRate parses a rate in bytes per second. It returns 0 for "hold".
 func parseRate(text string) (int64, error) {
 	if text == paceHold {
 		return 0, nil
 	}
 	rate, ok := config.ParseSize(text)
 	if !ok || rate < client.MinPace || rate > client.MaxPace {
-		return 0, usagef("RATE %s: hold, default, or 64KiB to 64GiB a second is allowed, in bytes or with a unit such as KiB or MB", text)
+		return 0, usagef("invalid RATE %s: must be hold, default, or between 64KiB and 64GiB per second, in bytes or with a unit such as KiB or MB", text)
 	}
 	return rate, nil
 }
 
-// pacesDoc is the JSON of cluster pace.
+// pacesDoc is the JSON output of "cluster pace".
 type pacesDoc struct {
-	Nodes      []client.Pace `json:"nodes"`
-	Unanswered []unanswered  `json:"unanswered"`
+	Nodes      []client.Pace   `json:"nodes"`
+	Unanswered []memberFailure `json:"unanswered"`
 }
 
-func (a *app) pace(ctx context.Context, call paceCall, changes bool, names []string) error {
-	answers, err := a.askPaces(ctx, call, names)
+func (a *app) runPace(ctx context.Context, call paceCall, isUpdate bool, names []string) error {
+	responses, err := a.sendPaceCall(ctx, call, names)
 	if err != nil {
 		return err
 	}
 	doc := pacesDoc{Nodes: []client.Pace{}}
 	var failed error
-	if changes {
-		doc.Unanswered, failed = untold(answers)
+	if isUpdate {
+		doc.Unanswered, failed = checkPaceUpdates(responses)
 	} else {
-		doc.Unanswered, failed = absent(a, answers)
+		doc.Unanswered, failed = checkResponses(a, responses)
 	}
-	for _, r := range answers {
+	for _, r := range responses {
 		if r.err == nil {
 			r.doc.Node = r.member.Name
 			doc.Nodes = append(doc.Nodes, *r.doc)
@@ -138,32 +141,31 @@ func (a *app) pace(ctx context.Context, call paceCall, changes bool, names []str
 	if a.output == outputJSON {
 		return errors.Join(a.printJSON(doc), failed)
 	}
-	return errors.Join(a.printPaces(answers), failed)
+	return errors.Join(a.printPaces(responses), failed)
 }
 
-// askPaces asks every member that has not left, or those that are named.
-func (a *app) askPaces(ctx context.Context, call paceCall, names []string) ([]memberAnswer[client.Pace], error) {
-	cluster, err := ask(ctx, a, (*client.Client).Cluster)
+// sendPaceCall sends call to the named members, or to all current members if names is empty.
+func (a *app) sendPaceCall(ctx context.Context, call paceCall, names []string) ([]memberResponse[client.Pace], error) {
+	cluster, err := callNode(ctx, a, (*client.Client).Cluster)
 	if err != nil {
 		return nil, err
 	}
-	if cluster.ID == "" { // then nobody would be told, and nothing go wrong
+	if cluster.ID == "" { // with no members, the command would succeed without any effect
 		return nil, errors.New("the node has not joined a cluster")
 	}
-	members, err := membersNamed(remaining(cluster.Members), names)
+	members, err := selectMembers(currentMembers(cluster.Members), names)
 	if err != nil {
 		return nil, err
 	}
-	return askMembers(ctx, a, members, call)
+	return callMembers(ctx, a, members, call)
 }
 
-// membersNamed are the members that names mean, by name or ID; without names
-// all.
-func membersNamed(members []client.Member, names []string) ([]client.Member, error) {
+// selectMembers returns the members whose name or ID is in names, or all members if names is empty.
+func selectMembers(members []client.Member, names []string) ([]client.Member, error) {
 	if len(names) == 0 {
 		return members, nil
 	}
-	meant := map[string]bool{} // by ID
+	selected := map[string]bool{} // by ID
 	for _, name := range names {
 		var ids []string
 		for _, m := range members {
@@ -177,52 +179,53 @@ func membersNamed(members []client.Member, names []string) ([]client.Member, err
 		}
 		switch len(ids) {
 		case 0:
-			return nil, usagef("--node %s: there is no such member", name)
+			return nil, usagef("invalid --node %s: no such member", name)
 		case 1:
-			meant[ids[0]] = true
+			selected[ids[0]] = true
 		default:
-			return nil, usagef("--node %s: it is the name of %s: give the ID", name, strings.Join(ids, " and "))
+			return nil, usagef("--node %s is ambiguous: it matches %s; specify the ID", name, strings.Join(ids, " and "))
 		}
 	}
-	return slices.DeleteFunc(members, func(m client.Member) bool { return !meant[m.ID] }), nil
+	return slices.DeleteFunc(members, func(m client.Member) bool { return !selected[m.ID] }), nil
 }
 
-// untold are the members that did not do what they were asked. It is an error
-// where there is any: one that is held for dead from here may well transfer.
-func untold(answers []memberAnswer[client.Pace]) ([]unanswered, error) {
-	silent := []unanswered{}
+// checkPaceUpdates returns the members that did not apply a rate limit change, and an error if
+// there are any. Members that appear to be down count too, because they may in fact still be
+// transferring data.
+func checkPaceUpdates(responses []memberResponse[client.Pace]) ([]memberFailure, error) {
+	failures := []memberFailure{}
 	var all []error
 	var texts []string
-	for _, r := range answers {
+	for _, r := range responses {
 		if r.err == nil {
 			continue
 		}
-		silent = append(silent, unanswered{Node: r.member.Name, Alive: r.member.Alive, Error: message(r.err)})
+		failures = append(failures, memberFailure{Node: r.member.Name, Alive: r.member.Alive, Error: errorText(r.err)})
 		all = append(all, fmt.Errorf("%s: %w", r.member.Name, r.err))
-		texts = append(texts, r.member.Name+": "+message(r.err))
+		texts = append(texts, r.member.Name+": "+errorText(r.err))
 	}
-	switch len(silent) {
+	switch len(failures) {
 	case 0:
-		return silent, nil
-	case len(answers):
-		return silent, errors.Join(all...)
-	default: // their errors are their own, not that of the whole command
-		return silent, fmt.Errorf("not done at %s", strings.Join(texts, "; "))
+		return failures, nil
+	case len(responses):
+		return failures, errors.Join(all...)
+	default: // not wrapped, so one member's error does not set the exit code
+		return failures, fmt.Errorf("failed to change the rate limit on %s", strings.Join(texts, "; "))
 	}
 }
 
-func (a *app) printPaces(answers []memberAnswer[client.Pace]) error {
+func (a *app) printPaces(responses []memberResponse[client.Pace]) error {
 	t := newTable("NODE", "PACE", "SETTING", "UNTIL")
-	for _, r := range answers {
-		line := plain
+	for _, r := range responses {
+		color := plain
 		switch {
 		case r.err != nil:
 			t.add(red, r.member.Name, "unknown", "-", "-")
 			continue
 		case r.doc.BytesPerSecond != r.doc.Setting:
-			line = amber
+			color = amber
 		}
-		t.add(line, r.member.Name, paceText(r.doc), words.Bytes(r.doc.Setting)+"/s", dash(formatTime(r.doc.Until.Time)))
+		t.add(color, r.member.Name, formatPace(r.doc), words.Bytes(r.doc.Setting)+"/s", orDash(formatTime(r.doc.Until.Time)))
 	}
 	return a.printTable(t)
 }

@@ -59,7 +59,7 @@ func TestPaceGolden(t *testing.T) {
 	at := strings.TrimPrefix(nodes[1].URL, "http://")
 	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
 		got := c.run("cluster", "pace", "hold", "-o", format)
-		if got.code != exitFailed || !strings.Contains(got.err, "not done at n2: ") || !strings.Contains(got.err, "The detail.") {
+		if got.code != exitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") || !strings.Contains(got.err, "The detail.") {
 			t.Errorf("%+v", got)
 		}
 		golden(t, "pace-ill."+suffix, strings.ReplaceAll(got.out, at, "ADDRESS"))
@@ -105,7 +105,7 @@ func TestPaceRequests(t *testing.T) {
 
 // Who only asks passes over the dead; who changes something learns that it was
 // not done.
-func TestPaceOfSilentMembers(t *testing.T) {
+func TestPaceWithUnresponsiveMembers(t *testing.T) {
 	nodes := pacedCluster(t)
 	c := newCLI(t, nodes[0].URL)
 	dead := refusing(t)
@@ -124,11 +124,11 @@ func TestPaceOfSilentMembers(t *testing.T) {
 		code   int
 		says   string
 	}{
-		"shown, one dead":     {one(false), "", exitDone, "n2 is not alive and was passed over"},
-		"shown, one silent":   {one(true), "", exitFailed, "n2 did not answer: "},
+		"shown, one dead":     {one(false), "", exitDone, "skipped n2, which is down"},
+		"shown, one silent":   {one(true), "", exitFailed, "n2 did not respond: "},
 		"shown, all silent":   {all, "", exitUnreachable, "refused"},
-		"held, one dead":      {one(false), "hold", exitFailed, "not done at n2: "},
-		"held, one silent":    {one(true), "hold", exitFailed, "not done at n2: "},
+		"held, one dead":      {one(false), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"held, one silent":    {one(true), "hold", exitFailed, "failed to change the rate limit on n2: "},
 		"held, all silent":    {all, "hold", exitUnreachable, "n3: "},
 		"held, another named": {one(false), "hold --node n1", exitDone, ""},
 		"held, dead named":    {one(false), "hold --node n2", exitUnreachable, "n2: "},
@@ -153,14 +153,14 @@ func TestPaceOfSilentMembers(t *testing.T) {
 }
 
 // Names are labels: two members may have one.
-func TestMembersNamed(t *testing.T) {
+func TestSelectMembers(t *testing.T) {
 	members := []client.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
-	for names, want := range map[string]string{"": "abc", "a": "a", "b": "b", "b,a": "ab", "c,c": "c", "n1": "the name of a and b", "n1,a": "the name of a and b", "x": "no such member"} {
+	for names, want := range map[string]string{"": "abc", "a": "a", "b": "b", "b,a": "ab", "c,c": "c", "n1": "matches a and b", "n1,a": "matches a and b", "x": "no such member"} {
 		var list []string
 		if names != "" {
 			list = strings.Split(names, ",")
 		}
-		got, err := membersNamed(append([]client.Member{}, members...), list)
+		got, err := selectMembers(append([]client.Member{}, members...), list)
 		var text string
 		for _, m := range got {
 			text += m.ID
@@ -174,7 +174,7 @@ func TestMembersNamed(t *testing.T) {
 	}
 }
 
-func TestRates(t *testing.T) {
+func TestParseRate(t *testing.T) {
 	for text, want := range map[string]int64{
 		"65536": 64 << 10, "64KiB": 64 << 10, "8MiB": 8 << 20, "64GiB": 64 << 30, "65536MiB": 64 << 30, "68719476736": 64 << 30,
 		"": 0, "0": 0, "-1": 0, "-8MiB": 0, "65535": 0, "63KiB": 0, "65GiB": 0, "68719476737": 0, "9223372036854775807GiB": 0,

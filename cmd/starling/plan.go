@@ -12,15 +12,15 @@ import (
 	"starling/internal/words"
 )
 
-// maxPartitionsShown is how many partitions a line names.
+// maxPartitionsShown is the maximum number of partition numbers to list on one line.
 const maxPartitionsShown = 10
 
-func (a *app) plan(ctx context.Context, p client.Proposal) (*client.Plan, error) {
-	return ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Plan, error) { return c.Plan(ctx, p) })
+func (a *app) fetchPlan(ctx context.Context, p client.Proposal) (*client.Plan, error) {
+	return callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Plan, error) { return c.Plan(ctx, p) })
 }
 
 func (a *app) showPlan(ctx context.Context, p client.Proposal) error {
-	plan, err := a.plan(ctx, p)
+	plan, err := a.fetchPlan(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -33,79 +33,80 @@ func (a *app) showPlan(ctx context.Context, p client.Proposal) error {
 func (a *app) printPlan(p *client.Plan) error {
 	t := newTable("NODE", "STATE", "BEFORE", "AFTER", "IN", "OUT", "RECEIVES", "SENDS")
 	for _, n := range p.Nodes {
-		line, state := plain, n.State
+		color, state := plain, n.State
 		if state == stateRemoved || n.Down {
-			line = amber
+			color = amber
 		}
 		if n.Down {
 			state += ",down"
 		}
-		t.add(line, n.Node, state, strconv.Itoa(n.PartitionsBefore), strconv.Itoa(n.PartitionsAfter),
+		t.add(color, n.Node, state, strconv.Itoa(n.PartitionsBefore), strconv.Itoa(n.PartitionsAfter),
 			strconv.Itoa(n.In), strconv.Itoa(n.Out), words.Bytes(n.BytesIn), words.Bytes(n.BytesSent))
 	}
 	if err := a.printTable(t); err != nil {
 		return err
 	}
-	if err := a.printLine(plain, "%s", movesText(p)); err != nil {
+	if err := a.printLine(plain, "%s", formatTransfers(p)); err != nil {
 		return err
 	}
-	survives := plain
+	toleranceColor := plain
 	if p.SurvivesAfter.Nodes < p.SurvivesBefore.Nodes || p.SurvivesAfter.Zones < p.SurvivesBefore.Zones {
-		survives = amber
+		toleranceColor = amber
 	}
-	if err := a.printLine(survives, "may fail at once: %s now, %s after", failuresText(p.SurvivesBefore), failuresText(p.SurvivesAfter)); err != nil {
+	if err := a.printLine(toleranceColor, "failures tolerated: %s now, %s after the change", formatTolerance(p.SurvivesBefore), formatTolerance(p.SurvivesAfter)); err != nil {
 		return err
 	}
-	warned := amber
+	warningColor := amber
 	if len(p.LostPartitions) > 0 {
-		warned = red
+		warningColor = red
 	}
 	for _, w := range p.Warnings {
-		if err := a.printLine(warned, "warning: %s", w); err != nil {
+		if err := a.printLine(warningColor, "warning: %s", w); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// movesText is one line: what is to be copied, and how long that takes.
-func movesText(p *client.Plan) string {
+// formatTransfers returns a one-line summary of the data that a plan transfers and the estimated
+// time.
+func formatTransfers(p *client.Plan) string {
 	if p.Replicas == 0 {
-		return "nothing is to be copied"
+		return "no data needs to be transferred"
 	}
-	text := fmt.Sprintf("%s to make, of %s, %s together", words.Count(p.Replicas, "copy"),
+	text := fmt.Sprintf("transfers %s of %s, %s in total", words.Count(p.Replicas, "replica"),
 		words.Count(p.Partitions, "partition"), words.Bytes(p.Bytes))
 	if p.Seconds > 0 {
-		text += ", in about " + durationText(p.Seconds)
+		text += ", in about " + formatDuration(p.Seconds)
 	}
 	if p.BusySeconds > 0 {
-		text += ", or " + durationText(p.BusySeconds) + " while clients are served"
+		text += ", or " + formatDuration(p.BusySeconds) + " under client load"
 	}
 	return text
 }
 
-// failuresText says how many may fail, whichever they are.
-func failuresText(f client.Failures) string {
+// formatTolerance formats the number of nodes or zones that may fail at once in the worst case.
+func formatTolerance(f client.Failures) string {
 	if f.Nodes < 0 {
-		return "nothing, a partition is without a quorum"
+		return "none (a partition has no quorum)"
 	}
 	return words.Count(f.Nodes, "node") + " or " + words.Count(f.Zones, "zone")
 }
 
-// verdict has a line for the partitions that a change would lose, and one for
-// those that it would put at risk.
-func verdict(lost, atRisk []int) []string {
+// describeLoss returns one line for the partitions that a change would lose and one for those that
+// it would put at risk. It omits the line for an empty list.
+func describeLoss(lost, atRisk []int) []string {
 	var lines []string
 	if len(lost) > 0 {
-		lines = append(lines, "lost, no complete copy is left: "+partitionsText(lost))
+		lines = append(lines, "would be lost (no complete replica left): "+formatPartitions(lost))
 	}
 	if len(atRisk) > 0 {
-		lines = append(lines, "at risk, fewer complete copies than a quorum are left: "+partitionsText(atRisk))
+		lines = append(lines, "would be at risk (less than a quorum of complete replicas left): "+formatPartitions(atRisk))
 	}
 	return lines
 }
 
-func partitionsText(partitions []int) string {
+func formatPartitions(partitions []int) string {
 	shown := make([]string, 0, maxPartitionsShown)
 	for _, p := range partitions[:min(len(partitions), maxPartitionsShown)] {
 		shown = append(shown, strconv.Itoa(p))
@@ -117,8 +118,8 @@ func partitionsText(partitions []int) string {
 	return text + ")"
 }
 
-// durationText is a time as people read it, to the second or, from an hour on,
-// to the minute.
-func durationText(seconds float64) string {
+// formatDuration formats a number of seconds for display, with a precision of one second, or of one
+// minute for an hour or more.
+func formatDuration(seconds float64) string {
 	return words.Duration(time.Duration(min(max(1, math.Ceil(seconds)), math.MaxInt32)) * time.Second)
 }

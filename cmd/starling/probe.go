@@ -14,21 +14,21 @@ import (
 	"starling/internal/certs"
 )
 
-// probePause is between two tries of probe --wait.
-const probePause = 250 * time.Millisecond
+// probeInterval is the time between attempts of "probe --wait".
+const probeInterval = 250 * time.Millisecond
 
 func newProbeCommand(a *app) *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "probe",
-		Short: "Say whether the node on this machine is ready",
-		Long: `Ask the node on this machine whether it is ready for clients. It is found by its
-settings, which are read as by starling serve, and no credentials are needed.
-This is for health checks of containers, and for scripts that restart a node.
+		Short: "Check whether the node on this machine is ready",
+		Long: `Check whether the node on this machine is ready to serve clients. The node's address
+is taken from the same settings that "starling serve" reads, and no credentials are
+needed. Use this for container health checks and in scripts that restart a node.
 
-The exit code is 0 if it is ready, 1 if it is not, and 3 if it does not answer.`,
+The exit code is 0 if the node is ready, 1 if it is not, and 3 if it does not respond.`,
 		Example: "  starling probe\n  starling probe --config /etc/starling/starling.yaml --wait 1m",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(cmd.Flags(), os.Environ())
 			if err != nil {
@@ -41,23 +41,24 @@ The exit code is 0 if it is ready, 1 if it is not, and 3 if it does not answer.`
 			if a.output == outputJSON {
 				return a.printJSON(doc)
 			}
-			return a.printLine(green, "%s is ready, and runs %s", doc.Node, doc.Version)
+			return a.printLine(green, "%s is ready (version %s)", doc.Node, doc.Version)
 		},
 	}
 	config.Register(cmd.Flags())
-	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to keep asking until it is ready")
+	durationVar(cmd.Flags(), &wait, "wait", 0, "keep retrying for up to this long until the node is ready")
 	return cmd
 }
 
 func (a *app) probe(ctx context.Context, cfg config.Config, wait time.Duration) (*client.Probe, error) {
-	host, port, _ := net.SplitHostPort(cfg.HTTP) // Load has checked it
+	host, port, _ := net.SplitHostPort(cfg.HTTP) // already validated by config.Load
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
 	address := net.JoinHostPort(host, port)
 	o := client.Options{Endpoints: []string{address}, DisableRing: true, Attempts: 1, Timeout: a.timeout}
 	if cfg.Security != certs.Off {
-		// The certificate need not name this address. Nothing secret is sent or received.
+		// Skip verification, because the certificate may not include this address. The probe
+		// neither sends nor receives secrets.
 		o.TLS = &tls.Config{InsecureSkipVerify: true}
 	}
 	c, err := client.New(o)
@@ -65,7 +66,7 @@ func (a *app) probe(ctx context.Context, cfg config.Config, wait time.Duration) 
 		return nil, err
 	}
 	defer c.Close()
-	for deadline := time.Now().Add(wait); ; time.Sleep(probePause) {
+	for deadline := time.Now().Add(wait); ; time.Sleep(probeInterval) {
 		if doc, err := c.Ready(ctx, address); err == nil || ctx.Err() != nil || !time.Now().Before(deadline) {
 			return doc, err
 		}

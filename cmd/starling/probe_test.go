@@ -25,7 +25,7 @@ func TestProbe(t *testing.T) {
 	if got := probe("0s"); got.code != exitFailed {
 		t.Errorf("not ready: %+v", got)
 	}
-	if got := probe("1m"); got.code != exitDone || got.out != "n1 is ready, and runs v1.2.0\n" {
+	if got := probe("1m"); got.code != exitDone || got.out != "n1 is ready (version v1.2.0)\n" {
 		t.Errorf("ready at the second try: %+v", got)
 	}
 	node.Close()

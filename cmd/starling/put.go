@@ -12,8 +12,8 @@ import (
 	"starling/client"
 )
 
-// maxInputBytes bounds a value read from a file or standard input. The
-// cluster's own bound is lower by default, and said by its answer.
+// maxInputBytes is the maximum size of a value that is read from a file or standard input. The
+// cluster enforces its own limit, which is lower by default.
 const maxInputBytes = 256 << 20
 
 func newPutCommand(a *app) *cobra.Command {
@@ -23,22 +23,23 @@ func newPutCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "put BUCKET KEY VALUE|-|@FILE",
 		Short: "Write a value",
-		Long: `Write a value: the argument itself, standard input for -, or the content of a
-file for @FILE. Put -- before a value that starts with a dash but is no number.
+		Long: `Write a value. Give the value itself, - to read it from standard input, or @FILE to
+read it from a file. If the value starts with a dash and is not a number, put --
+before it.
 
-By default a put replaces whatever is there, or is merged with it if the bucket's
-conflicts property says so. With --context it replaces only what that context has
-seen, and stays beside what others have written since. Take the context from
-get -o json; none replaces nothing. With -o json the answer shows the outcome at
-each replica.
+By default, a put replaces the key's current values, or is merged with them if the
+bucket's conflict mode merges values. With --context, it replaces only the values
+that the context covers, and anything written since is kept as a sibling. Take the
+context from "starling get -o json", or use --context none to replace nothing. With
+-o json, the output shows the result for each replica.
 
-In a linearizable bucket --if-absent, --if-match and --context are conditions. If
-one does not hold, nothing is written and the exit code is 5.`,
+In a linearizable bucket, --if-absent, --if-match and --context are preconditions.
+If one fails, nothing is written and the exit code is 5.`,
 		Example: `  starling put carts alice '2 apples'
   tar c photos | starling put backups photos - --content-type application/x-tar
   starling put carts alice @cart.json --consistency all --ttl 24h
   starling put carts alice '3 apples' --context "$(starling get carts alice -o json | jq -r .context)"`,
-		Args: exactly("BUCKET", "KEY", "VALUE|-|@FILE"),
+		Args: exactArgs("BUCKET", "KEY", "VALUE|-|@FILE"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
@@ -48,7 +49,7 @@ one does not hold, nothing is written and the exit code is 5.`,
 			return err
 		}
 		if o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0 {
-			return usagef("--ttl %v: it must be positive", o.TTL)
+			return usagef("invalid --ttl %v: must be positive", o.TTL)
 		}
 		if ifAbsent {
 			o.IfNoneMatch = "*"
@@ -64,7 +65,7 @@ one does not hold, nothing is written and the exit code is 5.`,
 			return err
 		}
 		defer c.Close()
-		ctx, cancel := a.within(cmd.Context())
+		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
 		w, err := c.Put(ctx, args[0], args[1], data, &o)
 		if err != nil {
@@ -74,18 +75,19 @@ one does not hold, nothing is written and the exit code is 5.`,
 	}
 	f := cmd.Flags()
 	quorum.add(cmd, false, true)
-	f.StringVar(&o.Context, "context", "", "`token` of what this write replaces, or none")
-	f.BoolVar(&ifAbsent, "if-absent", false, "only if the key has no value")
-	addIfMatch(cmd, &o.IfMatch)
-	f.StringVar(&o.ContentType, "content-type", "", "media `type` to keep with the value")
-	f.StringToStringVar(&o.Meta, "meta", nil, "`name=value` to keep with the value; repeatable")
-	f.DurationVar(&o.TTL, "ttl", 0, "how long the value lives, for example 1h (default forever)")
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "name of this write: repeating it with the same name and value has no further effect (default drawn at random)")
-	f.BoolVar(&asJSON, "json", false, "the same as -o json")
+	f.StringVar(&o.Context, "context", "", "context `token` of the values that this write replaces, or none")
+	f.BoolVar(&ifAbsent, "if-absent", false, "write only if the key has no value")
+	addIfMatchFlag(cmd, &o.IfMatch)
+	f.StringVar(&o.ContentType, "content-type", "", "media `type` to store with the value")
+	f.StringToStringVar(&o.Meta, "meta", nil, "`name=value` metadata to store with the value; repeatable")
+	durationVar(f, &o.TTL, "ttl", 0, "expire the value after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this write; a retry with the same ID and value has no further effect (default random)")
+	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	return cmd
 }
 
-// readInput gives the value that an argument stands for.
+// readInput resolves the value argument of "put": it reads stdin for "-" and a file for "@FILE",
+// and otherwise returns the argument itself.
 func readInput(stdin io.Reader, arg string) ([]byte, error) {
 	source := stdin
 	switch {
@@ -105,12 +107,12 @@ func readInput(stdin io.Reader, arg string) ([]byte, error) {
 		return nil, fmt.Errorf("reading the value: %w", err)
 	}
 	if len(data) > maxInputBytes {
-		return nil, usagef("the value has more than %d bytes", maxInputBytes)
+		return nil, usagef("value is larger than %d bytes", maxInputBytes)
 	}
 	return data, nil
 }
 
-// writtenDoc is the JSON of a put or a delete that was done.
+// writtenDoc is the JSON output of a successful put or delete.
 type writtenDoc struct {
 	Bucket      string `json:"bucket"`
 	Key         string `json:"key"`
@@ -120,7 +122,7 @@ type writtenDoc struct {
 	Hinted      int    `json:"hinted"`
 	Required    int    `json:"required"`
 	Coordinator string `json:"coordinator"`
-	// Dot and Replicas are of the receipt of a put.
+	// Dot and Replicas come from the receipt, and are set only for a put.
 	Dot      string                  `json:"dot,omitempty"`
 	Replicas []client.ReplicaReceipt `json:"replicas,omitempty"`
 }
@@ -129,7 +131,7 @@ func (a *app) printWritten(verb, bucket, key string, w *client.Written, asJSON b
 	if !asJSON && a.output != outputJSON {
 		return a.printLine(plain, "%s %s/%s (%s, coordinator %s)", verb, bucket, key, w.Replicas, w.Coordinator)
 	}
-	n := replicaCounts(w.Replicas)
+	n := parseReplicaCounts(w.Replicas)
 	doc := writtenDoc{
 		Bucket: bucket, Key: key, Context: w.Context, ETag: w.ETag,
 		Acked: n["acked"], Hinted: n["hinted"], Required: n["required"], Coordinator: w.Coordinator,
@@ -140,8 +142,8 @@ func (a *app) printWritten(verb, bucket, key string, w *client.Written, asJSON b
 	return a.printJSON(doc)
 }
 
-// replicaCounts reads "acked=2 hinted=1 required=2".
-func replicaCounts(s string) map[string]int {
+// parseReplicaCounts parses a summary such as "acked=2 hinted=1 required=2".
+func parseReplicaCounts(s string) map[string]int {
 	counts := make(map[string]int)
 	for _, field := range strings.Fields(s) {
 		name, value, _ := strings.Cut(field, "=")
@@ -152,9 +154,9 @@ func replicaCounts(s string) map[string]int {
 	return counts
 }
 
-// addIfMatch defines --if-match, which takes an ETag with or without its quotes.
-func addIfMatch(cmd *cobra.Command, etag *string) {
-	cmd.Flags().Func("if-match", "only if the key has this `etag`, or for * any value", func(given string) error {
+// addIfMatchFlag registers --if-match, which accepts an ETag with or without quotes.
+func addIfMatchFlag(cmd *cobra.Command, etag *string) {
+	cmd.Flags().Func("if-match", "proceed only if the key has this `etag`; * matches any value", func(given string) error {
 		if *etag = given; given != "*" {
 			*etag = `"` + strings.Trim(given, `"`) + `"`
 		}
@@ -162,11 +164,11 @@ func addIfMatch(cmd *cobra.Command, etag *string) {
 	})
 }
 
-// checkContext refuses an empty --context: it is what is left of a command that was
-// to read one and failed, and would replace what nobody has read.
+// checkContext rejects an empty --context. That usually means that the command that was supposed to
+// produce the context failed, and the write would then replace values that the caller has not read.
 func checkContext(cmd *cobra.Command, token string) error {
 	if token == "" && cmd.Flags().Changed("context") {
-		return usagef("--context is empty, as after a read that failed: leave it out to replace whatever is there")
+		return usagef("--context is empty, possibly because an earlier read failed; omit it to replace any current value")
 	}
 	return nil
 }

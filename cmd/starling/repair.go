@@ -16,11 +16,11 @@ import (
 	"starling/internal/words"
 )
 
-// newRepairCommand is about comparing replicas now.
+// newRepairCommand returns the "repair" command group, which runs anti-entropy on demand.
 func newRepairCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "repair",
-		Short: "Compare replicas and make them equal now",
+		Short: "Compare replicas and repair differences now",
 	}
 	cmd.AddCommand(newRepairStartCommand(a), newRepairStatusCommand(a))
 	return cmd
@@ -32,41 +32,40 @@ func newRepairStartCommand(a *app) *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "start",
-		Short: "Have the members compare their replicas now",
-		Long: `Have every member compare its replicas with those of the other owners now, and
-ship what one of them lacks. Replicas are compared unaided all the time; this
-does not wait for their turn. A node repairs one thing at a time: while it is at
-an earlier repair it refuses, and the exit code is 5.
+		Short: "Start a repair on all members",
+		Long: `Make every member compare its replicas with the other owners now, and transfer any
+missing data. The same comparisons also run continuously in the background. A node
+runs one repair at a time; if an earlier one is still running, the exit code is 5.
 
---partition, --bucket and --node narrow down which pairs of owners are meant.
-The keys of a bucket are in all partitions, so that all are compared.
+--partition, --bucket and --node restrict which pairs of owners are compared. A
+bucket's keys are spread over all partitions, so --bucket still compares them all.
 
-With --wait the command ends when all of them have been compared, or after
---timeout where that is given; the repair goes on without it. The exit code is
-then 1 where a member could not be asked or compared with.`,
+With --wait, the command returns when all pairs have been compared or --timeout
+expires. The repair continues even if the command stops waiting. The exit code is
+then 1 if a member could not be reached or compared.`,
 		Example: `  starling repair start
   starling repair start --wait
   starling repair start --node n3 --wait --timeout 5m
   starling repair start --partition 417 -o json`,
-		Args: exactly(),
+		Args: exactArgs(),
 	}
 	f := cmd.Flags()
-	f.StringVar(&bucket, "bucket", "", "only what concerns this `bucket`")
-	f.IntVar(&partition, "partition", 0, "only this partition, by its `number` (0 is the first)")
-	f.StringVar(&node, "node", "", "only pairs that this `node` is one of")
-	f.BoolVar(&wait, "wait", false, "wait until all has been compared")
-	a.completeMembers(cmd, "node")
+	f.StringVar(&bucket, "bucket", "", "repair only the partitions of this `bucket`")
+	f.IntVar(&partition, "partition", 0, "repair only the partition with this `number`, counted from 0")
+	f.StringVar(&node, "node", "", "compare only pairs that include this `node`")
+	f.BoolVar(&wait, "wait", false, "wait until the repair has finished")
+	a.completeMemberFlag(cmd, "node")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		o := client.RepairOptions{Bucket: bucket, Node: node}
 		if f.Changed("partition") {
 			if partition < 0 {
-				return usagef("--partition %d: 0 or more is allowed", partition)
+				return usagef("invalid --partition %d: must not be negative", partition)
 			}
 			o.Partition = &partition
 		}
 		for name, value := range map[string]string{"bucket": bucket, "node": node} {
 			if f.Changed(name) && value == "" {
-				return usagef("--%s is empty: leave it out for all", name)
+				return usagef("--%s is empty: omit it to repair everything", name)
 			}
 		}
 		return a.startRepair(cmd.Context(), &o, wait)
@@ -77,93 +76,95 @@ then 1 where a member could not be asked or compared with.`,
 func newRepairStatusCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Show how far the last repair of every member is",
-		Long: `Show one line for each member: whether the repair that was last asked of it
-runs (incomplete: it has given pairs up), when it began, how many pairs of owners
-it has compared, the objects that it shipped, and the members that it could not
-reach. Of two owners one compares, so that each pair is counted once. A node
-forgets its repairs when it restarts.`,
+		Short: "Show the progress of each member's latest repair",
+		Long: `Show one line for each member's latest manually started repair: its state, its start
+time, the number of replica pairs compared, the data transferred, and the members
+that it could not reach. The state "incomplete" means that some pairs were skipped.
+
+Only one of the two owners in a pair runs the comparison, so each pair is counted
+once. A node's repair status is cleared when it restarts.`,
 		Example: `  starling repair status
   starling repair status -o json | jq .running`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r, err := ask(cmd.Context(), a, (*client.Client).RepairStatus)
+			r, err := callNode(cmd.Context(), a, (*client.Client).RepairStatus)
 			if err != nil {
 				return err
 			}
-			a.noteSilent(r.Unreachable)
+			a.noteUnreachable(r.Unreachable)
 			return a.printRepair(r)
 		},
 	}
 }
 
-func (a *app) noteSilent(names []string) {
+func (a *app) noteUnreachable(names []string) {
 	for _, name := range names {
-		a.note("%s did not answer and was passed over", name)
+		a.note("skipped %s, which did not respond", name)
 	}
 }
 
 func (a *app) startRepair(ctx context.Context, o *client.RepairOptions, wait bool) error {
-	r, err := ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.RepairStatus, error) { return c.Repair(ctx, o) })
+	r, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.RepairStatus, error) { return c.Repair(ctx, o) })
 	if err != nil {
 		return err
 	}
-	a.noteSilent(r.Unreachable)
+	a.noteUnreachable(r.Unreachable)
 	if !wait {
 		return a.printRepair(r)
 	}
-	r, failed := a.awaitRepair(ctx, r, repairPoll)
+	r, failed := a.awaitRepair(ctx, r, repairPollInterval)
 	return errors.Join(a.printRepair(r), failed)
 }
 
 const (
-	// repairPoll is the pause between two looks at a repair.
-	repairPoll = 500 * time.Millisecond
-	// maxSilentPolls is how often in a row a member may leave the question
-	// unanswered before it is not waited for any more.
-	maxSilentPolls = 20
+	// repairPollInterval is the time between status requests while waiting for a repair.
+	repairPollInterval = 500 * time.Millisecond
+	// maxFailedPolls is the number of consecutive polls that a member may miss before the command
+	// stops waiting for it.
+	maxFailedPolls = 20
 )
 
-// awaitRepair looks until the repair that began is over, and answers what was
-// seen last.
-func (a *app) awaitRepair(ctx context.Context, begun *client.RepairStatus, pause time.Duration) (*client.RepairStatus, error) {
-	w, last := watchRepair(begun), begun
-	progress := func() (string, bool) { return repairLine(w.count()), w.over() }
-	err := a.pollWithBar(ctx, pause, progress, func(ctx context.Context, c *client.Client) {
+// awaitRepair polls until the started repair has finished, and returns the last status received.
+func (a *app) awaitRepair(ctx context.Context, started *client.RepairStatus, interval time.Duration) (*client.RepairStatus, error) {
+	w, last := watchRepair(started), started
+	progress := func() (string, bool) { return repairProgressLine(w.totals()), w.done() }
+	err := a.pollWithBar(ctx, interval, progress, func(ctx context.Context, c *client.Client) {
 		r, err := c.RepairStatus(ctx)
-		if err != nil { // as if no member had answered
-			w.see(&client.RepairStatus{}, message(err))
+		if err != nil { // treat this as no response from any member
+			w.update(&client.RepairStatus{}, errorText(err))
 			return
 		}
 		last = r
-		w.see(r, "it did not answer")
+		w.update(r, "stopped responding")
 	})
 	if err != nil {
-		return last, fmt.Errorf("the repair goes on, it was not waited for: %w", err)
+		return last, fmt.Errorf("stopped waiting, but the repair continues: %w", err)
 	}
-	return last, w.verdict()
+	return last, w.result()
 }
 
-// pollWithBar calls poll after every pause and draws the line that progress returns, until progress
-// reports that the work is over. It returns an error after a signal or --timeout.
-func (a *app) pollWithBar(ctx context.Context, pause time.Duration, progress func() (line string, over bool), poll func(context.Context, *client.Client)) error {
+// pollWithBar calls poll at the given interval and draws the line returned by progress, until
+// progress reports that the work is done. It returns an error on a signal or when --timeout
+// expires.
+func (a *app) pollWithBar(ctx context.Context, interval time.Duration, progress func() (line string, done bool), poll func(context.Context, *client.Client)) error {
 	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // the next poll is a retry anyway
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	ctx = endAtSignal(ctx, func() {})
+	ctx = cancelOnSignal(ctx, func() {})
 	if a.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 	}
-	bar := a.newBar()
+	bar := a.newProgressBar()
 	defer bar.clear()
-	for line, over := progress(); !over; line, over = progress() {
+	for line, done := progress(); !done; line, done = progress() {
 		bar.draw(line)
-		if sleep.For(ctx, pause) != nil {
-			// The cause is not wrapped, because its exit code would blame the cluster.
+		if sleep.For(ctx, interval) != nil {
+			// Do not wrap the cause: a deadline error would produce the exit code for an
+			// unreachable cluster.
 			return errors.New(context.Cause(ctx).Error())
 		}
 		poll(ctx, c)
@@ -171,66 +172,67 @@ func (a *app) pollWithBar(ctx context.Context, pause time.Duration, progress fun
 	return nil
 }
 
-func repairLine(c client.RepairCount) string {
-	share := 1.0
+func repairProgressLine(c client.RepairCount) string {
+	fraction := 1.0
 	if c.PairsTotal > 0 {
-		share = float64(c.PairsDone) / float64(c.PairsTotal)
+		fraction = float64(c.PairsDone) / float64(c.PairsTotal)
 	}
-	return fmt.Sprintf("%s: %d of %s, %s shipped", gauge("repairing", share),
+	return fmt.Sprintf("%s: %d of %s, %s transferred", renderBar("repairing", fraction),
 		c.PairsDone, words.Count(c.PairsTotal, "pair"), words.Count(c.KeysShipped, "key"))
 }
 
-// repairWatch follows the repairs that members began together.
+// repairWatch tracks the per-member repairs that were started by one request.
 type repairWatch struct {
 	runs []repairRun
-	// silent are the members that did not begin.
-	silent []string
+	// notStarted lists the members that did not respond to the request to start.
+	notStarted []string
 }
 
 type repairRun struct {
 	last client.MemberRepair
-	// unanswered counts the polls in a row that it left unanswered; lost is
-	// why it is not followed any more.
-	unanswered int
-	lost       string
+	// missedPolls counts the consecutive polls that the member did not respond to. lostReason is
+	// set once the member is no longer tracked, and explains why.
+	missedPolls int
+	lostReason  string
 }
 
-func watchRepair(begun *client.RepairStatus) *repairWatch {
-	w := &repairWatch{silent: begun.Unreachable}
-	for _, m := range begun.Members {
+func watchRepair(started *client.RepairStatus) *repairWatch {
+	w := &repairWatch{notStarted: started.Unreachable}
+	for _, m := range started.Members {
 		w.runs = append(w.runs, repairRun{last: m})
 	}
 	return w
 }
 
-// see takes in an answer; silence is why a member is not in it.
-func (w *repairWatch) see(doc *client.RepairStatus, silence string) {
+// update applies the result of a poll. missingReason is recorded for a member that has been missing
+// from too many consecutive results.
+func (w *repairWatch) update(doc *client.RepairStatus, missingReason string) {
 	for i := range w.runs {
 		r := &w.runs[i]
-		if r.lost != "" || !r.last.Running {
+		if r.lostReason != "" || !r.last.Running {
 			continue
 		}
 		at := slices.IndexFunc(doc.Members, func(m client.MemberRepair) bool { return m.Node == r.last.Node })
 		switch {
 		case at < 0:
-			if r.unanswered++; r.unanswered >= maxSilentPolls {
-				r.lost = silence
+			if r.missedPolls++; r.missedPolls >= maxFailedPolls {
+				r.lostReason = missingReason
 			}
 		case doc.Members[at].ID != r.last.ID:
-			r.lost = "it restarted or began another repair"
+			r.lostReason = "restarted or started another repair"
 		default:
-			r.last, r.unanswered = doc.Members[at], 0
+			r.last, r.missedPolls = doc.Members[at], 0
 		}
 	}
 }
 
-// over: no repair that is followed still runs.
-func (w *repairWatch) over() bool {
-	return !slices.ContainsFunc(w.runs, func(r repairRun) bool { return r.last.Running && r.lost == "" })
+// done reports whether all tracked repairs have finished.
+func (w *repairWatch) done() bool {
+	return !slices.ContainsFunc(w.runs, func(r repairRun) bool { return r.last.Running && r.lostReason == "" })
 }
 
-// count sums up how far the repairs are.
-func (w *repairWatch) count() (sum client.RepairCount) {
+// totals returns the combined progress of all members.
+func (w *repairWatch) totals() (sum client.RepairCount) {
 	for i := range w.runs {
 		m := &w.runs[i].last
 		sum.PairsDone += m.PairsDone
@@ -241,36 +243,36 @@ func (w *repairWatch) count() (sum client.RepairCount) {
 	return sum
 }
 
-// verdict is an error where something was not compared.
-func (w *repairWatch) verdict() error {
+// result returns an error if any replica pair was not compared.
+func (w *repairWatch) result() error {
 	var failed []string
-	for _, name := range w.silent {
-		failed = append(failed, name+" did not begin")
+	for _, name := range w.notStarted {
+		failed = append(failed, name+" did not start")
 	}
 	for i := range w.runs {
 		r := &w.runs[i]
 		switch {
-		case r.lost != "":
-			failed = append(failed, r.last.Node+": "+r.lost)
+		case r.lostReason != "":
+			failed = append(failed, r.last.Node+": "+r.lostReason)
 		case len(r.last.Unreachable) > 0:
 			failed = append(failed, r.last.Node+" could not reach "+strings.Join(r.last.Unreachable, ", "))
 		case r.last.PairsDone < r.last.PairsTotal:
-			failed = append(failed, fmt.Sprintf("%s gave up %d pairs", r.last.Node, r.last.PairsTotal-r.last.PairsDone))
+			failed = append(failed, fmt.Sprintf("%s skipped %d pairs", r.last.Node, r.last.PairsTotal-r.last.PairsDone))
 		}
 	}
 	if failed == nil {
 		return nil
 	}
-	return fmt.Errorf("not all was compared: %s", strings.Join(failed, "; "))
+	return fmt.Errorf("repair incomplete: %s", strings.Join(failed, "; "))
 }
 
 func (a *app) printRepair(r *client.RepairStatus) error {
 	if a.output == outputJSON {
 		return a.printJSON(r)
 	}
-	t := newTable("NODE", "STATE", "BEGAN", "PAIRS", "KEYS", "BYTES", "UNREACHABLE")
+	t := newTable("NODE", "STATE", "STARTED", "PAIRS", "KEYS", "SIZE", "UNREACHABLE")
 	for _, m := range r.Members {
-		line, state := plain, "done"
+		color, state := plain, "done"
 		switch {
 		case m.Running:
 			state = "running"
@@ -280,18 +282,23 @@ func (a *app) printRepair(r *client.RepairStatus) error {
 			state = "incomplete"
 		}
 		if len(m.Unreachable) > 0 || state == "incomplete" {
-			line = amber
+			color = amber
 		}
-		t.add(line, m.Node, state, dash(formatTime(m.Started.Time)), fmt.Sprintf("%d/%d", m.PairsDone, m.PairsTotal),
-			strconv.FormatUint(m.KeysShipped, 10), strconv.FormatUint(m.BytesShipped, 10), dash(strings.Join(m.Unreachable, ",")))
+		t.add(color, m.Node, state, orDash(formatTime(m.Started.Time)), fmt.Sprintf("%d/%d", m.PairsDone, m.PairsTotal),
+			strconv.FormatUint(m.KeysShipped, 10), words.Bytes(int64(m.BytesShipped)), orDash(strings.Join(m.Unreachable, ",")))
 	}
 	if err := a.printTable(t); err != nil {
 		return err
 	}
-	state := "not running"
-	if r.Running {
-		state = "running"
+	state := "repair finished"
+	switch {
+	case r.Running:
+		state = "repair running"
+	case !slices.ContainsFunc(r.Members, func(m client.MemberRepair) bool { return m.ID != 0 }):
+		return a.printLine(plain, "no repair to report; start one with starling repair start")
+	case r.PairsDone < r.PairsTotal:
+		state = "repair incomplete"
 	}
-	return a.printLine(plain, "%s: %d of %s compared, %s of %s shipped", state, r.PairsDone,
-		words.Count(r.PairsTotal, "pair"), words.Count(r.KeysShipped, "key"), words.Count(r.BytesShipped, "byte"))
+	return a.printLine(plain, "%s: %d of %s compared, %s (%s) transferred", state, r.PairsDone,
+		words.Count(r.PairsTotal, "pair"), words.Count(r.KeysShipped, "key"), words.Bytes(int64(r.BytesShipped)))
 }

@@ -60,7 +60,7 @@ func TestRepairGolden(t *testing.T) {
 		says string
 	}{
 		"repair":            {repairs([]string{}, repairOf("n1", 3, 20, 20), repairOf("n2", 1, 14, 14), repairOf("n3", 0, 0, 0)), ""},
-		"repair-ill":        {repairs([]string{"n4\x1b[2J"}, repairOf("n1", 3, 5, 20, "n4\x1b[2J"), repairOf("n2", 1, 14, 14)), "did not answer and was passed over\n"},
+		"repair-ill":        {repairs([]string{"n4\x1b[2J"}, repairOf("n1", 3, 5, 20, "n4\x1b[2J"), repairOf("n2", 1, 14, 14)), ", which did not respond\n"},
 		"repair-incomplete": {repairs([]string{}, gaveUp("n1", 3, 18, 20), repairOf("n2", 1, 14, 14)), ""},
 		"repair-none":       {repairs([]string{}), ""},
 	} {
@@ -105,7 +105,7 @@ func TestRepairRequests(t *testing.T) {
 }
 
 // What a node refuses has the exit code of its status.
-func TestRepairRefused(t *testing.T) {
+func TestRejectedRepairExitCode(t *testing.T) {
 	for status, want := range map[int]int{400: exitUsage, 404: exitFailed, 409: exitPrecondition, 503: exitFailed} {
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { problem(w, status, "x", "") }))
 		if got := newCLI(t, srv.URL).run("repair", "start", "--wait"); got.code != want || !strings.Contains(got.err, "The detail.") {
@@ -160,12 +160,12 @@ func TestRepairWait(t *testing.T) {
 		"nothing to do":               {repairs(none, repairOf("n1", 1, 0, 0)), []any{nil}, "", 0},
 		"to the end":                  {begun, []any{begun, half, done}, "", 34},
 		"through a silence":           {begun, []any{half, nil, repairs([]string{"n2"}), done}, "", 34},
-		"one did not begin":           {repairs([]string{"n4"}, repairOf("n1", 3, 0, 20)), []any{done}, "n4 did not begin", 34},
-		"one could not reach another": {begun, []any{repairs(none, repairOf("n1", 3, 20, 20, "n4", "n5"), repairOf("n2", 1, 14, 14))}, "compared: n1 could not reach n4, n5", 34},
-		"one gave up":                 {begun, []any{repairs(none, gaveUp("n1", 3, 17, 20), repairOf("n2", 1, 14, 14))}, "n1 gave up 3 pairs", 31},
-		"one restarted":               {begun, []any{repairs(none, repairOf("n1", 3, 20, 20), repairOf("n2", 0, 0, 0))}, "n2: it restarted or began another repair", 20},
-		"one is gone":                 {begun, []any{half, repairs([]string{"n2"}, repairOf("n1", 3, 20, 20))}, "n2: it did not answer", 20},
-		"all are gone":                {begun, []any{half, nil}, "n2: repair-status: status 503: ", 27},
+		"one did not begin":           {repairs([]string{"n4"}, repairOf("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34},
+		"one could not reach another": {begun, []any{repairs(none, repairOf("n1", 3, 20, 20, "n4", "n5"), repairOf("n2", 1, 14, 14))}, "incomplete: n1 could not reach n4, n5", 34},
+		"one gave up":                 {begun, []any{repairs(none, gaveUp("n1", 3, 17, 20), repairOf("n2", 1, 14, 14))}, "n1 skipped 3 pairs", 31},
+		"one restarted":               {begun, []any{repairs(none, repairOf("n1", 3, 20, 20), repairOf("n2", 0, 0, 0))}, "n2: restarted or started another repair", 20},
+		"one is gone":                 {begun, []any{half, repairs([]string{"n2"}, repairOf("n1", 3, 20, 20))}, "n2: stopped responding", 20},
+		"all are gone":                {begun, []any{half, nil}, "n2: The detail. (HTTP 503)", 27},
 	} {
 		last, progress, err := await(t, 0, tc.begun, tc.answers...)
 		if (err == nil) != (tc.says == "") || err != nil && (!strings.Contains(err.Error(), tc.says) || exitCode(err) != exitFailed) {
@@ -175,36 +175,36 @@ func TestRepairWait(t *testing.T) {
 			t.Errorf("%s: last %+v, printed %q where there is no terminal", name, last, progress)
 		}
 	}
-	if _, _, err := await(t, 30*time.Millisecond, begun, begun); err == nil || !strings.Contains(err.Error(), "the repair goes on") || exitCode(err) != exitFailed {
+	if _, _, err := await(t, 30*time.Millisecond, begun, begun); err == nil || !strings.Contains(err.Error(), "the repair continues") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
 	}
 }
 
 // A member is given up when it is silent for long, not when it is so often.
-func TestRepairWatchOfASilentMember(t *testing.T) {
+func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 	begun := client.RepairStatus{Members: []client.MemberRepair{{Node: "n1", ID: 1, Running: true}}}
 	w := watchRepair(&begun)
 	silence := func(polls int) {
 		for range polls {
-			w.see(&client.RepairStatus{}, "silence")
+			w.update(&client.RepairStatus{}, "silence")
 		}
 	}
 	for range 3 {
-		silence(maxSilentPolls - 1)
-		w.see(&begun, "")
-		if w.over() {
+		silence(maxFailedPolls - 1)
+		w.update(&begun, "")
+		if w.done() {
 			t.Fatal("a member that answers now and then was given up")
 		}
 	}
-	silence(maxSilentPolls)
-	if err := w.verdict(); !w.over() || err == nil || !strings.Contains(err.Error(), "n1: silence") {
-		t.Errorf("over %v, %v", w.over(), err)
+	silence(maxFailedPolls)
+	if err := w.result(); !w.done() || err == nil || !strings.Contains(err.Error(), "n1: silence") {
+		t.Errorf("over %v, %v", w.done(), err)
 	}
 }
 
 // The command line waits: it prints what was seen last, and tells of what was
 // not compared.
-func TestRepairStartWaits(t *testing.T) {
+func TestRepairStartWaitFlag(t *testing.T) {
 	f := newFakeNode(t)
 	asked := 0
 	f.docs["/v1/repair"] = func(r *http.Request) any {
@@ -219,18 +219,18 @@ func TestRepairStartWaits(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || doc.PairsDone != 20 || asked != 1 {
 		t.Errorf("%+v, %v, asked %d times", got, err, asked)
 	}
-	if got.code != exitFailed || got.err != "starling: not all was compared: n1 could not reach n4\n" {
+	if got.code != exitFailed || got.err != "starling: repair incomplete: n1 could not reach n4\n" {
 		t.Errorf("%+v", got)
 	}
 }
 
-func TestRepairLine(t *testing.T) {
+func TestRepairProgressLine(t *testing.T) {
 	for want, c := range map[string]client.RepairCount{
-		"[------------------------]   0% repairing: 0 of 34 pairs, 0 keys shipped":  {PairsTotal: 34},
-		"[############------------]  50% repairing: 17 of 34 pairs, 7 keys shipped": {PairsDone: 17, PairsTotal: 34, KeysShipped: 7},
-		"[########################] 100% repairing: 0 of 0 pairs, 0 keys shipped":   {},
+		"[------------------------]   0% repairing: 0 of 34 pairs, 0 keys transferred":  {PairsTotal: 34},
+		"[############------------]  50% repairing: 17 of 34 pairs, 7 keys transferred": {PairsDone: 17, PairsTotal: 34, KeysShipped: 7},
+		"[########################] 100% repairing: 0 of 0 pairs, 0 keys transferred":   {},
 	} {
-		if got := repairLine(c); got != want {
+		if got := repairProgressLine(c); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -17,14 +17,14 @@ func newRestoreCommand(a *app) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "restore TARGET",
-		Short: "Restore a backup into this cluster, whatever its size",
-		Long: `Restore the latest backup in TARGET, with its siblings, counters, expiry and the
-properties of its buckets. The cluster may have any size, N and Q, and may be in
-use.
+		Short: "Restore a backup into this cluster",
+		Long: `Restore the latest backup in TARGET, including siblings, counters, expiry times and
+bucket properties. The cluster may be serving requests, and may differ from the
+original in its number of nodes, replicas and partitions.
 
-By default only what is missing is written: a key that has a value keeps it, and
-one whose delete the cluster still remembers stays deleted. An interrupted restore
-goes on when it is run again. See docs/backup.md.`,
+By default, only missing keys are written. A key that has a value keeps it, and a
+deleted key stays deleted as long as its tombstone exists. If a restore is
+interrupted, run it again to resume. See docs/backup.md.`,
 		Example: `  starling restore /mnt/backups --dry-run
   starling restore s3://acme/starling --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes
@@ -39,26 +39,26 @@ goes on when it is run again. See docs/backup.md.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&r.Backup, "backup", "", "restore the backup with this `ID`")
-	f.TimeVar(&r.At.Time, "at", time.Time{}, []string{time.RFC3339}, "restore the latest backup that was finished by this `time` (RFC 3339)")
-	f.StringSliceVar(&r.Buckets, "bucket", nil, "only this `bucket`, or NAME=NEW for another name; repeatable")
+	f.TimeVar(&r.At.Time, "at", time.Time{}, []string{time.RFC3339}, "restore the latest backup completed by this `time` (RFC 3339)")
+	f.StringSliceVar(&r.Buckets, "bucket", nil, "restore only this `bucket`; use NAME=NEW to rename it; repeatable")
 	f.BoolVar(&r.Undelete, "undelete", false, "also restore keys that were deleted")
 	f.BoolVar(&r.Overwrite, "overwrite", false, "also replace values that differ")
-	f.BoolVar(&r.Rewind, "rewind", false, "undelete, overwrite, and delete the keys that the backup does not have")
-	f.BoolVar(&r.DryRun, "dry-run", false, "count what would be written")
-	f.BoolVar(&yes, "yes", false, "do not ask")
+	f.BoolVar(&r.Rewind, "rewind", false, "same as --undelete --overwrite, and also delete keys that are not in the backup")
+	f.BoolVar(&r.DryRun, "dry-run", false, "count the keys that would be written, without writing them")
+	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
 }
 
 func restoreQuestion(r client.BackupRequest) string {
-	effects := []string{"missing keys are written"}
+	effects := []string{"missing keys will be written"}
 	if r.Undelete || r.Rewind {
-		effects = append(effects, "deleted keys return")
+		effects = append(effects, "deleted keys will be restored")
 	}
 	if r.Overwrite || r.Rewind {
-		effects = append(effects, "later values are lost")
+		effects = append(effects, "newer values will be overwritten")
 	}
 	if r.Rewind {
-		effects = append(effects, "later keys are deleted")
+		effects = append(effects, "newer keys will be deleted")
 	}
 	return fmt.Sprintf("in %s, %s", cmp.Or(strings.Join(r.Buckets, ", "), "all buckets of the backup"), words.List(effects))
 }
@@ -70,9 +70,9 @@ func restoreLines(j client.BackupJob) (l lines) {
 			l.add(plain, format, words.Count(n, "key"))
 		}
 	}
-	add(j.Deleted, "Deleted %s that the backup does not have.")
-	add(j.Equal, "Found %s as in the backup already.")
-	add(j.Kept, "Left %s with other values; --overwrite replaces them.")
-	add(j.LeftDeleted, "Left %s deleted; --undelete brings them back.")
+	add(j.Deleted, "Deleted %s not present in the backup.")
+	add(j.Equal, "Skipped %s already matching the backup.")
+	add(j.Kept, "Kept %s with a different value; use --overwrite to replace such values.")
+	add(j.LeftDeleted, "Skipped %s deleted since the backup; use --undelete to restore deleted keys.")
 	return l
 }

@@ -17,16 +17,16 @@ func newRingCommand(a *app) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "ring",
-		Short: "Show how the partitions are spread over the members",
-		Long: `Show the ring: how many partitions each member owns, or with --all the owners of
-each partition. With -o json the answer is that of GET /v1/ring, whose owners
-are indexes into its members.`,
+		Short: "Show how partitions are distributed over the members",
+		Long: `Show how many partitions each member owns or, with --all, the owners of each
+partition. -o json prints the response of GET /v1/ring, in which owners are
+indexes into the list of members.`,
 		Example: `  starling ring
   starling ring --all
   starling ring -o json`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ring, err := ask(cmd.Context(), a, (*client.Client).Ring)
+			ring, err := callNode(cmd.Context(), a, (*client.Client).Ring)
 			switch {
 			case err != nil:
 				return err
@@ -38,7 +38,7 @@ are indexes into its members.`,
 			return a.printRing(ring)
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "one line for each partition")
+	cmd.Flags().BoolVar(&all, "all", false, "list the owners of every partition")
 	return cmd
 }
 
@@ -53,11 +53,11 @@ func (a *app) printRing(doc *client.Ring) error {
 		if total > 0 {
 			share = 100 * float64(m.Owns) / float64(total)
 		}
-		line := plain
+		color := plain
 		if !m.Alive && m.State != stateRemoved {
-			line = red
+			color = red
 		}
-		t.add(line, m.Name, m.State, yesNo(m.Alive), strconv.Itoa(m.Weight), strconv.Itoa(m.Owns), fmt.Sprintf("%.1f", share), dash(m.Zone), m.HTTP)
+		t.add(color, m.Name, m.State, yesNo(m.Alive), strconv.Itoa(m.Weight), strconv.Itoa(m.Owns), fmt.Sprintf("%.1f", share), orDash(m.Zone), m.HTTP)
 	}
 	if err := a.printTable(t); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (a *app) printRing(doc *client.Ring) error {
 			pending++
 		}
 	}
-	return a.printLine(plain, "%s, %s each, %d with a pending owner; hash %s, map %s",
+	return a.printLine(plain, "%s, %s each, %d with a pending owner; ring hash %s, cluster map hash %s",
 		words.Count(doc.Partitions, "partition"), words.Count(doc.Replicas, "replica"), pending, doc.Hash, doc.MapHash)
 }
 
@@ -84,7 +84,7 @@ func (a *app) printPartitions(doc *client.Ring) error {
 				list[i] = doc.Members[m].Name
 			}
 		}
-		return dash(strings.Join(list, ","))
+		return orDash(strings.Join(list, ","))
 	}
 	t := newTable("PARTITION", "OWNERS", "PENDING")
 	for p := range doc.Owners {
@@ -93,7 +93,7 @@ func (a *app) printPartitions(doc *client.Ring) error {
 	return a.printTable(t)
 }
 
-// whereDoc is the JSON of where.
+// whereDoc is the JSON output of "starling where".
 type whereDoc struct {
 	Bucket string `json:"bucket"`
 	Key    string `json:"key"`
@@ -103,14 +103,15 @@ type whereDoc struct {
 func newWhereCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "where BUCKET KEY",
-		Short: "Show which nodes hold a key",
-		Long: `Show a key's partition, its owners, the nodes that it is being copied to, and the
-order of the fallbacks for owners that are down. The key need not exist.`,
+		Short: "Show which nodes store a key",
+		Long: `Show a key's partition, its owners, the nodes that the partition is being transferred
+to, and the fallback nodes in the order in which they are used when owners are down.
+The key does not have to exist.`,
 		Example: `  starling where carts alice
   starling where carts alice -o json | jq -r '.owners[]'`,
-		Args: exactly("BUCKET", "KEY"),
+		Args: exactArgs("BUCKET", "KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			doc, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Placement, error) {
+			doc, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Placement, error) {
 				return c.Where(ctx, args[0], args[1])
 			})
 			if err != nil {
@@ -120,10 +121,10 @@ order of the fallbacks for owners that are down. The key need not exist.`,
 				return a.printJSON(whereDoc{args[0], args[1], doc})
 			}
 			t := newTable("PARTITION", "OWNERS", "PENDING", "FALLBACKS")
-			t.add(plain, strconv.Itoa(doc.Partition), list(doc.Owners), list(doc.Pending), list(doc.Fallbacks))
+			t.add(plain, strconv.Itoa(doc.Partition), joinOrDash(doc.Owners), joinOrDash(doc.Pending), joinOrDash(doc.Fallbacks))
 			return a.printTable(t)
 		},
 	}
 }
 
-func list(names []string) string { return dash(strings.Join(names, ",")) }
+func joinOrDash(names []string) string { return orDash(strings.Join(names, ",")) }

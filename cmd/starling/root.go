@@ -13,46 +13,52 @@ import (
 	"starling/client"
 )
 
-// commands are the constructors of all commands; the help sorts them by name.
-var commands = []func(*app) *cobra.Command{
-	newServeCommand,
-	newDemoCommand,
-	newLabCommand,
-	newLabNodeCommand,
-	newPutCommand,
-	newGetCommand,
-	newDeleteCommand,
-	newAddCommand,
-	newLsCommand,
-	newLockCommand,
-	newLeaseCommand,
-	newImportCommand,
-	newExportCommand,
-	newBucketCommand,
-	newBackupCommand,
-	newRestoreCommand,
-	newStatusCommand,
-	newRingCommand,
-	newWhereCommand,
-	newExplainCommand,
-	newHintsCommand,
-	newConvergenceCommand,
-	newRepairCommand,
-	newScrubCommand,
-	newClusterCommand,
-	newCertCommand,
-	newUserCommand,
-	newTokenCommand,
-	newWhoamiCommand,
-	newSafeToStopCommand,
-	newDoctorCommand,
-	newDiagCommand,
-	newProbeCommand,
-	newConfigCommand,
-	newBenchCommand,
-	newBenchEchoCommand,
-	newVersionCommand,
+// commandGroups lists the constructors of all commands, grouped by task as "starling --help" shows
+// them. Within a group, the help sorts the commands by name.
+var commandGroups = []struct {
+	title    string
+	commands []func(*app) *cobra.Command
+}{
+	{"Get started:", []func(*app) *cobra.Command{
+		newDemoCommand, newLabCommand,
+	}},
+	{"Read and write data:", []func(*app) *cobra.Command{
+		newGetCommand, newPutCommand, newDeleteCommand, newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLeaseCommand,
+	}},
+	{"Back up and migrate data:", []func(*app) *cobra.Command{
+		newBackupCommand, newRestoreCommand, newExportCommand, newImportCommand,
+	}},
+	{"Run a cluster:", []func(*app) *cobra.Command{
+		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand, newSafeToStopCommand, newLabNodeCommand,
+	}},
+	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
+		newStatusCommand, newDoctorCommand, newDiagCommand, newRingCommand, newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,
+	}},
+	{"Check and repair replicas:", []func(*app) *cobra.Command{
+		newConvergenceCommand, newHintsCommand, newRepairCommand, newScrubCommand,
+	}},
+	{"Control access:", []func(*app) *cobra.Command{
+		newCertCommand, newUserCommand, newTokenCommand, newWhoamiCommand,
+	}},
+	{"Other commands:", []func(*app) *cobra.Command{
+		newVersionCommand,
+	}},
 }
+
+// exitCodesHelp is appended to the usage template. Subcommands inherit the template, but only the
+// root command prints this section.
+const exitCodesHelp = `{{if not .HasParent}}
+Durations are written as 500ms, 90s, 2h30m, 30d or 1d12h.
+
+Exit codes:
+  0  success
+  1  failure, or key not found
+  2  invalid command line or request
+  3  no node could be reached
+  4  the cluster is unhealthy
+  5  precondition failed (HTTP 409 or 412), get found siblings, or import left data out
+  6  access denied (HTTP 401, 403 or 429)
+{{end}}`
 
 const (
 	endpointEnv     = "STARLING_ENDPOINT"
@@ -62,7 +68,7 @@ const (
 	outputJSON  = "json"
 )
 
-// app is one invocation: what the commands are given, and their global flags.
+// app holds the I/O streams, the environment and the global flags of one invocation.
 type app struct {
 	in       io.Reader
 	out, err io.Writer
@@ -71,29 +77,29 @@ type app struct {
 	endpointFlag []string
 	output       string
 	timeout      time.Duration
-	who          credentialFlags
-	// credentials are read when first needed, and once: that may prompt.
+	auth         credentialFlags
+	// credentials is loaded on first use and then cached, because loading may prompt for a
+	// password.
 	credentials *client.Options
-	// began is set when a command's own code runs: errors before that are
-	// mistakes in the command line.
-	began bool
+	// started is set when a command's RunE is called. Any error before that is a usage error.
+	started bool
 }
 
-// execute runs one command line and gives the exit code.
+// execute runs one command line and returns the exit code.
 func execute(ctx context.Context, a *app, args []string) int {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // what waits for a signal ends with the command
+	defer cancel() // stops the signal handlers when the command returns
 	root := newRootCommand(a)
-	root.SetArgs(append([]string{}, keepSigned(root, args)...))
+	root.SetArgs(append([]string{}, escapeNegativeArgs(root, args)...))
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return exitDone
 	}
-	if !a.began {
+	if !a.started {
 		err = usageError{err}
 	}
-	_, _ = fmt.Fprintf(a.err, "starling: %s\n", message(err)) // there is nowhere else to say it
-	if hint := connectionHint(err, a.secured()); hint != "" {
+	_, _ = fmt.Fprintf(a.err, "starling: %s\n", errorText(err)) // a failure here cannot be reported anywhere
+	if hint := connectionHint(err, a.hasCredentials()); hint != "" {
 		a.note("%s", hint)
 	}
 	code := exitCode(err)
@@ -107,12 +113,8 @@ func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "starling",
 		Short: "A leaderless, eventually consistent key-value store",
-		Long: `Starling is a leaderless, eventually consistent key-value store in the line of
-Amazon's Dynamo. This program is its server, its client and its tools.
-
-Exit codes: 0 done, 1 failed (or not found), 2 usage, 3 unreachable,
-4 unhealthy, 5 precondition (409 or 412), a get that found several values or an
-import that left something out, 6 denied (401, 403 or 429).`,
+		Long: `Starling is a leaderless, eventually consistent key-value store modeled on Amazon's
+Dynamo. This program is its server, its client and its administration tool.`,
 		Example: `  starling put carts alice '2 apples'
   starling get carts alice
   starling --endpoint http://10.0.0.1:4700,http://10.0.0.2:4700 status`,
@@ -122,7 +124,7 @@ import that left something out, 6 denied (401, 403 or 429).`,
 	root.SetIn(a.in)
 	root.SetOut(a.out)
 	root.SetErr(a.err)
-	root.SetFlagErrorFunc(explainDash)
+	root.SetFlagErrorFunc(addFlagErrorHint)
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		if name == "endpoints" {
 			name = "endpoint"
@@ -130,37 +132,46 @@ import that left something out, 6 denied (401, 403 or 429).`,
 		return pflag.NormalizedName(name)
 	})
 	flags := root.PersistentFlags()
-	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil, "node to talk to; repeatable or comma-separated (default $"+endpointEnv+" or "+defaultEndpoint+")")
+	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil, "address of a node; repeatable or comma-separated (default $"+endpointEnv+" or "+defaultEndpoint+")")
 	flags.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
-	flags.DurationVar(&a.timeout, "timeout", 0, "how long to wait for the cluster (default 10s for the whole call)")
-	a.who.add(flags)
-	complete(root, "output", outputTable, outputJSON)
-	for _, newCommand := range commands {
-		root.AddCommand(newCommand(a))
+	durationVar(flags, &a.timeout, "timeout", 0, "how long to wait for the cluster (default 10s for the whole call)")
+	a.auth.add(flags)
+	completeFlag(root, "output", outputTable, outputJSON)
+	for _, group := range commandGroups {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
+		for _, newCommand := range group.commands {
+			cmd := newCommand(a)
+			cmd.GroupID = group.title
+			root.AddCommand(cmd)
+		}
 	}
-	root.InitDefaultCompletionCmd() // before prepare, so that it keeps the same rules
-	a.prepare(root)
+	lastGroup := commandGroups[len(commandGroups)-1].title
+	root.SetHelpCommandGroupID(lastGroup)
+	root.SetCompletionCommandGroupID(lastGroup)
+	root.SetUsageTemplate(root.UsageTemplate() + exitCodesHelp)
+	root.InitDefaultCompletionCmd() // before wrapCommands, so that it is wrapped too
+	a.wrapCommands(root)
 	return root
 }
 
-// prepare wraps what commands run: the global flags are checked first, and a
-// command that only groups others explains itself.
-func (a *app) prepare(cmd *cobra.Command) {
+// wrapCommands wraps the RunE of cmd and all its subcommands so that the global flags are validated
+// first. A command that only groups subcommands prints its help.
+func (a *app) wrapCommands(cmd *cobra.Command) {
 	if !cmd.Runnable() {
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = runGroup
 	}
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			a.began = true
-			if err := a.checkGlobal(); err != nil {
+			a.started = true
+			if err := a.checkGlobalFlags(); err != nil {
 				return err
 			}
 			return run(cmd, args)
 		}
 	}
 	for _, sub := range cmd.Commands() {
-		a.prepare(sub)
+		a.wrapCommands(sub)
 	}
 }
 
@@ -178,12 +189,12 @@ func runGroup(cmd *cobra.Command, args []string) error {
 	return usagef("%s", text)
 }
 
-func (a *app) checkGlobal() error {
+func (a *app) checkGlobalFlags() error {
 	if a.output != outputTable && a.output != outputJSON {
-		return usagef("-o %s: table and json are allowed", a.output)
+		return usagef("invalid -o %s: must be table or json", a.output)
 	}
 	if a.timeout < 0 {
-		return usagef("--timeout %v: it must be positive", a.timeout)
+		return usagef("invalid --timeout %v: must be positive", a.timeout)
 	}
 	for _, e := range a.endpoints() {
 		if _, err := client.ParseEndpoint(e); err != nil {
@@ -193,8 +204,8 @@ func (a *app) checkGlobal() error {
 	return nil
 }
 
-// endpoints are the nodes to talk to: the flag's, else the environment's,
-// else the local one.
+// endpoints returns the addresses of the nodes to contact. They come from --endpoint, then from
+// $STARLING_ENDPOINT, and default to the local node.
 func (a *app) endpoints() []string {
 	if len(a.endpointFlag) > 0 {
 		return a.endpointFlag
@@ -208,34 +219,35 @@ func (a *app) endpoints() []string {
 	switch {
 	case len(list) > 0:
 		return list
-	case a.secured():
+	case a.hasCredentials():
 		return []string{strings.Replace(defaultEndpoint, "http", "https", 1)}
 	default:
 		return []string{defaultEndpoint}
 	}
 }
 
-// exactly is a check of positional arguments that names them.
-func exactly(names ...string) cobra.PositionalArgs {
+// exactArgs returns a validator that requires exactly the named positional arguments, and uses the
+// names in its errors.
+func exactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
-		wanted := cmd.CommandPath() + " takes " + strings.Join(names, " ")
+		usage := cmd.CommandPath() + " takes " + strings.Join(names, " ")
 		switch {
 		case len(args) > 0 && len(args) < len(names) && names[1] == "KEY" && strings.Contains(args[0], "/"):
-			bucket, key, _ := strings.Cut(args[0], "/") // as the tour's prompt has them
-			return fmt.Errorf("give %q and %q as two arguments: %s", bucket, key, wanted)
+			bucket, key, _ := strings.Cut(args[0], "/") // the tour's prompt uses the form BUCKET/KEY
+			return fmt.Errorf("give %q and %q as two arguments: %s", bucket, key, usage)
 		case len(args) < len(names):
-			return fmt.Errorf("%s is missing: %s", names[len(args)], wanted)
+			return fmt.Errorf("%s is missing: %s", names[len(args)], usage)
 		case len(args) > len(names) && len(names) == 0:
-			return fmt.Errorf("unexpected argument %q: %s takes none", args[0], cmd.CommandPath())
+			return fmt.Errorf("unexpected argument %q: %s takes no arguments", args[0], cmd.CommandPath())
 		case len(args) > len(names):
-			return fmt.Errorf("unexpected argument %q: %s", args[len(names)], wanted)
+			return fmt.Errorf("unexpected argument %q: %s", args[len(names)], usage)
 		}
 		return nil
 	}
 }
 
-// upToOne is a check of an argument that may be left out.
-func upToOne(name string) cobra.PositionalArgs {
+// optionalArg returns a validator that accepts at most one positional argument.
+func optionalArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > 1 {
 			return fmt.Errorf("unexpected argument %q: %s takes %s", args[1], cmd.CommandPath(), name)
@@ -244,10 +256,10 @@ func upToOne(name string) cobra.PositionalArgs {
 	}
 }
 
-// complete offers fixed values for a flag in shell completion.
-func complete(cmd *cobra.Command, flag string, values ...string) {
+// completeFlag registers a fixed list of values for shell completion of a flag.
+func completeFlag(cmd *cobra.Command, flag string, values ...string) {
 	err := cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	if err != nil {
-		panic(err) // the flag does not exist: no command line can work
+		panic(err) // programming error: the flag is not defined
 	}
 }

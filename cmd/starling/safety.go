@@ -13,21 +13,22 @@ import (
 func newSafeToStopCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "safe-to-stop [NODE]",
-		Short: "Say whether a node may be stopped without harm",
-		Long: `Say whether a node can be stopped for a while, for example for an upgrade, and
-every partition still has a quorum of owners. Without NODE it is about the node
-that --endpoint names. The findings of starling status are shown, and count: no
-quorum may depend on a node that is full, slow, freezing or cut off.
+		Short: "Check whether a node can be stopped safely",
+		Long: `Check whether every partition would still have a quorum of owners if a node were
+stopped temporarily, for example for an upgrade. NODE defaults to the node at
+--endpoint. The findings of "starling status" are shown and taken into account: a
+node that is full, slow, pausing or partitioned does not count towards a quorum.
 
-If it is not safe the exit code is 4 and the reasons are listed, by KIND:
-  quorum     partitions would have too few owners to rely on
-  hints      the node keeps writes that are nowhere else
-  transfer   the node is sending or receiving data
-  unknown    a node could not be asked
-  down       the node is already down`,
+If stopping is not safe, the exit code is 4 and the reasons are listed by KIND:
+
+  quorum    some partitions would have too few reliable owners
+  hints     the node stores writes that exist nowhere else
+  transfer  the node is sending or receiving data
+  unknown   a node could not be reached
+  down      the node is already down`,
 		Example: `  starling safe-to-stop n3
   starling safe-to-stop n3 && systemctl restart starling`,
-		Args: upToOne("NODE"),
+		Args: optionalArg("NODE"),
 		RunE: func(cmd *cobra.Command, args []string) error { return a.safeToStop(cmd.Context(), args) },
 	}
 	cmd.ValidArgsFunction = a.completeMember
@@ -35,11 +36,11 @@ If it is not safe the exit code is 4 and the reasons are listed, by KIND:
 }
 
 func (a *app) safeToStop(ctx context.Context, args []string) error {
-	node, err := a.nodeMeant(ctx, args)
+	node, err := a.targetNode(ctx, args)
 	if err != nil {
 		return err
 	}
-	s, err := ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Safety, error) { return c.SafeToStop(ctx, node) })
+	s, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Safety, error) { return c.SafeToStop(ctx, node) })
 	if err != nil {
 		return err
 	}
@@ -59,7 +60,7 @@ func (a *app) printSafety(s *client.Safety) error {
 	var text lines
 	for _, f := range s.Findings {
 		if f.Severity != client.Note {
-			text.finding(f, time.Now())
+			text.addFinding(f, time.Now())
 		}
 	}
 	if err := a.printLines(text); err != nil {
@@ -68,11 +69,11 @@ func (a *app) printSafety(s *client.Safety) error {
 	if len(s.Reasons) > 0 {
 		t := newTable("KIND", "PARTITIONS", "DETAIL")
 		for _, r := range s.Reasons {
-			line := amber
+			color := amber
 			if s.Safe {
-				line = plain
+				color = plain
 			}
-			t.add(line, r.Kind, strconv.Itoa(r.Partitions), r.Detail)
+			t.add(color, r.Kind, strconv.Itoa(r.Partitions), r.Detail)
 		}
 		if err := a.printTable(t); err != nil {
 			return err

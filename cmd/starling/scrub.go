@@ -15,8 +15,9 @@ import (
 	"starling/internal/words"
 )
 
-// maxRepairPolls is how many polls "scrub --wait" waits for a member to repair the damage that its
-// scrub has found. That is five minutes; a repair can be blocked for as long as a replica is down.
+// maxRepairPolls is the number of polls for which "scrub --wait" waits for a member to repair the
+// damage that its scrub found. It amounts to five minutes. A limit is needed because a repair can
+// be blocked for as long as a replica is down.
 const maxRepairPolls = 600
 
 func newScrubCommand(a *app) *cobra.Command {
@@ -25,28 +26,28 @@ func newScrubCommand(a *app) *cobra.Command {
 		Use:   "scrub",
 		Short: "Verify the data on every member's disk now, and repair damage",
 		Long: `Make every member read all its data from disk and verify the checksums. A member
-repairs any damage that it finds from the other replicas. Members also do this by
-themselves, once in every scrub_interval (7 days by default). A member that is
-still running an earlier "starling scrub" continues with it.
+repairs any damage from the other replicas. Members also scrub automatically, once
+per scrub_interval (7 days by default). If a member is still running an earlier
+"starling scrub", that scrub continues.
 
-With --wait the command shows a progress bar, and ends when all members have
-finished and repaired what they found, or after --timeout if that is given. The
-scrub continues if the command is interrupted or a member restarts.
+With --wait, the command shows a progress bar and returns when all members have
+finished scrubbing and repairing, or when --timeout expires. The scrub continues if
+the command is interrupted or a member restarts.
 
-The exit code is 1 if a member could not be scrubbed. With --wait it is also 1 if
-damage could not be repaired. Damage that was repaired is shown, but is no error.`,
+The exit code is 1 if a member could not be scrubbed. With --wait, it is also 1 if
+damage could not be repaired. Repaired damage is reported, but is not an error.`,
 		Example: `  starling scrub
   starling scrub --wait
   starling scrub --wait --timeout 1h -o json`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, (*client.Client).Scrub)
+			doc, err := callNode(cmd.Context(), a, (*client.Client).Scrub)
 			if err != nil {
 				return err
 			}
 			w := watchScrub(doc)
 			if wait {
-				err = a.awaitScrub(cmd.Context(), w, repairPoll)
+				err = a.awaitScrub(cmd.Context(), w, repairPollInterval)
 			}
 			return errors.Join(a.printScrub(&w.ScrubStatus), err, w.result())
 		},
@@ -60,9 +61,9 @@ data that scrub has covered, the files in which it found damage, and how long ag
 the last complete scrub began.`,
 		Example: `  starling scrub status
   starling scrub status -o json | jq '.members[].verified_seconds_ago'`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, (*client.Client).ScrubStatus)
+			doc, err := callNode(cmd.Context(), a, (*client.Client).ScrubStatus)
 			if err != nil {
 				return err
 			}
@@ -72,9 +73,10 @@ the last complete scrub began.`,
 	return cmd
 }
 
-// awaitScrub polls until no member is left to wait for. It returns an error if it is interrupted.
-func (a *app) awaitScrub(ctx context.Context, w *scrubWatch, pause time.Duration) error {
-	err := a.pollWithBar(ctx, pause, w.progress, func(ctx context.Context, c *client.Client) {
+// awaitScrub polls until every member has finished or failed. It returns an error if it is
+// interrupted.
+func (a *app) awaitScrub(ctx context.Context, w *scrubWatch, interval time.Duration) error {
+	err := a.pollWithBar(ctx, interval, w.progress, func(ctx context.Context, c *client.Client) {
 		doc, err := c.ScrubStatus(ctx)
 		if err != nil {
 			doc = &client.ScrubStatus{}
@@ -87,52 +89,54 @@ func (a *app) awaitScrub(ctx context.Context, w *scrubWatch, pause time.Duration
 	return nil
 }
 
-// scrubWatch follows the passes that one request started. Its ScrubStatus has their latest state.
+// scrubWatch tracks the scrub passes that were started by one request. The embedded ScrubStatus
+// holds their latest state.
 type scrubWatch struct {
 	client.ScrubStatus
-	// silent and repairing count, for each member, the consecutive polls that found it in that state.
-	silent, repairing map[string]int
-	// failures say why a member is no longer followed.
+	// missedPolls and repairPolls count, by member name, the consecutive polls in which the member
+	// did not respond or was still repairing.
+	missedPolls, repairPolls map[string]int
+	// failures holds, by member name, the reason why the member is no longer tracked.
 	failures map[string]string
 }
 
-func watchScrub(begun *client.ScrubStatus) *scrubWatch {
-	return &scrubWatch{ScrubStatus: *begun, silent: map[string]int{}, repairing: map[string]int{}, failures: map[string]string{}}
+func watchScrub(started *client.ScrubStatus) *scrubWatch {
+	return &scrubWatch{ScrubStatus: *started, missedPolls: map[string]int{}, repairPolls: map[string]int{}, failures: map[string]string{}}
 }
 
-func (w *scrubWatch) waitsFor(m client.MemberScrub) bool {
+func (w *scrubWatch) isWaitingFor(m client.MemberScrub) bool {
 	return w.failures[m.Node] == "" && (m.Running || m.Repairing)
 }
 
 // update applies the result of a poll.
 func (w *scrubWatch) update(doc *client.ScrubStatus) {
 	for i, last := range w.Members {
-		if !w.waitsFor(last) {
+		if !w.isWaitingFor(last) {
 			continue
 		}
 		name := last.Node
 		at := slices.IndexFunc(doc.Members, func(m client.MemberScrub) bool { return m.Node == name })
 		if at < 0 {
-			if w.silent[name]++; w.silent[name] >= maxSilentPolls {
+			if w.missedPolls[name]++; w.missedPolls[name] >= maxFailedPolls {
 				w.failures[name] = "stopped responding"
 			}
 			continue
 		}
-		// A higher number is a later pass, which verifies the same data again.
-		now := doc.Members[at]
-		if now.Pass < last.Pass {
+		// A higher pass number is acceptable, because a later pass verifies the same data.
+		current := doc.Members[at]
+		if current.Pass < last.Pass {
 			w.failures[name] = "restarted before it had recorded the request"
 		}
-		if !now.Running && now.Repairing {
-			if w.repairing[name]++; w.repairing[name] >= maxRepairPolls {
+		if !current.Running && current.Repairing {
+			if w.repairPolls[name]++; w.repairPolls[name] >= maxRepairPolls {
 				w.failures[name] = "has not repaired its damage yet"
 			}
 		}
-		w.Members[i], w.silent[name] = now, 0
+		w.Members[i], w.missedPolls[name] = current, 0
 	}
 }
 
-// progress returns the line of the progress bar, and whether the wait is over.
+// progress returns the text of the progress bar and reports whether the wait is over.
 func (w *scrubWatch) progress() (line string, over bool) {
 	var done, total int64
 	damaged, activity := 0, "repairing"
@@ -142,11 +146,11 @@ func (w *scrubWatch) progress() (line string, over bool) {
 			activity = "scrubbing"
 		}
 	}
-	line = fmt.Sprintf("%s: %s of %s", gauge(activity, float64(done)/float64(max(total, 1))), words.Bytes(done), words.Bytes(total))
+	line = fmt.Sprintf("%s: %s of %s", renderBar(activity, float64(done)/float64(max(total, 1))), words.Bytes(done), words.Bytes(total))
 	if damaged > 0 {
 		line += ", " + words.Count(damaged, "damaged file")
 	}
-	return line, !slices.ContainsFunc(w.Members, w.waitsFor)
+	return line, !slices.ContainsFunc(w.Members, w.isWaitingFor)
 }
 
 // result returns an error if a member could not be scrubbed or repaired.
@@ -168,7 +172,7 @@ func (w *scrubWatch) result() error {
 	if failed == nil {
 		return nil
 	}
-	return fmt.Errorf(`scrub failed: %s; "starling doctor" says what to do`, strings.Join(failed, "; "))
+	return fmt.Errorf(`scrub failed: %s; run "starling doctor" for advice`, strings.Join(failed, "; "))
 }
 
 func (a *app) printScrub(doc *client.ScrubStatus) error {
@@ -177,12 +181,12 @@ func (a *app) printScrub(doc *client.ScrubStatus) error {
 	}
 	t := newTable("NODE", "STATE", "COVERED", "DAMAGED FILES", "LAST VERIFIED")
 	for _, m := range doc.Members {
-		line, state := amber, ""
+		color, state := amber, ""
 		switch {
 		case m.Running:
-			line, state = plain, "running"
+			color, state = plain, "running"
 		case m.KeysLost:
-			line, state = red, "keys lost"
+			color, state = red, "keys lost"
 		case m.Error != "":
 			state = "failed"
 		case m.Repairing:
@@ -190,15 +194,15 @@ func (a *app) printScrub(doc *client.ScrubStatus) error {
 		case m.DamagedFiles > 0:
 			state = "repaired"
 		case m.Pass == 0:
-			line, state = plain, "none"
+			color, state = plain, "none"
 		default:
-			line, state = plain, "done"
+			color, state = plain, "done"
 		}
 		covered := "-"
 		if m.BytesTotal > 0 {
 			covered = words.Bytes(m.BytesDone) + " of " + words.Bytes(m.BytesTotal)
 		}
-		t.add(line, m.Node, state, covered, strconv.Itoa(m.DamagedFiles), agoText(m.VerifiedSecondsAgo))
+		t.add(color, m.Node, state, covered, strconv.Itoa(m.DamagedFiles), formatAge(m.VerifiedSecondsAgo))
 	}
 	for _, name := range doc.Unreachable {
 		t.add(amber, name, "unreachable", "-", "-", "-")
@@ -206,17 +210,17 @@ func (a *app) printScrub(doc *client.ScrubStatus) error {
 	return a.printTable(t)
 }
 
-// agoText formats an age in seconds, which is nil for an event that has not happened.
-func agoText(seconds *float64) string {
+// formatAge formats an age in seconds, or returns "never" if seconds is nil.
+func formatAge(seconds *float64) string {
 	if seconds == nil {
 		return "never"
 	}
 	return words.Duration(time.Duration(*seconds*float64(time.Second))) + " ago"
 }
 
-// verifiedText says when the data on the members' disks was last verified.
-func verifiedText(doc *client.Convergence) string {
-	text := "data on disk last verified: " + agoText(doc.VerifiedSecondsAgo)
+// formatLastScrub returns a line that shows when the data on the members' disks was last verified.
+func formatLastScrub(doc *client.Convergence) string {
+	text := "data on disk last verified: " + formatAge(doc.VerifiedSecondsAgo)
 	if doc.VerifiedSecondsAgo == nil {
 		return text + ` on at least one member ("starling scrub" verifies it now)`
 	}

@@ -51,7 +51,7 @@ func TestScrubWatch(t *testing.T) {
 		"error":         {client.MemberScrub{Node: "n1", Pass: 2, Error: "permission denied"}, 1, "permission denied"},
 		"lost keys":     {client.MemberScrub{Node: "n1", Pass: 2, KeysLost: true}, 1, "no replica could restore"},
 		"repair stalls": {client.MemberScrub{Node: "n1", Pass: 2, Repairing: true}, maxRepairPolls, "has not repaired"},
-		"silent":        {client.MemberScrub{}, maxSilentPolls, "n1 stopped responding"},
+		"silent":        {client.MemberScrub{}, maxFailedPolls, "n1 stopped responding"},
 	} {
 		w := watchScrub(scrubOf(client.MemberScrub{Node: "n1", Pass: 2, Running: true, BytesDone: 1 << 20, BytesTotal: 4 << 20}))
 		if line, _ := w.progress(); !strings.Contains(line, " 25% scrubbing") {

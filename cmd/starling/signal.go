@@ -9,16 +9,16 @@ import (
 	"syscall"
 )
 
-// errSignal is why a command ended in the usual way.
-var errSignal = errors.New("ended by a signal")
+// errSignal is the cause of a context that was canceled by SIGTERM or SIGINT.
+var errSignal = errors.New("interrupted by a signal")
 
-// endAtSignal ends the context at the first SIGTERM or SIGINT, after a call of
-// asked. The second signal ends the process, whatever it is doing.
-func endAtSignal(parent context.Context, asked func()) context.Context {
+// cancelOnSignal returns a context that is canceled at the first SIGTERM or SIGINT, after onSignal
+// has been called. A second signal exits the process immediately.
+func cancelOnSignal(parent context.Context, onSignal func()) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
-	go func() { // until the command ends
+	go func() { // runs until parent is done
 		defer signal.Stop(signals)
 		defer cancel(errSignal)
 		select {
@@ -26,7 +26,7 @@ func endAtSignal(parent context.Context, asked func()) context.Context {
 		case <-parent.Done():
 			return
 		}
-		asked()
+		onSignal()
 		cancel(errSignal)
 		select {
 		case <-signals:
@@ -37,8 +37,9 @@ func endAtSignal(parent context.Context, asked func()) context.Context {
 	return ctx
 }
 
-// catchHangups keeps the process alive at SIGHUP, and when whoever reads its standard output
-// goes away: the write fails instead.
+// catchHangups returns a channel that receives SIGHUP, which then no longer kills the process. It
+// also ignores SIGPIPE, so that writing to a closed standard output fails with an error instead of
+// killing the process.
 func catchHangups() chan os.Signal {
 	signal.Ignore(syscall.SIGPIPE)
 	signals := make(chan os.Signal, 1)
@@ -46,12 +47,12 @@ func catchHangups() chan os.Signal {
 	return signals
 }
 
-// onEach calls do at each of the signals, until stop is called.
-func onEach(signals chan os.Signal, do func()) (stop func()) {
+// handleSignals calls fn for each signal received on signals, until stop is called.
+func handleSignals(signals chan os.Signal, fn func()) (stop func()) {
 	var calls sync.WaitGroup
 	calls.Go(func() {
 		for range signals {
-			do()
+			fn()
 		}
 	})
 	return func() {

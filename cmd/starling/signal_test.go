@@ -50,7 +50,7 @@ func TestSignals(t *testing.T) {
 			switch {
 			case strings.Contains(lines.Text(), "listening"):
 				err = errors.Join(cmd.Process.Signal(syscall.SIGHUP), cmd.Process.Signal(syscall.SIGTERM))
-			case strings.Contains(lines.Text(), "stopping gracefully") && tc.second:
+			case strings.Contains(lines.Text(), "shutting down gracefully") && tc.second:
 				stopping = lines.Text()
 				err = cmd.Process.Signal(syscall.SIGINT)
 			}

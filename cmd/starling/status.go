@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// stateRemoved is that of members that have left for good: that they do
-	// not answer is as it should be.
+	// stateRemoved is the state of a member that has left permanently. Such a member is not
+	// expected to respond.
 	stateRemoved = "removed"
-	// breakerOpen: the asked node sends a member no requests.
+	// breakerOpen is the circuit breaker state in which the queried node sends no requests to a
+	// member.
 	breakerOpen = "open"
 )
 
-// statusDoc is the JSON of status.
+// statusDoc is the JSON output of "starling status".
 type statusDoc struct {
 	ClusterID  string           `json:"cluster_id"`
 	MapHash    string           `json:"map_hash"`
@@ -32,16 +33,18 @@ type statusDoc struct {
 	Healthy    bool             `json:"healthy"`
 	At         client.Time      `json:"at"`
 	Findings   []client.Finding `json:"findings"`
-	// Settled: the asked node sends requests to every member, and no data moves.
+	// Settled is true if no data is being transferred and the queried node can send requests to
+	// every member.
 	Settled bool `json:"settled"`
-	// Convergence is without its pairs; nil where the node could not say.
+	// Convergence is the convergence summary, without the list of pairs. It is nil if the node
+	// could not provide one.
 	Convergence *client.Convergence `json:"convergence,omitempty"`
 	Members     []statusMember      `json:"members"`
 
 	cluster *client.Cluster
 }
 
-// statusMember is a member with what is not known of it: that is zero.
+// statusMember is one member in a statusDoc. Fields whose value is unknown are zero.
 type statusMember struct {
 	Name      string           `json:"name"`
 	ID        string           `json:"id"`
@@ -61,8 +64,8 @@ type statusMember struct {
 	Transfer  *client.Transfer `json:"transfer"`
 	Leaving   string           `json:"leaving"`
 	*client.Peer
-	// OwnedPercent is the member's part of all replicas of all partitions;
-	// those of all members add up to 100.
+	// OwnedPercent is the member's share of all partition replicas. The shares of all members add
+	// up to 100.
 	OwnedPercent float64 `json:"owned_percent"`
 }
 
@@ -80,52 +83,58 @@ func newStatusMember(m *client.Member) statusMember {
 
 func newStatusCommand(a *app) *cobra.Command {
 	var watch, removed bool
-	o := watchOptions{pause: watchPause}
+	o := watchOptions{interval: defaultWatchInterval}
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the members of the cluster and whether it is healthy",
-		Long: `Show one line for each member: its state; whether any member reaches it (ALIVE);
-whether the node that was asked sends it requests (BREAKER closed), tries it again
-(half_open) or sends it none (open); how many partitions it owns, and its share of
-all replicas (OWNED%); partitions that are still being copied to it (PENDING); and
-the hints that it holds for others (? if unknown).
+		Short: "Show the cluster's members and health",
+		Long: `Show one line for each member, with these columns:
 
-Below are the findings, worst first: what is wrong, since when, what it means for
-clients, and what to do. They are the same as in starling doctor, the console and
-the alerts. The last lines say when the data on disk was last verified and whether
-the replicas are proven equal; starling scrub status and starling convergence have
-the details.
+  STATE     the member's membership state
+  ALIVE     whether any member can reach it
+  REQUESTS  whether the queried node sends it requests: "ok", "suspended" after
+            repeated failures (the circuit breaker is open), or "retrying"
+  OWNED     the number of partitions that it owns
+  OWNED%    its share of all replicas
+  PENDING   the number of partitions that are still being transferred to it
+  HINTS     the number of hints that it stores for other nodes, or ? if unknown
 
-The exit code is 4 if there is a finding that is not a note: a fault, or a restart,
-join or leave that is not over.
+The health findings follow, most severe first. Each says what is wrong, since when,
+how it affects clients, and what to do. "starling doctor", the console and the alerts
+report the same findings. The last lines show when the data on disk was last verified
+and whether the replicas are in sync. For details, see "starling scrub status" and
+"starling convergence".
 
-With --watch the table is refreshed, with what has changed and a progress bar for
-each member that receives or hands over data, until Ctrl-C, until --timeout if
-given, or with --until-settled until nothing moves. The exit code is then 0, or 1
-if data still moved at the end of --until-settled. Without a terminal a block is
-printed whenever something has changed; a JSON document at every refresh.`,
+The exit code is 4 if there is any finding other than a note: a fault, or a restart,
+join or leave in progress.
+
+--watch keeps refreshing the table, and shows recent changes and a progress bar for
+each member that is receiving or handing off data. It runs until Ctrl-C, until
+--timeout expires or, with --until-settled, until all transfers have finished. The
+exit code is then 0, or 1 if --until-settled ended while data was still moving.
+Without a terminal, the table is printed again whenever something changes. With
+-o json, a document is printed at every refresh.`,
 		Example: `  starling status
   starling status --watch
   starling status --watch --until-settled --timeout 1h
   starling status -o json | jq '.members[] | select(.alive | not) | .name'
   until starling status >/dev/null; do sleep 1; done`,
-		Args: exactly(),
+		Args: exactArgs(),
 	}
 	f := cmd.Flags()
-	f.BoolVar(&removed, "removed", false, "also list the members that were removed")
+	f.BoolVar(&removed, "removed", false, "also list removed members")
 	f.BoolVar(&watch, "watch", false, "refresh the status until interrupted")
-	f.DurationVar(&o.pause, "interval", o.pause, "time between refreshes, with --watch")
-	f.BoolVar(&o.untilSettled, "until-settled", false, "end when no member joins, leaves or receives data, with --watch")
+	durationVar(f, &o.interval, "interval", o.interval, "with --watch: time between refreshes")
+	f.BoolVar(&o.untilSettled, "until-settled", false, "with --watch: exit once no member is joining, leaving or receiving data")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
-		case watch && o.pause < leastWatchPause:
-			return usagef("--interval %v: %v or more is allowed", o.pause, leastWatchPause)
+		case watch && o.interval < minWatchInterval:
+			return usagef("invalid --interval %v: must be at least %v", o.interval, minWatchInterval)
 		case watch && removed:
-			return usagef("--removed is not for --watch, which says when a member is removed")
+			return usagef("--removed cannot be used with --watch, which reports removals as they happen")
 		case watch:
 			return a.watchStatus(cmd.Context(), o)
 		case f.Changed("interval") || o.untilSettled:
-			return usagef("--interval and --until-settled are for --watch")
+			return usagef("--interval and --until-settled require --watch")
 		}
 		return a.showStatus(cmd.Context(), removed)
 	}
@@ -133,18 +142,18 @@ printed whenever something has changed; a JSON document at every refresh.`,
 }
 
 func (a *app) showStatus(ctx context.Context, removed bool) error {
-	s, err := ask(ctx, a, askStatus)
+	s, err := callNode(ctx, a, fetchStatus)
 	if err != nil {
 		return err
 	}
-	for _, m := range byName(s.cluster.Members) {
+	for _, m := range sortedByName(s.cluster.Members) {
 		if removed && m.State == stateRemoved {
 			s.Members = append(s.Members, newStatusMember(&m))
 		}
 	}
-	convergence, unknown := a.convergence(ctx, s.cluster)
+	convergence, convergenceErr := a.fetchConvergence(ctx, s.cluster)
 	s.Convergence = convergence
-	if err := errors.Join(a.printStatus(&s), a.printLeaving(&s), a.printConverged(convergence, unknown)); err != nil {
+	if err := errors.Join(a.printStatus(&s), a.printLeaving(&s), a.printConvergenceSummary(convergence, convergenceErr)); err != nil {
 		return err
 	}
 	if !s.Healthy {
@@ -153,18 +162,17 @@ func (a *app) showStatus(ctx context.Context, removed bool) error {
 	return nil
 }
 
-// convergence asks a node that has joined for its summary; unknown is why
-// there is none.
-func (a *app) convergence(ctx context.Context, cluster *client.Cluster) (_ *client.Convergence, unknown error) {
+// fetchConvergence returns the convergence summary, or nil if the node has not joined a cluster.
+func (a *app) fetchConvergence(ctx context.Context, cluster *client.Cluster) (*client.Convergence, error) {
 	if cluster.ID == "" {
 		return nil, nil
 	}
-	return ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Convergence, error) {
+	return callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Convergence, error) {
 		return c.Convergence(ctx, client.NoPairs)
 	})
 }
 
-// printLeaving says what members that leave wait for.
+// printLeaving prints what each leaving member is waiting for.
 func (a *app) printLeaving(s *statusDoc) error {
 	if a.output == outputJSON {
 		return nil
@@ -173,32 +181,33 @@ func (a *app) printLeaving(s *statusDoc) error {
 		if m.State != stateLeaving {
 			continue
 		}
-		if err := a.printLine(amber, "%s leaves: %s", m.Name, leavingText(m.Leaving, m.Settled)); err != nil {
+		if err := a.printLine(amber, "%s is leaving: %s", m.Name, formatLeaving(m.Leaving, m.Settled)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// printConverged prints the last lines: the age of the scrub, and whether the replicas are equal.
-func (a *app) printConverged(doc *client.Convergence, unknown error) error {
+// printConvergenceSummary prints the last lines of the status: the age of the last scrub and
+// whether the replicas are in sync. If fetchErr is not nil, it prints that error instead.
+func (a *app) printConvergenceSummary(doc *client.Convergence, fetchErr error) error {
 	switch {
 	case a.output == outputJSON:
 		return nil
-	case unknown != nil:
-		return a.printLine(amber, "convergence not known: %s", message(unknown))
+	case fetchErr != nil:
+		return a.printLine(amber, "convergence unknown: %s", errorText(fetchErr))
 	case doc == nil:
 		return nil
 	}
-	line := green
+	color := green
 	if !doc.Converged {
-		line = amber
+		color = amber
 	}
-	return errors.Join(a.printLine(plain, "%s", verifiedText(doc)), a.printLine(line, "%s", convergenceText(doc)))
+	return errors.Join(a.printLine(plain, "%s", formatLastScrub(doc)), a.printLine(color, "%s", formatConvergence(doc)))
 }
 
-// askStatus asks a node for its judgement and its members.
-func askStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
+// fetchStatus fetches the health report and the member list from a node.
+func fetchStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
 	health, err := c.Health(ctx)
 	if err != nil {
 		return statusDoc{}, err
@@ -207,14 +216,14 @@ func askStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
 	if err != nil {
 		return statusDoc{}, err
 	}
-	return statusOf(doc, health), nil
+	return newStatusDoc(doc, health), nil
 }
 
-func statusOf(doc *client.Cluster, health *client.Health) statusDoc {
-	members := remaining(doc.Members)
+func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
+	members := currentMembers(doc.Members)
 	s := statusDoc{
 		ClusterID: doc.ID, MapHash: doc.MapHash, Partitions: doc.Partitions, Replicas: doc.Replicas, SeenBy: doc.Node,
-		Healthy: health.Healthy, At: health.At, Findings: health.Findings, Settled: settled(doc),
+		Healthy: health.Healthy, At: health.At, Findings: health.Findings, Settled: isSettled(doc),
 		Members: make([]statusMember, len(members)), cluster: doc,
 	}
 	total, sum := 0, 0
@@ -224,40 +233,56 @@ func statusOf(doc *client.Cluster, health *client.Health) statusDoc {
 	for i, m := range members {
 		s.Members[i] = newStatusMember(&m)
 		if total > 0 {
-			before := tenths(sum, total)
+			before := perMille(sum, total)
 			sum += m.Settled
-			s.Members[i].OwnedPercent = float64(tenths(sum, total)-before) / 10
+			s.Members[i].OwnedPercent = float64(perMille(sum, total)-before) / 10
 		}
 		s.Members[i].Alive = health.Up(m.Name)
-		s.Settled = s.Settled && m.Alive && health.Up(m.Name) && breakerOf(m.Peer) != breakerOpen
+		s.Settled = s.Settled && m.Alive && health.Up(m.Name) && breakerState(m.Peer) != breakerOpen
 	}
 	return s
 }
 
-// tenths is how many tenths of a percent n is of all, rounded. The differences of
-// growing sums add up to what the whole is, as rounded parts do not.
-func tenths(n, all int) int { return (2000*n + all) / (2 * all) }
+// perMille returns n/total in tenths of a percent, rounded. newStatusDoc applies it to running sums
+// and takes the differences, so that the shares add up to exactly 100%. Rounding each share
+// separately would not guarantee that.
+func perMille(n, total int) int { return (2000*n + total) / (2 * total) }
 
-// byName sorts members.
-func byName(members []client.Member) []client.Member {
+// sortedByName returns a copy of members sorted by name.
+func sortedByName(members []client.Member) []client.Member {
 	return slices.SortedFunc(slices.Values(members), func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// breakerOf is how a member looks from the asked node; empty for that itself.
-func breakerOf(p *client.Peer) string {
+// breakerState returns the state of the queried node's circuit breaker for a member. It returns ""
+// for the queried node itself, for which p is nil.
+func breakerState(p *client.Peer) string {
 	if p == nil {
 		return ""
 	}
 	return p.Breaker
 }
 
+// requestsCell formats a circuit breaker state for the REQUESTS column. The usual term "closed"
+// is avoided because it reads like a fault, although it is the healthy state.
+func requestsCell(breaker string) string {
+	switch breaker {
+	case "closed":
+		return "ok"
+	case breakerOpen:
+		return "suspended"
+	case "half_open":
+		return "retrying"
+	}
+	return orDash(breaker)
+}
+
 func (a *app) printStatus(s *statusDoc) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
 	}
-	t := newTable("NAME", "STATE", "ALIVE", "BREAKER", "OWNED", "OWNED%", "PENDING", "HINTS", "ZONE", "HTTP")
+	t := newTable("NAME", "STATE", "ALIVE", "REQUESTS", "OWNED", "OWNED%", "PENDING", "HINTS", "ZONE", "HTTP")
 	for _, m := range s.Members {
-		line := styleOf(s.Findings, m.Name)
+		color := nodeStyle(s.Findings, m.Name)
 		state, hints := m.State, "?"
 		if m.Draining {
 			state += ",draining"
@@ -265,8 +290,8 @@ func (a *app) printStatus(s *statusDoc) error {
 		if m.Answered {
 			hints = strconv.FormatInt(m.Hints, 10)
 		}
-		t.add(line, m.Name, state, yesNo(m.Alive), dash(breakerOf(m.Peer)), strconv.Itoa(m.Settled), fmt.Sprintf("%.1f", m.OwnedPercent),
-			strconv.Itoa(m.Pending), hints, dash(m.Zone), m.HTTP)
+		t.add(color, m.Name, state, yesNo(m.Alive), requestsCell(breakerState(m.Peer)), strconv.Itoa(m.Settled), fmt.Sprintf("%.1f", m.OwnedPercent),
+			strconv.Itoa(m.Pending), hints, orDash(m.Zone), m.HTTP)
 	}
 	if err := a.printTable(t); err != nil {
 		return err
@@ -276,8 +301,8 @@ func (a *app) printStatus(s *statusDoc) error {
 		text.add(green, "healthy: %s, %s each", words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
 	}
 	for _, f := range s.Findings {
-		if text.finding(f, s.At.Time); f.Severity != client.Note {
-			text.advice(f, a.endpointFlag)
+		if text.addFinding(f, s.At.Time); f.Severity != client.Note {
+			text.addAdvice(f, a.endpointFlag)
 		}
 	}
 	return a.printLines(text)
@@ -290,8 +315,8 @@ func yesNo(b bool) string {
 	return "NO"
 }
 
-// dash stands for what is empty: an empty cell would look like a mistake.
-func dash(s string) string {
+// orDash returns s, or "-" if s is empty, because an empty table cell looks like a mistake.
+func orDash(s string) string {
 	if s == "" {
 		return "-"
 	}

@@ -16,16 +16,16 @@ func newTourCommand(a *app) *cobra.Command {
 	var list bool
 	cmd := &cobra.Command{
 		Use:   "tour [LESSON]",
-		Short: "Learn how a distributed store works, in lessons of five minutes",
-		Long: `Each lesson starts a small cluster, breaks something, has you guess what will
-happen, and shows you. You can type commands of your own at any point.
+		Short: "Learn how a distributed store works, in five-minute lessons",
+		Long: `Each lesson starts a small cluster, breaks something, asks you to predict the result,
+and then shows what happens. You can type your own commands at any point.
 
-Without the number or name of a lesson, the tour goes on where you left it. It
-keeps your place in starling/tour, in your user's configuration directory.`,
+LESSON is a lesson's number or name. Without it, the tour resumes where you left
+off. Your progress is saved in starling/tour in your user configuration directory.`,
 		Example: "  starling lab tour\n  starling lab tour --list\n  starling lab tour quorums",
-		Args:    upToOne("LESSON"),
+		Args:    optionalArg("LESSON"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			g := tour.Guide{Prompt: demo.NewPrompt(a.in, a.out), Bold: a.colourful()}
+			g := tour.Guide{Prompt: demo.NewPrompt(a.in, a.out), Bold: a.useColor()}
 			if dir, err := os.UserConfigDir(); err == nil {
 				g.Bookmark = filepath.Join(dir, "starling", "tour")
 			}
@@ -42,7 +42,7 @@ keeps your place in starling/tour, in your user's configuration directory.`,
 			if len(args) > 0 {
 				l, ok := tour.Find(args[0])
 				if !ok {
-					return usagef("there is no lesson %q: --list shows them", args[0])
+					return usagef("unknown lesson %q: use --list to see the lessons", args[0])
 				}
 				from = tour.Place{Lesson: l}
 			}

@@ -17,48 +17,49 @@ import (
 func newUserCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
-		Short: "Manage users and what they may do",
-		Long: `Manage the people and programs that may use a secure cluster. A new user may do
-nothing until it is granted rights. It proves who it is with a token (starling
-token), a password, or a certificate (starling cert client).`,
+		Short: "Manage users and their permissions",
+		Long: `Manage the users of a secure cluster, both people and applications. A new user has
+no permissions until you grant some. Users authenticate with a token ("starling
+token"), a password, or a certificate ("starling cert client").`,
 		Example: `  starling user create shop
   starling user grant shop read,write,delete carts
   starling token create shop`,
 	}
 	cmd.AddCommand(newUserListCommand(a), newUserCreateCommand(a), newUserRemoveCommand(a), newPasswordCommand(a), newRecoverCommand(a),
-		granting(a, (*client.Client).Grant, &cobra.Command{
+		newGrantCommand(a, (*client.Client).Grant, &cobra.Command{
 			Use:   "grant NAME RIGHT[,RIGHT...] [BUCKET[/PREFIX]]",
-			Short: "Give a user rights",
-			Long: `Give a user rights. None implies another, except that admin implies all.
+			Short: "Grant rights to a user",
+			Long: `Grant rights to a user. admin includes all other rights; otherwise no right implies
+another.
 
-  read, write, delete, list   on the keys of BUCKET that begin with PREFIX. BUCKET
-                              may end in *, and * alone is every bucket.
-  operate                     status, metrics, hints and repair; no keys or values
-  admin                       everything, including users, buckets and members`,
+  read, write, delete, list  apply to the keys in BUCKET that start with PREFIX.
+                             BUCKET may end in *, and * matches every bucket.
+  operate                    status, metrics, hints and repair; no keys or values
+  admin                      everything, including users, buckets and members`,
 			Example: `  starling user grant alice read,list photos/2026/
   starling user grant shipper write 'logs-*'
   starling user grant prometheus operate`,
 		}),
-		granting(a, (*client.Client).Revoke, &cobra.Command{
+		newGrantCommand(a, (*client.Client).Revoke, &cobra.Command{
 			Use:   "revoke NAME RIGHT[,RIGHT...] [BUCKET[/PREFIX]]",
-			Short: "Take rights from a user",
-			Long: `Take back grants, exactly as they were given, and show those that remain: another
-one may still cover the same keys.`,
+			Short: "Revoke rights from a user",
+			Long: `Revoke grants, which must be specified exactly as they were granted. The remaining
+grants are shown, because one of them may still cover the same keys.`,
 			Example: "  starling user revoke alice list photos/2026/",
 		}))
 	return cmd
 }
 
-// notePending names the members that have not confirmed a change.
+// notePending prints a note about the members that have not confirmed a change.
 func (a *app) notePending(s client.Spread) {
 	if len(s.Pending) > 0 {
-		a.note("Not yet in force at %s, which did not confirm it. A member that is down or cut off learns of it when it is back.", words.List(s.Pending))
+		a.note("Not yet in effect on %s, which did not confirm the change. A member that is down or unreachable applies it when it reconnects.", words.List(s.Pending))
 	}
 }
 
-// revoke makes a call that ends something, and says so.
-func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Context, string) (*client.Spread, error), what, done string) error {
-	spread, err := ask(ctx, a, func(c *client.Client, ctx context.Context) (*client.Spread, error) { return call(c, ctx, what) })
+// revoke removes the user, token or certificate id by invoking call, and prints message on success.
+func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Context, string) (*client.Spread, error), id, message string) error {
+	spread, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Spread, error) { return call(c, ctx, id) })
 	if err != nil {
 		return err
 	}
@@ -66,11 +67,11 @@ func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Cont
 	if a.output == outputJSON {
 		return a.printJSON(spread)
 	}
-	return a.printLine(plain, "%s", done)
+	return a.printLine(plain, "%s", message)
 }
 
-// describeGrants writes grants, which are sorted by scope, as the command line takes them.
-func describeGrants(grants []client.Grant) string {
+// formatGrants formats grants in the syntax of the command line. They must be sorted by scope.
+func formatGrants(grants []client.Grant) string {
 	var b strings.Builder
 	for i, g := range grants {
 		if i+1 < len(grants) && grants[i+1].Scope() == g.Scope() {
@@ -89,19 +90,19 @@ func userTable(users ...client.User) *table {
 		if u.HasPassword {
 			password = "yes"
 		}
-		t.add(plain, u.Name, password, describeGrants(u.Grants))
+		t.add(plain, u.Name, password, formatGrants(u.Grants))
 	}
 	return t
 }
 
-// changeUser makes a call, and shows what the user is afterwards.
+// changeUser invokes call and prints the updated user.
 func (a *app) changeUser(ctx context.Context, call func(*client.Client, context.Context) (*client.User, error)) error {
-	user, err := ask(ctx, a, call)
+	user, err := callNode(ctx, a, call)
 	if err != nil {
 		return err
 	}
 	defer a.notePending(user.Spread)
-	return a.printEither(user, userTable(*user))
+	return a.printJSONOrTable(user, userTable(*user))
 }
 
 func newUserListCommand(a *app) *cobra.Command {
@@ -109,13 +110,13 @@ func newUserListCommand(a *app) *cobra.Command {
 		Use: "ls", Aliases: []string{"list"},
 		Short:   "List the users and their grants",
 		Example: "  starling user ls",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, (*client.Client).Users)
+			doc, err := callNode(cmd.Context(), a, (*client.Client).Users)
 			if err != nil {
 				return err
 			}
-			return a.printEither(doc, userTable(doc.Users...))
+			return a.printJSONOrTable(doc, userTable(doc.Users...))
 		},
 	}
 }
@@ -123,9 +124,9 @@ func newUserListCommand(a *app) *cobra.Command {
 func newUserCreateCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "create NAME", Aliases: []string{"add"},
-		Short:   "Add a user without rights; one that exists stays as it is",
+		Short:   "Create a user with no rights, unless it already exists",
 		Example: "  starling user create alice",
-		Args:    exactly("NAME"),
+		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.changeUser(cmd.Context(), func(c *client.Client, ctx context.Context) (*client.User, error) { return c.CreateUser(ctx, args[0]) })
 		},
@@ -137,7 +138,7 @@ func newUserRemoveCommand(a *app) *cobra.Command {
 		Use: "remove NAME", Aliases: []string{"rm", "delete"},
 		Short:   "Remove a user with its grants, password, tokens, sessions and certificates",
 		Example: "  starling user remove alice",
-		Args:    exactly("NAME"),
+		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.revoke(cmd.Context(), (*client.Client).RemoveUser, args[0], "removed the user "+args[0])
 		},
@@ -148,11 +149,12 @@ func newPasswordCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "password NAME", Aliases: []string{"passwd"},
 		Short: "Set or remove a user's password",
-		Long: `Set a password of 12 to 256 bytes, from a prompt or the first line of standard
-input. Console sessions of the old password end. Admins may set anybody's, and
-users who authenticate with their password may change it.`,
+		Long: `Set a password of 12 to 256 bytes, read from a prompt or from the first line of
+standard input. Console sessions opened with the old password are closed. Admins can
+set any user's password. Other users can change their own if they authenticate
+with it.`,
 		Example: "  starling user password alice\n  starling --user alice user password alice",
-		Args:    exactly("NAME"),
+		Args:    exactArgs("NAME"),
 	}
 	remove := cmd.Flags().Bool("remove", false, "remove the password instead")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -161,10 +163,10 @@ users who authenticate with their password may change it.`,
 				return c.RemovePassword(ctx, args[0])
 			})
 		}
-		if _, err := a.authenticated(client.Options{}); err != nil { // the old password is asked for first
+		if _, err := a.withCredentials(client.Options{}); err != nil { // prompt for the current password before the new one
 			return err
 		}
-		password, err := a.newPassword()
+		password, err := a.readNewPassword()
 		if err != nil {
 			return err
 		}
@@ -175,13 +177,14 @@ users who authenticate with their password may change it.`,
 	return cmd
 }
 
-// granting completes a command that gives or takes grants.
-func granting(a *app, call func(*client.Client, context.Context, string, ...client.Grant) (*client.User, error), cmd *cobra.Command) *cobra.Command {
+// newGrantCommand adds argument checking and the implementation to cmd, which grants or revokes
+// rights by invoking call.
+func newGrantCommand(a *app, call func(*client.Client, context.Context, string, ...client.Grant) (*client.User, error), cmd *cobra.Command) *cobra.Command {
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 {
 			return nil
 		}
-		return exactly("NAME", "RIGHTS", "[BUCKET[/PREFIX]]")(cmd, args)
+		return exactArgs("NAME", "RIGHTS", "[BUCKET[/PREFIX]]")(cmd, args)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var grants []client.Grant
@@ -199,13 +202,15 @@ func granting(a *app, call func(*client.Client, context.Context, string, ...clie
 func newRecoverCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover NAME",
-		Short: "Make an admin by way of a node's disk, without credentials",
-		Long: `Make NAME an admin, creating it if need be, and print a token for it that lasts a
-day. Run it on a node's machine, as the owner of its data directory; the node may
-be running. Use it when all admins' credentials are lost, and for the first admin
-of a cluster whose certificates come from another CA.`,
+		Short: "Regain admin access through a node's data directory",
+		Long: `Make NAME an admin, creating the user if necessary, and print a token that is valid
+for one day. No credentials are needed: run the command on a node's machine as the
+owner of its data directory. The node may be running.
+
+Use this if all admin credentials are lost, or to create the first admin of a cluster
+whose certificates come from another CA.`,
 		Example: "  export STARLING_TOKEN=$(starling user recover alice --data-dir /var/lib/starling)",
-		Args:    exactly("NAME"),
+		Args:    exactArgs("NAME"),
 	}
 	dir := cmd.Flags().String("data-dir", "", "the node's data `directory` (default $STARLING_DATA_DIR or ./starling-data)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -215,42 +220,43 @@ of a cluster whose certificates come from another CA.`,
 		if err != nil {
 			return err
 		}
-		defer a.note("%s stays an admin, with any credentials that it had before, until starling user revoke or remove.", token.User)
+		defer a.note("%s remains an admin, and keeps any earlier credentials, until you run starling user revoke or starling user remove.", token.User)
 		if !done {
-			defer a.note("The node has not taken it yet. The token works once the node runs with certificates; if it does already, see its log.")
+			defer a.note("The node has not applied the change yet. The token will work once the node is running with certificates; if it already is, check its log.")
 		}
 		return a.printToken(token)
 	}
 	return cmd
 }
 
-// printToken puts the token alone on standard output, for a variable or a file.
+// printToken prints only the token to standard output, so that it can be captured in a variable or
+// a file. The details go to standard error.
 func (a *app) printToken(token *client.Token) error {
 	defer a.notePending(token.Spread)
 	if a.output == outputJSON {
 		return a.printJSON(token)
 	}
-	_, expires := expiry(token.Expires.Time)
-	defer a.note("This token of %s is shown only once. Its ID is %s, and it expires on %s.", token.User, token.ID, expires)
+	_, expires := formatExpiry(token.Expires.Time)
+	defer a.note("This token for %s is shown only once. Its ID is %s, and it expires on %s.", token.User, token.ID, expires)
 	return a.printLine(plain, "%s", token.Secret)
 }
 
 func newTokenCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Make, list and revoke bearer tokens",
-		Long: `A token has the rights of its user until it expires or is revoked. Send it as
-"Authorization: Bearer TOKEN", or give it to this program in $STARLING_TOKEN. To
-rotate one, create another, deploy that, and revoke the first.`,
+		Short: "Create, list and revoke bearer tokens",
+		Long: `A token carries its user's rights until it expires or is revoked. Send it in the header
+"Authorization: Bearer TOKEN", or pass it to this program in $STARLING_TOKEN. To
+rotate a token, create a new one, deploy it, and then revoke the old one.`,
 		Example: "  starling token create shop --lifetime 30d",
 	}
 	cmd.AddCommand(newTokenCreateCommand(a), newTokenListCommand(a), &cobra.Command{
 		Use:   "revoke ID",
-		Short: "End a token, and the console sessions opened with it",
-		Long: `End a token, and the console sessions opened with it. starling token ls shows the
-IDs. You can also give the token itself, of which only the ID is sent.`,
+		Short: "Revoke a token and close its console sessions",
+		Long: `Revoke a token and close the console sessions that were opened with it. "starling
+token ls" shows the IDs. You can also pass the token itself; only its ID is sent.`,
 		Example: "  starling token revoke 3f9c2a7e51d04b86",
-		Args:    exactly("ID"),
+		Args:    exactArgs("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.revoke(cmd.Context(), (*client.Client).RevokeToken, args[0], "revoked the token")
 		},
@@ -261,15 +267,15 @@ IDs. You can also give the token itself, of which only the ID is sent.`,
 func newTokenCreateCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "create USER",
-		Short:   "Make a token and print it, this once",
+		Short:   "Create a token and print it; it is shown only once",
 		Example: "  (umask 077; starling token create prometheus --note 'scrapes all nodes' >token)",
-		Args:    exactly("USER"),
+		Args:    exactArgs("USER"),
 	}
-	life := lifetimeFlag(cmd, 90*day)
-	note := cmd.Flags().String("note", "", "what the token is for")
+	validity := lifetimeFlag(cmd, 90*day)
+	note := cmd.Flags().String("note", "", "description of the token's purpose")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		token, err := ask(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Token, error) {
-			return c.CreateToken(ctx, args[0], *life, *note)
+		token, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Token, error) {
+			return c.CreateToken(ctx, args[0], *validity, *note)
 		})
 		if err != nil {
 			return err
@@ -282,20 +288,20 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 func newTokenListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Aliases: []string{"list"},
-		Short:   "List the tokens that are not revoked",
+		Short:   "List tokens that have not been revoked",
 		Example: "  starling token ls",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			doc, err := ask(cmd.Context(), a, (*client.Client).Tokens)
+			doc, err := callNode(cmd.Context(), a, (*client.Client).Tokens)
 			if err != nil {
 				return err
 			}
 			t := newTable("ID", "USER", "CREATED", "EXPIRES", "NOTE")
 			for _, token := range doc.Tokens {
-				colour, expires := expiry(token.Expires.Time)
+				colour, expires := formatExpiry(token.Expires.Time)
 				t.add(colour, token.ID, token.User, token.Created.UTC().Format(time.DateOnly), expires, token.Note)
 			}
-			return a.printEither(doc, t)
+			return a.printJSONOrTable(doc, t)
 		},
 	}
 }
@@ -303,19 +309,19 @@ func newTokenListCommand(a *app) *cobra.Command {
 func newWhoamiCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "whoami",
-		Short: "Show who a node takes you for, and what you may do",
-		Long: `Show who a node takes you for, what you may do, and how long ago the node last
-compared its users and revocations with a majority of the members.`,
+		Short: "Show your identity and permissions",
+		Long: `Show the user that you are authenticated as, your permissions, and how long ago the
+node last synchronized its users and revocations with a majority of the members.`,
 		Example: "  starling --certs-dir certs/admin whoami",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := ask(cmd.Context(), a, (*client.Client).Session)
+			s, err := callNode(cmd.Context(), a, (*client.Client).Session)
 			if err != nil {
 				return err
 			}
 			t := newTable("USER", "METHOD", "SECURITY", "AS OF", "GRANTS")
-			t.add(plain, cmp.Or(s.User, "(anybody)"), cmp.Or(s.Method, "none"), s.Security, fmt.Sprint(time.Duration(s.AgeSeconds)*time.Second, " ago"), describeGrants(s.Grants))
-			return a.printEither(s, t)
+			t.add(plain, cmp.Or(s.User, "(anonymous)"), cmp.Or(s.Method, "none"), s.Security, fmt.Sprint(time.Duration(s.AgeSeconds)*time.Second, " ago"), formatGrants(s.Grants))
+			return a.printJSONOrTable(s, t)
 		},
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// release is set by make release.
+// release is the release version. "make release" sets it at link time.
 var release string
 
-// versionDoc is the JSON of version.
+// versionDoc is the JSON output of "starling version".
 type versionDoc struct {
 	Version  string `json:"version"`
 	Revision string `json:"revision,omitempty"`
@@ -28,7 +28,7 @@ func newVersionCommand(a *app) *cobra.Command {
 		Short: "Show the version of this program",
 		Example: `  starling version
   starling version -o json`,
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			doc := readVersion()
 			if a.output == outputJSON {
@@ -47,10 +47,10 @@ func newVersionCommand(a *app) *cobra.Command {
 	}
 }
 
-// version is the release as nodes tell it.
+// version returns the version string that a node reports.
 func version() string { return readVersion().Version }
 
-// readVersion takes what the go command noted in the binary.
+// readVersion returns the version information that the Go toolchain embedded in the binary.
 func readVersion() versionDoc {
 	d := versionDoc{Version: "unknown", Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()

@@ -14,102 +14,103 @@ import (
 )
 
 const (
-	// stateJoining and stateLeaving are those of members that come and go.
+	// Membership states, as reported by the cluster API.
 	stateJoining, stateLeaving = "joining", "leaving"
 	stateActive                = "active"
-	// watchPause is the usual time between two looks at the cluster.
-	watchPause = time.Second
-	// leastWatchPause bounds what --interval asks of the nodes.
-	leastWatchPause = 100 * time.Millisecond
-	// rateSamples is over how many looks a rate is taken.
+	// defaultWatchInterval is the default time between polls of the cluster.
+	defaultWatchInterval = time.Second
+	// minWatchInterval is the smallest allowed --interval. It limits the load on the nodes.
+	minWatchInterval = 100 * time.Millisecond
+	// rateSamples is the number of polls over which a transfer rate is averaged.
 	rateSamples = 10
-	// shownChanges is how many of the latest changes stay on a terminal.
-	shownChanges = 10
+	// maxShownChanges is the number of recent changes that stay visible on a terminal.
+	maxShownChanges = 10
 )
 
-// watchOptions are the flags of status --watch.
+// watchOptions holds the flags of "status --watch".
 type watchOptions struct {
-	pause        time.Duration
+	interval     time.Duration
 	untilSettled bool
 }
 
-// watchStatus shows the status again and again, with a line for each member
-// that is filled or leaves, until a signal, --timeout, or nothing moves.
+// watchStatus prints the status repeatedly, with a progress line for each member that is
+// bootstrapping or leaving. It stops on a signal, after --timeout or, with --until-settled, when no
+// data is moving.
 func (a *app) watchStatus(ctx context.Context, o watchOptions) error {
-	ctx, cancel := a.waitingTime(ctx)
+	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
-	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // who does not answer is asked again anyway
+	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // the next poll is a retry anyway
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	w := newWatch()
 	for first := true; ; first = false {
-		s, err := askStatus(c, ctx)
+		s, err := fetchStatus(c, ctx)
 		switch {
 		case ctx.Err() != nil:
-			return endOfWatch(ctx, o)
+			return watchInterrupted(ctx, o)
 		case err != nil && first:
 			return err
 		case err != nil:
-			a.note("%s", message(err))
+			a.note("%s", errorText(err))
 		default:
-			if err := a.printWatched(w, &s, time.Now()); err != nil {
+			if err := a.printWatchUpdate(w, &s, time.Now()); err != nil {
 				return err
 			}
-			if o.untilSettled && settled(s.cluster) {
+			if o.untilSettled && isSettled(s.cluster) {
 				return nil
 			}
 		}
-		if sleep.For(ctx, o.pause) != nil {
-			return endOfWatch(ctx, o)
+		if sleep.For(ctx, o.interval) != nil {
+			return watchInterrupted(ctx, o)
 		}
 	}
 }
 
-// waitingTime ends a wait at a signal, and after --timeout.
-func (a *app) waitingTime(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx = endAtSignal(ctx, func() {})
+// waitContext returns a context that is canceled by a signal or when --timeout expires.
+func (a *app) waitContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx = cancelOnSignal(ctx, func() {})
 	if a.timeout > 0 {
 		return context.WithTimeout(ctx, a.timeout)
 	}
 	return context.WithCancel(ctx)
 }
 
-// endOfWatch is an error where the watch was to see the end.
-func endOfWatch(ctx context.Context, o watchOptions) error {
+// watchInterrupted returns the result of a watch that was ended by a signal or a timeout. That is
+// an error only with --until-settled.
+func watchInterrupted(ctx context.Context, o watchOptions) error {
 	if !o.untilSettled {
 		return nil
 	}
-	return fmt.Errorf("data still moves, it was not waited for: %v", context.Cause(ctx)) // no error of the cluster's
+	return fmt.Errorf("stopped waiting, but data is still being transferred: %v", context.Cause(ctx)) // %v, so the cause does not set the exit code
 }
 
-// settled: nobody comes or goes, and nothing is to be filled.
-func settled(doc *client.Cluster) bool {
+// isSettled reports whether no member is joining, leaving or receiving partitions.
+func isSettled(doc *client.Cluster) bool {
 	return doc.ID != "" && !slices.ContainsFunc(doc.Members, func(m client.Member) bool {
 		return m.State != stateRemoved && (m.State != stateActive || m.Pending > 0)
 	})
 }
 
-// printWatched shows one look at the cluster: on a terminal in the place of
-// the one before.
-func (a *app) printWatched(w *watch, s *statusDoc, now time.Time) error {
+// printWatchUpdate prints the result of one poll. On a terminal it replaces the previous output.
+func (a *app) printWatchUpdate(w *watch, s *statusDoc, now time.Time) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
 	}
-	stamp := formatTime(now.Truncate(time.Second))
-	progress, changes := w.see(s.cluster.Members, now), w.changes(s, stamp)
-	head := stamp + ", as " + dash(s.SeenBy) + " sees it"
+	timestamp := formatTime(now.Truncate(time.Second))
+	progress, changes := w.update(s.cluster.Members, now), w.recordChanges(s, timestamp)
+	header := timestamp + ", as seen by " + orDash(s.SeenBy)
 	switch {
 	case isTerminal(a.out) && a.env("TERM") != "dumb":
-		head, changes = "\x1b[H\x1b[2J"+printable(head), w.log
-	case w.looks == 1:
+		header, changes = "\x1b[H\x1b[2J"+printable(header), w.log
+	case w.polls == 1:
 	case len(progress)+len(changes) == 0:
 		return nil
 	default:
-		head = "\n" + head
+		header = "\n" + header
 	}
-	if _, err := fmt.Fprintln(a.out, head); err != nil {
+	if _, err := fmt.Fprintln(a.out, header); err != nil {
 		return err
 	}
 	if err := a.printStatus(s); err != nil {
@@ -122,40 +123,42 @@ func (a *app) printWatched(w *watch, s *statusDoc, now time.Time) error {
 	return a.printLines(append(text, changes...))
 }
 
-// watch follows the findings, and the members that are filled or leave.
+// watch tracks changes to the findings and the progress of members that are bootstrapping or
+// leaving.
 type watch struct {
-	looks   int
-	motions map[string]*motion // by ID, of those alone that move
-	last    *statusDoc
-	log     lines // the latest changes
+	polls     int
+	transfers map[string]*transferProgress // by member ID; only members that are transferring data
+	last      *statusDoc
+	log       lines // the most recent changes
 }
 
-// changes says what is different from the last status.
-func (w *watch) changes(s *statusDoc, stamp string) (text lines) {
+// recordChanges returns a line for each difference between s and the previous status, and appends
+// those lines to w.log.
+func (w *watch) recordChanges(s *statusDoc, timestamp string) (text lines) {
 	last := cmp.Or(w.last, s)
 	for _, f := range last.Findings {
 		if !slices.ContainsFunc(s.Findings, f.Same) {
-			text.add(green, "%s resolved: “%s”", stamp, f.Summary)
+			text.add(green, "%s resolved: “%s”", timestamp, f.Summary)
 		}
 	}
 	for _, f := range s.Findings {
 		if !slices.ContainsFunc(last.Findings, f.Same) {
-			text.add(severityStyles[f.Severity], "%s began: %s", stamp, f.Summary)
+			text.add(severityStyles[f.Severity], "%s began: %s", timestamp, f.Summary)
 		}
 	}
-	for _, m := range byName(s.cluster.Members) {
+	for _, m := range sortedByName(s.cluster.Members) {
 		if !slices.ContainsFunc(last.cluster.Members, func(was client.Member) bool { return was.ID == m.ID && was.State == m.State }) {
-			text.add(plain, "%s %s is now %s", stamp, m.Name, m.State)
+			text.add(plain, "%s %s is now %s", timestamp, m.Name, m.State)
 		}
 	}
 	w.last, w.log = s, append(w.log, text...)
-	w.log = w.log[max(0, len(w.log)-shownChanges):]
+	w.log = w.log[max(0, len(w.log)-maxShownChanges):]
 	return text
 }
 
-// motion is what was seen of one member.
-type motion struct {
-	most    int // partitions that it had to get, or to hand over, at most
+// transferProgress tracks the progress of one member that is bootstrapping or leaving.
+type transferProgress struct {
+	peak    int // highest number of outstanding partitions seen so far
 	samples []sample
 }
 
@@ -164,89 +167,90 @@ type sample struct {
 	bytes int64
 }
 
-func newWatch() *watch { return &watch{motions: make(map[string]*motion)} }
+func newWatch() *watch { return &watch{transfers: make(map[string]*transferProgress)} }
 
-// see takes in a look at the cluster, and answers a line for each member that
-// moves, by name.
-func (w *watch) see(members []client.Member, now time.Time) (lines []string) {
-	w.looks++
-	moving := make(map[string]*motion)
-	for _, m := range byName(members) {
-		if !moves(m) {
+// update applies the result of a poll. It returns a progress line for each member that is
+// transferring data, sorted by name.
+func (w *watch) update(members []client.Member, now time.Time) (lines []string) {
+	w.polls++
+	moving := make(map[string]*transferProgress)
+	for _, m := range sortedByName(members) {
+		if !isTransferring(m) {
 			continue
 		}
-		seen := w.motions[m.ID]
-		if seen == nil {
-			seen = &motion{}
+		progress := w.transfers[m.ID]
+		if progress == nil {
+			progress = &transferProgress{}
 		}
-		moving[m.ID] = seen
-		lines = append(lines, seen.line(m, now))
+		moving[m.ID] = progress
+		lines = append(lines, progress.update(m, now))
 	}
-	w.motions = moving
+	w.transfers = moving
 	return lines
 }
 
-func moves(m client.Member) bool {
+func isTransferring(m client.Member) bool {
 	return m.State == stateJoining || m.State == stateLeaving || m.State != stateRemoved && m.Pending > 0
 }
 
-// line takes in what a member has become.
-func (o *motion) line(m client.Member, now time.Time) string {
+// update records the member's current state and returns its progress line.
+func (o *transferProgress) update(m client.Member, now time.Time) string {
 	if m.State == stateLeaving {
-		return o.leaving(m)
+		return o.updateLeaving(m)
 	}
-	o.most = max(o.most, m.Pending)
-	share := part(int64(o.most-m.Pending), int64(o.most))
+	o.peak = max(o.peak, m.Pending)
+	fraction := fractionDone(int64(o.peak-m.Pending), int64(o.peak))
 	text := fmt.Sprintf("%s to go", words.Count(m.Pending, "partition"))
 	if t := m.Transfer; t != nil && t.BytesTotal > 0 {
-		o.sample(now, t.BytesDone)
-		share = part(t.BytesDone, t.BytesTotal)
+		o.addSample(now, t.BytesDone)
+		fraction = fractionDone(t.BytesDone, t.BytesTotal)
 		text = words.Bytes(t.BytesDone) + " of " + words.Bytes(t.BytesTotal) + ", " + text
 		if rate := o.rate(); rate > 0 {
 			text += ", " + words.Bytes(int64(rate)) + "/s"
 			if left := t.BytesTotal - t.BytesDone; left > 0 {
-				text += ", about " + durationText(float64(left)/rate) + " left"
+				text += ", about " + formatDuration(float64(left)/rate) + " left"
 			}
 		}
 	}
 	if !m.Alive {
 		text += ", not alive"
 	}
-	return gauge(m.Name+" is filled", share) + ": " + text
+	return renderBar(m.Name+" is bootstrapping", fraction) + ": " + text
 }
 
-// leaving is the line of a member that hands over what it owns. When it has,
-// what is left to do has no measure.
-func (o *motion) leaving(m client.Member) string {
-	o.most = max(o.most, m.Settled)
-	text := leavingText(m.Leaving, m.Settled)
+// updateLeaving returns the progress line for a leaving member. Once the member has handed off all
+// its partitions, the remaining work cannot be measured and the line has no bar.
+func (o *transferProgress) updateLeaving(m client.Member) string {
+	o.peak = max(o.peak, m.Settled)
+	text := formatLeaving(m.Leaving, m.Settled)
 	if !m.Alive {
-		text += ", not alive, it goes on when it is started again"
+		text += ", not alive; it will resume when restarted"
 	}
 	if m.Settled == 0 {
-		return m.Name + " leaves: " + text
+		return m.Name + " is leaving: " + text
 	}
-	return gauge(m.Name+" leaves", part(int64(o.most-m.Settled), int64(o.most))) + ": " + text
+	return renderBar(m.Name+" is leaving", fractionDone(int64(o.peak-m.Settled), int64(o.peak))) + ": " + text
 }
 
-// leavingText is what a member that leaves waits for.
-func leavingText(reason string, settled int) string {
+// formatLeaving describes what a leaving member is waiting for.
+func formatLeaving(reason string, owned int) string {
 	if reason == "" {
-		return words.Count(settled, "partition") + " to hand over"
+		return words.Count(owned, "partition") + " to hand over"
 	}
-	return "waits for " + reason
+	return "waiting for " + reason
 }
 
-// part is done of all, where all may be 0.
-func part(done, all int64) float64 {
-	if all <= 0 {
+// fractionDone returns done/total, clamped to [0, 1]. It returns 0 if total is 0.
+func fractionDone(done, total int64) float64 {
+	if total <= 0 {
 		return 0
 	}
-	return min(1, max(0, float64(done)/float64(all)))
+	return min(1, max(0, float64(done)/float64(total)))
 }
 
-// sample notes how much was done. Less than before is another transfer.
-func (o *motion) sample(at time.Time, bytes int64) {
+// addSample records the number of bytes transferred so far. A decrease means that a new transfer
+// has started, so the earlier samples are discarded.
+func (o *transferProgress) addSample(at time.Time, bytes int64) {
 	if n := len(o.samples); n > 0 && bytes < o.samples[n-1].bytes {
 		o.samples = nil
 	}
@@ -256,8 +260,8 @@ func (o *motion) sample(at time.Time, bytes int64) {
 	}
 }
 
-// rate is in bytes a second, 0 where it is not known.
-func (o *motion) rate() float64 {
+// rate returns the transfer rate in bytes per second, or 0 if it is unknown.
+func (o *transferProgress) rate() float64 {
 	if len(o.samples) < 2 {
 		return 0
 	}
@@ -269,14 +273,14 @@ func (o *motion) rate() float64 {
 	return float64(last.bytes-first.bytes) / seconds
 }
 
-// addresses are where the members that are there serve clients.
-func (a *app) addresses(ctx context.Context) ([]string, error) {
-	doc, err := ask(ctx, a, (*client.Client).Cluster)
+// memberAddresses returns the HTTP addresses of all members that have not been removed.
+func (a *app) memberAddresses(ctx context.Context) ([]string, error) {
+	doc, err := callNode(ctx, a, (*client.Client).Cluster)
 	if err != nil {
 		return nil, err
 	}
 	var list []string
-	for _, m := range byName(doc.Members) {
+	for _, m := range sortedByName(doc.Members) {
 		if m.State != stateRemoved && m.HTTP != "" {
 			list = append(list, m.HTTP)
 		}
@@ -284,55 +288,55 @@ func (a *app) addresses(ctx context.Context) ([]string, error) {
 	return list, nil
 }
 
-// awaitLeft waits until a member that leaves is removed. Its own process ends
-// then, so that others are asked as well, at their addresses.
-func (a *app) awaitLeft(ctx context.Context, id string, others []string, pause time.Duration) error {
-	ctx, cancel := a.waitingTime(ctx)
+// awaitRemoval waits until the leaving member id has been removed. That member's process exits at
+// that point, so the addresses in others are polled as well.
+func (a *app) awaitRemoval(ctx context.Context, id string, others []string, interval time.Duration) error {
+	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
 	c, err := a.dial(client.Options{Endpoints: others, Attempts: len(a.endpoints()) + len(others)})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	bar := a.newBar()
+	bar := a.newProgressBar()
 	defer bar.clear()
-	w, silent, toldDead := newWatch(), 0, false
+	w, failedPolls, reportedDown := newWatch(), 0, false
 	for {
-		m, err := memberOf(ctx, c, id)
+		m, err := fetchMember(ctx, c, id)
 		switch {
 		case ctx.Err() != nil:
 		case err != nil:
-			if silent++; silent >= maxSilentPolls {
+			if failedPolls++; failedPolls >= maxFailedPolls {
 				return err
 			}
 		case m.State == stateRemoved:
 			return nil
 		default:
-			silent = 0
-			for _, line := range w.see([]client.Member{m}, time.Now()) {
+			failedPolls = 0
+			for _, line := range w.update([]client.Member{m}, time.Now()) {
 				bar.draw(line)
 			}
-			if !m.Alive && !toldDead {
-				toldDead = true
+			if !m.Alive && !reportedDown {
+				reportedDown = true
 				bar.clear()
-				a.note("%s is not alive; it goes on leaving when it is started again", m.Name)
+				a.note("%s is not alive; it will resume leaving when it is restarted", m.Name)
 			}
 		}
-		if sleep.For(ctx, pause) != nil { // no error of the cluster's, whatever the cause is
-			return fmt.Errorf("the node goes on leaving, it was not waited for: %v", context.Cause(ctx))
+		if sleep.For(ctx, interval) != nil { // %v below, so the cause does not set the exit code
+			return fmt.Errorf("stopped waiting, but the node continues to leave: %v", context.Cause(ctx))
 		}
 	}
 }
 
-// memberOf asks for a member by its ID.
-func memberOf(ctx context.Context, c *client.Client, id string) (client.Member, error) {
+// fetchMember returns the member with the given ID.
+func fetchMember(ctx context.Context, c *client.Client, id string) (client.Member, error) {
 	doc, err := c.Cluster(ctx)
 	if err != nil {
 		return client.Member{}, err
 	}
 	at := slices.IndexFunc(doc.Members, func(m client.Member) bool { return m.ID == id })
 	if at < 0 {
-		return client.Member{}, errors.New("the node that was asked does not know the one that leaves")
+		return client.Member{}, errors.New("the leaving node is not in the queried node's member list")
 	}
 	return doc.Members[at], nil
 }

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"starling/client"
+)
+
+func TestHelpGroupsCommandsBeforeExitCodes(t *testing.T) {
+	help := newCLI(t).run("--help").out
+	if strings.Contains(help, "Additional Commands:") {
+		t.Errorf("a command has no group:\n%s", help)
+	}
+	rest := help
+	for _, want := range []string{"Read and write data:", "\n  put ", "Run a cluster:", "\n  serve ", "\n  version ", "Exit codes:"} {
+		var found bool
+		if _, rest, found = strings.Cut(rest, want); !found {
+			t.Fatalf("%q is missing or out of order:\n%s", want, help)
+		}
+	}
+	if help := newCLI(t).run("put", "--help").out; strings.Contains(help, "Exit codes:") {
+		t.Errorf("a subcommand repeats the exit codes:\n%s", help)
+	}
+}
+
+func TestDurationFlagsAcceptDays(t *testing.T) {
+	var check func(*cobra.Command)
+	check = func(cmd *cobra.Command) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if f.Value.Type() != "duration" {
+				return
+			}
+			if err := f.Value.Set("1d12h"); err != nil {
+				t.Errorf("%s --%s: %v", cmd.CommandPath(), f.Name, err)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			check(sub)
+		}
+	}
+	check(newRootCommand(&app{}))
+
+	f := newFakeNode(t)
+	if got := newCLI(t, f.URL).run("put", "b", "k", "v", "--ttl", "1d12h"); got.code != exitDone {
+		t.Fatalf("%+v", got)
+	}
+	if got := f.last.URL.Query().Get("ttl"); got != "36h0m0s" {
+		t.Errorf("ttl = %q, want 36h0m0s", got)
+	}
+}
+
+func TestErrorTextDropsRedundantPrefixes(t *testing.T) {
+	problem := &client.Problem{Status: 404, Title: "No such backup", Detail: "The backup has no bucket cartz."}
+	err := fmt.Errorf("n1: %w", &client.Error{Op: "restore", Attempts: 1, Err: problem})
+	if got, want := errorText(err), "n1: The backup has no bucket cartz. (HTTP 404)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
