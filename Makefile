@@ -12,7 +12,7 @@ NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run
+SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run
 
 # Some systems set NAME in the environment. Only the command line may set it here.
 NAME :=
@@ -58,10 +58,12 @@ E2ETEST = cd test/e2e && $(GOTEST)
 # not those beneath it, whose byte-by-byte loops it makes very slow. With intrinsics off their
 # atomic operations remain calls, so that it still sees what they synchronize.
 PEBBLE := github.com/cockroachdb/pebble/v2
-RACE   := -race -gcflags='$(PEBBLE)/...=-race=false -d=ssa/intrinsics/off' -gcflags=$(PEBBLE)=
+RACE   := -race -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
+	-gcflags='$(PEBBLE)/...=-race=false -d=ssa/intrinsics/off,checkptr=0' -gcflags=$(PEBBLE)=-d=checkptr=0
 
-# By default the race detector sleeps for a second at the end of each package.
-RACETEST = GORACE=atexit_sleep_ms=50 CGO_ENABLED=1 $(GOTEST) $(RACE)
+# By default the race detector sleeps for a second at the end of each package. It also makes garbage
+# collection expensive, hence GOGC.
+RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 $(GOTEST) $(RACE)
 
 # Both halves run at once, because the end-to-end tests wait much of the time. Package
 # internal/skiptest appends to the file SKIPPED_TESTS.
@@ -183,6 +185,8 @@ clean: ## remove what was built, but not the local cluster's data
 
 check.race: ## the end-to-end stories in virtual time, with the race detector
 	cd test/e2e && $(RACETEST) -short $(TESTFLAGS)
+check.assertions: ## the store's tests, with Pebble's internal assertions
+	$(GOTEST) -tags invariants $(TESTFLAGS) ./store
 check.lab: ## the lab on real processes: chaos, cuts, the demo and its cleanup
 	$(E2ETEST) -tags lab -run '^TestLab' $(TESTFLAGS)
 check.tour: ## every lesson of the tour, and what it claims
