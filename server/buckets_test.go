@@ -84,7 +84,7 @@ func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
 		}
 	}
 	// Properties are the same everywhere once the answer is there.
-	if status, text := nodes[2].request("PUT", "/v1/buckets/b", `{"max_value_bytes":3}`); status != 200 || strings.Contains(text, "pending") {
+	if status, text := nodes[2].request("PUT", "/v1/buckets/b?confirm=b", `{"max_value_bytes":3}`); status != 200 || strings.Contains(text, "pending") {
 		t.Fatal(status, text)
 	}
 	for _, p := range nodes {

@@ -100,9 +100,9 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	// An empty value or {} for the key ".." must not reset the properties of its bucket.
-	if !named || r.URL.Query().Has("confirm") {
-		if p := checkConfirm(r, name, "This request replaces all properties of the bucket"); p != nil {
+	// A value for the key ".." that looks like properties must not change a bucket that is in use.
+	if p := checkConfirm(r, name, "This request replaces all properties of a bucket that may be in use"); p != nil {
+		if !named || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), name, properties) {
 			return p
 		}
 	}
@@ -133,6 +133,23 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	doc := bucketDocument(known)
 	doc.Pending = pending
 	return answerFresh(w, doc)
+}
+
+// isHarmlessDeclaration reports whether a bucket already has the given properties, or is undeclared
+// and has no keys. It reports false if the keys cannot be listed.
+func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, properties bucket.Properties) bool {
+	was := s.opts.Cluster.Map().Buckets.Find(name)
+	switch {
+	case was.Declared:
+		// A change between incompatible modes is rejected later, with a more helpful error.
+		return was.Properties == properties || !compatible(was.Properties.Mode, properties.Mode)
+	case properties.Mode == datatype.Linearizable, s.opts.Lists == nil:
+		return true // mayBecomeLinearizable checks that the bucket is empty.
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.Stored(), coordinator.LevelQuorum)
+	return err == nil && empty
 }
 
 // dropBucket makes a bucket empty, with the defaults, and says who has not heard

@@ -190,7 +190,7 @@ func TestConflictsOfADeclaredBucket(t *testing.T) {
 		for j, to := range modes {
 			name := fmt.Sprintf("b%d-%d", i, j)
 			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+from+`"}`).want(200) // whatever an undeclared one holds
-			again := f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+to+`","ttl":"1h"}`)
+			again := f.do("PUT", "/v1/buckets/"+name+"?confirm="+name, `{"conflicts":"`+to+`","ttl":"1h"}`)
 			if from == to || plain[from] && plain[to] {
 				again.want(200)
 				continue

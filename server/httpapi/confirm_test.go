@@ -43,6 +43,25 @@ func TestANormalizedKeyPathChangesNoBucket(t *testing.T) {
 	}
 }
 
+// A PUT of the key ".." arrives at the bucket, and its value can look like bucket properties.
+func TestChangingABucketInUseNeedsConfirmation(t *testing.T) {
+	b := &fakeBuckets{t: t}
+	f, lists := serveLists(t, manyKeys(1), func(o *Options) { o.Buckets = b })
+	b.cluster = f.cluster
+	b.declare("declared", bucket.Properties{TTL: time.Hour})
+	for _, name := range []string{"b", "declared"} {
+		f.do("PUT", "/v1/buckets/"+name, `{"ttl":"1s"}`).wantProblem(400, "bad-parameter", "?confirm="+name)
+	}
+	if b.changes != 1 {
+		t.Errorf("%d changes of buckets, want only the declaration", b.changes)
+	}
+	f.do("PUT", "/v1/buckets/declared", `{"ttl":"1h"}`).want(200)
+	f.do("PUT", "/v1/buckets/declared?confirm=declared", `{"ttl":"1s"}`).want(200)
+	f.do("PUT", "/v1/buckets/b?confirm=b", `{"ttl":"1s"}`).want(200)
+	lists.objects = nil
+	f.do("PUT", "/v1/buckets/unused", `{"ttl":"1s"}`).want(200)
+}
+
 // A key with unescaped slashes can reach any route with PUT or DELETE. Its POST always ends in /add.
 func TestEveryDestructiveRouteNeedsConfirmation(t *testing.T) {
 	exempt := map[string]string{

@@ -237,7 +237,7 @@ paths:
       parameters:
         - name: confirm
           in: query
-          description: The name of the bucket. Required if the body is empty or names no property.
+          description: The name of the bucket. Required to change the properties of a bucket that is declared or has keys, and if the body names no property.
           schema: {type: string}
       requestBody:
         required: false

@@ -45,7 +45,7 @@ func (c *Cluster) rejoin() {
 	c.await("the cluster has settled", c.settled)
 	for i := 1; i <= c.size(); i++ {
 		c.await("a node reaches all others", func() error {
-			a := c.request(i, "PUT", "/v1/buckets/probe", `{"ttl":"1h"}`)
+			a := c.request(i, "PUT", "/v1/buckets/probe?confirm=probe", `{"ttl":"1h"}`)
 			if a.Status != http.StatusOK || strings.Contains(string(a.Body), "pending") {
 				return fmt.Errorf("n%d: %s", i, a.Body)
 			}
