@@ -54,10 +54,12 @@ type Healer struct {
 	opts HealerOptions
 	// repairing keeps a repair and the acceptance of lost keys apart.
 	repairing sync.Mutex
+	// inherited wakes Run, which logs the names of lost keys.
+	inherited chan struct{}
 }
 
 // NewHealer returns a healer. Register its [Healer.Handlers], and keep [Healer.Run] running.
-func NewHealer(o HealerOptions) *Healer { return &Healer{opts: o} }
+func NewHealer(o HealerOptions) *Healer { return &Healer{opts: o, inherited: make(chan struct{}, 1)} }
 
 // LostData is what could not be recovered from any replica.
 type LostData struct {
@@ -92,6 +94,7 @@ func (h *Healer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-h.opts.Damage:
+		case <-h.inherited:
 		case <-retry:
 		}
 		var failure error
@@ -174,7 +177,7 @@ func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedP
 	var silent error
 	completeOwners := 0
 	for _, id := range part.peers {
-		theirs, complete, err := h.fetchNames(ctx, id, p)
+		theirs, complete, err := h.fetchNames(ctx, namesMethod, id, p)
 		if names, silent = append(names, theirs...), errors.Join(silent, err); complete && slices.Contains(pl.Owners, id) {
 			completeOwners++
 		}
@@ -274,11 +277,11 @@ func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reache
 
 // fetchNames lists the keys that another replica has in a partition, and reports whether the
 // replica could name them all.
-func (h *Healer) fetchNames(ctx context.Context, id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
+func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, namesPage], id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
 	complete = true
 	for after := (object.Ref{Partition: partition}); ; after = names[len(names)-1] {
 		callCtx, cancel := context.WithTimeout(ctx, salvageTimeout)
-		page, err := namesMethod.Call(callCtx, h.opts.Peers, id, after)
+		page, err := method.Call(callCtx, h.opts.Peers, id, after)
 		cancel()
 		if err != nil {
 			return nil, false, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
@@ -307,6 +310,8 @@ var (
 	// the member also accepts the loss.
 	lostKeysMethod = rpc.NewMethod(82, "lost_keys", rpc.Bulk, rpc.Message(func(c *rpc.Codec, accept *bool) { c.Flag(1, accept) }),
 		rpc.Message(func(c *rpc.Codec, partitions *[]uint32) { rpc.Packed(c, 1, partitions, ring.MaxPartitions) }))
+	// lostNamesMethod is like namesMethod, but lists only the keys that the member has lost.
+	lostNamesMethod = rpc.NewMethod(84, "lost_names", rpc.Bulk, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
 )
 
 func codeNamesPage(c *rpc.Codec, page *namesPage) {
@@ -317,7 +322,10 @@ func codeNamesPage(c *rpc.Codec, page *namesPage) {
 
 // Handlers returns the handlers for the requests of other members' healers.
 func (h *Healer) Handlers() []rpc.Handler {
-	return []rpc.Handler{salvageMethod.Handle(h.handleSalvage), namesMethod.Handle(h.handleNames), lostKeysMethod.Handle(h.handleLostKeys)}
+	return []rpc.Handler{
+		salvageMethod.Handle(h.handleSalvage), namesMethod.Handle(h.handleNames),
+		lostKeysMethod.Handle(h.handleLostKeys), lostNamesMethod.Handle(h.handleLostNames),
+	}
 }
 
 // LostPartitions returns the partitions in which a member, which may be this node, has lost keys. If
@@ -327,6 +335,42 @@ func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept 
 		return h.handleLostKeys(ctx, accept)
 	}
 	return lostKeysMethod.Call(ctx, h.opts.Peers, member, accept)
+}
+
+// InheritLosses durably records, as this node's own, the keys that an owner has lost in partitions
+// which this node has copied from it. Otherwise the new owner would report those keys as absent.
+func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partitions []ring.Claim) error {
+	affected, err := h.LostPartitions(ctx, owner, false)
+	if err != nil {
+		return err
+	}
+	var lost LostData
+	for _, p := range partitions {
+		if !slices.Contains(affected, p.Partition) {
+			continue
+		}
+		names, complete, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
+		if err != nil {
+			return err
+		}
+		lost.Keys = append(lost.Keys, names...)
+		if !complete {
+			lost.Unnamed = append(lost.Unnamed, p.Partition)
+		}
+	}
+	if len(lost.Keys)+len(lost.Unnamed) == 0 {
+		return nil
+	}
+	h.repairing.Lock()
+	defer h.repairing.Unlock()
+	if err := h.opts.Replica.AddLostKeys(lost.Keys, lost.Unnamed); err != nil {
+		return err
+	}
+	select {
+	case h.inherited <- struct{}{}:
+	default:
+	}
+	return nil
 }
 
 // whileKeeping runs read, and fails unless this node keeps the partition throughout.
@@ -352,13 +396,26 @@ func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesP
 		page.Refs, page.Complete, err = h.opts.Replica.Names(ctx, after.Partition)
 		return err
 	})
+	return page.after(after), err
+}
+
+func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage, error) {
+	lost := h.Lost()
+	return namesPage{
+		Refs:     slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return ref.Partition != after.Partition }),
+		Complete: !slices.Contains(lost.Unnamed, after.Partition),
+	}.after(after), nil
+}
+
+// after cuts a list of all names down to the page that follows the given key.
+func (page namesPage) after(after object.Ref) namesPage {
 	first, found := slices.BinarySearchFunc(page.Refs, after, store.CompareRefs)
 	if found {
 		first++
 	}
 	end := min(first+namesPerPage, len(page.Refs))
 	page.Refs, page.More = page.Refs[first:end], end < len(page.Refs)
-	return page, err
+	return page
 }
 
 func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) {

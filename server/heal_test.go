@@ -183,6 +183,24 @@ func TestDamageAtEveryReplica(t *testing.T) {
 				t.Errorf("the lost key reads %d %s", code, body)
 			}
 			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
+
+			// The loss moves with the partition: after a leave, the new node is certain to be an owner.
+			joined := launch(t, t.TempDir(), "n4", "STARLING_PARTITIONS=1", "STARLING_JOIN="+n.RPCAddr())
+			waittest.Eventually(t, "n4 to be ready", joined.ready)
+			waittest.Eventually(t, "n3 to begin leaving", func() bool {
+				code, _ := nodes[2].request("POST", "/v1/cluster/leave", "")
+				return code/100 == 2
+			})
+			waittest.Eventually(t, "n4 to own the partition", func() bool {
+				return slices.Contains(joined.copies.View().Placement(0).Owners, joined.id)
+			})
+			if named := joined.healer.Lost().Keys; len(named) != 1 || named[0].Key != "k09" {
+				t.Fatalf("the new owner has lost %v", named)
+			}
+			if code, body := joined.request("GET", path(lost)+"?consistency=one", ""); code < 500 && mode == "siblings" {
+				t.Errorf("at the new owner, the lost key reads %d %s", code, body)
+			}
+			nodes[2] = joined
 			n.eventuallyReads("/v1/health", 200, "b/k09")
 			waittest.Eventually(t, "the loss to be accepted", func() bool {
 				n.request("POST", "/v1/cluster/accept-loss", "")
@@ -241,7 +259,40 @@ func TestANodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
 	}
 }
 
-// Without a table that the manifest names, a store cannot be used, and the node says what to do.
+// Pebble 2.1 refuses to open a database in which a table is missing or has the wrong size, and names
+// the table only in the text of its error. A member starts nevertheless, and recovers the keys.
+func TestMemberRecoversLostTable(t *testing.T) {
+	for name, lose := range map[string]func(table string) error{
+		"missing":   os.Remove,
+		"truncated": func(table string) error { return os.Truncate(table, 100) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodes := form(t, 3, "STARLING_PARTITIONS=16", "STARLING_ANTIENTROPY_ENABLED=false")
+			old := nodes[2]
+			old.mustPut("/v1/buckets/b/keys/k?consistency=all&sloppy=false", "v")
+			old.shut()
+			tables, err := filepath.Glob(filepath.Join(old.cfg.DataDir, "*.sst"))
+			if err != nil || len(tables) == 0 || lose(slices.Max(tables)) != nil {
+				t.Fatalf("tables %v, %v", tables, err)
+			}
+			p := launch(t, old.cfg.DataDir, old.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_JOIN="+nodes[0].RPCAddr())
+			ref := object.Ref{Partition: uint32(ring.Partition("b", "k", 16)), Bucket: "b", Key: "k"}
+			waittest.Eventually(t, "the key to be recovered", func() bool {
+				o, err := p.store.Get(ref)
+				if err == nil && o.Absent() {
+					t.Fatal("the key is reported as absent")
+				}
+				return err == nil && p.metric("starling_store_damage_healed_total") > 0 && len(p.store.Damaged()) == 0
+			})
+			if lost := p.healer.Lost().Partitions(); len(lost) > 0 {
+				t.Errorf("keys are lost in the partitions %v", lost)
+			}
+		})
+	}
+}
+
+// A single node does not start without a table that the manifest names, and says what to do.
 func TestAMissingTable(t *testing.T) {
 	dir := t.TempDir()
 	p := launch(t, dir, "n1")

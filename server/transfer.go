@@ -22,7 +22,7 @@ func (n *Node) assembleTransfer() (err error) {
 		HandOver: func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error {
 			return n.reclaimer.HandOver(ctx, c, owners) // which is made later
 		},
-		Learn: n.coord.LearnOperations, GivenUp: func() bool {
+		Learn: n.copyPartitionState, GivenUp: func() bool {
 			m := cluster{n}.Map()
 			return m.GivenUp() || m.HasAcceptedLogLoss()
 		},
@@ -35,6 +35,15 @@ func (n *Node) assembleTransfer() (err error) {
 		Replica: n.copies, Peers: n.transport, Pace: n.pace, Pressure: n.pressure, PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
 	})
 	return err
+}
+
+// copyPartitionState copies an owner's idempotency records and its list of lost keys, after the
+// objects have arrived. It returns the partitions for which both are on disk.
+func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partitions []ring.Claim) ([]ring.Claim, error) {
+	if err := n.healer.InheritLosses(ctx, owner, partitions); err != nil {
+		return nil, err
+	}
+	return n.coord.LearnOperations(ctx, owner, partitions)
 }
 
 // transferred is how far the filling of this node's partitions is.

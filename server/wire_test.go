@@ -40,7 +40,7 @@ func TestMethods(t *testing.T) {
 		{Number: 65, Name: "count", Class: bulk},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk}, {Number: 82, Name: "lost_keys", Class: bulk},
-		{Number: 83, Name: "scrub"}, {Number: 85, Name: "hinted_buckets", Class: bulk},
+		{Number: 83, Name: "scrub"}, {Number: 84, Name: "lost_names", Class: bulk}, {Number: 85, Name: "hinted_buckets", Class: bulk},
 		{Number: 90, Name: "time"},
 	}
 	got := rpc.Endpoints()

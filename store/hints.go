@@ -417,27 +417,38 @@ func totalsValue(t hintTotals) []byte {
 	return appendLeaf(nil, merkle.Node{Sum: uint64(t.bytes), Keys: uint64(t.hints)})
 }
 
-// restoreHintTotals replaces damaged totals by counting the hints. If no hint can be
-// read, as in a small store that has a single block, it discards the hints, as a repair would. If only
-// some can be read, it fails: a hint that the totals omit could bring a purged key back.
+// restoreHintTotals replaces damaged totals by counting the hints. If hints are damaged too, it keeps
+// those before the first and after the last damaged block, as a repair would. It deletes the rest,
+// because a hint that the totals omit could bring a purged key back.
 func (s *Store) restoreHintTotals(b *pebble.Batch) error {
-	all := gap{[]byte{kindHint}, []byte{kindHint + 1}}
-	totals := map[[targetBytes]byte]hintTotals{}
-	it, err := s.db.NewIter(rangeOptions(all.start, all.end))
-	if err == nil {
-		err = visitAll(it, func(key, value []byte) error {
-			target := [targetBytes]byte(key[1:])
-			totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
-			return nil
-		})
+	unreadable := gap{[]byte{kindHint}, []byte{kindHint + 1}}
+	it, err := s.db.NewIter(rangeOptions(unreadable.start, unreadable.end))
+	if err != nil {
+		return wrap("counting the hints", err)
 	}
-	discard := pebble.IsCorruptionError(err) && len(totals) == 0 && len(s.hintsIn([]gap{all})) == 0
-	if err != nil && !discard {
-		return wrap("counting the hints, whose totals are damaged", err)
+	defer func() { _ = it.Close() }() // Close repeats the error of the last read.
+	totals := map[[targetBytes]byte]hintTotals{}
+	count := func() {
+		target := [targetBytes]byte(it.Key()[1:])
+		totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(it.Key()) + len(it.Value()))})
+	}
+	for ok := it.First(); ok; ok = it.Next() {
+		count()
+		unreadable.start = append(bytes.Clone(it.Key()), 0)
+	}
+	discard := pebble.IsCorruptionError(it.Error())
+	if discard {
+		for ok := it.Last(); ok && bytes.Compare(it.Key(), unreadable.start) >= 0; ok = it.Prev() {
+			count()
+			unreadable.end = bytes.Clone(it.Key())
+		}
+	}
+	if err := it.Error(); err != nil && !pebble.IsCorruptionError(err) {
+		return wrap("counting the hints", err)
 	}
 	// The batch is not indexed, so its operations cannot fail.
 	if discard {
-		_ = b.DeleteRange(all.start, all.end, nil)
+		_ = b.DeleteRange(unreadable.start, unreadable.end, nil)
 	}
 	_ = b.DeleteRange([]byte{kindTotals}, []byte{kindTotals + 1}, nil)
 	for target, t := range totals {

@@ -123,6 +123,31 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 // A write or a merge gives it a row again.
 func (s *Store) LostKeys() (named []object.Ref, unnamed []uint32) { return s.lostKeys.Load().list() }
 
+// AddLostKeys durably adds to [Store.LostKeys] the losses of a replica from which this store has copied
+// a partition. It must not run during a [Store.Repair] or [Store.AcceptLostKeys].
+func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
+	lost := s.lostKeys.Load().clone()
+	for _, ref := range named {
+		o, err := s.Get(ref)
+		if unlessCorrupt(err) != nil {
+			return err
+		}
+		lost.add(ref, o.Absent())
+	}
+	for _, p := range unnamed {
+		lost.unnamed[p] = true
+	}
+	encoded := lost.encode()
+	if len(encoded) == 0 {
+		return nil
+	}
+	if err := s.SaveMeta(lostKeysRecord, encoded); err != nil {
+		return err
+	}
+	s.lostKeys.Store(lost)
+	return nil
+}
+
 // IsLost reports whether [Store.LostKeys] covers a key, even if it has a row again. The replica may
 // have forgotten a promise for such a key, and must not vote on it.
 func (s *Store) IsLost(ref object.Ref) bool {

@@ -132,7 +132,8 @@ type Options struct {
 	// HasReplicas reports whether other stores hold copies of this store's data, given the records
 	// of [Store.SaveMeta]. Open calls it if the manifest and its mirror are both lost. If it returns
 	// true, Open moves the tables and logs into a subdirectory, starts empty and reports a
-	// [Store.LogLoss]. If it is nil or returns false, Open fails with [ErrCorrupt].
+	// [Store.LogLoss]. If it is nil or returns false, Open fails with [ErrCorrupt]. Likewise, only a
+	// store with replicas opens without a table that the manifest names, and reports it as damaged.
 	HasReplicas func(record func(name string) []byte) bool
 	// OnFatal is called when the log cannot be written: what was told to be
 	// durable might not be, so nothing may go on. It is called with locks

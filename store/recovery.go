@@ -10,8 +10,11 @@ import (
 	"io/fs"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
@@ -32,6 +35,9 @@ import (
 // If the manifest and its mirror are both bad, nothing says which tables are current, and merging
 // them all would bring deleted keys back. A store that has replicas then moves all the engine's
 // files aside and continues with step 3, as if everything had been in a log that was lost.
+//
+// A table that is missing or has the wrong size is handled like a table in which every block is
+// damaged: the store keeps its other tables, and the keys in that table's range are repaired.
 
 const (
 	// lossName is the file that describes a loss which has not been acknowledged.
@@ -43,6 +49,9 @@ const (
 	// setAsidePrefix begins the name of a directory with the files of a database that lost its
 	// manifest. It is left to the operator.
 	setAsidePrefix = "set-aside-"
+	// wrongSizePrefix begins the name of a table whose size contradicts the manifest. It is left to
+	// the operator.
+	wrongSizePrefix = "wrong-size-"
 	// logBlockBytes is the size of the blocks of a Pebble log. Reading can resume at any block.
 	logBlockBytes = 32 << 10
 )
@@ -261,6 +270,56 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 		err = positions.save(positionSet{}.encode())
 	}
 	return errors.Join(err, positions.close())
+}
+
+// Pebble compares the tables with the manifest before it changes any file, and reports the
+// differences only in the text of its error.
+var (
+	missingTable   = regexp.MustCompile(`L\d: (\d+): file \d+ \(type sstable\) unknown to the objstorage provider`)
+	wrongSizeTable = regexp.MustCompile(`L\d: (\d+): object size mismatch \(.*?\): (\d+) \(disk\) != (\d+) \(MANIFEST\)`)
+)
+
+// openWithPlaceholders opens the engine. If the store has replicas, it replaces each table that is
+// missing or has the wrong size by a file of zeros, which the engine accepts and then finds damaged.
+// A store without replicas changes nothing, so that the operator can put the file back.
+func (s *Store) openWithPlaceholders() error {
+	err := s.openOnce()
+	if !errors.Is(err, ErrCorrupt) || !s.hasReplicas() {
+		return err
+	}
+	// Only the second error, about an empty file, reveals the size that a missing table had.
+	if missing := missingTable.FindAllStringSubmatch(err.Error(), -1); len(missing) > 0 {
+		for _, m := range missing {
+			if err := writeFile(s.opts.FS, s.path(m[1]+".sst"), nil); err != nil {
+				return s.explain(err)
+			}
+		}
+		if err = s.openOnce(); err == nil {
+			return nil
+		}
+	}
+	mismatches := wrongSizeTable.FindAllStringSubmatch(err.Error(), -1)
+	if len(mismatches) == 0 {
+		return err
+	}
+	for _, m := range mismatches {
+		name, found := m[1]+".sst", m[2]
+		want, err := strconv.Atoi(m[3])
+		if err == nil && found != "0" {
+			err = s.opts.FS.Rename(s.path(name), s.path(wrongSizePrefix+m[1]))
+		}
+		if err == nil {
+			err = writeFile(s.opts.FS, s.path(name), make([]byte, want))
+		}
+		if err != nil {
+			return s.explain(err)
+		}
+		s.counts.corruptions.Add(1)
+		s.losses.suspect(s.path(name), time.Now())
+		s.log.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
+			"table", s.path(name), "bytes", found, "expected_bytes", want)
+	}
+	return s.openOnce()
 }
 
 // scanManifest counts the intact version edits at the start of a manifest, and returns the lowest

@@ -414,3 +414,31 @@ func TestHintsAreCountedAgainIfTheirTotalsAreDamaged(t *testing.T) {
 		t.Errorf("the totals are %v, want %v; the log has:\n%s", got, want, &log)
 	}
 }
+
+func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	o := small(fs)
+	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.blockBytes = 1<<20, 1<<20, 1 // a block for each row
+	s := mustOpen(t, o)
+	target := [16]byte{7}
+	// An iterator that moves backwards reads one row ahead, so the row next to the damage is lost too.
+	for i, value := range []string{"before", "in a damaged block", "next to it", "after"} {
+		if _, err := s.PutHint(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte(value)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustClose(t, s)
+	for _, table := range filesWith(t, fs, ".sst") {
+		for _, part := range [][]byte{totalsKey(target)[:2], []byte("in a damaged block")} {
+			if at := bytes.Index(content(t, fs, table), part); at >= 0 {
+				damage(t, fs, table, int64(at))
+			}
+		}
+	}
+	s = mustOpen(t, o)
+	defer mustClose(t, s)
+	if got := s.hints.of(target).hints; got != 2 {
+		t.Errorf("%d hints are counted, want 2", got)
+	}
+}

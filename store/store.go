@@ -259,7 +259,7 @@ func (s *Store) openEngine() error {
 			return err
 		}
 	}
-	err = s.openOnce()
+	err = s.openWithPlaceholders()
 	if errors.Is(err, ErrCorrupt) && strings.Contains(err.Error(), "replaying WAL") {
 		// The damage lies behind the recorded position. The engine has not changed any file yet.
 		if err = s.setLogsAside(check, "a log file is damaged"); err == nil {
@@ -323,6 +323,9 @@ func (s *Store) openOnce() error {
 func (s *Store) explain(err error) error {
 	if m := err.Error(); strings.Contains(m, "unknown format major version") || strings.Contains(m, "no longer supported") {
 		return fmt.Errorf("%w: %s: %w; start it with the release that wrote it", ErrFormat, s.opts.Dir, err)
+	}
+	if wrongSizeTable.MatchString(err.Error()) {
+		return fmt.Errorf("%w: opening %s: %w", ErrCorrupt, s.opts.Dir, err)
 	}
 	if isDiskFull(err) {
 		return fmt.Errorf("%w: opening %s: %w", ErrDiskFull, s.opts.Dir, err)
