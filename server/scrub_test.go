@@ -25,8 +25,9 @@ const (
 // scrubRig runs a scrubber with the default interval on a fake store, in virtual time.
 type scrubRig struct {
 	*scrubber
-	t    *testing.T
-	stop func()
+	t       *testing.T
+	stop    func()
+	metrics *prometheus.Registry
 
 	lock     sync.Mutex
 	files    []store.TableFile
@@ -66,7 +67,8 @@ func (r *scrubRig) restart() {
 		now:      func() (now time.Time) { r.with(func() { now = time.Now().Add(r.offset) }); return now },
 		pressure: func() (p float64) { r.with(func() { p = r.busy }); return p },
 	}
-	if err := r.open(prometheus.NewRegistry()); err != nil {
+	r.metrics = prometheus.NewRegistry()
+	if err := r.open(r.metrics); err != nil {
 		r.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -127,6 +129,20 @@ func TestScrubKeepsItsIntervalAcrossRestarts(t *testing.T) {
 			if n := r.verified[f.Number]; n != 3 {
 				t.Fatalf("file %d was verified %d times in three weeks", f.Number, n)
 			}
+		}
+	})
+}
+
+func TestScrubAgeMetric(t *testing.T) {
+	withScrubber(t, 1, func(t *testing.T, r *scrubRig) {
+		time.Sleep(scrubWeek + scrubDay)
+		families, err := r.metrics.Gather()
+		if err != nil || families[0].GetName() != "starling_scrub_age_seconds" {
+			t.Fatal(families, err)
+		}
+		got := time.Duration(families[0].GetMetric()[0].GetGauge().GetValue()) * time.Second
+		if got <= 0 || got >= scrubWeek || got != r.unverifiedFor().Truncate(time.Second) {
+			t.Errorf("the metric is %v, and the last scrub began %v ago", got, r.unverifiedFor())
 		}
 	})
 }

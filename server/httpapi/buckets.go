@@ -149,7 +149,9 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, propert
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.Stored(), coordinator.LevelQuorum)
-	return err == nil && empty
+	// Another client may have declared the same properties and written a key during the listing.
+	now := s.opts.Cluster.Map().Buckets.Find(name)
+	return err == nil && empty || now.Declared && now.Properties == properties
 }
 
 // dropBucket makes a bucket empty, with the defaults, and says who has not heard

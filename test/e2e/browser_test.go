@@ -149,20 +149,14 @@ func (b *browser) eval(expression string, result any) {
 // see waits until an expression, which may use await, is true.
 func (b *browser) see(what, expression string) {
 	b.t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for {
-		var holds bool
+	waittest.Eventually(b.t, what, func() (holds bool) {
 		b.eval("(async () => Boolean("+expression+"))()", &holds)
-		if holds {
-			return
-		}
-		if time.Now().After(deadline) {
-			var text string
-			b.eval("document.body.innerText", &text)
-			b.t.Fatalf("gave up waiting to see: %s; the page says\n%s\nand complains %q", what, text, b.taken())
-		}
-		time.Sleep(50 * time.Millisecond) // the condition is the page's: it can only be asked
-	}
+		return holds
+	}, waittest.Every(50*time.Millisecond), waittest.Reason(func() string {
+		var text string
+		b.eval("document.body.innerText", &text)
+		return fmt.Sprintf("The page shows:\n%s\nIts errors are %q.", text, b.taken())
+	}))
 }
 
 // text is a condition that an element shows some text; one of a drawing has no

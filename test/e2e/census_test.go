@@ -31,6 +31,8 @@ func TestCountsOfBuckets(t *testing.T) {
 		write("PUT", "siblings", "%00", "", "X-Starling-Context", "none", "Content-Type", "text/plain")
 		write("PUT", "deleted", "k", "")
 		write("DELETE", "deleted", "k", "")
+		c.do(200, "PUT", 1, "/v1/buckets/lww", `{"conflicts":"lww"}`)
+		write("DELETE", "lww", "absent", "") // leaves a tombstone
 		write("PUT", "expired", "k", "&ttl=1ms")
 		time.Sleep(time.Second)
 		c.do(200, "PUT", 1, "/v1/buckets/empty?confirm=empty", "")
@@ -44,7 +46,7 @@ func TestCountsOfBuckets(t *testing.T) {
 			for _, b := range list {
 				got += fmt.Sprint(b.Name, *b.Usage)
 			}
-			if want := "dropped{1 6 false}empty{0 0 false}siblings{1 11 false}undeclared{40 400 false}"; got != want {
+			if want := "dropped{1 6 false}empty{0 0 false}lww{0 0 false}siblings{1 11 false}undeclared{40 400 false}"; got != want {
 				t.Errorf("before n%s dies: %s (%v), want %s", victim, got, err, want)
 			}
 			c.run("kill", victim)
