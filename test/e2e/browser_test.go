@@ -22,6 +22,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"starling/internal/skiptest"
+	"starling/internal/waittest"
 )
 
 // browser is a headless Chromium with one page.
