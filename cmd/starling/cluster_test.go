@@ -253,12 +253,12 @@ func TestLeaveWaitFlag(t *testing.T) {
 
 func TestPlanFormatting(t *testing.T) {
 	for want, got := range map[string]string{
-		"no data needs to be transferred":                         formatTransfers(&client.Plan{}),
-		"transfers 1 replica of 1 partition, 7 B in total":    formatTransfers(&client.Plan{Partitions: 1, Replicas: 1, Bytes: 7}),
-		"none (a partition has no quorum)":        formatTolerance(client.Failures{Nodes: -1, Zones: -1}),
-		"0 nodes or 2 zones":                              formatTolerance(client.Failures{Zones: 2}),
-		"3 partitions (4, 2, 9)":                          formatPartitions([]int{4, 2, 9}),
-		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)": formatPartitions(make([]int, 11)),
+		"no data needs to be transferred":                  formatTransfers(&client.Plan{}),
+		"transfers 1 replica of 1 partition, 7 B in total": formatTransfers(&client.Plan{Partitions: 1, Replicas: 1, Bytes: 7}),
+		"none (a partition has no quorum)":                 formatTolerance(client.Failures{Nodes: -1, Zones: -1}),
+		"0 nodes or 2 zones":                               formatTolerance(client.Failures{Zones: 2}),
+		"3 partitions (4, 2, 9)":                           formatPartitions([]int{4, 2, 9}),
+		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)":  formatPartitions(make([]int, 11)),
 		"0 B":         words.Bytes(0),
 		"1023 B":      words.Bytes(1023),
 		"1.0 KiB":     words.Bytes(1 << 10),

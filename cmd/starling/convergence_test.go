@@ -66,17 +66,17 @@ func TestConvergenceGolden(t *testing.T) {
 func TestFormatConvergence(t *testing.T) {
 	age := func(seconds float64) *float64 { return &seconds }
 	for want, doc := range map[string]client.Convergence{
-		"converged, oldest proof 0.0 s ago":                 {Converged: true, PairsTotal: 1, OldestProofSeconds: age(0)},
-		"converged, oldest proof 9.9 s ago":                 {Converged: true, PairsTotal: 1, OldestProofSeconds: age(9.949)},
-		"converged, oldest proof 10 s ago":                  {Converged: true, PairsTotal: 1, OldestProofSeconds: age(10)},
-		"converged, oldest proof 2m0s ago":                  {Converged: true, PairsTotal: 1, OldestProofSeconds: age(120.9)},
-		"converged, no partition has two owners":            {Converged: true, OldestProofSeconds: age(0)},
-		"not converged: 34 unverified replica pairs, n4 unreachable":           {Stale: 34, Unreachable: []string{"n4"}, PairsTotal: 40},
-		"not converged: 1 unverified replica pair":                             {Stale: 1},
-		"not converged: n4, n5 unreachable, 1 undelivered hint":         {Unreachable: []string{"n4", "n5"}, Hints: 1},
+		"converged, oldest proof 0.0 s ago":                              {Converged: true, PairsTotal: 1, OldestProofSeconds: age(0)},
+		"converged, oldest proof 9.9 s ago":                              {Converged: true, PairsTotal: 1, OldestProofSeconds: age(9.949)},
+		"converged, oldest proof 10 s ago":                               {Converged: true, PairsTotal: 1, OldestProofSeconds: age(10)},
+		"converged, oldest proof 2m0s ago":                               {Converged: true, PairsTotal: 1, OldestProofSeconds: age(120.9)},
+		"converged, no partition has two owners":                         {Converged: true, OldestProofSeconds: age(0)},
+		"not converged: 34 unverified replica pairs, n4 unreachable":     {Stale: 34, Unreachable: []string{"n4"}, PairsTotal: 40},
+		"not converged: 1 unverified replica pair":                       {Stale: 1},
+		"not converged: n4, n5 unreachable, 1 undelivered hint":          {Unreachable: []string{"n4", "n5"}, Hints: 1},
 		"not converged: 2 undelivered hints, 3 partitions bootstrapping": {Hints: 2, Filling: 3},
-		"not converged: 1 partition bootstrapping":           {Filling: 1},
-		"not converged: no reason reported":          {},
+		"not converged: 1 partition bootstrapping":                       {Filling: 1},
+		"not converged: no reason reported":                              {},
 	} {
 		if got := formatConvergence(&doc); got != want {
 			t.Errorf("%q, want %q", got, want)
