@@ -36,6 +36,7 @@ func consoleOfCluster(b *browser) {
 	b.see("five nodes up", `document.querySelectorAll('.node-list .dot:not(.hollow)').length === 5`)
 	b.see("how old it is", text("#live", "updated"))
 	b.see("events", text(".event-list", "n1 started"))
+	b.see("the age of the last scrub", `[...document.querySelectorAll('th')].some(e => e.textContent === 'Verified')`)
 	b.see("charts", `document.querySelectorAll(".plot canvas").length === 3`)
 	b.inspect("healthy")
 

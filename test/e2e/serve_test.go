@@ -7,6 +7,8 @@ import (
 	"io"
 	"mime"
 	"mime/multipart"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -267,4 +269,16 @@ func TestAddedNodesHoldWhatTheyOwn(t *testing.T) {
 			t.Fatalf("the new nodes own %d of %d copies: the ring did not take them in", moved, 3*count)
 		}
 	})
+}
+
+func TestNodeLogsItsMemoryBudget(t *testing.T) {
+	t.Parallel()
+	c := up(t, 1, "STARLING_MEMORY_LIMIT=256MiB", "STARLING_MAX_VALUE_BYTES=1MiB")
+	log, err := os.ReadFile(filepath.Join(c.home, "n1", "log"))
+	noError(t, err)
+	for _, want := range []string{"memory budget", "memory_limit_mib", "go_runtime_mib", "cache_mib"} {
+		if !strings.Contains(string(log), want) {
+			t.Errorf("the log lacks %q", want)
+		}
+	}
 }
