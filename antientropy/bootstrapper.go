@@ -123,8 +123,8 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 
 // isAnnounced reports whether a node has announced exactly the partitions that it has to fill.
 func isAnnounced(v *ring.View, self ring.NodeID) bool {
-	toFill := v.ToFill(self)
-	return len(toFill) == len(v.PendingFor(self)) && !slices.ContainsFunc(toFill, func(p int) bool { return !v.Filling(self, p) })
+	toFill := v.PartitionsToBootstrap(self)
+	return len(toFill) == len(v.PendingFor(self)) && !slices.ContainsFunc(toFill, func(p int) bool { return !v.IsBootstrapping(self, p) })
 }
 
 // releaseBatch is how many partitions are released at once: not all, since a
@@ -154,7 +154,7 @@ func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
 
 // released are the partitions that every owner confirms this node to be
 // outgoing in.
-func (f *Bootstrapper) released(ctx context.Context, v *ring.View) []ring.Claim {
+func (f *Bootstrapper) released(ctx context.Context, v *ring.View) []ring.PartitionVersion {
 	outgoing := v.Outgoing(f.opts.Replica.Self())
 	if len(outgoing) == 0 {
 		return nil
@@ -175,7 +175,7 @@ const releaseStreams = DefaultPartStreams
 
 // handOver gives the owners what they lack, where that has to be done, and
 // leaves out the claims for which it cannot.
-func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring.Claim) (done []ring.Claim) {
+func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring.PartitionVersion) (done []ring.PartitionVersion) {
 	var mu sync.Mutex // guards done
 	var streams errgroup.Group
 	streams.SetLimit(releaseStreams)
@@ -195,9 +195,9 @@ func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring
 }
 
 // mayRelease hands a partition over, where that has to be done first.
-func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Claim) bool {
+func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.PartitionVersion) bool {
 	part := int(c.Partition)
-	if !v.Short(part) {
+	if !v.IsUnderReplicated(part) {
 		return true
 	}
 	if f.opts.HandOver == nil {
@@ -253,11 +253,11 @@ func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 
 // settle publishes the bits of the partitions that are still as they were
 // confirmed.
-func (f *Bootstrapper) settle(filled []ring.Claim) error {
+func (f *Bootstrapper) settle(filled []ring.PartitionVersion) error {
 	v := f.opts.Replica.View()
 	done, err := f.opts.Membership.SetSettled(filled, true)
 	f.fill.settled(done)
-	begun := slices.DeleteFunc(slices.Clone(done), func(c ring.Claim) bool { return len(v.Placement(int(c.Partition)).Owners) > 0 })
+	begun := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool { return len(v.Placement(int(c.Partition)).Owners) > 0 })
 	if len(begun) > 0 {
 		f.opts.Logger.Warn("antientropy: partitions that were given up begin again here, with what was left of them", "partitions", len(begun))
 	}
@@ -291,7 +291,7 @@ type Membership interface {
 	// SetSettled sets or clears this node's settled bits of the claims whose
 	// stamp is in force here all the while, durably, and spreads them. It gives
 	// those claims.
-	SetSettled(claims []ring.Claim, settled bool) (done []ring.Claim, err error)
+	SetSettled(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error)
 }
 
 // BootstrapperOptions configures a [Bootstrapper]. Zero values are the defaults.
@@ -320,7 +320,7 @@ type BootstrapperOptions struct {
 	CallTimeout time.Duration
 	// Learn gets what an owner knows of partitions beyond their objects, which are
 	// here, and says of which it has. May be nil: there is nothing.
-	Learn func(ctx context.Context, owner ring.NodeID, claims []ring.Claim) (learned []ring.Claim, err error)
+	Learn func(ctx context.Context, owner ring.NodeID, claims []ring.PartitionVersion) (learned []ring.PartitionVersion, err error)
 	// GivenUp says whether an administrator gave up partitions that have no owner
 	// any more, by a removal by force: then they begin again with what members
 	// have left of them. May be nil: they wait.
@@ -328,7 +328,7 @@ type BootstrapperOptions struct {
 	// HandOver gives the owners of a partition, under the stamp of a claim, what
 	// they lack of this node's copy; see [Reclaimer.HandOver]. May be nil: then
 	// nobody gives up a vote where that is asked for.
-	HandOver func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error
+	HandOver func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error
 	// OnSettled is called after a round that left nothing pending; may be nil.
 	OnSettled func()
 	Logger    *slog.Logger
@@ -360,10 +360,10 @@ func (o BootstrapperOptions) complete() (BootstrapperOptions, error) {
 
 // plan is who has to confirm what in one round, and who did.
 type plan struct {
-	owners    map[uint32]int               // by partition: how many owners it has
-	claims    map[ring.NodeID][]ring.Claim // by owner: what to ask
-	confirmed map[uint32][]ring.NodeID     // by partition: which owners agreed
-	refused   map[uint32]bool              // somebody alive did not agree
+	owners    map[uint32]int                          // by partition: how many owners it has
+	claims    map[ring.NodeID][]ring.PartitionVersion // by owner: what to ask
+	confirmed map[uint32][]ring.NodeID                // by partition: which owners agreed
+	refused   map[uint32]bool                         // somebody alive did not agree
 	stamps    map[uint32]uint64
 	// rivals are, by partition, those that are pending as well and have not
 	// agreed yet that this node comes first.
@@ -377,7 +377,7 @@ type plan struct {
 
 func emptyPlan() *plan {
 	return &plan{
-		owners: map[uint32]int{}, claims: map[ring.NodeID][]ring.Claim{},
+		owners: map[uint32]int{}, claims: map[ring.NodeID][]ring.PartitionVersion{},
 		confirmed: map[uint32][]ring.NodeID{}, refused: map[uint32]bool{}, stamps: map[uint32]uint64{},
 		rivals: map[uint32][]ring.NodeID{}, lost: map[uint32]bool{}, needsAll: map[uint32]bool{},
 	}
@@ -391,7 +391,7 @@ func emptyPlan() *plan {
 func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
 	p := emptyPlan()
 	for _, part := range v.PendingFor(self) {
-		if !v.Turn(self, part) || !v.Filling(self, part) || v.LogLoss(part) == ring.MajorityLost {
+		if !v.CanMarkInSync(self, part) || !v.IsBootstrapping(self, part) || v.LogLoss(part) == ring.MajorityLost {
 			continue
 		}
 		pl := v.Placement(part)
@@ -404,7 +404,7 @@ func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
 			continue // nobody could confirm
 		}
 		p.needsAll[uint32(part)] = v.LogLoss(part) == ring.MinorityLost
-		if v.Short(part) {
+		if v.IsUnderReplicated(part) {
 			p.addRivals(pl, self)
 		}
 	}
@@ -417,7 +417,7 @@ func (p *plan) addRivals(pl ring.Placement, self ring.NodeID) {
 	for _, id := range pl.Pending {
 		if id != self {
 			p.rivals[part] = append(p.rivals[part], id)
-			p.claims[id] = append(p.claims[id], ring.Claim{Partition: part, Stamp: pl.Stamp})
+			p.claims[id] = append(p.claims[id], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
 		}
 	}
 }
@@ -429,7 +429,7 @@ func (p *plan) addLost(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 	p.lost[uint32(pl.Partition)] = true
 	for _, m := range r.Members() {
 		if m.ID != self && !contains(pl.Pending, m.ID) {
-			p.claims[m.ID] = append(p.claims[m.ID], ring.Claim{Partition: uint32(pl.Partition), Stamp: pl.Stamp})
+			p.claims[m.ID] = append(p.claims[m.ID], ring.PartitionVersion{Partition: uint32(pl.Partition), PlacementHash: pl.Hash})
 		}
 	}
 }
@@ -437,15 +437,15 @@ func (p *plan) addLost(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 // add has the owners of a partition asked.
 func (p *plan) add(pl ring.Placement) {
 	part := uint32(pl.Partition)
-	p.owners[part], p.stamps[part] = len(pl.Owners), pl.Stamp
+	p.owners[part], p.stamps[part] = len(pl.Owners), pl.Hash
 	for _, o := range pl.Owners {
-		p.claims[o] = append(p.claims[o], ring.Claim{Partition: part, Stamp: pl.Stamp})
+		p.claims[o] = append(p.claims[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
 	}
 }
 
 // heard notes an answer; what it left out was refused.
-func (p *plan) heard(id ring.NodeID, agreed []ring.Claim) {
-	yes := make(map[ring.Claim]bool, len(agreed))
+func (p *plan) heard(id ring.NodeID, agreed []ring.PartitionVersion) {
+	yes := make(map[ring.PartitionVersion]bool, len(agreed))
 	for _, c := range agreed {
 		yes[c] = true
 	}
@@ -483,12 +483,12 @@ func (p *plan) ready() []uint32 {
 }
 
 // unanimous lists, by partition, the claims that every owner confirmed.
-func (p *plan) unanimous() (claims []ring.Claim) {
+func (p *plan) unanimous() (claims []ring.PartitionVersion) {
 	for part, n := range p.owners {
 		if n > 0 && len(p.confirmed[part]) == n {
-			claims = append(claims, ring.Claim{Partition: part, Stamp: p.stamps[part]})
+			claims = append(claims, ring.PartitionVersion{Partition: part, PlacementHash: p.stamps[part]})
 		}
 	}
-	slices.SortFunc(claims, func(a, b ring.Claim) int { return cmp.Compare(a.Partition, b.Partition) })
+	slices.SortFunc(claims, func(a, b ring.PartitionVersion) int { return cmp.Compare(a.Partition, b.Partition) })
 	return claims
 }

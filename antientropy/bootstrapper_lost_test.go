@@ -25,7 +25,7 @@ func (w *world) loseOwners() *Bootstrapper {
 func (w *world) firsts() (parts []int) {
 	v := w.current()
 	for _, p := range v.PendingFor(w.self()) {
-		if v.Turn(w.self(), p) {
+		if v.CanMarkInSync(w.self(), p) {
 			parts = append(parts, p)
 		}
 	}
@@ -199,25 +199,25 @@ func TestAnyMemberGivesWhatItHasOfAPartitionWithoutOwners(t *testing.T) {
 			idle++
 		}
 		w.leftovers([]int{0})
-		claim, ctx := ring.Claim{Partition: 0, Stamp: v.Placement(0).Stamp}, t.Context()
+		claim, ctx := ring.PartitionVersion{Partition: 0, PlacementHash: v.Placement(0).Hash}, t.Context()
 		ref := keyIn(0, idle)
-		ask := func(c ring.Claim) map[string]error {
+		ask := func(c ring.PartitionVersion) map[string]error {
 			s, r := w.server(w.IDs[idle]), w.replicaServer(w.IDs[idle])
 			errs := map[string]error{}
-			agreed, _ := s.HandleConfirm(ctx, []ring.Claim{c})
+			agreed, _ := s.HandleConfirm(ctx, []ring.PartitionVersion{c})
 			if len(agreed) == 0 {
 				errs["confirm"] = replica.ErrStaleRing
 			}
-			page, err := s.HandlePull(ctx, PullRequest{Claims: []ring.Claim{c}})
+			page, err := s.HandlePull(ctx, PullRequest{Claims: []ring.PartitionVersion{c}})
 			if errs["pull"] = err; err == nil && len(page.Entries) == 0 {
 				t.Error("a pull gave nothing")
 			}
-			_, errs["keys"] = r.HandleKeys(ctx, KeysRequest{Claim: c})
-			fetched, err := r.HandleFetch(ctx, FetchRequest{Claim: c, Refs: []object.Ref{ref}})
+			_, errs["keys"] = r.HandleKeys(ctx, KeysRequest{PartitionVersion: c})
+			fetched, err := r.HandleFetch(ctx, FetchRequest{PartitionVersion: c, Refs: []object.Ref{ref}})
 			if errs["fetch"] = err; err == nil && len(fetched.Entries) != 1 {
 				t.Error("a fetch gave nothing")
 			}
-			_, errs["push"] = r.HandlePush(ctx, PushRequest{Claim: c})
+			_, errs["push"] = r.HandlePush(ctx, PushRequest{PartitionVersion: c})
 			return errs
 		}
 		for method, err := range ask(claim) {
@@ -225,14 +225,14 @@ func TestAnyMemberGivesWhatItHasOfAPartitionWithoutOwners(t *testing.T) {
 				t.Errorf("%s: %v", method, err)
 			}
 		}
-		for method, err := range ask(ring.Claim{Partition: 0, Stamp: claim.Stamp + 1}) {
+		for method, err := range ask(ring.PartitionVersion{Partition: 0, PlacementHash: claim.PlacementHash + 1}) {
 			if !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("%s under another stamp: %v", method, err)
 			}
 		}
 		w.unsettled = false
 		w.spread()
-		for method, err := range ask(ring.Claim{Partition: 0, Stamp: w.current().Placement(0).Stamp}) {
+		for method, err := range ask(ring.PartitionVersion{Partition: 0, PlacementHash: w.current().Placement(0).Hash}) {
 			if !contains(w.current().Placement(0).Owners, w.IDs[idle]) && !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("%s with owners: %v", method, err)
 			}

@@ -41,7 +41,7 @@ func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
 	for part := range partitions {
 		pl := v.Placement(part)
 		first, second := pl.Pending[0], pl.Pending[1]
-		claim := ring.Claim{Partition: uint32(part), Stamp: pl.Stamp}
+		claim := ring.PartitionVersion{Partition: uint32(part), PlacementHash: pl.Hash}
 		if p := newPlan(v, second, false); p.owners[claim.Partition] != 0 {
 			t.Fatalf("partition %d: %v would settle before %v", part, second, first)
 		}
@@ -70,12 +70,12 @@ func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
 // of it.
 type clearing struct {
 	Membership
-	cleared []ring.Claim
+	cleared []ring.PartitionVersion
 }
 
 func (c *clearing) Alive(ring.NodeID) bool { return true }
 
-func (c *clearing) SetSettled(claims []ring.Claim, settled bool) ([]ring.Claim, error) {
+func (c *clearing) SetSettled(claims []ring.PartitionVersion, settled bool) ([]ring.PartitionVersion, error) {
 	if settled {
 		return nil, errors.New("set, and not cleared")
 	}
@@ -87,7 +87,7 @@ func (c *clearing) SetSettled(claims []ring.Claim, settled bool) ([]ring.Claim, 
 type agreeing struct{}
 
 func (agreeing) Call(_ context.Context, _ ring.NodeID, _ *rpc.Endpoint, claims, agreed any) error {
-	*agreed.(*[]ring.Claim) = *claims.(*[]ring.Claim)
+	*agreed.(*[]ring.PartitionVersion) = *claims.(*[]ring.PartitionVersion)
 	return nil
 }
 
@@ -106,7 +106,7 @@ func TestAVoteIsGivenUpAfterHandingOverWhereOwnersAreFew(t *testing.T) {
 	var mu sync.Mutex // several are handed over at once
 	var handed []int
 	f := &Bootstrapper{opts: BootstrapperOptions{Replica: replica.New(self, nil), Membership: m, Peers: agreeing{}, CallTimeout: DefaultCallTimeout,
-		HandOver: func(_ context.Context, c ring.Claim, owners []ring.NodeID) error {
+		HandOver: func(_ context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
 			if int(c.Partition) == broken {
 				return errors.New("an owner is down")
 			}

@@ -89,7 +89,7 @@ func (f *fill) of(partition uint32) *filling {
 }
 
 // settled takes in that the bits of partitions are set.
-func (f *fill) settled(claims []ring.Claim) {
+func (f *fill) settled(claims []ring.PartitionVersion) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range claims {

@@ -69,7 +69,7 @@ func TestANodeAnnouncesAPartitionBeforeItSettles(t *testing.T) {
 		w.onSettle = func(partitions []int) {
 			for _, p := range partitions {
 				for _, owner := range w.current().Placement(p).Owners {
-					if !w.views[w.index(owner)].View().Filling(w.self(), p) {
+					if !w.views[w.index(owner)].View().IsBootstrapping(w.self(), p) {
 						t.Errorf("partition %d settles before %v has received the announcement", p, owner)
 					}
 				}
@@ -196,7 +196,7 @@ func TestAnOutgoingNodeClearsItsBit(t *testing.T) {
 		})
 		// The others go by another ring: they may be about to give up their votes
 		// too.
-		other := ring.NewViewIn(w.ringOf(5), 9, func(ring.NodeID, int) bool { return true })
+		other := ring.NewViewAtEpoch(w.ringOf(5), 9, func(ring.NodeID, int) bool { return true })
 		for _, view := range w.views[1:] {
 			view.set(other)
 		}
@@ -223,13 +223,13 @@ func TestAnOutgoingNodeClearsItsBit(t *testing.T) {
 func TestOnlyOwnersServePulls(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		p := w.current().PendingFor(w.self())[0]
-		_, err := w.server(w.self()).HandlePull(t.Context(), PullRequest{Claims: []ring.Claim{{Partition: uint32(p)}}})
+		_, err := w.server(w.self()).HandlePull(t.Context(), PullRequest{Claims: []ring.PartitionVersion{{Partition: uint32(p)}}})
 		if err == nil {
 			t.Fatal("a pending node served a pull")
 		}
-		mine := ring.Claim{Partition: uint32(p), Stamp: w.current().Placement(p).Stamp}
-		agreed, err := w.server(w.self()).HandleConfirm(t.Context(), []ring.Claim{mine, {Partition: 1 << 30, Stamp: 1}})
-		if err != nil || !slices.Equal(agreed, []ring.Claim{mine}) {
+		mine := ring.PartitionVersion{Partition: uint32(p), PlacementHash: w.current().Placement(p).Hash}
+		agreed, err := w.server(w.self()).HandleConfirm(t.Context(), []ring.PartitionVersion{mine, {Partition: 1 << 30, PlacementHash: 1}})
+		if err != nil || !slices.Equal(agreed, []ring.PartitionVersion{mine}) {
 			t.Fatalf("agreed %v, %v: want that a pending node confirms that it is one", agreed, err)
 		}
 	})

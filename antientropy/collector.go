@@ -202,7 +202,7 @@ func (r *Collector) view() (purge.View, bool) {
 	}
 	members, _ := r.opts.Roster.Members()
 	return purge.View{Epoch: v.Epoch(), Members: members, Place: func(p uint32) (ring.Placement, bool) {
-		return v.At(p)
+		return v.LookupPlacement(p)
 	}}, true
 }
 

@@ -232,7 +232,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 				v := w.nodes[w.IDs[0]].view.View()
-				moving := ring.NewViewIn(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
+				moving := ring.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
 					return settled(contains(v.Placement(p).Owners, id), id, p)
 				})
 				for _, x := range w.nodes {

@@ -235,7 +235,7 @@ func (x *purgeNode) keepHint(ref object.Ref) object.Hint {
 }
 
 // put writes a value with the store's own actor, which is in use from then on.
-func (x *purgeNode) put(ref object.Ref) object.Written {
+func (x *purgeNode) put(ref object.Ref) object.WriteResult {
 	x.t.Helper()
 	w, err := x.Put(ref, x.MustGet(ref).Vector, object.Sibling{Value: []byte("v"), ModifiedMS: 1})
 	if err != nil {

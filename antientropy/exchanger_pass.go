@@ -152,17 +152,17 @@ func (p *pass) root(partition uint32) (RootClaim, outcome) {
 		p.x.opts.Logger.Warn("antientropy: partition cannot be read", "partition", partition, "err", err)
 		return RootClaim{}, outcomeFailed
 	}
-	return RootClaim{Claim: claim, Root: root}, outcomeEqual
+	return RootClaim{PartitionVersion: claim, Root: root}, outcomeEqual
 }
 
 // claim gives the placement stamp in force. Whatever is read from the store
 // after it, it may travel with.
-func (p *pass) claim(partition uint32) (ring.Claim, error) {
-	pl, ok := p.x.opts.Replica.View().At(partition)
+func (p *pass) claim(partition uint32) (ring.PartitionVersion, error) {
+	pl, ok := p.x.opts.Replica.View().LookupPlacement(partition)
 	if !ok || !contains(pl.Owners, p.x.opts.Replica.Self()) || !contains(pl.Owners, p.peer) {
-		return ring.Claim{}, fmt.Errorf("%w: partition %d is not shared with the peer", replica.ErrStaleRing, partition)
+		return ring.PartitionVersion{}, fmt.Errorf("%w: partition %d is not shared with the peer", replica.ErrStaleRing, partition)
 	}
-	return ring.Claim{Partition: partition, Stamp: pl.Stamp}, nil
+	return ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}, nil
 }
 
 // settled notes how the exchange of a partition went that differed. It fails if
@@ -225,7 +225,7 @@ type exchange struct {
 	*pass
 	// claim is from before the first object was read: everything that is
 	// shipped goes with it, in both directions.
-	claim ring.Claim
+	claim ring.PartitionVersion
 	tree  *merkle.Tree
 	// found counts the keys that differed.
 	found int
@@ -291,14 +291,14 @@ func (e *exchange) finish(ctx context.Context, end *ending, salt uint64, answer 
 	switch answer.Verdict {
 	case VerdictListed:
 		var plan keyPlan
-		plan, err = e.plan(ctx, &KeysRequest{Claim: e.claim, Inner: allInner}, &KeysPage{Leaves: answer.Leaves})
+		plan, err = e.plan(ctx, &KeysRequest{PartitionVersion: e.claim, Inner: allInner}, &KeysPage{Leaves: answer.Leaves})
 		if err == nil {
 			err = e.ship(ctx, &plan)
 		}
 	case VerdictDiffers:
 		inner := e.tree.DiffInner(salt, &answer.Inner)
 		leaves := e.tree.LeafDigests(salt, inner)
-		err = e.walk(ctx, KeysRequest{Claim: e.claim, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage}, e.ship)
+		err = e.walk(ctx, KeysRequest{PartitionVersion: e.claim, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage}, e.ship)
 	default:
 		end.outcome = outcomeOf(answer.Verdict)
 		return nil

@@ -181,7 +181,7 @@ func TestPagesAreCheckedAgainstTheirRequest(t *testing.T) {
 	key := func(leaf uint16, name string) LeafKeys {
 		return LeafKeys{Leaf: leaf, Keys: []object.Digest{{Ref: object.Ref{Partition: 7, Bucket: "b", Key: name}, Hash: 1}}}
 	}
-	req := KeysRequest{Claim: ring.Claim{Partition: 7}, Inner: 1 | 1<<31, After: KeyPosition{Leaf: 3, Ref: object.Ref{Partition: 7, Bucket: "b", Key: "k"}}}
+	req := KeysRequest{PartitionVersion: ring.PartitionVersion{Partition: 7}, Inner: 1 | 1<<31, After: KeyPosition{Leaf: 3, Ref: object.Ref{Partition: 7, Bucket: "b", Key: "k"}}}
 	last := uint16(merkle.Leaves - 1)
 	for name, leaves := range map[string][]LeafKeys{
 		"leaf before":          {key(2, "z")},

@@ -166,7 +166,7 @@ func (c *exCluster) newest() *ring.View {
 func (c *exCluster) epoch() *ring.View {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.view = ring.NewViewIn(c.Ring, c.view.Epoch()+1, settledEverywhere)
+	c.view = ring.NewViewAtEpoch(c.Ring, c.view.Epoch()+1, settledEverywhere)
 	return c.view
 }
 

@@ -108,7 +108,7 @@ func (f *Forgetter) kick() {
 	}
 }
 
-func (f *Forgetter) closedHere(r bucket.Record) bool { return r.Closing == f.opts.Self }
+func (f *Forgetter) closedHere(r bucket.Record) bool { return r.ClosedBy == f.opts.Self }
 
 // Run forgets buckets until ctx ends.
 func (f *Forgetter) Run(ctx context.Context) error {
@@ -183,14 +183,14 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 		err = errors.New("a member joined or was removed")
 	}
 	// A record that is committed later must not have a number that counts as forgotten by then.
-	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= closed.Last() }) {
+	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= closed.LastChange() }) {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
 	if err != nil {
 		return errors.Join(err, f.open(f.opts.Self))
 	}
 	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
-		return r.Forget(f.opts.Self, closed.Last(), func(name string) bool { return held[name] })
+		return r.Purge(f.opts.Self, closed.LastChange(), func(name string) bool { return held[name] })
 	})
 	if err != nil {
 		return err
@@ -241,7 +241,7 @@ func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
 	}
 	known, names := f.registry(), map[string]bool{}
 	for s := range stored {
-		if name, _, ok := bucket.Split(s); ok && known.Find(name).Incarnation > 0 {
+		if name, _, ok := bucket.ParseStoredName(s); ok && known.Find(name).Incarnation > 0 {
 			names[name] = true
 		}
 	}
@@ -286,7 +286,7 @@ func (f *Forgetter) spread(ctx context.Context) error {
 
 // open opens the buckets that a member closed.
 func (f *Forgetter) open(by ring.NodeID) error {
-	_, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Open(by, f.opts.Self) })
+	_, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Reopen(by, f.opts.Self) })
 	return err
 }
 
@@ -294,7 +294,7 @@ func (f *Forgetter) open(by ring.NodeID) error {
 // has said what they made of it.
 func (f *Forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) error {
 	abandoned := func(r bucket.Record) bool {
-		return r.Closing != [16]byte{} && !slices.Contains(members, ring.NodeID(r.Closing))
+		return r.ClosedBy != [16]byte{} && !slices.Contains(members, ring.NodeID(r.ClosedBy))
 	}
 	if !slices.ContainsFunc(f.registry(), abandoned) {
 		return nil
@@ -304,7 +304,7 @@ func (f *Forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) er
 	}
 	for _, r := range f.registry() {
 		if abandoned(r) {
-			if err := f.open(r.Closing); err != nil {
+			if err := f.open(r.ClosedBy); err != nil {
 				return err
 			}
 		}

@@ -86,7 +86,7 @@ func (h *Healer) Run(ctx context.Context) error {
 		for _, ref := range h.Lost().Keys {
 			if !logged[ref] {
 				logged[ref] = true
-				name, _, _ := bucket.Split(ref.Bucket)
+				name, _, _ := bucket.ParseStoredName(ref.Bucket)
 				h.opts.Logger.Error("a key was damaged on disk, and no replica has a copy that is known to be current", "bucket", name, "key", ref.Key)
 			}
 		}
@@ -130,7 +130,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	}
 	var parts []*damagedPartition
 	for _, p := range group {
-		pl, exists := v.At(p)
+		pl, exists := v.LookupPlacement(p)
 		if !exists {
 			break // a store that cannot read which partitions it has names all there could be
 		}
@@ -150,7 +150,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 		if err := h.fetchCopies(ctx, part, reached); err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
-		if h.opts.Replica.View().Placement(part.Partition).Layout() != part.Layout() {
+		if h.opts.Replica.View().Placement(part.Partition).LayoutHash() != part.LayoutHash() {
 			return fmt.Errorf("partition %d: its replicas changed during the repair", p)
 		}
 		recoveries[p] = part.recovery
@@ -164,8 +164,8 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 // of their names, it takes the names from the other replicas.
 func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
-	part := &damagedPartition{Placement: pl, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.Keeps(h.opts.Replica.Self())}}
-	if pl.Keeps(h.opts.Replica.Self()) {
+	part := &damagedPartition{Placement: pl, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
+	if pl.IsWriter(h.opts.Replica.Self()) {
 		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == h.opts.Replica.Self() })
 	}
 	var complete bool
@@ -339,7 +339,7 @@ func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept 
 
 // InheritLosses durably records, as this node's own, the keys that an owner has lost in partitions
 // which this node has copied from it. Otherwise the new owner would report those keys as absent.
-func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partitions []ring.Claim) error {
+func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) error {
 	affected, err := h.LostPartitions(ctx, owner, false)
 	if err != nil {
 		return err
@@ -376,7 +376,7 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 // whileKeeping runs read, and fails unless this node keeps the partition throughout.
 func (h *Healer) whileKeeping(partition uint32, read func() error) error {
 	return h.opts.Replica.RetryIfDropped(func() error {
-		if pl, ok := h.opts.Replica.View().At(partition); !ok || !pl.Keeps(h.opts.Replica.Self()) {
+		if pl, ok := h.opts.Replica.View().LookupPlacement(partition); !ok || !pl.IsWriter(h.opts.Replica.Self()) {
 			return replica.StaleRing(partition)
 		}
 		return read()

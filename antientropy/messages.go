@@ -147,7 +147,7 @@ func codeCompareRequest(c *rpc.Codec, q *CompareRequest) {
 }
 
 func codeRoot(c *rpc.Codec, x *RootClaim) {
-	c.Claim(&x.Claim)
+	c.Claim(&x.PartitionVersion)
 	c.Fixed(3, &x.Root.Sum)
 	rpc.Number(c, 4, &x.Root.Keys, math.MaxUint64)
 }
@@ -215,7 +215,7 @@ func codeLeaves(c *rpc.Codec, x *Comparison) {
 }
 
 func codeKeysRequest(c *rpc.Codec, q *KeysRequest) {
-	c.Claim(&q.Claim)
+	c.Claim(&q.PartitionVersion)
 	c.Fixed(3, &q.Salt)
 	rpc.Number(c, 4, &q.Inner, math.MaxUint32)
 	rpc.Packed(c, 5, &q.Leaves, merkle.Leaves)
@@ -260,7 +260,7 @@ func codeKeyDigest(c *rpc.Codec, x *object.Digest) {
 }
 
 func codeFetchRequest(c *rpc.Codec, q *FetchRequest) {
-	c.Claim(&q.Claim)
+	c.Claim(&q.PartitionVersion)
 	rpc.List(c, 3, &q.Refs, maxRefs, codeWanted)
 	rpc.Number(c, 4, &q.MaxBytes, math.MaxUint32)
 }
@@ -275,7 +275,7 @@ func codeWanted(c *rpc.Codec, x *object.Ref) {
 func codeFetchPage(c *rpc.Codec, a *FetchPage) { codePullPage(c, (*PullPage)(a)) }
 
 func codePushRequest(c *rpc.Codec, q *PushRequest) {
-	c.Claim(&q.Claim)
+	c.Claim(&q.PartitionVersion)
 	c.Entries(3, &q.Entries)
 }
 

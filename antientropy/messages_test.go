@@ -25,10 +25,10 @@ import (
 var (
 	fullRef    = object.Ref{Partition: 1023, Bucket: "birds", Key: "murmuration"}
 	fullVector = version.Vector{{Actor: 7, Seq: 300}, {Actor: 1 << 63, Seq: 2}}
-	fullClaims = []ring.Claim{{Partition: 1, Stamp: 0x0102030405060708}, {Partition: 65535, Stamp: math.MaxUint64}}
+	fullClaims = []ring.PartitionVersion{{Partition: 1, PlacementHash: 0x0102030405060708}, {Partition: 65535, PlacementHash: math.MaxUint64}}
 	fullObject = object.Object{
 		Vector:   fullVector,
-		Replaced: []object.Replaced{{Op: object.OpID{8}, ModifiedMS: 3, Again: true}},
+		Replaced: []object.Replaced{{Op: object.OpID{8}, ModifiedMS: 3, Retried: true}},
 		Siblings: []object.Sibling{{
 			Dot: version.Dot{Actor: 7, Seq: 300}, Op: object.OpID{1, 15: 2}, ContentType: "text/plain",
 			Meta: []object.Field{{Name: "a", Value: "1"}}, Value: []byte("chirp"), ModifiedMS: 1_700_000_000_000, ExpiresMS: 1_800_000_000_000,
@@ -42,7 +42,7 @@ var (
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 )
 
-var fullClaim = ring.Claim{Partition: 1023, Stamp: 0x0102030405060708}
+var fullClaim = ring.PartitionVersion{Partition: 1023, PlacementHash: 0x0102030405060708}
 
 func fullPull() PullRequest {
 	return PullRequest{Claims: fullClaims, After: fullRef, MaxBytes: math.MaxUint32}
@@ -57,7 +57,7 @@ func fullPage() PullPage {
 
 func fullKeys() KeysRequest {
 	q := KeysRequest{
-		Claim: fullClaim, Salt: math.MaxUint64, Inner: 1<<31 | 1, MaxKeys: maxKeys,
+		PartitionVersion: fullClaim, Salt: math.MaxUint64, Inner: 1<<31 | 1, MaxKeys: maxKeys,
 		After: KeyPosition{Leaf: merkle.Leaves - 1, Ref: fullRef},
 	}
 	for i := range 2 * merkle.Fanout {
@@ -78,14 +78,14 @@ func fullKeysPage() KeysPage {
 
 func fullFetch() FetchRequest {
 	return FetchRequest{
-		Claim: fullClaim, Refs: []object.Ref{fullRef, {Partition: 1, Bucket: "b", Key: "k"}}, MaxBytes: math.MaxUint32,
+		PartitionVersion: fullClaim, Refs: []object.Ref{fullRef, {Partition: 1, Bucket: "b", Key: "k"}}, MaxBytes: math.MaxUint32,
 	}
 }
 
 func fullFetchPage() FetchPage { return FetchPage(fullPage()) }
 
 func fullPush() PushRequest {
-	return PushRequest{Claim: fullClaim, Entries: fullPage().Entries}
+	return PushRequest{PartitionVersion: fullClaim, Entries: fullPage().Entries}
 }
 
 func fullReport() Report {
@@ -135,8 +135,8 @@ func fullRepairStatus() RepairStatus {
 
 func fullCompare() CompareRequest {
 	q := CompareRequest{From: nodeA, Inner: true, Salt: 0x1112131415161718, Roots: []RootClaim{
-		{Claim: fullClaim, Root: merkle.Node{Sum: 1 << 60, Keys: 300}},
-		{Claim: fullClaims[1], Root: merkle.Node{Sum: math.MaxUint64, Keys: math.MaxUint64}},
+		{PartitionVersion: fullClaim, Root: merkle.Node{Sum: 1 << 60, Keys: 300}},
+		{PartitionVersion: fullClaims[1], Root: merkle.Node{Sum: math.MaxUint64, Keys: math.MaxUint64}},
 	}}
 	for i := range q.Roots {
 		var s merkle.Sketch
@@ -262,8 +262,8 @@ func TestCompareIsSmall(t *testing.T) {
 	var a []Comparison
 	for p := range uint32(256) {
 		q.Roots = append(q.Roots, RootClaim{
-			Claim: ring.Claim{Partition: 4 * p, Stamp: math.MaxUint64},
-			Root:  merkle.Node{Sum: math.MaxUint64, Keys: 10_000},
+			PartitionVersion: ring.PartitionVersion{Partition: 4 * p, PlacementHash: math.MaxUint64},
+			Root:             merkle.Node{Sum: math.MaxUint64, Keys: 10_000},
 		})
 		a = append(a, Comparison{Verdict: VerdictEqual})
 	}
@@ -318,7 +318,7 @@ func TestPushTooLarge(t *testing.T) {
 	caller, to, _ := rpctest.Pair(t, pushMethod.Handle(func(_ context.Context, q PushRequest) (uint32, error) {
 		return uint32(len(q.Entries)), nil
 	}))
-	big := PushRequest{Claim: fullClaim}
+	big := PushRequest{PartitionVersion: fullClaim}
 	o := object.Object{Vector: fullVector, Siblings: []object.Sibling{{Dot: fullVector[0], Value: make([]byte, 8<<20)}}}
 	for range 8 {
 		big.Entries = append(big.Entries, object.Entry{Ref: fullRef, Object: o})

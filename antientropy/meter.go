@@ -274,7 +274,7 @@ func (l *ledger) verified(pl ring.Placement) bool {
 		return false
 	}
 	part := &l.parts[pl.Partition]
-	if part.verifiedAt == pl.Stamp {
+	if part.verifiedAt == pl.Hash {
 		return true
 	}
 	for _, id := range pl.Owners {
@@ -282,7 +282,7 @@ func (l *ledger) verified(pl ring.Placement) bool {
 			return false
 		}
 	}
-	part.verifiedAt = pl.Stamp
+	part.verifiedAt = pl.Hash
 	return true
 }
 

@@ -175,7 +175,7 @@ func TestProofsHoldUntilSomethingHappens(t *testing.T) {
 				l.compared(5, peer, p, false)
 			}
 		}, false},
-		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ring.NewViewIn(v.Ring(), 9, settledEverywhere), 5) }, true},
+		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ring.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) }, true},
 		"no owner any more, then one again": {func(l *ledger, v *ring.View) {
 			l.update(ring.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != peer }), 5)
 			l.update(v, 6)

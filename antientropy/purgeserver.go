@@ -180,7 +180,7 @@ func (s *PurgeServer) place(req purge.Request) (placed, error) {
 	}
 	p := placed{}
 	for _, part := range req.Partitions {
-		if pl, ok := v.At(part.Number); ok && v.Epoch() >= req.Epoch && pl.Layout() == part.Layout {
+		if pl, ok := v.LookupPlacement(part.Number); ok && v.Epoch() >= req.Epoch && pl.LayoutHash() == part.Layout {
 			p[part.Number] = pl
 		}
 	}
@@ -244,7 +244,7 @@ func (s *PurgeServer) look(owner bool, k *purge.Key, due int64, actors map[versi
 // dead: everything in the object was deleted or has expired before a time, Unix
 // milliseconds.
 func dead(o object.Object, beforeMS int64) bool {
-	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.EndsMS() >= beforeMS })
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.DeadAtMS() >= beforeMS })
 }
 
 // HandlePurge answers with how many keys it is done, durably: nothing is held of them
@@ -301,12 +301,12 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 func (s *PurgeServer) forgetUnder(pl ring.Placement, k *purge.Key) (finished bool, wait func() error, err error) {
 	owner := contains(pl.Owners, s.opts.Replica.Self())
 	for {
-		err = s.opts.Replica.WithPlacement(k.Ref, pl.Stamp, func() (err error) {
+		err = s.opts.Replica.WithPlacement(k.Ref, pl.Hash, func() (err error) {
 			finished, wait, err = s.forget(owner, k)
 			return err
 		})
-		now, ok := s.opts.Replica.View().At(k.Ref.Partition)
-		if err == nil || !ok || now.Stamp == pl.Stamp || now.Layout() != pl.Layout() {
+		now, ok := s.opts.Replica.View().LookupPlacement(k.Ref.Partition)
+		if err == nil || !ok || now.Hash == pl.Hash || now.LayoutHash() != pl.LayoutHash() {
 			return finished, wait, err
 		}
 		pl = now

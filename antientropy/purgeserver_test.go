@@ -18,7 +18,7 @@ import (
 func (w *purgeWorld) asked(ref object.Ref, o object.Object, action purge.Action) purge.Request {
 	pl := w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition))
 	return purge.Request{
-		Partitions: []purge.Partition{{Number: ref.Partition, Layout: pl.Layout(), Actors: action == purge.Prune}},
+		Partitions: []purge.Partition{{Number: ref.Partition, Layout: pl.LayoutHash(), Actors: action == purge.Prune}},
 		Keys:       []purge.Key{{Ref: ref, Hash: o.Hash(ref.Bucket, ref.Key), Action: action, Vector: o.Vector}},
 	}
 }

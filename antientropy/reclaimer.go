@@ -191,7 +191,7 @@ func reasonFor(err error) waiting {
 // handed over, as far as this node knows.
 func (p *Reclaimer) old(partition int) (bool, error) {
 	v := p.opts.Replica.View()
-	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).Keeps(p.opts.Replica.Self()) || p.given.has(uint32(partition)) {
+	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.given.has(uint32(partition)) {
 		return false, nil
 	}
 	return p.opts.Replica.Holds(uint32(partition))
@@ -203,11 +203,11 @@ func (p *Reclaimer) old(partition int) (bool, error) {
 // and those who are, are not asked.
 func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRound) error {
 	v := p.opts.Replica.View()
-	pl, ok := v.At(partition)
+	pl, ok := v.LookupPlacement(partition)
 	switch {
-	case !ok || pl.Keeps(p.opts.Replica.Self()):
+	case !ok || pl.IsWriter(p.opts.Replica.Self()):
 		return replica.ErrStaleRing
-	case pl.Extra() > 0 || len(pl.Owners) == 0:
+	case pl.ExtraAcks() > 0 || len(pl.Owners) == 0:
 		return errMoving
 	case p.pace.Paused():
 		return throttle.ErrPaused
@@ -215,7 +215,7 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	if slices.ContainsFunc(pl.Owners, l.isLost) {
 		return errPeer
 	}
-	claim := ring.Claim{Partition: partition, Stamp: pl.Stamp}
+	claim := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
 	if owner, err := p.handOver(ctx, claim, pl.Owners); err != nil {
 		if errors.Is(err, errPeer) {
 			l.lose(owner)
@@ -230,7 +230,7 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 }
 
 // drop drops a copy that was handed over under a view.
-func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Claim, l *reclaimRound) error {
+func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.PartitionVersion, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
 	// The stamp stands for the placement and not for the time: if it was another
@@ -238,7 +238,7 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Claim, l 
 	if p.opts.Replica.View() != v {
 		return replica.ErrStaleRing
 	}
-	if err := p.opts.Replica.DropPartition(claim.Partition, claim.Stamp); err != nil {
+	if err := p.opts.Replica.DropPartition(claim.Partition, claim.PlacementHash); err != nil {
 		return err
 	}
 	p.metrics.dropped.Inc()
@@ -249,7 +249,7 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Claim, l 
 // HandOver gives each of the owners of a partition what it lacks of this node's
 // copy, durably and under the stamp of the claim, until it was found to lack
 // nothing. What comes into the copy meanwhile may be left out.
-func (p *Reclaimer) HandOver(ctx context.Context, claim ring.Claim, owners []ring.NodeID) error {
+func (p *Reclaimer) HandOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) error {
 	if held, err := p.opts.Replica.Holds(claim.Partition); err != nil || !held {
 		return err // nobody lacks what is not here either
 	}
@@ -261,7 +261,7 @@ func (p *Reclaimer) HandOver(ctx context.Context, claim ring.Claim, owners []rin
 }
 
 // handOver names the owner with which it failed.
-func (p *Reclaimer) handOver(ctx context.Context, claim ring.Claim, owners []ring.NodeID) (ring.NodeID, error) {
+func (p *Reclaimer) handOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) (ring.NodeID, error) {
 	index := newRemembered(p.opts.Replica)
 	for _, owner := range owners {
 		s := &session{
@@ -285,7 +285,7 @@ var errLacks = errors.New("antientropy: an owner does not keep what it is given"
 
 // give goes through the keys of an owner, until it was found under several salts
 // that it lacks nothing that is here.
-func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.Claim) error {
+func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.PartitionVersion) error {
 	clean := 0
 	for range maxPasses {
 		news := 0
@@ -310,7 +310,7 @@ func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.Claim) erro
 
 // push reads objects and gives them to an owner, page by page. It counts those
 // that were news there.
-func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.Claim, refs []object.Ref) (news int, err error) {
+func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.PartitionVersion, refs []object.Ref) (news int, err error) {
 	for len(refs) > 0 {
 		page, bytes, err := s.readPage(refs, pageBytes(p.pace, p.opts.PageBytes))
 		if err != nil {
@@ -417,7 +417,7 @@ const leaveInterval = 250 * time.Millisecond
 // leaving says whether a node leaves. Once it does, it does in every later
 // view: it is a target of nothing any more, so it never becomes pending, and a
 // vote that it has given up it never has again.
-func leaving(v *ring.View, id ring.NodeID) bool { return v.Draining(id) }
+func leaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
 
 // interval is the pause before the next look.
 func (p *Reclaimer) interval() time.Duration {

@@ -20,7 +20,7 @@ import (
 func (w *parted) leaverView(epoch uint64, settled func(targets []ring.NodeID, id ring.NodeID) bool) *ring.View {
 	w.t.Helper()
 	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), w.old.id)
-	return ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
+	return ring.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
 }
 
 // inLeaving is inParted where the first node leaves, its votes gone, and others
@@ -169,7 +169,7 @@ func TestHandingOverAnEmptyCopy(t *testing.T) {
 	inLeaving(t, nil, func(t *testing.T, w *parted) {
 		p := uint32(3)
 		pl := w.old.view.View().Placement(int(p))
-		claim := ring.Claim{Partition: p, Stamp: pl.Stamp}
+		claim := ring.PartitionVersion{Partition: p, PlacementHash: pl.Hash}
 		if err := w.p.HandOver(t.Context(), claim, pl.Owners); err != nil || len(w.seen.calls) > 0 {
 			t.Errorf("an empty copy: %v, %v", err, w.seen.calls)
 		}

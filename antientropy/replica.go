@@ -88,7 +88,7 @@ func (req *CompareRequest) bounded() error {
 func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int, listable *int) Comparison {
 	theirs := &req.Roots[i]
 	// The stamp is checked first: what is read after it is newer than it.
-	pl, err := s.given(theirs.Claim)
+	pl, err := s.given(theirs.PartitionVersion)
 	if err != nil {
 		return Comparison{}
 	}
@@ -125,7 +125,7 @@ func (s *ReplicaServer) differs(ctx context.Context, req *CompareRequest, i int,
 	}
 	if len(req.Sketches) > 0 {
 		mine := tree.Sketch(req.Salt)
-		if leaves, few := mine.Differ(&req.Sketches[i]); few {
+		if leaves, few := mine.Diff(&req.Sketches[i]); few {
 			r := keyReader{store: s.opts.Replica, partition: partition, maxKeys: MaxKeysPage, maxBytes: *listable}
 			if c.Leaves, err = r.leaves(ctx, leaves, KeyPosition{}); err != nil {
 				return c, err
@@ -141,16 +141,16 @@ func (s *ReplicaServer) differs(ctx context.Context, req *CompareRequest, i int,
 
 // given is the placement of a partition of which this node gives its copy, if it
 // is the one that the claim was made under; else [replica.ErrStaleRing].
-func (s *ReplicaServer) given(c ring.Claim) (ring.Placement, error) {
-	pl, ok := s.opts.Replica.View().At(c.Partition)
-	if !ok || pl.Stamp != c.Stamp || !gives(pl, s.opts.Replica.Self()) {
+func (s *ReplicaServer) given(c ring.PartitionVersion) (ring.Placement, error) {
+	pl, ok := s.opts.Replica.View().LookupPlacement(c.Partition)
+	if !ok || pl.Hash != c.PlacementHash || !gives(pl, s.opts.Replica.Self()) {
 		return pl, fmt.Errorf("%w: partition %d", replica.ErrStaleRing, c.Partition)
 	}
 	return pl, nil
 }
 
 // obeyed is given for a partition that this node owns.
-func (s *ReplicaServer) obeyed(c ring.Claim) (ring.Placement, error) {
+func (s *ReplicaServer) obeyed(c ring.PartitionVersion) (ring.Placement, error) {
 	pl, err := s.given(c)
 	if err == nil && !contains(pl.Owners, s.opts.Replica.Self()) {
 		err = fmt.Errorf("%w: partition %d", replica.ErrStaleRing, c.Partition)
@@ -169,7 +169,7 @@ func readTree(s copyReader, partition uint32) (*merkle.Tree, error) {
 // HandleKeys answers a page of the keys in the leaves that differ. A page may
 // be asked for while the leaves change: it is about those that differ now.
 func (s *ReplicaServer) HandleKeys(ctx context.Context, req KeysRequest) (KeysPage, error) {
-	if _, err := s.given(req.Claim); err != nil {
+	if _, err := s.given(req.PartitionVersion); err != nil {
 		return KeysPage{}, err
 	}
 	tree, err := readTree(s.opts.Replica, req.Partition)
@@ -195,7 +195,7 @@ func (s *ReplicaServer) HandleFetch(ctx context.Context, req FetchRequest) (Fetc
 	if len(req.Refs) > MaxRefs {
 		return FetchPage{}, fmt.Errorf("%w: %d keys", ErrTooMuch, len(req.Refs))
 	}
-	if _, err := s.given(req.Claim); err != nil {
+	if _, err := s.given(req.PartitionVersion); err != nil {
 		return FetchPage{}, err
 	}
 	limit := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes))
@@ -225,13 +225,13 @@ func sizeOf(ref object.Ref, o object.Object) int { return o.Size() + len(ref.Buc
 // HandlePush merges objects and returns when all that were merged are durable,
 // also when one of them was refused or failed. It counts those that were news.
 func (s *ReplicaServer) HandlePush(ctx context.Context, req PushRequest) (uint32, error) {
-	if _, err := s.obeyed(req.Claim); err != nil {
+	if _, err := s.obeyed(req.PartitionVersion); err != nil {
 		return 0, err
 	}
 	if err := req.bounded(); err != nil {
 		return 0, err
 	}
-	b := batch{replica: s.opts.Replica, stamp: req.Stamp}
+	b := batch{replica: s.opts.Replica, stamp: req.PlacementHash}
 	var err error
 	for _, e := range req.Entries {
 		if err = ctx.Err(); err != nil {

@@ -18,7 +18,7 @@ func TestCompareListsWhatDiffersIfThatIsLittle(t *testing.T) {
 	for _, keyBytes := range []int{10, 1000} {
 		s, n, _, claim := answering(t)
 		empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
-		req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Salt: 9, Roots: []RootClaim{{Claim: claim}}, Sketches: []merkle.Sketch{empty.Sketch(9)}}
+		req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Salt: 9, Roots: []RootClaim{{PartitionVersion: claim}}, Sketches: []merkle.Sketch{empty.Sketch(9)}}
 		leaves := map[uint16]bool{}
 		keys, listed, bytes := 0, 0, 0
 		for i := 0; len(leaves) <= merkle.SketchLeaves; i++ {
@@ -34,7 +34,7 @@ func TestCompareListsWhatDiffersIfThatIsLittle(t *testing.T) {
 				t.Fatal(err)
 			}
 			a := answers[0]
-			l, err := (&KeysRequest{Claim: claim, Inner: allInner}).list(&KeysPage{Leaves: a.Leaves})
+			l, err := (&KeysRequest{PartitionVersion: claim, Inner: allInner}).list(&KeysPage{Leaves: a.Leaves})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -64,7 +64,7 @@ func TestListsShareTheirRoom(t *testing.T) {
 	}
 	req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Roots: make([]RootClaim, 4), Sketches: make([]merkle.Sketch, 4)}
 	for i := range req.Roots {
-		req.Roots[i].Claim = claim
+		req.Roots[i].PartitionVersion = claim
 	}
 	answers, err := s.HandleCompare(t.Context(), req)
 	var verdicts []Verdict

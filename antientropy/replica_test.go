@@ -32,7 +32,7 @@ func (h *heard) Admits(_ ring.NodeID, _ uint32, begins bool) bool {
 }
 
 // answering is one node's server on a store in memory, and its meter.
-func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.Claim) {
+func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.PartitionVersion) {
 	t.Helper()
 	c := newExCluster(t, clustertest.Options{Nodes: 4, Partitions: 8, Sync: true}, ExchangerOptions{})
 	n := c.owners(0)[0]
@@ -41,7 +41,7 @@ func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.Claim) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return s, n, h, ring.Claim{Partition: 0, Stamp: n.View().Placement(0).Stamp}
+	return s, n, h, ring.PartitionVersion{Partition: 0, PlacementHash: n.View().Placement(0).Hash}
 }
 
 // refIn is the i-th key of a partition of 8.
@@ -59,15 +59,15 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 	n.store.MustMerge(refIn(0, 1), exPut(t, object.Object{}, 1, 1, 10))
 	root, _ := n.store.Root(0)
 	strange := claim
-	strange.Stamp++
-	notOwned := ring.Claim{}
+	strange.PlacementHash++
+	notOwned := ring.PartitionVersion{}
 	for p := range uint32(8) {
 		if pl := n.View().Placement(int(p)); !contains(pl.Owners, n.id) {
-			notOwned = pl.Claim()
+			notOwned = pl.PartitionVersion()
 		}
 	}
 	req := CompareRequest{From: other, Salt: 5, Inner: true, Roots: []RootClaim{
-		{claim, root}, {claim, merkle.Node{}}, {strange, root}, {ring.Claim{Partition: 1 << 31, Stamp: 1}, root}, {notOwned, merkle.Node{}}}}
+		{claim, root}, {claim, merkle.Node{}}, {strange, root}, {ring.PartitionVersion{Partition: 1 << 31, PlacementHash: 1}, root}, {notOwned, merkle.Node{}}}}
 	answers, err := s.HandleCompare(t.Context(), req)
 	var verdicts []Verdict
 	for _, a := range answers {
@@ -113,13 +113,13 @@ func TestStepsNeedTheStampInForce(t *testing.T) {
 	s, n, _, claim := answering(t)
 	ref := refIn(0, 1)
 	o := exPut(t, object.Object{}, 1, 1, 10)
-	steps := func(c ring.Claim) []error {
-		_, err1 := s.HandleKeys(t.Context(), KeysRequest{Claim: c})
-		_, err2 := s.HandleFetch(t.Context(), FetchRequest{Claim: c, Refs: []object.Ref{ref}})
-		_, err3 := s.HandlePush(t.Context(), PushRequest{Claim: c, Entries: []object.Entry{{Ref: ref, Object: o}}})
+	steps := func(c ring.PartitionVersion) []error {
+		_, err1 := s.HandleKeys(t.Context(), KeysRequest{PartitionVersion: c})
+		_, err2 := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: c, Refs: []object.Ref{ref}})
+		_, err3 := s.HandlePush(t.Context(), PushRequest{PartitionVersion: c, Entries: []object.Entry{{Ref: ref, Object: o}}})
 		return []error{err1, err2, err3}
 	}
-	for _, c := range []ring.Claim{{Stamp: claim.Stamp + 1}, {Partition: 1 << 31, Stamp: 1}, {}} {
+	for _, c := range []ring.PartitionVersion{{PlacementHash: claim.PlacementHash + 1}, {Partition: 1 << 31, PlacementHash: 1}, {}} {
 		for i, err := range steps(c) {
 			if !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("step %d under %v: %v", i+1, c, err)
@@ -160,7 +160,7 @@ func TestKeysComeInBoundedPages(t *testing.T) {
 		if bound < 100 {
 			inner = 1 << 5
 		}
-		req := KeysRequest{Claim: claim, Salt: 3, Inner: inner, Leaves: empty.LeafDigests(3, inner), MaxKeys: size}
+		req := KeysRequest{PartitionVersion: claim, Salt: 3, Inner: inner, Leaves: empty.LeafDigests(3, inner), MaxKeys: size}
 		got := 0
 		for more := true; more; {
 			before := n.store.Count(store.CallDigest)
@@ -195,7 +195,7 @@ func TestKeysComeInBoundedPages(t *testing.T) {
 			t.Errorf("pages of %d have %d keys, want %d", bound, got, want)
 		}
 	}
-	req := KeysRequest{Claim: claim, Inner: 1, Leaves: make([]merkle.Digest, 5)}
+	req := KeysRequest{PartitionVersion: claim, Inner: 1, Leaves: make([]merkle.Digest, 5)}
 	if _, err := s.HandleKeys(t.Context(), req); !errors.Is(err, merkle.ErrShape) {
 		t.Errorf("digests missing: %v", err)
 	}
@@ -211,7 +211,7 @@ func TestPagesOfKeysAreBoundedInBytes(t *testing.T) {
 	}
 	empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
 	const all = 1<<32 - 1
-	page, err := s.HandleKeys(t.Context(), KeysRequest{Claim: claim, Inner: all, Leaves: empty.LeafDigests(0, all), MaxKeys: MaxKeysPage})
+	page, err := s.HandleKeys(t.Context(), KeysRequest{PartitionVersion: claim, Inner: all, Leaves: empty.LeafDigests(0, all), MaxKeys: MaxKeysPage})
 	bytes := 0
 	for _, l := range page.Leaves {
 		for i := range l.Keys {
@@ -234,7 +234,7 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	}
 	got, fetches := 0, 0
 	for rest := refs; len(rest) > 0; fetches++ {
-		page, err := s.HandleFetch(t.Context(), FetchRequest{Claim: claim, Refs: rest, MaxBytes: 1})
+		page, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: rest, MaxBytes: 1})
 		if err != nil || page.Done == 0 || len(page.Entries) > 2 {
 			t.Fatalf("%d objects, %d done: %v", len(page.Entries), page.Done, err)
 		}
@@ -249,10 +249,10 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	if got != 9 || fetches < 4 {
 		t.Errorf("%d objects in %d pages", got, fetches)
 	}
-	if _, err := s.HandleFetch(t.Context(), FetchRequest{Claim: claim, Refs: make([]object.Ref, MaxRefs+1)}); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: make([]object.Ref, MaxRefs+1)}); !errors.Is(err, ErrTooMuch) {
 		t.Errorf("too many: %v", err)
 	}
-	if _, err := s.HandleFetch(t.Context(), FetchRequest{Claim: claim, Refs: []object.Ref{refIn(1, 0)}}); !errors.Is(err, errPage) {
+	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: []object.Ref{refIn(1, 0)}}); !errors.Is(err, errPage) {
 		t.Errorf("another partition: %v", err)
 	}
 }
@@ -264,7 +264,7 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 	var waited int
 	var syncErr error
 	n.store.Before(store.CallSync, func(object.Ref) error { waited++; return syncErr })
-	req := PushRequest{Claim: claim}
+	req := PushRequest{PartitionVersion: claim}
 	for i := range 4 {
 		req.Entries = append(req.Entries, object.Entry{Ref: refIn(0, i), Object: exPut(t, object.Object{}, 1, 1, 10)})
 	}
@@ -310,7 +310,7 @@ func (l looked) Err() error {
 func TestPushMergesUnderTheStampItCameWith(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.x = &Exchanger{} // to kick
-	req := PushRequest{Claim: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
+	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
 	if _, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req); !errors.Is(err, replica.ErrStaleRing) || len(n.all()) != 0 {
 		t.Errorf("%v, %d objects merged", err, len(n.all()))
 	}
@@ -318,21 +318,21 @@ func TestPushMergesUnderTheStampItCameWith(t *testing.T) {
 
 func TestPushIsBounded(t *testing.T) {
 	s, n, _, claim := answering(t)
-	if _, err := s.HandlePush(t.Context(), PushRequest{Claim: claim, Entries: make([]object.Entry, MaxRefs+1)}); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: make([]object.Entry, MaxRefs+1)}); !errors.Is(err, ErrTooMuch) {
 		t.Errorf("too many: %v", err)
 	}
 	big := exPut(t, object.Object{}, 1, 1, MaxPageBytes+1)
 	entries := []object.Entry{{Ref: refIn(0, 0), Object: big}, {Ref: refIn(0, 1), Object: big}}
-	if _, err := s.HandlePush(t.Context(), PushRequest{Claim: claim, Entries: entries}); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: entries}); !errors.Is(err, ErrTooMuch) {
 		t.Errorf("too large: %v", err)
 	}
-	if _, err := s.HandlePush(t.Context(), PushRequest{Claim: claim, Entries: []object.Entry{{Ref: refIn(1, 0), Object: big}}}); !errors.Is(err, errPage) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(1, 0), Object: big}}}); !errors.Is(err, errPage) {
 		t.Errorf("another partition: %v", err)
 	}
 	if len(n.all()) != 0 {
 		t.Error("something was merged")
 	}
-	if _, err := s.HandlePush(t.Context(), PushRequest{Claim: claim, Entries: entries[:1]}); err != nil {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: entries[:1]}); err != nil {
 		t.Errorf("one object of any size: %v", err)
 	}
 }
@@ -342,7 +342,7 @@ func TestPushIsBounded(t *testing.T) {
 func TestPushOfADroppedBucket(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.SetBuckets(bucket.Registry{bucket.Record{Name: "b"}.Drop([16]byte{1})})
-	req := PushRequest{Claim: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
+	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
 	if news, err := s.HandlePush(t.Context(), req); news != 0 || err != nil || len(n.all()) != 0 {
 		t.Errorf("%d news, %v, %d objects merged", news, err, len(n.all()))
 	}

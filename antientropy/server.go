@@ -51,11 +51,11 @@ func NewServer(o ServerOptions) (*Server, error) {
 // HandleConfirm answers the claims whose stamp is this node's own, of partitions
 // that it owns or waits to own, or that have no owner. When it returns, no write placed
 // by an older ring can still reach this node's copy.
-func (s *Server) HandleConfirm(_ context.Context, claims []ring.Claim) ([]ring.Claim, error) {
-	var agreed []ring.Claim
+func (s *Server) HandleConfirm(_ context.Context, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
+	var agreed []ring.PartitionVersion
 	for _, c := range claims {
 		pl, ok := s.placement(c.Partition)
-		if ok && pl.Stamp == c.Stamp && (gives(pl, s.opts.Replica.Self()) || contains(pl.Pending, s.opts.Replica.Self())) {
+		if ok && pl.Hash == c.PlacementHash && (gives(pl, s.opts.Replica.Self()) || contains(pl.Pending, s.opts.Replica.Self())) {
 			agreed = append(agreed, c)
 		}
 	}
@@ -82,7 +82,7 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 	bytes := 0
 	after := req.After
 	for _, c := range req.Claims {
-		if pl, ok := s.placement(c.Partition); !ok || pl.Stamp != c.Stamp || !gives(pl, s.opts.Replica.Self()) {
+		if pl, ok := s.placement(c.Partition); !ok || pl.Hash != c.PlacementHash || !gives(pl, s.opts.Replica.Self()) {
 			if page.Done > 0 {
 				break
 			}
@@ -130,7 +130,7 @@ func (s *Server) HandleSizes(ctx context.Context, req SizesRequest) (SizesReply,
 }
 
 func (s *Server) placement(p uint32) (ring.Placement, bool) {
-	return s.opts.Replica.View().At(p)
+	return s.opts.Replica.View().LookupPlacement(p)
 }
 
 // gives says whether a node gives its copy to one that is filled: as an owner,

@@ -66,13 +66,13 @@ func (s *session) compare(ctx context.Context, req CompareRequest) ([]Comparison
 
 // equal reports which partitions have the same root on both sides. One that cannot be
 // read or is refused does not count as equal.
-func (s *session) equal(ctx context.Context, claims []ring.Claim) (map[uint32]bool, error) {
+func (s *session) equal(ctx context.Context, claims []ring.PartitionVersion) (map[uint32]bool, error) {
 	same := map[uint32]bool{}
 	for claims := range slices.Chunk(claims, MaxRoots) {
 		req := CompareRequest{From: s.replica.Self()}
 		for _, c := range claims {
 			if root, err := s.index.Root(c.Partition); err == nil {
-				req.Roots = append(req.Roots, RootClaim{Claim: c, Root: root})
+				req.Roots = append(req.Roots, RootClaim{PartitionVersion: c, Root: root})
 			}
 		}
 		answers, err := s.compare(ctx, req)
@@ -98,13 +98,13 @@ const (
 type shipFunc func(context.Context, *keyPlan) error
 
 // walkAll is [session.walk] over a whole partition, under a fresh salt.
-func (s *session) walkAll(ctx context.Context, claim ring.Claim, ship shipFunc) error {
+func (s *session) walkAll(ctx context.Context, claim ring.PartitionVersion, ship shipFunc) error {
 	began := time.Now()
 	tree, err := readTree(s.index, claim.Partition)
 	if err != nil {
 		return fmt.Errorf("antientropy: partition %d: %w", claim.Partition, err)
 	}
-	req := KeysRequest{Claim: claim, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
+	req := KeysRequest{PartitionVersion: claim, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
 	req.Leaves = tree.LeafDigests(req.Salt, req.Inner)
 	if err := s.yield(ctx, time.Since(began)); err != nil {
 		return err
@@ -150,8 +150,8 @@ func (s *session) plan(ctx context.Context, req *KeysRequest, page *KeysPage) (k
 
 // fetchPage gets the leading objects of refs and checks that the answer has no others.
 // Those that the peer no longer has are left out.
-func (s *session) fetchPage(ctx context.Context, claim ring.Claim, refs []object.Ref, maxBytes int) (FetchPage, error) {
-	req := FetchRequest{Claim: claim, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
+func (s *session) fetchPage(ctx context.Context, claim ring.PartitionVersion, refs []object.Ref, maxBytes int) (FetchPage, error) {
+	req := FetchRequest{PartitionVersion: claim, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
 	page, err := call(ctx, s, fetchMethod, req)
 	if err != nil {
 		return page, err
@@ -161,8 +161,8 @@ func (s *session) fetchPage(ctx context.Context, claim ring.Claim, refs []object
 
 // merge merges objects under the claim that they were fetched with, and waits until they
 // are durable. It returns what they became, and their size as they arrived.
-func (s *session) merge(claim ring.Claim, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
-	b := batch{replica: s.replica, stamp: claim.Stamp}
+func (s *session) merge(claim ring.PartitionVersion, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
+	b := batch{replica: s.replica, stamp: claim.PlacementHash}
 	merged = make([]object.Entry, 0, len(entries))
 	for _, e := range entries {
 		o, err := b.apply(e)
@@ -195,8 +195,8 @@ func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, byt
 }
 
 // send has the peer merge objects durably, and returns how many changed its copy.
-func (s *session) send(ctx context.Context, claim ring.Claim, entries []object.Entry) (news int, err error) {
-	n, err := call(ctx, s, pushMethod, PushRequest{Claim: claim, Entries: entries})
+func (s *session) send(ctx context.Context, claim ring.PartitionVersion, entries []object.Entry) (news int, err error) {
+	n, err := call(ctx, s, pushMethod, PushRequest{PartitionVersion: claim, Entries: entries})
 	return int(n), err
 }
 

@@ -38,8 +38,8 @@ type round struct {
 
 	mu     sync.Mutex // guards what follows
 	queue  *queue
-	lost   map[ring.NodeID]bool // failed to answer in this round
-	filled []ring.Claim         // not yet settled
+	lost   map[ring.NodeID]bool    // failed to answer in this round
+	filled []ring.PartitionVersion // not yet settled
 	more   bool
 	errs   []error
 
@@ -50,10 +50,10 @@ type round struct {
 func newRound(f *Bootstrapper, p *plan) *round {
 	c := &round{f: f, lost: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
-		part := &part{Claim: ring.Claim{Partition: n, Stamp: p.stamps[n]}, confirmed: p.confirmed[n], filling: f.fill.of(n)}
-		part.under(part.Stamp)
+		part := &part{PartitionVersion: ring.PartitionVersion{Partition: n, PlacementHash: p.stamps[n]}, confirmed: p.confirmed[n], filling: f.fill.of(n)}
+		part.under(part.PlacementHash)
 		if len(part.confirmed) == 0 { // lost, and there is no other member
-			c.filled = append(c.filled, part.Claim)
+			c.filled = append(c.filled, part.PartitionVersion)
 			continue
 		}
 		c.parts = append(c.parts, part)
@@ -163,7 +163,7 @@ func (c *round) fill(ctx context.Context, g group) {
 	defer c.mu.Unlock()
 	for _, p := range g.parts {
 		if p.complete() {
-			c.filled = append(c.filled, p.Claim)
+			c.filled = append(c.filled, p.PartitionVersion)
 		}
 	}
 }
@@ -296,7 +296,7 @@ func (c *round) goOn() {
 // part is one partition on its way through a round. One worker has it at a
 // time.
 type part struct {
-	ring.Claim
+	ring.PartitionVersion
 	// confirmed are the owners that confirmed the claim, or where there are none the
 	// members that did; never empty.
 	confirmed []ring.NodeID

@@ -17,7 +17,7 @@ func TestQueueSpreadsTheWork(t *testing.T) {
 	a, b, c := nodeID(1), nodeID(2), nodeID(3)
 	var parts []*part
 	for n := range uint32(30) {
-		p := &part{Claim: ring.Claim{Partition: n}, confirmed: []ring.NodeID{a, b, c}, filling: &filling{}}
+		p := &part{PartitionVersion: ring.PartitionVersion{Partition: n}, confirmed: []ring.NodeID{a, b, c}, filling: &filling{}}
 		if n%3 == 0 {
 			p.confirmed = []ring.NodeID{c, b}
 		}

@@ -20,7 +20,7 @@ type member struct {
 }
 
 // apply merges as any copy is merged.
-func (r *member) apply(ref object.Ref, stamp uint64, o object.Object) (object.Written, error) {
+func (r *member) apply(ref object.Ref, stamp uint64, o object.Object) (object.WriteResult, error) {
 	return r.view.Merge(ref, stamp, o)
 }
 

@@ -109,7 +109,7 @@ func TestPagesOfABusyOwnerAreSmall(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				page, err := s.HandlePull(t.Context(), PullRequest{Claims: []ring.Claim{pl.Claim()}, MaxBytes: MaxPageBytes})
+				page, err := s.HandlePull(t.Context(), PullRequest{Claims: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
 				if err != nil || len(page.Entries) != want {
 					t.Errorf("pressure %v: %d objects of %d, %v; want %d", pressure, len(page.Entries), n, err, want)
 				}

@@ -50,7 +50,7 @@ func (s *sim) put(key int) {
 	ref := object.Ref{Partition: uint32(ring.Partition("b", name, partitions)), Bucket: "b", Key: name}
 	pl := s.w.views[s.intN(len(s.w.views))].View().Placement(int(ref.Partition))
 	coordinator := s.w.stores[s.w.index(pl.Owners[s.intN(len(pl.Owners))])]
-	o, ok := s.mint(coordinator, ref, pl.Stamp)
+	o, ok := s.mint(coordinator, ref, pl.Hash)
 	if !ok {
 		return
 	}
@@ -62,7 +62,7 @@ func (s *sim) put(key int) {
 		}
 		sends.Go(func() {
 			time.Sleep(s.short())
-			_, err := s.w.stores[s.w.index(id)].apply(ref, pl.Stamp, o)
+			_, err := s.w.stores[s.w.index(id)].apply(ref, pl.Hash, o)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			if err == nil {
@@ -75,7 +75,7 @@ func (s *sim) put(key int) {
 	sends.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if acks >= simW+pl.Extra() {
+	if acks >= simW+pl.ExtraAcks() {
 		s.acked = append(s.acked, object.Entry{Ref: ref, Object: o})
 	}
 }

@@ -60,9 +60,9 @@ func runLength(parts []*part) int {
 
 // page asks for one page, which is the credit that the owner gets.
 func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
-	req := PullRequest{Claims: make([]ring.Claim, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.pace, int(c.f.opts.PageBytes)))}
+	req := PullRequest{Claims: make([]ring.PartitionVersion, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.pace, int(c.f.opts.PageBytes)))}
 	for i, p := range run {
-		req.Claims[i] = p.Claim
+		req.Claims[i] = p.PartitionVersion
 	}
 	page, err = call(ctx, c.session(source), pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
@@ -89,7 +89,7 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		if run[0].out {
 			continue
 		}
-		b.stamp = run[0].Stamp
+		b.stamp = run[0].PlacementHash
 		if _, err = b.apply(e); errors.Is(err, replica.ErrStaleRing) {
 			c.abandon(run[0], err)
 			err = nil
@@ -129,9 +129,9 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	if len(open) == 0 || c.isLost(owner) {
 		return nil
 	}
-	claims := make([]ring.Claim, len(open))
+	claims := make([]ring.PartitionVersion, len(open))
 	for i, p := range open {
-		claims[i] = p.Claim
+		claims[i] = p.PartitionVersion
 	}
 	s := c.session(owner)
 	same, err := s.equal(ctx, claims)
@@ -160,9 +160,9 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 
 // learn gets what is lacking beyond the objects of an owner.
 func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) error {
-	claims := make([]ring.Claim, len(parts))
+	claims := make([]ring.PartitionVersion, len(parts))
 	for i, p := range parts {
-		claims[i] = p.Claim
+		claims[i] = p.PartitionVersion
 	}
 	if c.f.opts.Learn != nil && len(claims) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
@@ -173,7 +173,7 @@ func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) err
 		}
 	}
 	for _, p := range parts {
-		p.caughtUp[owner] = p.caughtUp[owner] || slices.Contains(claims, p.Claim)
+		p.caughtUp[owner] = p.caughtUp[owner] || slices.Contains(claims, p.PartitionVersion)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) err
 // began is here.
 func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	for range salts {
-		err := s.walkAll(ctx, p.Claim, func(ctx context.Context, plan *keyPlan) error {
+		err := s.walkAll(ctx, p.PartitionVersion, func(ctx context.Context, plan *keyPlan) error {
 			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.both...)); err != nil {
 				return err
 			}
@@ -201,12 +201,12 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 // fetch gets objects and returns when they are durable here.
 func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, p.Claim, refs, pageBytes(c.f.pace, int(c.f.opts.PageBytes)))
+		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.pace, int(c.f.opts.PageBytes)))
 		if err != nil {
 			return err
 		}
 		began := time.Now()
-		_, bytes, err := s.merge(p.Claim, page.Entries)
+		_, bytes, err := s.merge(p.PartitionVersion, page.Entries)
 		if err != nil {
 			return err
 		}

@@ -371,11 +371,11 @@ func TestABootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 func TestAPartitionIsSettledOnceAllIsLearned(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
-		learned := map[ring.Claim]map[ring.NodeID]bool{}
+		learned := map[ring.PartitionVersion]map[ring.NodeID]bool{}
 		refuse := true
 		f := w.bootstrapper(func(o *BootstrapperOptions) {
 			o.Streams = 1
-			o.Learn = func(_ context.Context, owner ring.NodeID, claims []ring.Claim) ([]ring.Claim, error) {
+			o.Learn = func(_ context.Context, owner ring.NodeID, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 				if refuse {
 					return claims[:len(claims)-1], nil // the last one is placed otherwise there
 				}

@@ -128,7 +128,7 @@ func (w *world) current() *ring.View {
 	defer w.mu.Unlock()
 	makeView := announcedView
 	if w.unannounced {
-		makeView = ring.NewViewIn
+		makeView = ring.NewViewAtEpoch
 	}
 	return makeView(w.ringOf(len(w.IDs)), w.epoch, func(id ring.NodeID, p int) bool {
 		if id == w.self() {
@@ -141,15 +141,15 @@ func (w *world) current() *ring.View {
 // announcedView is like [ring.NewViewIn], but every target has announced the
 // partitions that it has to fill.
 func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bool) *ring.View {
-	v := ring.NewViewIn(r, epoch, settled)
-	return ring.NextView(v, r, epoch, func(id ring.NodeID) ring.Holdings {
+	v := ring.NewViewAtEpoch(r, epoch, settled)
+	return ring.NextView(v, r, epoch, func(id ring.NodeID) ring.MemberPartitions {
 		var held state.Bits
 		for p := range r.Config().Partitions {
 			if settled(id, p) {
 				held = held.With(p)
 			}
 		}
-		return ring.Holdings{Settled: held, Filling: state.Bits{}.With(v.ToFill(id)...)}
+		return ring.MemberPartitions{InSync: held, Bootstrapping: state.Bits{}.With(v.PartitionsToBootstrap(id)...)}
 	})
 }
 
@@ -280,10 +280,10 @@ func (w *world) Refresh(_ context.Context, id ring.NodeID) error {
 	return nil
 }
 
-func (w *world) SetSettled(claims []ring.Claim, settled bool) (done []ring.Claim, err error) {
+func (w *world) SetSettled(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error) {
 	var parts []int
 	for _, c := range claims {
-		if w.newcomer().view.View().Placement(int(c.Partition)).Stamp == c.Stamp {
+		if w.newcomer().view.View().Placement(int(c.Partition)).Hash == c.PlacementHash {
 			done, parts = append(done, c), append(parts, int(c.Partition))
 		}
 	}

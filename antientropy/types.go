@@ -9,7 +9,7 @@ import (
 
 // RootClaim is a partition's claim with the root of the sender's tree.
 type RootClaim struct {
-	ring.Claim
+	ring.PartitionVersion
 	Root merkle.Node
 }
 
@@ -78,7 +78,7 @@ type Comparison struct {
 // KeysRequest asks for the keys of the leaves that differ: the second step,
 // where the first did not list them.
 type KeysRequest struct {
-	ring.Claim
+	ring.PartitionVersion
 	Salt uint64
 	// Inner has a bit set for each inner node that differs; bit i is node i.
 	Inner uint32
@@ -126,7 +126,7 @@ type KeysPage struct {
 
 // FetchRequest asks for the objects of some keys.
 type FetchRequest struct {
-	ring.Claim
+	ring.PartitionVersion
 	// Refs are at most [MaxRefs].
 	Refs []object.Ref
 	// MaxBytes ends the answer early, after one object at least
@@ -144,7 +144,7 @@ type FetchPage struct {
 // PushRequest gives an owner objects to merge. The answer comes when all are
 // durable; it counts those that were news.
 type PushRequest struct {
-	ring.Claim
+	ring.PartitionVersion
 	// Entries are at most [MaxRefs], and without the last one at most
 	// [MaxPageBytes].
 	Entries []object.Entry
@@ -156,7 +156,7 @@ type PushRequest struct {
 type PullRequest struct {
 	// Claims are the partitions still to be sent; the sender refuses those
 	// whose stamp is not its own.
-	Claims []ring.Claim
+	Claims []ring.PartitionVersion
 	// After is the last object that the asker has of Claims[0]; zero: none.
 	After object.Ref
 	// MaxBytes ends the page once it holds this many bytes of objects

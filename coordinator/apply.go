@@ -38,7 +38,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 		defer rows.Release()
 		rows.Add(p.prior.Object.Size())
 	}
-	res, err := p.run(ctx, func() (object.Written, error) { return p.apply(ctx, t, plan) })
+	res, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, t, plan) })
 	switch {
 	case err == nil && len(p.beside) > 0:
 		return p.replaceOthers(ctx, res)
@@ -50,27 +50,27 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 }
 
 // apply updates this node's copy of the key.
-func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (object.Written, error) {
+func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (object.WriteResult, error) {
 	c, prior := p.c, p.prior.Object
-	if dot, known := prior.Knows(p.req.ID); known {
+	if dot, known := prior.FindOp(p.req.ID); known {
 		// This is a retry. A new timestamp would undo what was written since the first attempt.
-		w, err := c.replica.Merge(p.ref, p.pl.Stamp, prior)
+		w, err := c.replica.Merge(p.ref, p.pl.Hash, prior)
 		w.Dot = dot
 		return w, err
 	}
 	if plan.Claim {
 		claim, release, err := c.claimOperation(ctx, p.ref, p.pl, p.req.ID)
 		if err != nil {
-			return object.Written{}, err
+			return object.WriteResult{}, err
 		}
 		defer release()
 		if err := c.awake(); err != nil { // Another node may have claimed the operation during a pause.
-			return object.Written{}, err
+			return object.WriteResult{}, err
 		}
 		p.claim = claim
 	}
 	p.nowMS = c.nowMS()
-	w, err := c.replica.Update(p.ref, p.pl.Stamp, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+	w, err := c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 		// Even a small put copies the whole row if the old values stay as siblings.
 		if !plan.FirstOwner && !o.Absent() && !p.rows.TryAdd(o.Size()) {
 			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
@@ -83,7 +83,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
 		// There may be nothing to remove only because a failed removal reached one replica. Once
 		// this write is acknowledged, the removed data must not be read again.
-		return c.replica.Merge(p.ref, p.pl.Stamp, prior)
+		return c.replica.Merge(p.ref, p.pl.Hash, prior)
 	}
 	return w, err
 }

@@ -176,7 +176,7 @@ func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) (
 // all are durable that could be merged.
 func (c *Coordinator) HandleReplicateBatch(ctx context.Context, reqs []ReplicateRequest) ([]Answer[ReplicateReply], error) {
 	answers := make([]Answer[ReplicateReply], 0, len(reqs))
-	written := make([]object.Written, 0, len(reqs))
+	written := make([]object.WriteResult, 0, len(reqs))
 	for i, req := range reqs {
 		if i > 0 && ctx.Err() != nil {
 			break

@@ -411,7 +411,7 @@ func TestAnEntryIsWithdrawn(t *testing.T) {
 		batched := context.WithValue(t.Context(), batchKey{}, newBatch(node))
 		pl := c.placement("k")
 		read := func(ctx context.Context) error {
-			_, err := node.sendRead(ctx, c.IDs[1], ReadRequest{Ref: refOf("k"), Stamp: pl.Stamp})
+			_, err := node.sendRead(ctx, c.IDs[1], ReadRequest{Ref: refOf("k"), Stamp: pl.Hash})
 			return err
 		}
 		first := make(chan error, 1)

@@ -15,7 +15,7 @@ const openPause = 5 * time.Millisecond
 
 // untilOpen waits while a bucket is about to be forgotten or to get a new incarnation. Both take a moment.
 func (c *Coordinator) untilOpen(ctx context.Context, stored string) error {
-	for c.replica.Buckets().Closed(stored) {
+	for c.replica.Buckets().IsClosed(stored) {
 		select {
 		case <-time.After(openPause):
 		case <-ctx.Done():
@@ -50,7 +50,7 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 	if len(g) == 0 {
 		return bucket.Properties{}
 	}
-	name, incarnation, ok := bucket.Split(stored)
+	name, incarnation, ok := bucket.ParseStoredName(stored)
 	if r := g.Find(name); ok && r.Incarnation == incarnation {
 		return r.Properties
 	}

@@ -77,7 +77,7 @@ func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
 				t.Fatalf("a get at %s: %v", at, err)
 			}
 		}
-		owner, ref, stamp := c.nodes[c.owners("k")[0]], refOf("k"), c.placement("k").Stamp
+		owner, ref, stamp := c.nodes[c.owners("k")[0]], refOf("k"), c.placement("k").Hash
 		o := oneValue("v")
 		if _, err := owner.replica.Merge(ref, stamp, o); !errors.Is(err, replica.ErrGone) {
 			t.Fatalf("a copy from another owner: %v", err)
@@ -266,7 +266,7 @@ func TestAClosedBucket(t *testing.T) {
 			for _, id := range c.IDs {
 				c.nodes[id].replica.SetBuckets(closed)
 			}
-			owner, ref, stamp := c.nodes[c.IDs[0]], refOf("k"), c.placement("k").Stamp
+			owner, ref, stamp := c.nodes[c.IDs[0]], refOf("k"), c.placement("k").Hash
 			if _, err := owner.replica.Merge(ref, stamp, oneValue("old")); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatalf("a copy of before the drop: %v", err)
 			}
@@ -285,9 +285,9 @@ func TestAClosedBucket(t *testing.T) {
 				put <- err
 			}()
 			synctest.Wait()
-			after, want := closed.Open(by, by), error(nil)
+			after, want := closed.Reopen(by, by), error(nil)
 			if forgotten {
-				after, want = closed.Forget(by, closed.Last(), func(string) bool { return false }), replica.ErrGone // who asked looks up its name again
+				after, want = closed.Purge(by, closed.LastChange(), func(string) bool { return false }), replica.ErrGone // who asked looks up its name again
 			}
 			c.nodes[c.IDs[0]].replica.SetBuckets(after) // the others learn of it from this one
 			if err := <-put; !errors.Is(err, want) {

@@ -246,7 +246,7 @@ func (s *Census) countHere(ctx context.Context, req countRequest) (page CensusPa
 			if len(samples) > 2*s.pageSize {
 				cut()
 			}
-			name, _, _ := bucket.Split(stored)
+			name, _, _ := bucket.ParseStoredName(stored)
 			if !req.wants(name) || page.Next != "" && name > page.Next || s.c.replica.Gone(stored) {
 				continue
 			}

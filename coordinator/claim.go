@@ -74,7 +74,7 @@ func (c *Coordinator) claimed(req ClaimRequest) (reply ClaimReply, wait func() e
 	// Before the copy is read: a try that ends in between is seen in the copy.
 	reply.Idle = c.tries.idle(tryID{req.Ref, req.Op}, req.Claim.By)
 	err = c.replica.WithPlacement(req.Ref, req.Stamp, func() (err error) {
-		if pl := c.replica.View().Placement(int(req.Ref.Partition)); !pl.Keeps(c.self) {
+		if pl := c.replica.View().Placement(int(req.Ref.Partition)); !pl.IsWriter(c.self) {
 			return replica.StaleRing(req.Ref.Partition)
 		}
 		wait, err = c.record(req, &reply)
@@ -252,9 +252,9 @@ func (c *Coordinator) claimUntil(ctx context.Context, ref object.Ref, pl ring.Pl
 	if err != nil {
 		return run, err
 	}
-	req := ClaimRequest{Ref: ref, Stamp: pl.Stamp, Op: y.id.op, Close: datatype.Remembered(o, closedAtOnce, c.nowMS())}
-	need := ring.Majority(len(pl.Owners)) + pl.Extra()
-	away := func(id [16]byte) bool { return !pl.Keeps(id) || !c.usable(id) }
+	req := ClaimRequest{Ref: ref, Stamp: pl.Hash, Op: y.id.op, Close: datatype.Remembered(o, closedAtOnce, c.nowMS())}
+	need := ring.Majority(len(pl.Owners)) + pl.ExtraAcks()
+	away := func(id [16]byte) bool { return !pl.IsWriter(id) || !c.usable(id) }
 	for waits := 0; ; {
 		req.Claim.By = c.tries.runner(y)
 		r, err := c.askOwners(ctx, pl, req, need)

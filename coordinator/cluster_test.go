@@ -220,7 +220,7 @@ func (c *cluster) owners(key string) []ring.NodeID { return c.placement(key).Own
 func (c *cluster) others(key string) (ids []ring.NodeID) {
 	pl := c.placement(key)
 	for _, id := range c.IDs {
-		if !pl.Keeps(id) {
+		if !pl.IsWriter(id) {
 			ids = append(ids, id)
 		}
 	}

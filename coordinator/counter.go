@@ -129,7 +129,7 @@ func (c *Coordinator) readFrom(ctx context.Context, id ring.NodeID, ref object.R
 		return c.read(ref, pl, true)
 	}
 	span := trace.From(ctx).Call("read", id)
-	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, Stamp: pl.Stamp, Hints: true})
+	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, Stamp: pl.Hash, Hints: true})
 	endSpan(span, err)
 	return reply.Object, err
 }

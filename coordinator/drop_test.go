@@ -56,7 +56,7 @@ func TestAReadDoesNotTakeADropForAnAbsence(t *testing.T) {
 		old := c.nodes[leaver].replica.View()
 
 		c.stores[leaver].Before(store.CallGet, leaves)
-		reply, err := c.nodes[leaver].HandleRead(t.Context(), ReadRequest{Ref: refOf("k"), Stamp: before.Stamp})
+		reply, err := c.nodes[leaver].HandleRead(t.Context(), ReadRequest{Ref: refOf("k"), Stamp: before.Hash})
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("another node's read: %+v, %v", reply, err)
 		}

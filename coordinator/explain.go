@@ -50,7 +50,7 @@ func roles(v *ring.View, pl ring.Placement) []ExplainedReplica {
 	add(RolePending, pl.Pending)
 	add(RoleOutgoing, pl.Outgoing)
 	for id := range v.Fallbacks(pl.Partition) {
-		if !pl.Keeps(id) {
+		if !pl.IsWriter(id) {
 			add(RoleFallback, []ring.NodeID{id})
 		}
 	}

@@ -43,7 +43,7 @@ const maxFallbacks = 8
 func (c *Coordinator) fallbacks(v *ring.View, pl ring.Placement, newHint bool) []ring.NodeID {
 	var nodes []ring.NodeID
 	for id := range v.Fallbacks(pl.Partition) {
-		if id == c.self || slices.Contains(pl.Outgoing, id) || newHint && v.Draining(id) || !c.usable(id) {
+		if id == c.self || slices.Contains(pl.Outgoing, id) || newHint && v.IsDraining(id) || !c.usable(id) {
 			continue
 		}
 		if nodes = append(nodes, id); len(nodes) == maxFallbacks {
@@ -96,7 +96,7 @@ func (p *put) hint(ctx context.Context, i int, o object.Object) {
 	}
 	ctx, cancel := rpc.DetachedContext(ctx, deadline)
 	defer cancel()
-	req := ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: o, For: p.replicas[i]}
+	req := ReplicateRequest{Ref: p.ref, Stamp: p.pl.Hash, Object: o, For: p.replicas[i]}
 	var full ReplicaError
 	for id, ok := p.fallbacks.next(); ok; id, ok = p.fallbacks.next() {
 		tryCtx, cancel := context.WithTimeout(ctx, hintTry)
@@ -127,7 +127,7 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	}
 	span := p.span.Start("write")
 	span.SetNode("hint_for", p.replicas[i])
-	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Stamp, o)
+	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
 	for try := 1; try < maxTries && errors.Is(err, replica.ErrStaleRing); try++ {
 		var req ReplicateRequest
 		if req, err = p.anew(); err == nil {
@@ -170,7 +170,7 @@ func (p *put) anew() (ReplicateRequest, error) {
 	if o.Absent() { // purged, or in an old copy, which the owners get before it is dropped
 		err = cmp.Or(err, replica.StaleRing(p.ref.Partition))
 	}
-	return ReplicateRequest{Ref: p.ref, Stamp: pl.Stamp, Object: o}, err
+	return ReplicateRequest{Ref: p.ref, Stamp: pl.Hash, Object: o}, err
 }
 
 // resend serves replica i, which refused the stamp of the put. That is no vote, but it saves
@@ -178,7 +178,7 @@ func (p *put) anew() (ReplicateRequest, error) {
 func (p *put) resend(ctx context.Context, i int, o object.Object) {
 	ctx, cancel := outliving(ctx)
 	defer cancel()
-	if req, err := p.anew(); err == nil && req.Stamp != p.pl.Stamp {
+	if req, err := p.anew(); err == nil && req.Stamp != p.pl.Hash {
 		if _, err := p.c.replicate(ctx, p.replicas[i], req); err == nil {
 			return
 		}
@@ -187,12 +187,12 @@ func (p *put) resend(ctx context.Context, i int, o object.Object) {
 }
 
 // takeHint keeps an object for another replica.
-func (c *Coordinator) takeHint(req ReplicateRequest) (object.Written, error) {
+func (c *Coordinator) takeHint(req ReplicateRequest) (object.WriteResult, error) {
 	switch {
 	case !c.opts.Hints:
-		return object.Written{}, fmt.Errorf("%w: it keeps no hints", rpc.ErrNotReady)
+		return object.WriteResult{}, fmt.Errorf("%w: it keeps no hints", rpc.ErrNotReady)
 	case c.replica.Leaving():
-		return object.Written{}, replica.ErrLeaving
+		return object.WriteResult{}, replica.ErrLeaving
 	}
 	return c.replica.MergeHint(req.For, req.Ref, req.Stamp, req.Object)
 }
@@ -225,7 +225,7 @@ func (c *Coordinator) Deliver(ctx context.Context, target ring.NodeID, ref objec
 		return rpc.ErrNotReady
 	}
 	pl := v.Placement(int(ref.Partition))
-	if pl.Keeps(target) {
+	if pl.IsWriter(target) {
 		return c.deliverTo(ctx, target, ref, pl, o)
 	}
 	return c.deliverToAll(ctx, ref, pl, o)
@@ -249,7 +249,7 @@ func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.
 	if c.replica.Gone(ref.Bucket) {
 		return nil
 	}
-	req := ReplicateRequest{Ref: ref, Stamp: pl.Stamp, Object: o}
+	req := ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o}
 	return orGone(c.replicateTo(ctx, id, req))
 }
 
@@ -291,13 +291,13 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		return rpc.ErrNotReady
 	}
 	pl := v.Placement(int(ref.Partition))
-	if !pl.Keeps(target) {
+	if !pl.IsWriter(target) {
 		return c.deliverToAll(ctx, ref, pl, o)
 	}
 	if c.replica.Gone(ref.Bucket) {
 		return nil
 	}
-	req := ReplicateRequest{Ref: ref, Stamp: pl.Stamp, Object: o, For: target}
+	req := ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o, For: target}
 	var errs []error
 	for _, id := range c.hintFallbacks(v, pl) {
 		if ctx.Err() != nil {
@@ -323,7 +323,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 func (c *Coordinator) hintFallbacks(v *ring.View, pl ring.Placement) []ring.NodeID {
 	ids := c.fallbacks(v, pl, true)
 	for _, id := range pl.AppendWriters(nil) {
-		if id != c.self && !v.Draining(id) && c.usable(id) {
+		if id != c.self && !v.IsDraining(id) && c.usable(id) {
 			ids = append(ids, id)
 		}
 	}

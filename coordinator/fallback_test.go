@@ -43,7 +43,7 @@ func TestAFallbackStandsInForARefusedConnection(t *testing.T) {
 			t.Fatalf("%s (%+v)", got, res)
 		}
 		holder := res.Replicas[slices.IndexFunc(res.Replicas, func(r Receipt) bool { return r.Outcome == OutcomeHinted })].Holder
-		if c.placement("k").Keeps(holder) {
+		if c.placement("k").IsWriter(holder) {
 			t.Fatalf("the hint is kept by %s, a replica", holder)
 		}
 		c.setFault(owners[2], healthy)
@@ -277,11 +277,11 @@ func TestHintsObeyThePlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		pl, other := c.placement("k"), c.others("k")[0]
-		req := ReplicateRequest{Ref: refOf("k"), Stamp: pl.Stamp + 1, Object: objectOf("v"), For: pl.Owners[0]}
+		req := ReplicateRequest{Ref: refOf("k"), Stamp: pl.Hash + 1, Object: objectOf("v"), For: pl.Owners[0]}
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint under another stamp: %v", err)
 		}
-		req.Stamp, req.For = pl.Stamp, c.others("k")[1]
+		req.Stamp, req.For = pl.Hash, c.others("k")[1]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint for a node that is no replica: %v", err)
 		}

@@ -64,7 +64,7 @@ func TestAForwardIsNotForwarded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.nodes[c.others("k")[0]].HandleForward(ctx,
-			newForwardRequest(putReq("k", "v", Consistency{}), c.placement("k").Stamp))
+			newForwardRequest(putReq("k", "v", Consistency{}), c.placement("k").Hash))
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("error %v, want replica.ErrStaleRing", err)
 		}

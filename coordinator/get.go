@@ -252,7 +252,7 @@ func (g *get) askMore(ctx context.Context) {
 			g.report(&getEvent{node: i, copy: o, err: err})
 			continue
 		}
-		req := ReadRequest{Ref: g.ref, Stamp: g.pl.Stamp, Have: g.have, Hints: hints}
+		req := ReadRequest{Ref: g.ref, Stamp: g.pl.Hash, Have: g.have, Hints: hints}
 		if !g.c.tasks.start(1) {
 			endSpan(span, rpc.ErrNotReady)
 			g.report(&getEvent{node: i, err: rpc.ErrNotReady})

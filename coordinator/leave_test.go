@@ -67,7 +67,7 @@ func TestANodeThatLeavesKeepsNoNewHints(t *testing.T) {
 
 		// One that knows an older ring asks it, is refused and goes on to the next.
 		old := settledView(t, 6)
-		if old.Placement(pl.Partition).Stamp != pl.Stamp {
+		if old.Placement(pl.Partition).Hash != pl.Hash {
 			t.Fatal("the older ring has another stamp, and finds out by that")
 		}
 		c.nodes[pl.Owners[0]].replica.SetView(old)
@@ -76,7 +76,7 @@ func TestANodeThatLeavesKeepsNoNewHints(t *testing.T) {
 		if res.Hinted != 1 || c.hintsAt(leaver) != 0 {
 			t.Fatalf("%+v, %d hints at the node that leaves", res, c.hintsAt(leaver))
 		}
-		req := ReplicateRequest{Ref: refOf(key), Stamp: pl.Stamp, Object: objectOf("v"), For: down}
+		req := ReplicateRequest{Ref: refOf(key), Stamp: pl.Hash, Object: objectOf("v"), For: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("a hint: %v, want ErrLeaving", err)
 		}
@@ -149,7 +149,7 @@ func TestAnOwnerThatLeavesKeepsTheHintsOfItsOwnPuts(t *testing.T) {
 		}
 
 		// It takes none from others.
-		req := ReplicateRequest{Ref: refOf("k"), Stamp: pl.Stamp, Object: objectOf("v"), For: down}
+		req := ReplicateRequest{Ref: refOf("k"), Stamp: pl.Hash, Object: objectOf("v"), For: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("got %v", err)
 		}
@@ -157,7 +157,7 @@ func TestAnOwnerThatLeavesKeepsTheHintsOfItsOwnPuts(t *testing.T) {
 		// When it is no owner any more nothing makes it keep a hint.
 		c.nodes[leaver].replica.SetView(done)
 		kept := c.hintsAt(leaver)
-		stamp := done.Placement(pl.Partition).Stamp
+		stamp := done.Placement(pl.Partition).Hash
 		_, err := c.nodes[leaver].replica.MergeHint(newcomer, refOf("k"), stamp, objectOf("v"))
 		if !errors.Is(err, replica.ErrLeaving) || c.hintsAt(leaver) != kept {
 			t.Fatalf("got %v, and %d hints", err, c.hintsAt(leaver))

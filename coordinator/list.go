@@ -115,7 +115,7 @@ func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPag
 type ScanRequest struct {
 	Bucket, Prefix, After string
 	// Claims are in ascending order of their partitions.
-	Claims []ring.Claim
+	Claims []ring.PartitionVersion
 	// Limit is how many rows with something live are enough, MaxRows how many
 	// rows may be read, but one of each partition always is, and MaxBytes the
 	// size of keys and objects at which the answer ends. Each is 1 or more.
@@ -204,7 +204,7 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // must have a deadline. Where it passes, or owners fail, after part of the page
 // was gathered, that part is the page.
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
-	if v := l.c.replica.View(); v != nil && (req.Consistency.linearizable && len(v.Doubts()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
+	if v := l.c.replica.View(); v != nil && (req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
 		return ListPage{}, ErrInDoubt
 	}
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
@@ -386,7 +386,7 @@ func (l *Lister) owned(req ScanRequest) (owned, refused []uint32, err error) {
 	}
 	owned = make([]uint32, 0, len(req.Claims))
 	for _, claim := range req.Claims {
-		if pl := v.Placement(int(claim.Partition)); pl.Stamp == claim.Stamp && ownerIndex(pl, l.c.self) >= 0 {
+		if pl := v.Placement(int(claim.Partition)); pl.Hash == claim.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
 			owned = append(owned, claim.Partition)
 		} else {
 			refused = append(refused, claim.Partition)

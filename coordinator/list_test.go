@@ -366,7 +366,7 @@ func TestACopyDroppedWhileItIsListed(t *testing.T) {
 				c.latest = gone
 				c.nodes[at].replica.SetView(gone)
 				for p := range uint32(testPartitions) {
-					if err := c.nodes[at].replica.DropPartition(p, gone.Placement(int(p)).Stamp); err != nil {
+					if err := c.nodes[at].replica.DropPartition(p, gone.Placement(int(p)).Hash); err != nil {
 						t.Error(err)
 					}
 				}
@@ -393,15 +393,19 @@ func TestScansOutOfBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3, nil)
 		l := c.listers[c.IDs[0]]
-		claim := func(p uint32) ring.Claim { return ring.Claim{Partition: p, Stamp: c.latest.Placement(int(p)).Stamp} }
-		good := ScanRequest{Bucket: "b", Claims: []ring.Claim{claim(1), claim(2)}, Limit: 1, MaxRows: 1, MaxBytes: 1}
+		claim := func(p uint32) ring.PartitionVersion {
+			return ring.PartitionVersion{Partition: p, PlacementHash: c.latest.Placement(int(p)).Hash}
+		}
+		good := ScanRequest{Bucket: "b", Claims: []ring.PartitionVersion{claim(1), claim(2)}, Limit: 1, MaxRows: 1, MaxBytes: 1}
 		for name, change := range map[string]func(*ScanRequest){
 			"bucket": func(q *ScanRequest) { q.Bucket = "" }, "claims": func(q *ScanRequest) { q.Claims = nil },
-			"order": func(q *ScanRequest) { q.Claims = []ring.Claim{claim(2), claim(1)} },
-			"twice": func(q *ScanRequest) { q.Claims = []ring.Claim{claim(2), claim(2)} },
+			"order": func(q *ScanRequest) { q.Claims = []ring.PartitionVersion{claim(2), claim(1)} },
+			"twice": func(q *ScanRequest) { q.Claims = []ring.PartitionVersion{claim(2), claim(2)} },
 			"limit": func(q *ScanRequest) { q.Limit = 0 }, "rows": func(q *ScanRequest) { q.MaxRows = MaxScanRows + 1 },
-			"bytes":     func(q *ScanRequest) { q.MaxBytes = MaxScanBytes + 1 },
-			"partition": func(q *ScanRequest) { q.Claims = []ring.Claim{{Partition: testPartitions, Stamp: 1}} },
+			"bytes": func(q *ScanRequest) { q.MaxBytes = MaxScanBytes + 1 },
+			"partition": func(q *ScanRequest) {
+				q.Claims = []ring.PartitionVersion{{Partition: testPartitions, PlacementHash: 1}}
+			},
 		} {
 			q := good
 			change(&q)
@@ -409,7 +413,7 @@ func TestScansOutOfBounds(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		good.Claims[1].Stamp++
+		good.Claims[1].PlacementHash++
 		a, err := l.HandleList(t.Context(), good)
 		if err != nil || !a.Done || !slices.Equal(a.Refused, []uint32{2}) {
 			t.Errorf("%+v, %v", a, err)
@@ -428,7 +432,7 @@ func TestAnswersThatLeadAstray(t *testing.T) {
 	row := func(key string) object.Entry {
 		return object.Entry{Ref: object.Ref{Key: key}, Object: written(1, "", false)}
 	}
-	claims := []ring.Claim{{Partition: 1, Stamp: 1}, {Partition: 3, Stamp: 1}, {Partition: 5, Stamp: 1}}
+	claims := []ring.PartitionVersion{{Partition: 1, PlacementHash: 1}, {Partition: 3, PlacementHash: 1}, {Partition: 5, PlacementHash: 1}}
 	for name, a := range map[string]ScanReply{
 		"not behind":      {Rows: []object.Entry{row("a")}, Done: true},
 		"out of order":    {Rows: []object.Entry{row("c"), row("b")}, Done: true},

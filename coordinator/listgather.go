@@ -59,7 +59,7 @@ type listPart struct {
 // listCall is one request to a node.
 type listCall struct {
 	node   ring.NodeID
-	claims []ring.Claim
+	claims []ring.PartitionVersion
 	// replaced has for each claim what the partition's was.
 	replaced []int
 	began    time.Time
@@ -178,7 +178,7 @@ func (g *gathering) askMore(ctx context.Context) (short *listPart) {
 			if asks[id] == nil {
 				asks[id] = &listCall{node: id}
 			}
-			asks[id].claims = append(asks[id].claims, ring.Claim{Partition: uint32(i), Stamp: p.pl.Stamp})
+			asks[id].claims = append(asks[id].claims, ring.PartitionVersion{Partition: uint32(i), PlacementHash: p.pl.Hash})
 			asks[id].replaced = append(asks[id].replaced, p.replaced)
 		}
 		if p.need > len(p.pl.Owners) {
@@ -285,8 +285,8 @@ func (g *gathering) hedge(now time.Time) {
 
 // awaited are the partitions of a call that are still placed as they were when
 // it was made.
-func (g *gathering) awaited(call *listCall) func(yield func(*listPart, ring.Claim) bool) {
-	return func(yield func(*listPart, ring.Claim) bool) {
+func (g *gathering) awaited(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
+	return func(yield func(*listPart, ring.PartitionVersion) bool) {
 		for i, claim := range call.claims {
 			if p := &g.parts[claim.Partition]; p.replaced == call.replaced[i] && !yield(p, claim) {
 				return
@@ -349,9 +349,9 @@ func (g *gathering) placeAnew(call *listCall) {
 		p := &g.parts[n]
 		pl := v.Placement(int(n))
 		switch {
-		case p.placed == maxTries || !call.refreshed && pl.Stamp == p.pl.Stamp:
+		case p.placed == maxTries || !call.refreshed && pl.Hash == p.pl.Hash:
 			failed = true
-		case pl.Stamp == p.pl.Stamp:
+		case pl.Hash == p.pl.Hash:
 			p.placed++
 			if i := ownerIndex(pl, call.node); i >= 0 {
 				p.tried &^= 1 << i
@@ -381,7 +381,7 @@ func checkReply(after string, call *listCall) error {
 	}
 	claims := call.claims
 	for _, p := range a.Refused {
-		i, asked := slices.BinarySearchFunc(claims, p, func(c ring.Claim, p uint32) int { return cmp.Compare(c.Partition, p) })
+		i, asked := slices.BinarySearchFunc(claims, p, func(c ring.PartitionVersion, p uint32) int { return cmp.Compare(c.Partition, p) })
 		if !asked {
 			return fmt.Errorf("%w: a listing was refused for partition %d, which was not asked for", rpc.ErrInvalid, p)
 		}

@@ -139,7 +139,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(16, &q.Add)
 	c.Signed(17, &q.Delta)
 	c.Flag(18, &q.SupersedeStored)
-	rpc.Number(c, 19, &s.Run, uint64(object.RunAgain))
+	rpc.Number(c, 19, &s.Attempt, uint64(object.AttemptRetry))
 	rpc.Number(c, 20, &q.Age, math.MaxInt64) // nanoseconds
 	if c.NonEmpty(21, q.Trace != (trace.Parent{})) {
 		in := c.Open(21)
@@ -167,7 +167,7 @@ func newForwardRequest(w Write, stamp uint64) ForwardRequest {
 // write is the inverse of [newForwardRequest].
 func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency}
-	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Run: q.Sibling.Run, Age: q.Age}, q.Context
+	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Run: q.Sibling.Attempt, Age: q.Age}, q.Context
 	switch {
 	case q.SupersedeStored:
 		w.Scope = datatype.SupersedeStored
@@ -208,7 +208,7 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	rpc.Optional(c, 6, &q.Change.If.NoneMatch, codeMatch)
 	rpc.Pointer(c, 7, &q.Change.Edit, codeEdit)
 	codeSibling(c, &q.Change.Value)
-	rpc.Number(c, 16, &q.Change.Value.Run, uint64(object.RunAgain))
+	rpc.Number(c, 16, &q.Change.Value.Attempt, uint64(object.AttemptRetry))
 	rpc.Number(c, 17, &q.Change.Age, math.MaxInt64) // nanoseconds
 	rpc.Optional(c, 18, &q.Trace, trace.CodeParent)
 }
@@ -395,7 +395,7 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	c.Text(3, &q.After, rpc.MaxName)
 	partitions, stamps := make([]uint32, len(q.Claims)), make([]uint64, len(q.Claims))
 	for i, x := range q.Claims {
-		partitions[i], stamps[i] = x.Partition, x.Stamp
+		partitions[i], stamps[i] = x.Partition, x.PlacementHash
 	}
 	rpc.Packed(c, 4, &partitions, ring.MaxPartitions)
 	rpc.Packed(c, 5, &stamps, ring.MaxPartitions)
@@ -411,7 +411,7 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 		return
 	}
 	for i, p := range partitions {
-		q.Claims = append(q.Claims, ring.Claim{Partition: p, Stamp: stamps[i]})
+		q.Claims = append(q.Claims, ring.PartitionVersion{Partition: p, PlacementHash: stamps[i]})
 	}
 }
 

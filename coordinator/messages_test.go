@@ -30,7 +30,7 @@ var (
 	testVector = version.Vector{{Actor: 7, Seq: 300}, {Actor: 1 << 63, Seq: 2}}
 	testObject = object.Object{
 		Vector:   testVector,
-		Replaced: []object.Replaced{{Op: object.OpID{8}, ModifiedMS: 3, Again: true}},
+		Replaced: []object.Replaced{{Op: object.OpID{8}, ModifiedMS: 3, Retried: true}},
 		Siblings: []object.Sibling{{
 			Dot: version.Dot{Actor: 7, Seq: 300}, Op: object.OpID{1, 15: 2}, ContentType: "text/plain",
 			Meta: []object.Field{{Name: "a", Value: "1"}}, Value: []byte("chirp"), ModifiedMS: 1_700_000_000_000, ExpiresMS: 1_800_000_000_000,
@@ -55,7 +55,7 @@ func testForward() ForwardRequest {
 		Bucket: testRef.Bucket, Key: testRef.Key, Context: testContext(), SupersedeRead: true, SupersedeStored: true, Age: 7, Add: true, Delta: math.MinInt64,
 		Consistency: Consistency{Level: LevelAny, R: 1, W: 2, PR: 3, PW: 4, Strict: true},
 		Sibling: object.Sibling{
-			Dot: version.Dot{Actor: 3, Seq: 4}, Op: object.OpID{9}, Run: object.RunAgain, Tombstone: true, ContentType: "image/png",
+			Dot: version.Dot{Actor: 3, Seq: 4}, Op: object.OpID{9}, Attempt: object.AttemptRetry, Tombstone: true, ContentType: "image/png",
 			Meta: []object.Field{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}}, Value: []byte{0, 1, 2},
 			ModifiedMS: 1_700_000_000_000, ExpiresMS: math.MaxInt64,
 		},
@@ -155,7 +155,7 @@ func testQuorumError() error {
 func testScan() ScanRequest {
 	return ScanRequest{
 		Bucket: "birds", Prefix: "m", After: "mur\xff", Values: true,
-		Claims: []ring.Claim{{Partition: 1, Stamp: 0x0102030405060708}, {Partition: 65535, Stamp: math.MaxUint64}},
+		Claims: []ring.PartitionVersion{{Partition: 1, PlacementHash: 0x0102030405060708}, {Partition: 65535, PlacementHash: math.MaxUint64}},
 		Limit:  101, MaxRows: math.MaxUint32, MaxBytes: 4 << 20,
 	}
 }
@@ -172,7 +172,7 @@ func testScanned() ScanReply {
 
 // messages are one of each kind, every field set.
 func messages() []rpctest.Message {
-	based := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, Base: testObject.Bare(), For: nodeB, Alone: true}
+	based := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, Base: testObject.WithoutValues(), For: nodeB, Alone: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
 	return []rpctest.Message{
@@ -191,7 +191,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
-		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.Claim{{Partition: 1023, Stamp: 1}, {Partition: 1, Stamp: 2}}, After: testOperation},
+		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.PartitionVersion{{Partition: 1023, PlacementHash: 1}, {Partition: 1, PlacementHash: 2}}, After: testOperation},
 			operationsMethod.Request),
 		rpctest.Of("operations-page", OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1}, operationsMethod.Reply),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
@@ -321,10 +321,10 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("hints of 2", read, tag(6, protowire.VarintType, 2), "is 2, limit is 1")
 	refuses("copy of nothing", inspect, tag(1, protowire.BytesType, 0), "field 1 has an explicit zero value")
 	refuses("bad vector", inspect, held(text(1, "\x01")), "field 1")
-	refuses("empty vector written out", inspect, held(text(1, "\x00")), "field 1 has an explicit zero value")
-	refuses("bytes after the vector", inspect, held(text(1, string(append(version.AppendVector(nil, testVector), 0)))), "1 bytes after the vector")
+	refuses("empty version vector must be omitted", inspect, held(text(1, "\x00")), "field 1 has an explicit zero value")
+	refuses("trailing bytes after the version vector", inspect, held(text(1, string(append(version.AppendVector(nil, testVector), 0)))), "1 trailing bytes after the version vector")
 	refuses("too many siblings", inspect, held(bytes.Repeat(text(3, string(dot)), object.MaxSiblings+1)), "more than 65536 times")
-	refuses("sibling without a dot", inspect, sibling(tag(2, protowire.VarintType, 1)), "without a dot")
+	refuses("sibling has no dot", inspect, sibling(tag(2, protowire.VarintType, 1)), "without a dot")
 	refuses("empty sibling", inspect, held(tag(3, protowire.BytesType, 0)), "without a dot")
 	refuses("value too long", inspect, sibling(rpctest.Uint(dot, 2, math.MaxInt32+1)), "limit is 2147483647")
 	refuses("too many hints", inspect, bytes.Repeat(tag(2, protowire.BytesType, 0), rpc.MaxReplicas+1), "more than 1024 times")

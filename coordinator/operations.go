@@ -19,7 +19,7 @@ const MaxOperations = 4096
 // OperationsRequest asks an owner for what it knows of the operations on the keys of
 // some partitions: of the first behind one of them, unless that is the zero value.
 type OperationsRequest struct {
-	Partitions []ring.Claim
+	Partitions []ring.PartitionVersion
 	After      object.Operation // without a record
 }
 
@@ -37,7 +37,7 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 	after := req.After
 	for i, p := range req.Partitions {
 		pl, err := c.replica.Placement(p.Partition)
-		if err == nil && pl.Stamp != p.Stamp {
+		if err == nil && pl.Hash != p.PlacementHash {
 			err = replica.StaleRing(p.Partition)
 		}
 		if err != nil && i > 0 {
@@ -65,7 +65,7 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 // this node is to own, and returns when it is on disk. The owner's objects must be
 // here: an operation that is closed is counted in them. learned are the partitions
 // that both see under the same stamp.
-func (c *Coordinator) LearnOperations(ctx context.Context, from ring.NodeID, partitions []ring.Claim) (learned []ring.Claim, err error) {
+func (c *Coordinator) LearnOperations(ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion) (learned []ring.PartitionVersion, err error) {
 	req := OperationsRequest{Partitions: partitions}
 	for len(req.Partitions) > 0 {
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, req)
@@ -94,8 +94,8 @@ func (c *Coordinator) LearnOperations(ctx context.Context, from ring.NodeID, par
 func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, partition uint32) (ops []object.Operation, err error) {
 	var after object.Operation
 	for {
-		claim := ring.Claim{Partition: partition, Stamp: c.replica.PlacementHash(partition)}
-		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.Claim{claim}, After: after})
+		claim := ring.PartitionVersion{Partition: partition, PlacementHash: c.replica.PlacementHash(partition)}
+		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.PartitionVersion{claim}, After: after})
 		if ops = append(ops, page.Operations...); err != nil || page.Done > 0 || len(page.Operations) == 0 {
 			return ops, err
 		}
@@ -105,7 +105,7 @@ func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, part
 }
 
 // learn merges the records of a page into this node's own.
-func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error {
+func (c *Coordinator) learn(partitions []ring.PartitionVersion, page OperationsPage) error {
 	if int(page.Done) > len(partitions) || page.Done == 0 && len(page.Operations) == 0 {
 		return fmt.Errorf("%w: a page of operations that makes no progress", rpc.ErrInvalid)
 	}
@@ -121,7 +121,7 @@ func (c *Coordinator) learn(partitions []ring.Claim, page OperationsPage) error 
 		if err != nil {
 			return fmt.Errorf("%w: a page of operations: %w", rpc.ErrInvalid, err)
 		}
-		err = c.replica.WithPlacement(op.Ref, partitions[0].Stamp, func() (err error) {
+		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() (err error) {
 			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
 				ours, err := datatype.DecodeRecord(record)
 				if err != nil {

@@ -26,11 +26,11 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 		// The third owner lost its disk, and got the objects back.
 		c.forgetOperations(owners[2], "k")
 		pl := c.placement("k")
-		want := []ring.Claim{pl.Claim()}
-		other := ring.Claim{Partition: (uint32(pl.Partition) + 1) % testPartitions, Stamp: 1} // seen under another stamp
+		want := []ring.PartitionVersion{pl.PartitionVersion()}
+		other := ring.PartitionVersion{Partition: (uint32(pl.Partition) + 1) % testPartitions, PlacementHash: 1} // seen under another stamp
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		learned, err := c.nodes[owners[2]].LearnOperations(ctx, owners[0], []ring.Claim{other, want[0], other})
+		learned, err := c.nodes[owners[2]].LearnOperations(ctx, owners[0], []ring.PartitionVersion{other, want[0], other})
 		if err != nil || len(learned) != 1 || learned[0] != want[0] {
 			t.Fatalf("learned %v, %v, want %v", learned, err, want)
 		}
@@ -80,7 +80,7 @@ func TestPagesOfOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	pl := c.placement("k")
-	learned, err := node.LearnOperations(t.Context(), from, []ring.Claim{pl.Claim()})
+	learned, err := node.LearnOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
 	records := len(c.stores[c.IDs[0]].Operations(refOf("k").Partition))
 	if err != nil || len(learned) != 1 || records != MaxOperations+10 {
 		t.Errorf("learned %v, %d records, %v", learned, records, err)
@@ -91,7 +91,7 @@ func TestPagesOfOperations(t *testing.T) {
 		{Done: 1, Operations: []object.Operation{{Ref: refOf("k"), Record: []byte{2}}}},
 	} {
 		node.opts.Peers = &pages{bad}
-		if _, err := node.LearnOperations(t.Context(), from, []ring.Claim{pl.Claim()}); !errors.Is(err, rpc.ErrInvalid) {
+		if _, err := node.LearnOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()}); !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}

@@ -101,7 +101,7 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 	old, next := settledView(t, 3), settledView(t, 4)
 	key := "k"
 	part := func() int { return ring.Partition("b", key, testPartitions) }
-	for old.Placement(part()).Stamp == next.Placement(part()).Stamp {
+	for old.Placement(part()).Hash == next.Placement(part()).Hash {
 		key += "k"
 	}
 	c, s := newLoneCoordinator(t)
@@ -113,7 +113,7 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 	})
 	c.replica.SetView(old)
 	write := func() error {
-		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{Ref: refOf(key), Stamp: old.Placement(part()).Stamp})
+		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{Ref: refOf(key), Stamp: old.Placement(part()).Hash})
 		return err
 	}
 	var others sync.WaitGroup
@@ -160,7 +160,7 @@ func (h *churn) change() {
 
 // view is the one in force.
 func (h *churn) view() *ring.View {
-	return ring.NewViewIn(h.ring, h.epoch, func(id ring.NodeID, p int) bool { return slices.Contains(h.ring.Targets(p), id) })
+	return ring.NewViewAtEpoch(h.ring, h.epoch, func(id ring.NodeID, p int) bool { return slices.Contains(h.ring.Targets(p), id) })
 }
 
 // refreshed is a node's membership.

@@ -59,7 +59,7 @@ const (
 func besides(sent, merged object.Object, nowMS int64) bool {
 	others := 0
 	for _, s := range merged.Live(nowMS) {
-		if _, known := sent.Knows(s.Op); !known && !sent.Vector.Covers(s.Dot) {
+		if _, known := sent.FindOp(s.Op); !known && !sent.Vector.Covers(s.Dot) {
 			others++
 		}
 	}
@@ -96,11 +96,11 @@ func (p *put) replaceOthers(ctx context.Context, done PutResult) (PutResult, err
 	}
 	p.c.metrics.extended.Inc()
 	second := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
-	res, err := second.run(ctx, func() (object.Written, error) {
+	res, err := second.run(ctx, func() (object.WriteResult, error) {
 		if newer {
 			return second.rewrite(done.Dot, all)
 		}
-		w, err := p.c.replica.Merge(p.ref, p.pl.Stamp, object.Object{Vector: older})
+		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Object{Vector: older})
 		w.Dot = done.Dot
 		return w, err
 	})
@@ -115,10 +115,10 @@ var errReplaced = errors.New("coordinator: the put was replaced")
 
 // rewrite is one more write of what a put has written under its first dot, by one
 // who has seen so much, unless that was replaced.
-func (p *put) rewrite(first version.Dot, seen version.Vector) (object.Written, error) {
+func (p *put) rewrite(first version.Dot, seen version.Vector) (object.WriteResult, error) {
 	p.req.ID = newOperationID()
 	p.req.Context = seen
-	return p.c.replica.Update(p.ref, p.pl.Stamp, p.req.ID, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {
 			return nil, object.Sibling{}, errReplaced
 		}
@@ -142,7 +142,7 @@ func before(s, t *object.Sibling) bool {
 func (c *Coordinator) readFirst(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
 	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, held: true}
 	all, now := false, c.nowMS()
-	if req.Run == object.RunAgain {
+	if req.Run == object.AttemptRetry {
 		seen, all = c.readOwners(ctx, get)
 	}
 	if !all {
@@ -155,13 +155,13 @@ func (c *Coordinator) readFirst(ctx context.Context, req *Write, kind datatype.P
 		}
 	}
 	o := seen.Object
-	if _, known := o.Knows(req.ID); known {
+	if _, known := o.FindOp(req.ID); known {
 		// Its first run has replaced what it was to replace, maybe at one owner alone.
-		req.Context = o.Reply(nil, version.Dot{})
+		req.Context = o.ReplyContext(nil, version.Dot{})
 		return seen, true, nil
 	}
 	req.Context = o.Vector
-	if req.Run == object.RunAgain {
+	if req.Run == object.AttemptRetry {
 		req.Context = o.Vector.Without(since(o, req, all, now)...)
 	}
 	return seen, len(o.Live(c.nowMS())) > 0 || !o.Absent() && !seen.held, nil
@@ -204,17 +204,17 @@ func (c *Coordinator) readOwners(ctx context.Context, req GetRequest) (GetResult
 // repeat makes req one that may have been carried out already, by a run that
 // began at that time.
 func (c *Coordinator) repeat(ctx context.Context, req Write, began time.Time) Write {
-	if req.Run == object.RunAgain {
+	if req.Run == object.AttemptRetry {
 		return req
 	}
-	req.Run, req.Age = object.RunAgain, time.Since(began)
+	req.Run, req.Age = object.AttemptRetry, time.Since(began)
 	return c.settled(ctx, req)
 }
 
 // settled is req with the context of what it is to replace, if it is a plain
 // put that may be a repetition. Where nothing can be read it replaces nothing.
 func (c *Coordinator) settled(ctx context.Context, req Write) Write {
-	if req.Scope == datatype.SupersedeStored && req.Run == object.RunAgain {
+	if req.Scope == datatype.SupersedeStored && req.Run == object.AttemptRetry {
 		req.Scope = datatype.SupersedeSeen
 		_, _, _ = c.readFirst(ctx, &req, datatype.ReadQuorum)
 	}

@@ -88,7 +88,7 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 		p.blind = true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		res, err := p.run(ctx, func() (object.Written, error) {
+		res, err := p.run(ctx, func() (object.WriteResult, error) {
 			return p.apply(ctx, datatype.Siblings.Type(), datatype.Plan{})
 		})
 		if err != nil || len(p.beside) == 0 {
@@ -99,7 +99,7 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 		c.mustPut(c.IDs[2], next)
 		synctest.Wait()
 		o, _ := c.stores[c.IDs[2]].Get(ref)
-		p.beside = []object.Object{o.Bare()}
+		p.beside = []object.Object{o.WithoutValues()}
 		if _, err := p.replaceOthers(ctx, res); err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +121,7 @@ func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 			c.setFault(id, refused)
 		}
 		first := plainReq("k", "mine")
-		first.Run = object.RunFirst
+		first.Run = object.AttemptFirst
 		if _, err := c.put(c.IDs[0], first); err == nil {
 			t.Fatal("a put at one of three was acknowledged")
 		}
@@ -133,7 +133,7 @@ func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 		c.mustPut(c.IDs[1], plainReq("k", "newer"))
 		time.Sleep(10 * time.Second)
 		again := first
-		again.Run, again.Age = object.RunAgain, 20*time.Second
+		again.Run, again.Age = object.AttemptRetry, 20*time.Second
 		c.mustPut(c.IDs[2], again)
 		res, err := c.get(c.IDs[1], GetRequest{Key: "k"})
 		if err != nil || len(res.Object.Live(0)) != 2 {
@@ -156,7 +156,7 @@ func TestARepeatedPutThatTakesLong(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.delay(c.IDs[0], func(ring.NodeID) time.Duration { return 400 * time.Millisecond })
 		again := plainReq("k", "mine")
-		again.Run, again.Age = object.RunAgain, 100*time.Millisecond
+		again.Run, again.Age = object.AttemptRetry, 100*time.Millisecond
 		var done sync.WaitGroup
 		done.Go(func() { c.mustPut(c.IDs[0], again) })
 		time.Sleep(200 * time.Millisecond)
@@ -203,7 +203,7 @@ func TestARepeatedDeleteDeletes(t *testing.T) {
 				c.mustPut(c.IDs[1], plainReq("k", "value"))
 				time.Sleep(max(0, -tc.put))
 				del := deleteReq("k")
-				del.Run = object.RunAgain
+				del.Run = object.AttemptRetry
 				time.Sleep(300 * time.Millisecond)
 				if tc.ages {
 					del.Age = max(0, tc.put) + 300*time.Millisecond
@@ -263,7 +263,7 @@ func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
 					t.Fatal(err)
 				}
 				first := write
-				first.Run = object.RunFirst
+				first.Run = object.AttemptFirst
 				supersedeAll := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 					s := first.Sibling()
 					s.ModifiedMS = time.Now().UnixMilli()
@@ -273,7 +273,7 @@ func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
 					t.Fatal(err)
 				}
 				again := write
-				again.Run, again.Age = object.RunAgain, time.Second
+				again.Run, again.Age = object.AttemptRetry, time.Second
 				c.mustPut(pl.Owners[1], again)
 				synctest.Wait()
 				c.setFault(c.IDs[0], refused)
@@ -330,7 +330,7 @@ func (s *plainSearch) write(seed uint64) {
 	if p.deletes = rng.IntN(4) == 0; p.deletes {
 		req, tries = deleteReq("k"), 3
 	}
-	req.Run = object.RunFirst
+	req.Run = object.AttemptFirst
 	for range tries {
 		at := rng.IntN(len(s.IDs))
 		_, err := s.put(s.IDs[at], req)
@@ -345,7 +345,7 @@ func (s *plainSearch) write(seed uint64) {
 		p.first, p.repeated = cmp.Or(p.first, s.tick()), true
 		s.mu.Unlock()
 		time.Sleep(time.Duration(rng.IntN(100)) * time.Millisecond)
-		req.Run, req.Age = object.RunAgain, max(time.Since(began), time.Millisecond)
+		req.Run, req.Age = object.AttemptRetry, max(time.Since(began), time.Millisecond)
 	}
 }
 

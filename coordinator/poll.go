@@ -18,7 +18,7 @@ import (
 )
 
 // votesNeeded is the ring's quorum for writes. All rounds need it, since all rely on each other.
-func votesNeeded(pl ring.Placement) int { return ring.Majority(len(pl.Owners)) + pl.Extra() }
+func votesNeeded(pl ring.Placement) int { return ring.Majority(len(pl.Owners)) + pl.ExtraAcks() }
 
 // poll is one round on its way.
 type poll struct {
@@ -27,7 +27,7 @@ type poll struct {
 	req  voteRequest
 	// reply is this node's, and merged what the request has done to its copy.
 	reply  register.Reply
-	merged object.Written
+	merged object.WriteResult
 	// spare are the other replicas that have not been asked, the likeliest first. down are those
 	// that are asked only if the round cannot do without them.
 	spare, down []ring.NodeID
@@ -74,7 +74,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 
 // newPoll also reports whether enough replicas seem to be up.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
-	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Stamp, Request: r.Request}}
+	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Hash, Request: r.Request}}
 	if !p.hasTurn { // a read fetches the writes that this node has missed; see catchUp
 		q.req.Fetch = true
 	}

@@ -104,7 +104,7 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 
 func (p *proposer) mayWinLater(err error) bool {
 	return errors.Is(err, ErrContended) || errors.Is(err, errUncorroborated) ||
-		errors.Is(err, replica.ErrStaleRing) && p.pl.Keeps(p.c.self)
+		errors.Is(err, replica.ErrStaleRing) && p.pl.IsWriter(p.c.self)
 }
 
 // attempt tries once to have a proposal chosen. It proposes only if it has the turn.
@@ -121,7 +121,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 		case !next.Differs && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
 			return next, p.confirm(ctx, own.Accepted)
-		case p.hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Stamp}):
+		case p.hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Hash}):
 			return next, p.accept(ctx, next)
 		}
 	}
@@ -156,7 +156,7 @@ func (p *proposer) look() (err error) {
 	if v.InDoubt(p.pl.Partition) {
 		return ErrInDoubt
 	}
-	p.own, err = p.c.replica.Read(p.ref, p.pl.Stamp)
+	p.own, err = p.c.replica.Read(p.ref, p.pl.Hash)
 	return err
 }
 
@@ -173,7 +173,7 @@ func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 	p.highest = max(p.highest, next.Ballot)
 	err := p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) })
 	if err == nil {
-		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Stamp})
+		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Hash})
 	}
 	return err
 }

@@ -80,7 +80,7 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if _, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Stamp)); !errors.Is(err, rpc.ErrNotReady) {
+			if _, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Hash)); !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: forwarded put: %v", when, err)
 			}
 			time.AfterFunc(time.Millisecond, cancel) // which is when its end is read from the connection
@@ -95,7 +95,7 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 		refused("before the first beat")
 		time.Sleep(2 * pulseEvery)
 		refused("after the first beat")
-		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Stamp, Object: objectOf("w")}); err != nil {
+		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: objectOf("w")}); err != nil {
 			t.Errorf("a copy: %v", err)
 		}
 		time.Sleep(afterStandstill)

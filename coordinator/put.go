@@ -77,12 +77,12 @@ type put struct {
 }
 
 func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self int, asFallback bool) *put {
-	n := len(pl.Owners) + pl.Extra()
+	n := len(pl.Owners) + pl.ExtraAcks()
 	nodes := make([]ring.NodeID, n, 2*n)
 	p := &put{
 		c: c, ref: ref, pl: pl, req: req, self: self, asFallback: asFallback, nowMS: c.nowMS(),
 		core: quorum.NewPut(quorum.PutConfig{
-			Owners: len(pl.Owners), Extra: pl.Extra(),
+			Owners: len(pl.Owners), Extra: pl.ExtraAcks(),
 			W:    max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
 			PW:   req.Consistency.PW,
 			Self: self, Fallback: asFallback, Hints: c.opts.Hints, Sloppy: c.sloppy(req.Consistency),
@@ -106,7 +106,7 @@ func (p *put) sibling() object.Sibling {
 
 // run writes this node's copy, sends it to the other replicas, and waits for
 // the verdict. The deadline of ctx must be set.
-func (p *put) run(ctx context.Context, write func() (object.Written, error)) (PutResult, error) {
+func (p *put) run(ctx context.Context, write func() (object.WriteResult, error)) (PutResult, error) {
 	p.span = trace.From(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
 	p.span.SetInt("w", p.core.Required())
@@ -140,7 +140,7 @@ func (p *put) run(ctx context.Context, write func() (object.Written, error)) (Pu
 
 // send starts a task for each replica. They go on after the client was answered, until
 // the deadline of ctx.
-func (p *put) send(ctx context.Context, w object.Written) {
+func (p *put) send(ctx context.Context, w object.WriteResult) {
 	batched := batchOf(ctx) != nil
 	for i := range p.replicas {
 		p.span.Hold()
@@ -176,9 +176,9 @@ func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // mint writes this node's copy, unless the put may have been waiting for too
 // long (see pulse).
-func (p *put) mint(write func() (object.Written, error)) (object.Written, error) {
+func (p *put) mint(write func() (object.WriteResult, error)) (object.WriteResult, error) {
 	if err := p.c.awake(); err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	span := p.span.Start("write")
 	if p.asFallback {
@@ -268,7 +268,7 @@ var errDown = fmt.Errorf("%w: it is down as far as this node knows", rpc.ErrUnre
 func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	span := p.span.Call("replicate", p.replicas[i])
 	deadline, _ := ctx.Deadline()
-	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: req, ref: p.ref, stamp: p.pl.Stamp, deadline: deadline}
+	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: req, ref: p.ref, stamp: p.pl.Hash, deadline: deadline}
 	d.then = func(reply ReplicateReply, err error) {
 		defer p.taskDone()
 		endSpan(span, err)
@@ -278,7 +278,7 @@ func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 }
 
 // replica brings the write to any other replica, or a hint for it to another node.
-func (p *put) replica(ctx context.Context, i int, w object.Written) {
+func (p *put) replica(ctx context.Context, i int, w object.WriteResult) {
 	defer p.taskDone()
 	if i == p.self {
 		span := p.span.Start("sync")
@@ -295,8 +295,8 @@ func (p *put) replica(ctx context.Context, i int, w object.Written) {
 	}
 }
 
-func (p *put) copyOf(w object.Written) ReplicateRequest {
-	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Stamp, Object: w.Object, Base: w.Base, Alone: p.blind}
+func (p *put) copyOf(w object.WriteResult) ReplicateRequest {
+	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Hash, Object: w.Object, Base: w.Base, Alone: p.blind}
 }
 
 // answered reports what replica i made of its copy, and sees to one that did not take it.
@@ -429,7 +429,7 @@ func drain[E any](ctx context.Context, events <-chan E, more func() bool, report
 	}
 }
 
-func (p *put) result(w object.Written) PutResult {
+func (p *put) result(w object.WriteResult) PutResult {
 	res := PutResult{
 		Dot: w.Dot, ModifiedMS: p.nowMS, Required: p.core.Required(), Coordinator: p.c.self, Replicas: make([]Receipt, len(p.replicas)),
 	}

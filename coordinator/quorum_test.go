@@ -24,7 +24,7 @@ func TestAnyNodeTakesAnyKey(t *testing.T) {
 			for k := range 20 {
 				key := fmt.Sprintf("k%d-%d", i, k)
 				res := c.mustPut(at, putReq(key, "v", Consistency{}))
-				if !c.placement(key).Keeps(res.Coordinator) {
+				if !c.placement(key).IsWriter(res.Coordinator) {
 					t.Fatalf("%s was coordinated by %s, no owner", key, res.Coordinator)
 				}
 				for _, reader := range c.IDs {

@@ -109,7 +109,7 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // there is no owner to say so
 			return Decision{}, ErrInDoubt
 		}
-		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, Stamp: pl.Stamp, Change: change})
+		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, Stamp: pl.Hash, Change: change})
 		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.again(ctx, err, try, before) {
 			return d, err
 		}
@@ -138,7 +138,7 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 		fail.Causes = append(fail.Causes, ReplicaError{pl.Owners[i], err})
 		fail.Timeout = ctx.Err() != nil
 		fail.MaybeApplied = !req.Change.Reads() && errors.Is(err, rpc.ErrUnknown)
-		if fail.Timeout || fail.MaybeApplied || c.replica.PlacementHash(req.Ref.Partition) != pl.Stamp {
+		if fail.Timeout || fail.MaybeApplied || c.replica.PlacementHash(req.Ref.Partition) != pl.Hash {
 			break
 		}
 	}
@@ -197,7 +197,7 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 
 // castVote returns this node's reply, which counts once w is durable. A node takes part only if it
 // knows the bucket's mode, because that is what makes it tell the others when it loses rows.
-func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.Written, err error) {
+func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
 	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
 	}

@@ -224,7 +224,7 @@ func TestARegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 			n.replica.SetView(c.latest)
 			return nil
 		}
-		if _, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: 1<<32 - 256}}}); err != nil {
+		if _, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: 1<<32 - 256}}}); err != nil {
 			t.Fatal(err)
 		}
 		if fence := c.mustPut(owners[0], putReq("k", "v", agreed)).Fence; fence.String() != "1.1.0" {

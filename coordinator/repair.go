@@ -35,7 +35,7 @@ func (g *get) repairStale() {
 	if len(stale) == 0 {
 		return
 	}
-	r := repair{ref: g.ref, stamp: g.pl.Stamp, merged: g.core.Merged(), span: g.span.Start("repair")}
+	r := repair{ref: g.ref, stamp: g.pl.Hash, merged: g.core.Merged(), span: g.span.Start("repair")}
 	for _, i := range stale {
 		r.owners = append(r.owners, g.pl.Owners[i])
 	}

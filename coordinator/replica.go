@@ -18,10 +18,10 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	if err != nil {
 		return ReadReply{}, err
 	}
-	if !req.Hints && !pl.Keeps(c.self) {
+	if !req.Hints && !pl.IsWriter(c.self) {
 		return ReadReply{}, replica.StaleRing(req.Ref.Partition)
 	}
-	if req.Have != 0 && !req.Hints && c.replica.Recalls(req.Ref, pl.Stamp, req.Have) {
+	if req.Have != 0 && !req.Hints && c.replica.Recalls(req.Ref, pl.Hash, req.Have) {
 		return ReadReply{Same: true}, nil
 	}
 	o, err := c.read(req.Ref, pl, req.Hints)
@@ -41,8 +41,8 @@ func (c *Coordinator) Asked() uint64 { return c.asked.Load() }
 // read is what this node holds of a key: its copy where it is a replica, with
 // its hints merged in where they are asked for.
 func (c *Coordinator) read(ref object.Ref, pl ring.Placement, hints bool) (o object.Object, err error) {
-	if pl.Keeps(c.self) {
-		if o, err = c.replica.Read(ref, pl.Stamp); err != nil || !hints {
+	if pl.IsWriter(c.self) {
+		if o, err = c.replica.Read(ref, pl.Hash); err != nil || !hints {
 			return o, err
 		}
 	}
@@ -71,15 +71,15 @@ func (c *Coordinator) handleCopy(_ context.Context, req ReplicateRequest) (Repli
 }
 
 // replyTo is the answer to whoever sent a copy, once that is durable.
-func (c *Coordinator) replyTo(req ReplicateRequest, w object.Written) (reply ReplicateReply) {
+func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply ReplicateReply) {
 	if req.Alone && besides(req.Object, w.Object, c.nowMS()) {
-		reply.Beside = w.Object.Bare()
+		reply.Beside = w.Object.WithoutValues()
 	}
 	return reply
 }
 
 // receive is HandleReplicate without the wait for the result to be durable.
-func (c *Coordinator) receive(req ReplicateRequest) (object.Written, error) {
+func (c *Coordinator) receive(req ReplicateRequest) (object.WriteResult, error) {
 	c.asked.Add(1)
 	if req.For != (ring.NodeID{}) && req.For != c.self {
 		return c.takeHint(req)
@@ -89,21 +89,21 @@ func (c *Coordinator) receive(req ReplicateRequest) (object.Written, error) {
 
 // durable waits for a write's sync. After it began, a failure leaves the
 // outcome open.
-func durable(w object.Written) error { return unknownIf(w.Wait()) }
+func durable(w object.WriteResult) error { return unknownIf(w.Wait()) }
 
 // onceDurable calls then with the result of durable, which it does not wait for. then must not
 // wait for anything either. The caller must have started a task for it.
-func (c *Coordinator) onceDurable(w object.Written, then func(error)) {
-	if w.Then == nil {
+func (c *Coordinator) onceDurable(w object.WriteResult, then func(error)) {
+	if w.OnDurable == nil {
 		c.tasks.spawn(func() { then(durable(w)) })
 		return
 	}
-	w.Then(func(err error) { then(unknownIf(err)) })
+	w.OnDurable(func(err error) { then(unknownIf(err)) })
 }
 
 // untilDurable holds an answer back until a write is durable, or else waits for that.
-func untilDurable(w object.Written) (rpc.Hold, error) {
-	then := w.Then
+func untilDurable(w object.WriteResult) (rpc.Hold, error) {
+	then := w.OnDurable
 	if then == nil {
 		return nil, durable(w)
 	}

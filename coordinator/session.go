@@ -33,7 +33,7 @@ func (c *Coordinator) requiredOf(stored string, session version.Vector) version.
 // one member cannot be asked, it may be the one that has what the session saw.
 func (g *get) searched(ctx context.Context) (object.Object, bool) {
 	merged := g.core.Merged()
-	if !g.core.HeardAllOwners() || g.pl.Extra() > 0 {
+	if !g.core.HeardAllOwners() || g.pl.ExtraAcks() > 0 {
 		return merged, false
 	}
 	var others []ring.NodeID

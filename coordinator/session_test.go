@@ -68,7 +68,7 @@ func TestASessionFindsWhatAHintHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Stamp, Object: o, For: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: o.Vector}
@@ -88,7 +88,7 @@ func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Stamp, Object: o, For: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
 		// The holder answers late: by then its hint is with the owner.

@@ -11,28 +11,30 @@ import (
 	"starling/ring"
 )
 
-// A new node copies the cluster map and adds its own record. At that moment no other member knows that the node exists,
-// so a purge does not ask it whether it holds an old value. If the node accepted writes in that state, it could keep a
-// hint for a value that is then deleted and purged, and bring the value back later. The node therefore waits until an
-// established member has saved its record. Every purge after that finds the record, because a purge exchanges maps with
-// all members.
+// A new node copies the cluster map and adds its own record. At that point no other member has the
+// record, so a purge would not check the new node for old values. If the node accepted writes in
+// that state, it could store a hint for a value that is then deleted and purged, and later
+// resurrect the value. The node therefore waits until an established member has saved its record.
+// Every later purge finds the record, because a purge exchanges maps with all members.
 
 const (
-	// admissionPeers is how many established members a node asks for admission at a time.
+	// admissionPeers is the number of established members that a new node contacts in each
+	// admission attempt.
 	admissionPeers = 3
-	// admissionRetry is the time between two such attempts.
+	// admissionRetry is the interval between admission attempts.
 	admissionRetry = 500 * time.Millisecond
 )
 
-// Admitted reports whether the other members can be relied on to know of this node. Until then, the node must not store
-// or serve data. [Gossip.Changes] has a token after the result has changed to true, and it never changes back.
+// Admitted reports whether an established member has saved this node's record. Until then, the node
+// must not store or serve data. [Gossip.Changes] is signalled when the result becomes true, and the
+// result never reverts to false.
 func (g *Gossip) Admitted() bool {
 	if g.admitted.Load() {
 		return true
 	}
 	m := g.Map()
 	self, _ := m.Member(g.self.ID)
-	// If every established member was removed, nobody is left who could admit the node.
+	// If every established member was removed, no member could admit the node, so it admits itself.
 	if isEstablished(self) || !slices.ContainsFunc(m.Members, isEstablished) {
 		g.admitted.Store(true)
 	}
@@ -41,11 +43,12 @@ func (g *Gossip) Admitted() bool {
 
 // isEstablished reports whether a record shows that its member was admitted, and is still a member.
 func isEstablished(r state.Member) bool {
-	return r.State == state.Active || r.State == state.Leaving || len(r.Settled) > 0
+	return r.State == state.Active || r.State == state.Leaving || len(r.InSync) > 0
 }
 
-// noteAdmission records that this node is admitted, if the map that a peer returned shows it. Another newcomer does not
-// count, because two newcomers may know only of each other.
+// noteAdmission marks this node as admitted if peer is established and its map contains this node.
+// A peer that is itself new does not count, because each of two new nodes may be known only
+// to the other.
 func (g *Gossip) noteAdmission(peer ring.NodeID, theirs state.Map) {
 	r, _ := theirs.Member(peer)
 	if _, listed := theirs.Member(g.self.ID); listed && isEstablished(r) && !g.admitted.Swap(true) {

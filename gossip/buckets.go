@@ -8,13 +8,19 @@ import (
 	"starling/store/bucket"
 )
 
-// UpdateBuckets changes what is known of buckets, as a client may ask of any node, and returns what is known then. change
-// gets the latest registry and makes of it, without modifying it, the next, by bucket.Registry.With; its error is
-// returned as it is. The next is saved before it is published, and given to live peers without waiting for them. It is
-// bucket.ErrInvalid if the next is no step forward, see bucket.Step; no change is nil. If saving fails the change may be
-// found done after a restart. change must not call Gossip.
+// UpdateBuckets changes the bucket registry and returns the new registry. It may be called on any
+// node.
 //
-// A bucket that needs a feature makes it required in the same change, or is refused with state.ErrFeatureOff.
+// change receives the current registry and returns the next one, typically built with
+// [bucket.Registry.With]. It must not modify its argument or call methods of Gossip. An error from
+// change is returned as is, and returning an unchanged registry is a no-op.
+//
+// The new registry is saved before it is published, and is sent to live peers asynchronously. If
+// saving fails, the change may still take effect after a restart.
+//
+// UpdateBuckets returns [bucket.ErrInvalid] if the change fails [bucket.CheckTransition]. If a
+// bucket needs a feature, the same change makes the feature required, or fails with
+// [state.ErrFeatureOff].
 func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
@@ -26,7 +32,7 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 	if err != nil {
 		return nil, err
 	}
-	if err := bucket.Step(m.Buckets, next); err != nil {
+	if err := bucket.CheckTransition(m.Buckets, next); err != nil {
 		return nil, fmt.Errorf("gossip: change buckets: %w", err)
 	}
 	if slices.Equal(next, m.Buckets) {
@@ -36,9 +42,11 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 		return nil, err
 	}
 	if had := len(m.Buckets.Linearizable()); len(next.Linearizable()) > had {
-		m = m.RaiseEpoch(g.self.ID, 1) // its versions are above those of a dropped bucket with its name
+		// keeps the bucket's versions above those of any dropped bucket with the same name
+		m = m.RaiseEpoch(g.self.ID, 1)
 		if had == 0 {
-			m = m.AcceptLosses() // none was of a register
+			// there were no linearizable buckets, so earlier losses cannot affect one
+			m = m.AcceptLosses()
 		}
 	}
 	m.Buckets = next

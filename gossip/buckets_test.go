@@ -105,7 +105,7 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 	})
 }
 
-func TestBucketsReachAllAndTheirDisks(t *testing.T) {
+func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
 		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
@@ -133,8 +133,8 @@ func TestBucketsReachAllAndTheirDisks(t *testing.T) {
 			}
 		}
 		leaveAll(nodes)
-		_ = nodes[0].g.fail(ErrLostTime)
-		if err := nodes[0].declare("b", datatype.Max); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrLostTime) {
+		_ = nodes[0].g.fail(ErrStaleDataDir)
+		if err := nodes[0].declare("b", datatype.Max); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrStaleDataDir) {
 			t.Errorf("a node that must stop: %v", err)
 		}
 	})
@@ -169,7 +169,7 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 		if len(g) != 32 || !g.Find("shared").Declared {
 			t.Errorf("%d buckets: %+v", len(g), g)
 		}
-		if r := g.Find("dropped"); r.Incarnation != 1 || r.Declared || !g.Gone("dropped") {
+		if r := g.Find("dropped"); r.Incarnation != 1 || r.Declared || !g.IsDropped("dropped") {
 			t.Errorf("the dropped one is %+v", r)
 		}
 		leaveAll(nodes)
@@ -205,7 +205,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net.mu.Unlock()
 		back.start()
 		synctest.Wait() // for its Run to have begun
-		if g := back.g.Map().Buckets; !g.Find("b").Declared || g.Gone("b") {
+		if g := back.g.Map().Buckets; !g.Find("b").Declared || g.IsDropped("b") {
 			t.Fatalf("it starts with %+v, want what was on its disk", g)
 		}
 		if err := back.g.Refresh(context.Background(), nodes[1].self.ID); err != nil {
@@ -218,21 +218,21 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net.hold = nil
 		net.mu.Unlock()
 		for what, g := range map[string]bucket.Registry{"map": back.g.Map().Buckets, "disk": back.saved().Buckets} {
-			if !g.Gone("b") || g.Find("new").Properties.Mode != datatype.Union {
+			if !g.IsDropped("b") || g.Find("new").Properties.Mode != datatype.Union {
 				t.Errorf("its %s has %+v", what, g)
 			}
 		}
 		net.setMute(false)
 		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(30*time.Second))
-		if g := nodes[0].g.Map().Buckets; !g.Gone("b") {
+		if g := nodes[0].g.Map().Buckets; !g.IsDropped("b") {
 			t.Errorf("what it had on its disk undid the drop: %+v", g)
 		}
 		leaveAll(nodes)
 	})
 }
 
-// TestBucketsStay: joins, starts and changes of members do not lose them.
-func TestBucketsStay(t *testing.T) {
+// TestMembershipChangesPreserveBuckets: joins, starts and changes of members do not lose them.
+func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
@@ -268,7 +268,7 @@ func TestBucketsStay(t *testing.T) {
 		}
 		check("Replace", a.g.Map())
 		waittest.Eventually(t, "one map", agree([]*node{a, c}, 3), waittest.Within(5*time.Second))
-		if err := a.g.Advance(c.self.ID, state.Leaving); err != nil {
+		if err := a.g.AdvanceState(c.self.ID, state.Leaving); err != nil {
 			t.Fatal(err)
 		}
 		check("Advance", a.g.Map())

@@ -24,20 +24,20 @@ func TestNodesConverge(t *testing.T) {
 	})
 }
 
-func TestUpdateReachesAllAndTheirDisks(t *testing.T) {
+func TestUpdateIsPersistedOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
 		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			drain(d.g.Changes())
 		}
-		if err := nodes[3].g.Update(func(m *state.Member) { m.Settled = m.Settled.With(7) }); err != nil {
+		if err := nodes[3].g.Update(func(m *state.Member) { m.InSync = m.InSync.With(7) }); err != nil {
 			t.Fatal(err)
 		}
 		waittest.Eventually(t, "the bit is known everywhere", func() bool {
 			for _, d := range nodes {
 				r, _ := d.saved().Member(nodes[3].self.ID)
-				if !r.Settled.Get(7) {
+				if !r.InSync.Get(7) {
 					return false
 				}
 			}
@@ -84,7 +84,7 @@ func TestUpdateCostsFewExchanges(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		before := net.served()
 		for p := range 20 {
-			if err := nodes[p%5].g.Update(func(m *state.Member) { m.Settled = m.Settled.With(p / 5) }); err != nil {
+			if err := nodes[p%5].g.Update(func(m *state.Member) { m.InSync = m.InSync.With(p / 5) }); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(1037 * time.Millisecond) // not in step with memberlist's tickers
@@ -110,7 +110,7 @@ func settleAll(t *testing.T, nodes []*node) {
 	for _, d := range nodes {
 		wg.Go(func() {
 			for p := range 16 {
-				if err := d.g.Update(func(m *state.Member) { m.Settled = m.Settled.With(p) }); err != nil {
+				if err := d.g.Update(func(m *state.Member) { m.InSync = m.InSync.With(p) }); err != nil {
 					t.Error(err)
 				}
 				time.Sleep(3 * time.Millisecond)
@@ -123,7 +123,7 @@ func settleAll(t *testing.T, nodes []*node) {
 func allSettled(nodes []*node) func() bool {
 	return func() bool {
 		for _, r := range nodes[0].g.Map().Members {
-			if r.Settled.Count() != 16 {
+			if r.InSync.Count() != 16 {
 				return false
 			}
 		}
@@ -206,7 +206,7 @@ func partitionHeals(t *testing.T, n, cut int, lasts time.Duration) {
 			t.Fatal(err)
 		}
 	}
-	if err := right.g.Advance(left.self.ID, state.Leaving); err != nil {
+	if err := right.g.AdvanceState(left.self.ID, state.Leaving); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(time.Minute)
@@ -244,7 +244,7 @@ func TestLiveness(t *testing.T) {
 }
 
 // A node that starts holds nobody for down before it has looked.
-func TestDownOnlyAfterALook(t *testing.T) {
+func TestPeerIsNotDownBeforeFirstDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
 		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 4)() && alive(nodes)() }, waittest.Within(2*time.Second))
@@ -289,8 +289,8 @@ func TestRestartUnderANewAddress(t *testing.T) {
 	})
 }
 
-// TestAllMove: no persisted address is of use, but a join address is.
-func TestAllMove(t *testing.T) {
+// TestClusterReconnectsAfterAllAddressesChange: no persisted address is of use, but a join address is.
+func TestClusterReconnectsAfterAllAddressesChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)

@@ -10,10 +10,12 @@ import (
 	"starling/ring"
 )
 
-// Update changes this node's own record: change gets a copy to modify (Settled and other bits by copying, they are
-// immutable). The new record is saved before it is published, and given to live peers without waiting for them. It is
-// state.ErrInvalid if change touches ID, Boot or Version, moves State back or leaves a bound; a change of nothing is
-// nil. change must not call Gossip.
+// Update changes this node's own record. change receives a copy of the record to modify. It must
+// replace bit sets such as InSync rather than modify them in place, and must not call methods of
+// Gossip. The new record is saved before it is published, and is sent to live peers asynchronously.
+//
+// Update returns [state.ErrInvalid] if change modifies ID, Boot or Version, moves State backwards
+// or exceeds a limit. If change modifies nothing, Update does nothing and returns nil.
 func (g *Gossip) Update(change func(*state.Member)) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
@@ -22,12 +24,12 @@ func (g *Gossip) Update(change func(*state.Member)) error {
 	}
 	cur := g.current.Load()
 	old, _ := cur.Member(g.self.ID)
-	if !g.wrote(old) {
-		return ErrNotIntroduced
+	if !g.isCurrentStart(old) {
+		return ErrDataDirUnverified
 	}
 	next := old
 	change(&next)
-	if err := checkStep(old, next); err != nil {
+	if err := checkUpdate(old, next); err != nil {
 		return err
 	}
 	if next.Name != old.Name {
@@ -41,50 +43,52 @@ func (g *Gossip) Update(change func(*state.Member)) error {
 	if next.State > old.State && next.State >= state.Leaving {
 		next.Epoch = max(next.Epoch, cur.Epoch()+1)
 	}
-	return g.commit(cur.With(g.stamp(next)), true)
+	return g.commit(cur.With(g.withNextVersion(next)), true)
 }
 
-// stamp gives a changed record of this node its Version. The caller holds commitMu.
-func (g *Gossip) stamp(self state.Member) state.Member {
-	// Counted up even if the save fails: it may have reached the disk.
+// withNextVersion assigns the next Version to this node's record. The caller must hold commitMu.
+func (g *Gossip) withNextVersion(self state.Member) state.Member {
+	// Never reuse a sequence number, even after a failed save: the record may still have reached
+	// the disk.
 	g.seq++
 	self.Version = self.Boot<<32 | uint64(g.seq)
-	if self.Began(g.token) {
-		return self.Heard(g.token)
+	if self.HasStart(g.token) {
+		return self.WithStart(g.token)
 	}
 	return self
 }
 
-// renew publishes this node's record under a new Version, though nothing else in it has changed. An older copy of its
-// directory is told from the directory itself by what was published in between, and by nothing else.
+// renew republishes this node's record with a new Version and no other change. A stale copy of the
+// data directory can be detected only if the node has published something since the copy was made.
 func (g *Gossip) renew() error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil || !g.began() {
+	if err := g.stopped(); err != nil || !g.startPublished() {
 		return err
 	}
 	cur := g.current.Load()
 	self, _ := cur.Member(g.self.ID)
-	return g.commit(cur.With(g.stamp(self)), true)
+	return g.commit(cur.With(g.withNextVersion(self)), true)
 }
 
-// Witness notes in the map that these members have saved a map with this epoch, as each has once [Gossip.Refresh] returned
-// for it. An older copy of the directory of one of them is refused by whoever knows the note.
-func (g *Gossip) Witness(epoch uint64, ids []ring.NodeID) error {
+// RecordSavedEpoch records in the map that the given members have persisted a map with this epoch.
+// That holds for a member once [Gossip.Refresh] has succeeded for it. Any node that has this record
+// will reject an older copy of such a member's data directory.
+func (g *Gossip) RecordSavedEpoch(epoch uint64, ids []ring.NodeID) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 	if err := g.stopped(); err != nil {
 		return err
 	}
-	return g.commitChange(g.current.Load().Witness(epoch, ids))
+	return g.commitChange(g.current.Load().WithSavedEpoch(epoch, ids))
 }
 
-func checkStep(old, next state.Member) error {
+func checkUpdate(old, next state.Member) error {
 	if next.ID != old.ID || next.Boot != old.Boot || next.Version != old.Version {
 		return fmt.Errorf("%w: an update may not change ID, Boot or Version", state.ErrInvalid)
 	}
-	if next.Saved != old.Saved || !slices.Equal(next.Starts, old.Starts) {
-		return fmt.Errorf("%w: an update may not change Starts or Saved", state.ErrInvalid)
+	if next.SavedEpoch != old.SavedEpoch || !slices.Equal(next.Starts, old.Starts) {
+		return fmt.Errorf("%w: an update may not change Starts or SavedEpoch", state.ErrInvalid)
 	}
 	if next.Successor != old.Successor {
 		return fmt.Errorf("%w: a member cannot name its own successor", state.ErrInvalid)
@@ -99,29 +103,32 @@ func checkStep(old, next state.Member) error {
 		return fmt.Errorf("%w: an epoch cannot go back from %d to %d", state.ErrInvalid, old.Epoch, next.Epoch)
 	}
 	if next.State == state.Removed {
-		next.Settled, next.Starts, next.Saved = nil, nil, 0
+		next.InSync, next.Starts, next.SavedEpoch = nil, nil, 0
 	}
 	return next.Validate()
 }
 
-// Advance moves the state of any member forward, as an administrator does; a member that is there already stays. It is
-// ErrUnknownMember for a stranger. Whatever takes a member out of the ring bumps the epoch in the same change: a ring
-// that is again what it was before, as when a newcomer is removed, must not have the placement stamps of then, for
-// writes passed some nodes by in between.
-func (g *Gossip) Advance(id ring.NodeID, to state.Lifecycle) error {
+// AdvanceState moves any member's lifecycle state forward on behalf of an administrator. It does
+// nothing if the member has already reached that state, and returns [ErrUnknownMember] if id is not
+// in the map.
+//
+// Taking a member out of the ring also raises the epoch. The ring may return to an earlier layout,
+// for example when a newly joined member is removed. It must not reuse that layout's placement
+// hashes, because writes bypassed some nodes in the meantime.
+func (g *Gossip) AdvanceState(id ring.NodeID, to state.Lifecycle) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 	if err := g.stopped(); err != nil {
 		return err
 	}
-	m, err := advanced(g.current.Load().Map, id, to)
+	m, err := withState(g.current.Load().Map, id, to)
 	if err != nil {
 		return err
 	}
 	return g.commitChange(m)
 }
 
-func advanced(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, error) {
+func withState(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, error) {
 	r, ok := m.Member(id)
 	switch {
 	case !ok:
@@ -138,34 +145,37 @@ func advanced(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, error
 	return m.With(r), nil
 }
 
-// Remove moves a member to its last state, as Advance does, and notes that its copies are lost.
-// By force it marks the removal, in the same change, where
-// partitions are left without a complete copy, also that of a member that was removed before; see [state.Map.Force].
+// Remove advances a member to the Removed state and records that its replicas are lost. If force is
+// true and some partitions have no in-sync replica, the same change marks the removal as forced,
+// even if the member was removed earlier. See [state.Map.MarkForced].
 func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 	if err := g.stopped(); err != nil {
 		return err
 	}
-	m, err := advanced(g.current.Load().Map, id, state.Removed)
+	m, err := withState(g.current.Load().Map, id, state.Removed)
 	if err != nil {
 		return err
 	}
 	if was, _ := g.current.Load().Member(id); was.State != state.Removed {
 		r, _ := m.Member(id)
-		r.LoseCopies()
+		r.RecordDataLoss()
 		m = m.With(r)
 	}
 	if force {
-		m = m.Force(id)
+		m = m.MarkForced(id)
 	}
 	return g.commitChange(m)
 }
 
-// Replace removes a member that does not run any more and gives its slot in the ring to another, in one change. What is so
-// already is nil. It is ErrUnknownMember for strangers, state.ErrInvalid if dead is this node or has another successor, or if
-// successor is dead itself, is leaving or removed, or has replaced another. Whether dead runs is the caller's to find out. force
-// is that of [Gossip.Remove].
+// Replace atomically removes the member dead and gives its ring slot to successor. The caller must
+// first verify that dead is not running. Repeating a replacement is a no-op. force has the same
+// meaning as in [Gossip.Remove].
+//
+// Replace returns [ErrUnknownMember] if either member is not in the map. It returns
+// [state.ErrInvalid] if dead is this node or already has a different successor, or if successor
+// equals dead, is leaving or removed, or has already replaced another member.
 func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
@@ -173,7 +183,7 @@ func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 		return err
 	}
 	if dead == g.self.ID {
-		return fmt.Errorf("%w: this node, %v, runs and cannot be replaced", state.ErrInvalid, dead)
+		return fmt.Errorf("%w: this node (%v) is running and cannot be replaced", state.ErrInvalid, dead)
 	}
 	m, err := g.current.Load().Replace(dead, successor)
 	switch {
@@ -183,29 +193,34 @@ func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 		return err
 	}
 	if force {
-		m = m.Force(dead)
+		m = m.MarkForced(dead)
 	}
 	return g.commitChange(m)
 }
 
-// epochsUnheardOf is how far lost members may have raised the epoch after they were last heard. Cut off, they do so only
-// when they heal or are told to change the members: a purge needs everybody.
-const epochsUnheardOf = 1000
+// lostEpochMargin is an upper estimate of how far lost members may have raised the epoch since
+// their last contact. An isolated member raises the epoch only for a repair or a requested
+// membership change. It cannot purge, because a purge needs all members.
+const lostEpochMargin = 1000
 
-// AcceptLosses ends the doubt about all partitions, in an epoch above every ballot that was lost.
+// AcceptLosses accepts all recorded data losses, so that no partition remains in doubt. It also
+// raises the epoch above any Paxos ballot that the lost members may have used.
 func (g *Gossip) AcceptLosses() error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 	if err := g.stopped(); err != nil {
 		return err
 	}
-	return g.commitChange(g.current.Load().AcceptLosses().AcceptLogLosses().RaiseEpoch(g.self.ID, epochsUnheardOf))
+	return g.commitChange(g.current.Load().AcceptLosses().AcceptLogLosses().RaiseEpoch(g.self.ID, lostEpochMargin))
 }
 
-// Merge takes in another node's map and returns the merged one: it serves a peer's exchange. The first that has members
-// introduces this node: this start's record enters the map. A map of another cluster is refused with
-// state.ErrForeignCluster or state.ErrSettings and changes nothing. A map that shows that this node must stop is answered
-// with ErrLostTime, and Run ends with it.
+// Merge merges another node's map into this node's map and returns the result. It is the receiving
+// side of a map exchange. The first map that contains members verifies this node's data directory
+// (see [Gossip.DataDirVerified]), after which the current start is added to the map.
+//
+// A map from another cluster is rejected with [state.ErrForeignCluster] or [state.ErrSettings] and
+// changes nothing. If the map shows that this node's data directory is stale, Merge returns
+// [ErrStaleDataDir] and Run stops with the same error.
 func (g *Gossip) Merge(theirs state.Map) (state.Map, error) {
 	m, _, err := g.merge(theirs)
 	return m, err
@@ -218,23 +233,23 @@ func (g *Gossip) merge(theirs state.Map) (m state.Map, changed bool, err error) 
 		return state.Map{}, false, err
 	}
 	cur := g.current.Load()
-	if cur.is(theirs) && g.began() {
+	if cur.isSame(theirs) && g.startPublished() {
 		return cur.Map, false, nil
 	}
 	merged, err := state.Merge(cur.Map, theirs)
 	if err != nil {
 		return state.Map{}, false, err
 	}
-	if what := state.LostTime(cur.Map, theirs, g.self.ID); what != "" {
-		return state.Map{}, false, g.fail(lostTime(g.self, what))
+	if what := state.DetectRollback(cur.Map, theirs, g.self.ID); what != "" {
+		return state.Map{}, false, g.fail(staleDataDirError(g.self, what))
 	}
 	if g.opt.Security == certs.Require {
-		if err := sameNames(cur.Map, merged); err != nil {
+		if err := checkNoRenames(cur.Map, merged); err != nil {
 			return state.Map{}, false, err
 		}
 	}
-	began := g.began()
-	if merged, err = g.begin(merged, len(theirs.Members) > 0); err != nil {
+	began := g.startPublished()
+	if merged, err = g.recordStart(merged, len(theirs.Members) > 0); err != nil {
 		return state.Map{}, false, g.fail(err)
 	}
 	if merged.Hash() == cur.hash {
@@ -246,49 +261,53 @@ func (g *Gossip) merge(theirs state.Map) (m state.Map, changed bool, err error) 
 	return merged, true, nil
 }
 
-// vouch counts a peer whose answer, merged before, knows of this start and of none that this node does not know. A peer that
-// this node did not know when it started may have its whole knowledge from this very node, and does not count.
-func (g *Gossip) vouch(by ring.NodeID, theirs state.Map) {
+// recordConfirmation counts a peer as confirming this node's identity if the peer's map contains
+// the current start. The caller must already have merged that map, which checks that it has no
+// unknown starts of this node. Peers that were not in the map at startup do not count, because all
+// of their information may have come from this node.
+func (g *Gossip) recordConfirmation(by ring.NodeID, theirs state.Map) {
 	self, _ := theirs.Member(g.self.ID)
-	g.vouchMu.Lock()
-	defer g.vouchMu.Unlock()
-	if _, elder := g.elders[by]; !elder || !self.Began(g.token) || g.isVouched() {
+	g.confirmMu.Lock()
+	defer g.confirmMu.Unlock()
+	if _, isInitial := g.initialPeers[by]; !isInitial || !self.HasStart(g.token) || g.isConfirmed() {
 		return
 	}
-	g.elders[by] = true
-	vouchers := 0
-	for _, done := range g.elders {
+	g.initialPeers[by] = true
+	confirmations := 0
+	for _, done := range g.initialPeers {
 		if done {
-			vouchers++
+			confirmations++
 		}
 	}
-	if 2*vouchers > len(g.elders) {
-		close(g.vouched)
+	if 2*confirmations > len(g.initialPeers) {
+		close(g.confirmed)
 	}
 }
 
-// needsVouch reports whether this node still waits for the peer to vouch for it.
-func (g *Gossip) needsVouch(id ring.NodeID) bool {
-	g.vouchMu.Lock()
-	defer g.vouchMu.Unlock()
-	done, elder := g.elders[id]
-	return elder && !done && !g.isVouched()
+// needsConfirmation reports whether this node is still waiting for the peer to confirm its
+// identity.
+func (g *Gossip) needsConfirmation(id ring.NodeID) bool {
+	g.confirmMu.Lock()
+	defer g.confirmMu.Unlock()
+	done, isInitial := g.initialPeers[id]
+	return isInitial && !done && !g.isConfirmed()
 }
 
-// isVouched says whether Vouched is closed.
-func (g *Gossip) isVouched() bool {
+// isConfirmed reports whether the IdentityConfirmed channel is closed.
+func (g *Gossip) isConfirmed() bool {
 	select {
-	case <-g.vouched:
+	case <-g.confirmed:
 		return true
 	default:
 		return false
 	}
 }
 
-// commitChange is commit of a change made here, unless it changes nothing. Where it leaves this node as the only member there
-// is nobody to be introduced by.
+// commitChange commits a locally made change, unless m equals the current map. If the change leaves
+// this node as the only member, it also adds the current start to the map, since no peer remains to
+// verify the data directory.
 func (g *Gossip) commitChange(m state.Map) error {
-	m, err := g.begin(m, false)
+	m, err := g.recordStart(m, false)
 	if err != nil {
 		return err
 	}
@@ -298,32 +317,33 @@ func (g *Gossip) commitChange(m state.Map) error {
 	return g.commit(m, true)
 }
 
-// commit saves and publishes a map that follows the current one. The caller holds commitMu.
-func (g *Gossip) commit(m state.Map, here bool) error {
+// commit saves m and then publishes it as the current map. local is true if the change originated
+// on this node. The caller must hold commitMu.
+func (g *Gossip) commit(m state.Map, local bool) error {
 	if err := g.opt.Save(m); err != nil {
 		return fmt.Errorf("gossip: save the cluster map: %w", err)
 	}
 	g.current.Store(newSnapshot(m))
 	g.metrics.changes.Inc()
-	if here {
-		g.changedHere.Store(true)
+	if local {
+		g.changedLocally.Store(true)
 	}
 	wake(g.changes)
 	wake(g.toAnnounce)
 	wake(g.toSpread)
 	if r, _ := m.Member(g.self.ID); r.State == state.Removed {
-		_ = g.fail(removed(m, g.self))
+		_ = g.fail(removedError(m, g.self))
 	}
 	return nil
 }
 
-// fail ends Run with err, if nothing has ended it before, and returns err.
+// fail stops Run with err, unless an earlier failure has already stopped it. It returns err.
 func (g *Gossip) fail(err error) error {
 	g.failOnce.Do(func() {
 		g.failure = err
 		close(g.failed)
-		if g.quits.Load() {
-			g.logger.Info("this node is no member any more", "name", g.self.Name, "id", g.self.ID)
+		if g.quitting.Load() {
+			g.logger.Info("this node has left the cluster", "name", g.self.Name, "id", g.self.ID)
 			return
 		}
 		g.logger.Error("this node must stop", "error", err)
@@ -331,7 +351,7 @@ func (g *Gossip) fail(err error) error {
 	return err
 }
 
-// stopped is why the map must not change any more.
+// stopped returns an error if this node has failed, in which case the map must not be changed.
 func (g *Gossip) stopped() error {
 	select {
 	case <-g.failed:

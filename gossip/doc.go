@@ -1,71 +1,86 @@
-// Package gossip keeps the cluster maps of all nodes equal and knows which nodes are alive. It is the only package
-// that knows hashicorp/memberlist, a SWIM failure detector (Das, Gupta, Motivala 2002; section 4.8 of the Dynamo paper).
+// Package gossip replicates the cluster map to all nodes and tracks which nodes are alive. It is
+// the only package that uses hashicorp/memberlist, a SWIM failure detector (Das, Gupta, Motivala
+// 2002; see also section 4.8 of the Dynamo paper).
 //
-// Membership and liveness are two things. Membership is the cluster map of package state: explicit, durable, merged.
-// Liveness is memberlist's opinion and decides nothing but where requests are sent first.
+// Membership and liveness are separate. Membership is the cluster map of package state, which is
+// explicit, durable and merged between nodes. Liveness comes from memberlist and only affects which
+// nodes a request is sent to first.
 //
-// memberlist carries only a node's ID, boot counter, addresses and the hash of its map. A node that sees a hash other
-// than its own exchanges maps with that peer over RPC (the [Exchanger]) and merges. A node that changed its own record
-// gives its map to live peers at once. A random exchange every few seconds is the net below both. memberlist does not
-// heal a long partition by itself, so a loop dials members that are not alive, for ever.
+// memberlist carries only a node's ID, boot counter, addresses and map hash. A node that sees a
+// different hash exchanges maps with that peer over RPC (see [Exchanger]) and merges the result. A
+// node that changes its own record immediately pushes its map to live peers. An exchange with a
+// random peer every few seconds catches anything that both mechanisms miss. memberlist does not
+// recover from a long network partition by itself, so a background loop keeps dialing members that
+// are down.
 //
-// A node comes to its first map by [NewCluster] or by [Join]; with a map, [New] makes the component and [Gossip.Run]
-// runs it.
+// A node obtains its first map from [NewCluster] or [Join]. It then calls [New] and [Gossip.Run].
 //
 // # Large clusters
 //
-// Beyond 16 records no hashes are announced, since each change would make every node tell every other. A change spreads
-// as a rumour instead (Demers et al., PODC 1987): whoever learns of it passes it on to a few peers. And maps travel
-// abridged ([state.Abridged]): equal ones cost a hash, others an outline and the records that differ. The receiver restores
-// the complete map before it merges, so all that is said here about maps holds for both ways.
+// With more than 16 member records, nodes stop broadcasting map hashes, because each change would
+// make every node notify every other node. Changes spread by rumor mongering instead (Demers et
+// al., PODC 1987): each node that receives a change forwards it to a few peers. Maps are also sent
+// as deltas ([state.Delta]), so an exchange of equal maps costs only a hash, and other exchanges
+// cost a summary plus the records that differ. The receiver reconstructs the complete map before
+// merging, so the rest of this documentation applies to both protocols.
 //
-// # Who founds a cluster
+// # Creating a cluster
 //
-// Nodes that have one join list, themselves on it, and are all new, found one cluster together: see found.go. Everybody else
-// waits until a join address leads to one.
+// If all nodes are new and share a join list that includes themselves, they elect one node to
+// create the cluster (see create.go). Any other node waits until one of its join addresses belongs
+// to a cluster.
 //
 // # Names of new members
 //
-// A data directory makes a member; a node with an empty one is a new member, whatever its name was before. Where its
-// configured name, n3, belongs to another member that is not removed, it is refused, unless that member has the RPC
-// address of the node itself. Such a member cannot run: its disk was lost, or is not mounted. Then the node joins as n3-2, or
-// the first of such names that is free, and says so; the member n3 and its place in the ring are left to the
-// administrator. At later starts it goes by n3 as soon as that is free. A node that takes the place of a dead one
-// (Options.Replace) may have its name at once.
+// A member's identity is its data directory. A node with an empty directory is a new member,
+// regardless of its previous name. If its configured name, say n3, belongs to another non-removed
+// member, the node is rejected, unless that member has the same RPC address. In that case the old
+// member cannot be running, and its disk was either lost or is not mounted. The node then joins as
+// n3-2 (or the first free name of that form) and logs a warning, and the administrator decides what
+// to do with n3 and its ring slot. On a later start, the node takes the name n3 if it has become
+// free. A node that replaces a dead member (Options.Replace) may take that member's name
+// immediately.
 //
 // # Buckets
 //
-// What is known of buckets is a part of the map and goes the same ways: [Gossip.UpdateBuckets] changes it at any node, and
-// a node that was away learns of it with its first exchange of maps. Until then it goes by what is on its disk.
+// The bucket registry is part of the map and spreads in the same way. [Gossip.UpdateBuckets] can
+// change it on any node. A node that was down receives the changes in its first map exchange, and
+// uses the registry on its disk until then.
 //
 // # Copies of a data directory
 //
-// What a node published was saved before, so its directory knows all that others know of it. An older copy does not, and is
-// told by that ([state.LostTime]) however often it is started. Therefore a start is not in the map, and this node's record does
-// not change, until another member's map has come and shows nothing new: the node is then introduced. Before, it asks for
-// maps and gives none.
+// A node saves every change before publishing it, so its data directory contains everything that
+// other nodes have recorded about it. An older copy of the directory does not, and
+// [state.DetectRollback] detects this however often the copy is restarted. For this to work, a node
+// does not add its current start to the map or change its record until it has verified its
+// directory against another member's map. Until then, it fetches maps but does not send its own.
 //
 // # Requirements
 //
-//   - Options.Save makes the map durable before it returns.
-//   - Options.Self.Boot was raised durably for this start and is not used by any other.
-//   - Run is called once; Close, if Run never is. Run's error ErrLostTime or ErrRemoved means that this node must not
-//     serve another request.
-//   - Nobody is replaced who runs: the caller of Replace asks it first, and Options.Replace is as good as such a call.
-//   - UpdateBuckets is given records whose Writer is Options.Self.ID.
-//   - What an Exchanger reaches at the other side is Gossip.Merge, and its answer is the merged map; that of a node without a
-//     cluster is a Newcomer, and only to those who have none either.
+//   - Options.Save must make the map durable before it returns.
+//   - Options.Self.Boot must have been durably incremented for this start, and must not be used by
+//     any other start.
+//   - The caller must call Run once, or call Close instead. If Run returns ErrStaleDataDir or
+//     ErrRemoved, the node must not serve any more requests.
+//   - A running member must never be replaced. The caller must check this before calling Replace or
+//     setting Options.Replace.
+//   - Records passed to UpdateBuckets must have Options.Self.ID as their Writer.
+//   - An Exchanger must call Gossip.Merge on the peer and return the merged map. A node without a
+//     cluster responds with a NewcomerMap, and only to callers that have no cluster either.
 //
 // # Invariants
 //
-//  1. No map is published, to others or to this node, before it was saved.
-//  2. Only this node writes its own record, each time under a Version it never used before. If others know of it what its
-//     directory does not, it stops: ErrLostTime. If it was removed, it stops: ErrRemoved.
-//  3. A map of another cluster is refused and changes nothing, whoever sends it. It never stops a running node.
-//  4. memberlist's callbacks take one short lock and never wait: they record the last word on a node, so nothing
-//     queues and nothing is lost but beyond maxPeers, which is counted.
-//  5. At most one exchange with a peer is in flight, at most maxExchanges that nobody waits for are in flight at all,
-//     and failed ones back off.
-//  6. When Run returns, every goroutine this package started has ended. memberlist's own end by themselves within its
-//     timeouts; what they still call back is ignored.
+//  1. A map is saved before it is published, whether to other nodes or locally.
+//  2. Only this node writes its own record, and it never reuses a Version. It stops with
+//     ErrStaleDataDir if other nodes have information about it that its directory lacks, and with
+//     ErrRemoved if it was removed.
+//  3. A map from another cluster is always rejected. It changes nothing and never stops a running
+//     node.
+//  4. memberlist callbacks take one short lock and never block. They record only the latest state
+//     of each node, so events are never queued. Events are dropped only beyond maxPeers, and a
+//     metric counts them.
+//  5. At most one exchange per peer is in flight, and at most maxExchanges background exchanges are
+//     in flight in total. Failed exchanges are retried with backoff.
+//  6. When Run returns, all goroutines started by this package have exited. memberlist's own
+//     goroutines exit within its timeouts, and their late callbacks are ignored.
 package gossip

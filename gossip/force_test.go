@@ -19,8 +19,8 @@ func TestRemoveByForce(t *testing.T) {
 		if err := g.Remove(nodeID(9), true); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
 		}
-		if err := g.Remove(idle.self.ID, true); err != nil || g.Map().GivenUp() {
-			t.Errorf("one that holds nothing: %v, given up %v", err, g.Map().GivenUp())
+		if err := g.Remove(idle.self.ID, true); err != nil || g.Map().HasForcedRemoval() {
+			t.Errorf("one that holds nothing: %v, given up %v", err, g.Map().HasForcedRemoval())
 		}
 		_ = idle.wait()
 		saves := nodes[1].saves
@@ -32,7 +32,7 @@ func TestRemoveByForce(t *testing.T) {
 			t.Errorf("saved %+v", r)
 		}
 		_ = holder.wait()
-		waittest.Eventually(t, "the others know", nodes[2].g.Map().GivenUp, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "the others know", nodes[2].g.Map().HasForcedRemoval, waittest.Within(2*time.Second))
 		if err := g.Remove(holder.self.ID, true); err != nil || nodes[1].saves != saves+1 {
 			t.Errorf("again: %v, %d changes", err, nodes[1].saves-saves)
 		}
@@ -44,18 +44,18 @@ func TestRemoveByForce(t *testing.T) {
 }
 
 // What was lost without a mark, as by two removals that did not know of each other, is given up by asking again.
-func TestForceAfterwards(t *testing.T) {
+func TestForceAfterEarlierRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		g, holder := nodes[1].g, nodes[0]
-		if err := g.Remove(holder.self.ID, false); err != nil || g.Map().GivenUp() || len(g.Map().Lost()) == 0 {
-			t.Errorf("without force: %v, given up %v, lost %v", err, g.Map().GivenUp(), g.Map().Lost())
+		if err := g.Remove(holder.self.ID, false); err != nil || g.Map().HasForcedRemoval() || len(g.Map().LostPartitions()) == 0 {
+			t.Errorf("without force: %v, given up %v, lost %v", err, g.Map().HasForcedRemoval(), g.Map().LostPartitions())
 		}
 		_ = holder.wait()
 		epoch := g.Map().Epoch()
-		if err := g.Remove(holder.self.ID, true); err != nil || !g.Map().GivenUp() || g.Map().Epoch() != epoch {
-			t.Errorf("with force: %v, given up %v", err, g.Map().GivenUp())
+		if err := g.Remove(holder.self.ID, true); err != nil || !g.Map().HasForcedRemoval() || g.Map().Epoch() != epoch {
+			t.Errorf("with force: %v, given up %v", err, g.Map().HasForcedRemoval())
 		}
 		leaveAll(nodes[1:])
 	})
@@ -69,8 +69,8 @@ func TestReplaceByForce(t *testing.T) {
 			waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 			g := nodes[1].g
 			nodes[0].crash()
-			if err := g.Replace(nodes[0].self.ID, nodes[2].self.ID, force); err != nil || g.Map().GivenUp() != force {
-				t.Errorf("force %v: %v, given up %v", force, err, g.Map().GivenUp())
+			if err := g.Replace(nodes[0].self.ID, nodes[2].self.ID, force); err != nil || g.Map().HasForcedRemoval() != force {
+				t.Errorf("force %v: %v, given up %v", force, err, g.Map().HasForcedRemoval())
 			}
 			leaveAll(nodes[1:])
 		})

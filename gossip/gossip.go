@@ -17,69 +17,76 @@ import (
 	"starling/ring"
 )
 
-// Gossip keeps this node's cluster map and knows who is alive. Its methods are safe for concurrent use.
+// Gossip maintains this node's cluster map and tracks which members are alive. It is safe for
+// concurrent use.
 type Gossip struct {
 	opt     Options
-	self    state.Member // identity and labels of this start
-	token   uint32       // stands for this start in the record; see state.Start
+	self    state.Member // this node's identity and labels for the current start
+	token   uint32       // identifies the current start; see state.Start
 	logger  *slog.Logger
 	metrics *metrics
 
-	// commitMu is held from reading the current map to publishing its successor, a save in between.
+	// commitMu serializes map changes. It is held while reading the current map, saving the new map
+	// and publishing it.
 	commitMu sync.Mutex
-	seq      uint32 // the last n of Version = Boot<<32|n; 0 before this start's record was made
-	current  atomic.Pointer[snapshot]
+	// low 32 bits of the last Version; 0 until the current start's record is created
+	seq     uint32
+	current atomic.Pointer[snapshot]
 
-	// Tokens, one each, that the map has changed: for Changes, the announcing and the spreading loop.
+	// These channels have capacity 1 and signal a map change to the reader of Changes, the announce
+	// loop and the spread loop.
 	changes, toAnnounce, toSpread chan struct{}
-	changedHere                   atomic.Bool // since toSpread was taken last
+	changedLocally                atomic.Bool // set if a local change was made since the spread loop last ran
 
-	vouched chan struct{}
-	vouchMu sync.Mutex
-	elders  map[ring.NodeID]bool // the other members that this node knew when it started, and who of them has vouched
+	confirmed chan struct{}
+	confirmMu sync.Mutex
+	// the other members at startup; true once a member has confirmed this node's identity
+	initialPeers map[ring.NodeID]bool
 
 	admitted atomic.Bool // see Admitted
-	quits    atomic.Bool // Quit was called
+	quitting atomic.Bool // set once Quit has been called
 	failOnce sync.Once
-	failed   chan struct{} // closed with failure set
+	failed   chan struct{} // closed after failure is set
 	failure  error
 
-	table     *table
+	table     *peerTable
 	sync      *syncer
 	transport *transport
-	list      atomic.Pointer[memberlist.Memberlist] // while Run gossips
+	list      atomic.Pointer[memberlist.Memberlist] // non-nil while Run is active
 	started   atomic.Bool
-	looked    atomic.Bool // the members have been dialled since the start; see Down
+	// set once the initial attempt to contact the members is complete; see Down
+	dialed atomic.Bool
 }
 
-// snapshot is a map and its hashes.
+// snapshot is a map with its cached hashes.
 type snapshot struct {
 	state.Map
-	hash     uint64
-	outlined *state.Outlined
-	layout   func() uint64
+	hash       uint64
+	summarized *state.Summarized
+	layout     func() uint64
 }
 
 func newSnapshot(m state.Map) *snapshot {
-	o := m.Outlined()
-	return &snapshot{Map: m, hash: o.Hash, outlined: o, layout: sync.OnceValue(m.LayoutHash)}
+	o := m.Summarize()
+	return &snapshot{Map: m, hash: o.Hash, summarized: o, layout: sync.OnceValue(m.LayoutHash)}
 }
 
-// is reports whether m is the snapshot's own map, which is what an abridged map expands to if it has no news. That takes
-// no time, however large the map. For an equal map in other memory it is false.
-func (s *snapshot) is(m state.Map) bool {
+// isSame reports whether m is the snapshot's own map, sharing its memory, as when a delta without
+// changes is expanded. The check is cheap even for a large map. It returns false for an equal map
+// in different memory.
+func (s *snapshot) isSame(m state.Map) bool {
 	return len(m.Members) > 0 && len(s.Members) > 0 && &m.Members[0] == &s.Members[0] && reflect.DeepEqual(m, s.Map)
 }
 
-// hashOf is m.Hash().
+// hashOf returns m.Hash(), using the cached value if m is the snapshot's own map.
 func (s *snapshot) hashOf(m state.Map) uint64 {
-	if s.is(m) {
+	if s.isSame(m) {
 		return s.hash
 	}
 	return m.Hash()
 }
 
-// Close releases what New bound, if Run is never called.
+// Close releases the gossip address that New bound. It does nothing if Run has been called.
 func (g *Gossip) Close() error {
 	if !g.started.CompareAndSwap(false, true) {
 		return nil
@@ -87,36 +94,41 @@ func (g *Gossip) Close() error {
 	return g.transport.close()
 }
 
-// Map is the current cluster map.
+// Map returns the current cluster map.
 func (g *Gossip) Map() state.Map { return g.current.Load().Map }
 
-// MapHash is the hash of Map, computed already.
+// MapHash returns the cached hash of the current map.
 func (g *Gossip) MapHash() uint64 { return g.current.Load().hash }
 
-// LayoutHash is that of Map, computed once.
+// LayoutHash returns the current map's [state.Map.LayoutHash], which is computed once per map.
 func (g *Gossip) LayoutHash() uint64 { return g.current.Load().layout() }
 
-// Changes has a token after the map has changed; several changes may leave one. It is for one consumer, who then reads
-// Map.
+// Changes returns a channel that is signalled after the map changes. Several changes may be
+// coalesced into one signal. The channel supports a single consumer, which should call Map after
+// each signal.
 func (g *Gossip) Changes() <-chan struct{} { return g.changes }
 
-// Introduced says whether a member's map has come since the start and shown nothing that this node's directory does not know.
-// Until then the directory may be an older copy, and no other member may rely on what it holds. A new member, and one that
-// is the only one, need no introduction.
-func (g *Gossip) Introduced() bool { return g.began() || alone(g.Map(), g.self.ID) }
-
-// began says whether the map lists this start as one that others know of.
-func (g *Gossip) began() bool {
-	self, _ := g.Map().Member(g.self.ID)
-	return self.Began(g.token)
+// DataDirVerified reports whether this node has checked its data directory against another member's
+// map since it started. Until then, the directory might be a stale copy, and other members must not
+// rely on its data. A new member or a cluster's only member needs no check.
+func (g *Gossip) DataDirVerified() bool {
+	return g.startPublished() || isOnlyMember(g.Map(), g.self.ID)
 }
 
-// Vouched is closed once most of the members that this node knew when it started have merged its map and know of no other use
-// of its directory. Of two copies that are started at once it is so for one at most. A lone founder is never vouched for before
-// its next start.
-func (g *Gossip) Vouched() <-chan struct{} { return g.vouched }
+// startPublished reports whether the current start is recorded in this node's Starts.
+func (g *Gossip) startPublished() bool {
+	self, _ := g.Map().Member(g.self.ID)
+	return self.HasStart(g.token)
+}
 
-// Alive says whether memberlist believes that the member runs, whichever start of it. This node is always alive.
+// IdentityConfirmed returns a channel that is closed once a majority of the other members known at
+// startup have merged this node's map without finding another use of its data directory. If two
+// copies of a directory start concurrently, at most one is confirmed. A node that created a cluster
+// alone is not confirmed until its next start.
+func (g *Gossip) IdentityConfirmed() <-chan struct{} { return g.confirmed }
+
+// Alive reports whether the failure detector considers any start of the member alive. This node is
+// always alive.
 func (g *Gossip) Alive(id ring.NodeID) bool {
 	if id == g.self.ID {
 		return true
@@ -125,18 +137,21 @@ func (g *Gossip) Alive(id ring.NodeID) bool {
 	return ok
 }
 
-// Down says whether the member was looked for and is not alive. A node that has only just started holds nobody for down: its
-// peers are to be tried before they are given up.
-func (g *Gossip) Down(id ring.NodeID) bool { return g.looked.Load() && !g.Alive(id) }
+// Down reports whether the member is not alive and this node has already tried to contact its
+// peers. Unlike !Alive, it is false just after startup, so that callers try a peer before treating
+// it as failed.
+func (g *Gossip) Down(id ring.NodeID) bool { return g.dialed.Load() && !g.Alive(id) }
 
-// Peers lists the live nodes other than this one, by ID. Not all need be in the map yet.
+// Peers returns the live nodes other than this one, sorted by ID. Some of them may not be in the
+// map yet.
 func (g *Gossip) Peers() []Peer { return g.table.all() }
 
-// Addr is the host:port that this node advertises for gossip.
+// Addr returns the host:port that this node advertises for gossip.
 func (g *Gossip) Addr() string { return g.self.Gossip }
 
-// Refresh exchanges maps with a member now and returns when what it knew is merged: an exchange that was in flight
-// when Refresh was called does not count. Concurrent calls share one exchange.
+// Refresh exchanges maps with a member and returns once the member's map has been merged. It always
+// waits for an exchange that starts after the call, not one that is already in flight. Concurrent
+// calls may share an exchange.
 func (g *Gossip) Refresh(ctx context.Context, id ring.NodeID) error {
 	if id == g.self.ID {
 		return nil
@@ -156,7 +171,8 @@ func (g *Gossip) Refresh(ctx context.Context, id ring.NodeID) error {
 	}
 }
 
-// rpcAddr is where a member is reached now: a live one says so itself, for others the map does.
+// rpcAddr returns a member's RPC address. It prefers the address that a live member advertises, and
+// falls back to the address in the map.
 func (g *Gossip) rpcAddr(id ring.NodeID) (string, bool) {
 	if p, ok := g.table.peer(id); ok {
 		return p.RPC, true
@@ -165,11 +181,12 @@ func (g *Gossip) rpcAddr(id ring.NodeID) (string, bool) {
 	return r.RPC, ok
 }
 
-// Run gossips until ctx ends, then says goodbye and returns nil; or until this node must stop, and returns ErrLostTime,
-// ErrRemoved or state.ErrNewerRelease. All goroutines it started have then ended.
+// Run gossips until ctx is done, then notifies its peers that it is shutting down and returns nil.
+// If this node must stop first, Run returns [ErrStaleDataDir], [ErrRemoved] or
+// [state.ErrNewerRelease]. All goroutines that it started have exited when it returns.
 func (g *Gossip) Run(ctx context.Context) error {
 	if !g.started.CompareAndSwap(false, true) {
-		return fmt.Errorf("%w: Run may be called once", ErrStopped)
+		return fmt.Errorf("%w: Run may only be called once", ErrStopped)
 	}
 	ml, err := memberlist.Create(g.memberlistConfig(ctx))
 	if err != nil {
@@ -180,12 +197,12 @@ func (g *Gossip) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	g.sync.start(loops)
 	for _, loop := range []func(context.Context){
-		g.watch,
+		g.watchPeers,
 		g.spread,
 		func(ctx context.Context) { g.announce(ctx, ml) },
 		func(ctx context.Context) { g.rejoin(ctx, ml) },
 		g.exchangeAtRandom,
-		g.keepRenewing,
+		g.renewLoop,
 		g.seekAdmission,
 	} {
 		wg.Go(func() { loop(loops) })
@@ -197,25 +214,25 @@ func (g *Gossip) Run(ctx context.Context) error {
 		err = g.failure
 	}
 	if errors.Is(err, ErrRemoved) {
-		g.farewell(ctx)
+		g.announceRemoval(ctx)
 	}
 	stop()
 	g.list.Store(nil)
 	if err := ml.Leave(g.opt.LeaveTimeout); err != nil {
-		g.logger.Debug("leaving without having told a peer", "error", err)
+		g.logger.Debug("failed to notify peers of shutdown", "error", err)
 	}
-	// Dials and streams that still wait, the rejoin loop's among them, end now.
+	// Abort pending dials and streams, including those started by the rejoin loop.
 	g.transport.cancel()
 	wg.Wait()
 	g.sync.stop()
 	if err := ml.Shutdown(); err != nil {
-		g.logger.Debug("memberlist shutdown", "error", err)
+		g.logger.Debug("failed to shut down memberlist", "error", err)
 	}
 	return err
 }
 
-// between is a random duration.
-func between(low, high time.Duration) time.Duration { return low + rand.N(high-low) }
+// randomDuration returns a random duration in [low, high).
+func randomDuration(low, high time.Duration) time.Duration { return low + rand.N(high-low) }
 
-// jitter is d give or take a quarter.
-func jitter(d time.Duration) time.Duration { return between(d*3/4, d*5/4+1) }
+// jitter returns a random duration within 25% of d.
+func jitter(d time.Duration) time.Duration { return randomDuration(d*3/4, d*5/4+1) }

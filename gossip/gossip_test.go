@@ -66,21 +66,21 @@ func TestUpdateRules(t *testing.T) {
 	})
 }
 
-func TestAdvanceRules(t *testing.T) {
+func TestAdvanceStateRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 2)
 		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(time.Second))
 		g, id := nodes[0].g, nodes[1].self.ID
-		if err := g.Advance(nodeID(9), state.Leaving); !errors.Is(err, ErrUnknownMember) {
+		if err := g.AdvanceState(nodeID(9), state.Leaving); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
 		}
-		if err := g.Advance(id, 7); !errors.Is(err, state.ErrInvalid) {
+		if err := g.AdvanceState(id, 7); !errors.Is(err, state.ErrInvalid) {
 			t.Errorf("state 7: %v", err)
 		}
-		if err := g.Advance(id, state.Leaving); err != nil {
+		if err := g.AdvanceState(id, state.Leaving); err != nil {
 			t.Error(err)
 		}
-		if err := g.Advance(id, state.Active); err != nil {
+		if err := g.AdvanceState(id, state.Active); err != nil {
 			t.Errorf("a member that is beyond that: %v", err)
 		}
 		if r, _ := g.Map().Member(id); r.State != state.Leaving || r.Version>>32 != 1 {
@@ -215,8 +215,8 @@ func TestRefresh(t *testing.T) {
 	})
 }
 
-// TestRefreshIsFresh: an exchange that began before the call is not good enough.
-func TestRefreshIsFresh(t *testing.T) {
+// TestRefreshIgnoresInFlightExchange: an exchange that began before the call is not good enough.
+func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
@@ -248,7 +248,7 @@ func TestRefreshIsFresh(t *testing.T) {
 		if r, _ := nodes[0].g.Map().Member(nodes[1].self.ID); r.Zone != "z" {
 			t.Fatal("Refresh was content with an exchange of before")
 		}
-		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeNews); got < 1 {
+		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeChanged); got < 1 {
 			t.Error("no news counted")
 		}
 	})
@@ -256,14 +256,14 @@ func TestRefreshIsFresh(t *testing.T) {
 
 func vouched(d *node) bool {
 	select {
-	case <-d.g.Vouched():
+	case <-d.g.IdentityConfirmed():
 		return true
 	default:
 		return false
 	}
 }
 
-func TestVouched(t *testing.T) {
+func TestIdentityConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		a, b := newNode(t, net, 1), newNode(t, net, 2)
@@ -294,7 +294,7 @@ func TestVouched(t *testing.T) {
 	})
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)
 		d.self.Boot = 1
@@ -343,7 +343,7 @@ func TestStartKeepsStateAndBits(t *testing.T) {
 		d.self.Zone = "moved"
 		d.start()
 		r, _ := d.g.Map().Member(d.self.ID)
-		if r.State != state.Active || r.Settled.Count() != 16 || r.Boot != 2 || r.Version != state.FirstVersion(2) || r.Zone != "moved" || r.Epoch != 6 {
+		if r.State != state.Active || r.InSync.Count() != 16 || r.Boot != 2 || r.Version != state.FirstVersion(2) || r.Zone != "moved" || r.Epoch != 6 {
 			t.Fatalf("got %+v", r)
 		}
 		if got, _ := d.saved().Member(d.self.ID); got.Boot != 2 {
@@ -369,7 +369,7 @@ func TestMetrics(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := testutil.GatherAndCompare(reg, strings.NewReader(`
-# HELP starling_members Members in the cluster map, by state and by whether this node believes them alive.
+# HELP starling_members Number of members in the cluster map, by state and by liveness as seen from this node.
 # TYPE starling_members gauge
 starling_members{alive="false",state="active"} 0
 starling_members{alive="true",state="active"} 1
@@ -404,7 +404,7 @@ starling_members{alive="true",state="removed"} 0
 	})
 }
 
-func TestAliveForStrangersAndSelf(t *testing.T) {
+func TestAliveForUnknownNodesAndSelf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)
 		d.found()

@@ -26,7 +26,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 			}
 		},
 		"a change in the same start": func(t *testing.T, nodes []*node) {
-			if err := nodes[1].g.Update(func(m *state.Member) { m.Settled = m.Settled.With(3) }); err != nil {
+			if err := nodes[1].g.Update(func(m *state.Member) { m.InSync = m.InSync.With(3) }); err != nil {
 				t.Fatal(err)
 			}
 		},
@@ -42,7 +42,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 				t.Fatal(err)
 			}
 			waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
-			if err := g.Witness(1, []ring.NodeID{nodes[1].self.ID}); err != nil {
+			if err := g.RecordSavedEpoch(1, []ring.NodeID{nodes[1].self.ID}); err != nil {
 				t.Fatal(err)
 			}
 		},
@@ -65,7 +65,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 					wantLostTime(t, nodes[1].wait())
 					nodes[1].host.unplug()
 				}
-				if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); !errors.Is(err, ErrLostTime) {
+				if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); !errors.Is(err, ErrStaleDataDir) {
 					t.Errorf("Update afterwards: %v", err)
 				}
 				nodes[1].net.split()
@@ -97,18 +97,18 @@ func known(nodes []*node, i int) func() bool {
 	return func() bool {
 		m := nodes[0].g.Map()
 		r, _ := m.Member(nodes[i].self.ID)
-		return r.Boot == nodes[i].self.Boot && nodes[i].g.Introduced() && agree(nodes, len(m.Members))()
+		return r.Boot == nodes[i].self.Boot && nodes[i].g.DataDirVerified() && agree(nodes, len(m.Members))()
 	}
 }
 
 func wantLostTime(t *testing.T, err error) {
 	t.Helper()
-	if !errors.Is(err, ErrLostTime) || !strings.Contains(err.Error(), "empty data directory") {
+	if !errors.Is(err, ErrStaleDataDir) || !strings.Contains(err.Error(), "empty data directory") {
 		t.Fatalf("got %v", err)
 	}
 }
 
-func TestOwnMapShowsLostTime(t *testing.T) {
+func TestOwnMapRevealsStaleDataDir(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)
 		later := d.self
@@ -136,7 +136,7 @@ func TestRestoredDirectoryAlone(t *testing.T) {
 		for range 20 {
 			nodes[1].start()
 			time.Sleep(time.Minute)
-			if err := nodes[1].g.Update(func(m *state.Member) { m.Settled = nil }); !errors.Is(err, ErrNotIntroduced) || nodes[1].g.Introduced() {
+			if err := nodes[1].g.Update(func(m *state.Member) { m.InSync = nil }); !errors.Is(err, ErrDataDirUnverified) || nodes[1].g.DataDirVerified() {
 				t.Fatalf("alone: %v", err)
 			}
 			nodes[1].crash()
@@ -151,8 +151,8 @@ func TestRestoredDirectoryAlone(t *testing.T) {
 	})
 }
 
-// TestCopyOfAFounder: it knows of nobody else, as others joined later.
-func TestCopyOfAFounder(t *testing.T) {
+// TestStaleCopyOfFirstMember: it knows of nobody else, as others joined later.
+func TestStaleCopyOfFirstMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		a, b := newNode(t, net, 1), newNode(t, net, 2)
@@ -174,8 +174,8 @@ func TestCopyOfAFounder(t *testing.T) {
 	})
 }
 
-// TestStartsThatNobodyHearsOf: a node that is killed again and again in the first moments of its start is no copy.
-func TestStartsThatNobodyHearsOf(t *testing.T) {
+// TestUnpublishedStartsAreNotStale: a node that is killed again and again in the first moments of its start is no copy.
+func TestUnpublishedStartsAreNotStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
@@ -238,7 +238,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 		net.split(nodes[0].ip, twin.ip)
 		twin.start()
 		nodes[2].start()
-		waittest.Eventually(t, "each is taken in by one member", func() bool { return twin.g.Introduced() && nodes[2].g.Introduced() }, waittest.Within(10*time.Second))
+		waittest.Eventually(t, "each is taken in by one member", func() bool { return twin.g.DataDirVerified() && nodes[2].g.DataDirVerified() }, waittest.Within(10*time.Second))
 		time.Sleep(time.Minute)
 		if vouched(twin) || vouched(nodes[2]) {
 			t.Error("the word of one member was enough to go on as before")
@@ -280,8 +280,8 @@ func TestCopyOfARunningNode(t *testing.T) {
 	})
 }
 
-// TestRefusedCopyHarmsNobody: a copy that runs alone for long is met by the node that goes on. The copy stops.
-func TestRefusedCopyHarmsNobody(t *testing.T) {
+// TestRejectedCopyDoesNotStopOriginal: a copy that runs alone for long is met by the node that goes on. The copy stops.
+func TestRejectedCopyDoesNotStopOriginal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
@@ -307,7 +307,7 @@ func TestRemovedNodeStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
-		if err := nodes[0].g.Advance(nodes[2].self.ID, state.Removed); err != nil {
+		if err := nodes[0].g.AdvanceState(nodes[2].self.ID, state.Removed); err != nil {
 			t.Fatal(err)
 		}
 		err := nodes[2].wait()
@@ -344,12 +344,12 @@ func TestNodeRemovesItself(t *testing.T) {
 	})
 }
 
-func TestANodeQuitsOnlyOnceAMemberThatStaysKnows(t *testing.T) {
+func TestQuitWaitsForRemainingMemberToSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		stayer, other, leaver := nodes[0], nodes[1], nodes[2]
-		if err := other.g.Advance(other.self.ID, state.Leaving); err != nil {
+		if err := other.g.AdvanceState(other.self.ID, state.Leaving); err != nil {
 			t.Fatal(err)
 		}
 		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
@@ -376,8 +376,8 @@ func TestANodeQuitsOnlyOnceAMemberThatStaysKnows(t *testing.T) {
 	})
 }
 
-// TestForeignClusterIsRefused: an address of this cluster was given to a node of another one.
-func TestForeignClusterIsRefused(t *testing.T) {
+// TestForeignClusterIsRejected: an address of this cluster was given to a node of another one.
+func TestForeignClusterIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
@@ -396,7 +396,7 @@ func TestForeignClusterIsRefused(t *testing.T) {
 		if err := nodes[0].g.Refresh(t.Context(), nodes[1].self.ID); !errors.Is(err, state.ErrForeignCluster) {
 			t.Fatalf("refresh from a stranger: %v", err)
 		}
-		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeRefused); got < 1 {
+		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeRejected); got < 1 {
 			t.Error("no refused exchange counted")
 		}
 		time.Sleep(2 * time.Minute)

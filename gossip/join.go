@@ -20,55 +20,68 @@ import (
 )
 
 const (
-	// defaultRPCPort is meant by a join address without a port.
+	// defaultRPCPort is used for a join address that has no port.
 	defaultRPCPort = 4701
-	// maxJoinAddrs bounds JoinOptions.Addrs and Options.Seeds.
+	// maxJoinAddrs is the maximum length of JoinOptions.Addrs and Options.Seeds.
 	maxJoinAddrs = 64
-	joinTimeout  = 2 * time.Second // of one try of one address
+	joinTimeout  = 2 * time.Second // limit for one attempt on one address
 
 	firstJoinPause, maxJoinPause = 100 * time.Millisecond, 2 * time.Second
-	// joinLogEvery is between two reports of a join that waits.
+	// joinLogEvery is the minimum interval between log messages while Join is waiting.
 	joinLogEvery = 10 * time.Second
 )
 
-// JoinOptions say which cluster a fresh node asks for, and what it insists on.
+// JoinOptions configures [Join]: where a new node looks for its cluster, and which settings it
+// requires.
 type JoinOptions struct {
-	// Addrs are RPC addresses, host:port or host alone for port 4701. The ports of a node are neighbours and easily
-	// mixed up, so the one below and the one above are tried too.
+	// Addrs lists RPC addresses, as host:port or as a bare host for port 4701. A node's ports are
+	// consecutive and easily confused, so Join also tries the ports directly below and above.
 	Addrs []string
-	// Fetch asks one address for its map.
+	// Fetch requests the map from one address.
 	Fetch Exchanger
-	// ID, Name and RPC are the node's own, as in Options.Self.
+	// ID, Name and RPC identify this node, as in Options.Self.
 	ID        ring.NodeID
 	Name, RPC string
-	// Replace, if not empty, is the name or ID of the member that the node is to replace; see [Options].
+	// Replace, if not empty, is the name or ID of the member that this node replaces. See
+	// [Options].
 	Replace string
-	// Cluster, if not zero, is the only cluster to join: the one the data directory belongs to.
+	// Cluster, if not zero, is the ID of the cluster that the data directory belongs to. Join
+	// rejects any other cluster.
 	Cluster [16]byte
-	// Partitions and Replicas are those the user insists on; 0 takes the cluster's.
+	// Partitions and Replicas, if not zero, must match the cluster's settings.
 	Partitions, Replicas int
-	// Lookup finds the addresses of a host name, which may stand for several nodes; nil: each name is one node.
+	// Lookup resolves a host name, which may refer to several nodes. If it is nil, each name is
+	// treated as one node.
 	Lookup func(ctx context.Context, host string) ([]string, error)
-	// Found creates a cluster; nil: this node never does. Join calls it where the join addresses are those of new nodes,
-	// and it is this node's turn; see found.go. From then on this node must not answer others as a [Newcomer]. Found
-	// calls alone, and creates the cluster only where that is nil. If it fails, this node is a newcomer again, and Join
-	// goes on.
-	Found func(ctx context.Context, alone func(context.Context) error) (state.Map, error)
-	// Waits hears after every round why this node has no cluster yet; nil: nobody does.
-	Waits func(error)
+	// CreateCluster creates a new cluster. If it is nil, this node never creates one. Join calls it
+	// when all join addresses belong to new nodes and this node has the lowest ID (see create.go).
+	//
+	// CreateCluster must first stop this node from responding with a [NewcomerMap], then call
+	// checkStillNew, and create the cluster only if that returns nil. If it fails, the node must
+	// respond as a newcomer again, and Join keeps trying.
+	CreateCluster func(ctx context.Context, checkStillNew func(context.Context) error) (state.Map, error)
+	// OnWait, if non-nil, is called after each unsuccessful round with the reason that this node
+	// has no cluster yet.
+	OnWait func(error)
 	// Logger may be nil.
 	Logger *slog.Logger
 }
 
-// Join asks the join addresses, for as long as ctx allows, until a node answers that belongs to a cluster, and returns
-// that cluster's map. It changes nothing there: the caller saves the map and gives it to New, which adds the node. Where
-// all of them are new, one founds the cluster, by its JoinOptions.Found. Join gives up at once where waiting cannot help:
-// state.ErrSettings if the cluster has other Partitions or Replicas, or this build cannot serve it; state.ErrNameTaken;
-// state.ErrNewerRelease; state.ErrForeignCluster; ErrRemoved; ErrLostTime if the node is a member already, and its directory does not know;
-// state.ErrUnknownMember or state.ErrInvalid if the node cannot replace whom it is to replace.
+// Join polls the join addresses until a member of a cluster responds or ctx is done, and returns
+// that cluster's map. It does not modify the cluster: the caller saves the map and passes it to
+// [New], which adds this node. If all addresses belong to new nodes, one of them creates the
+// cluster through JoinOptions.CreateCluster.
+//
+// Join fails immediately on errors that a retry cannot fix:
+//
+//   - [state.ErrSettings] if Partitions or Replicas do not match, or this build cannot serve the
+//     cluster.
+//   - [ErrStaleDataDir] if the node is already a member but its data directory has no map.
+//   - [state.ErrUnknownMember] or [state.ErrInvalid] if the requested replacement is not possible.
+//   - [state.ErrNameTaken], [state.ErrNewerRelease], [state.ErrForeignCluster] or [ErrRemoved].
 func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	if o.Fetch == nil {
-		return state.Map{}, fmt.Errorf("%w: Fetch is needed", ErrOptions)
+		return state.Map{}, fmt.Errorf("%w: Fetch is required", ErrOptions)
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -79,33 +92,33 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	if len(o.Addrs) == 0 {
 		return state.Map{}, fmt.Errorf("%w: no join address", ErrOptions)
 	}
-	started, reported := time.Now(), time.Time{}
+	started, lastLogged := time.Now(), time.Time{}
 	for failures := 1; ; failures++ {
 		targets := o.targets(ctx)
-		m, answers := askAll(ctx, o.Fetch, targets)
+		m, results := fetchAny(ctx, o.Fetch, targets)
 		if !m.Settings.IsZero() {
-			if err := o.accept(m); err != nil {
+			if err := o.checkMap(m); err != nil {
 				return state.Map{}, err
 			}
 			o.Logger.Info("found the cluster", "settings", m.Settings.String(), "members", len(m.Members))
 			return m, nil
 		}
-		err := errors.Join(answers...)
+		err := errors.Join(results...)
 		if errors.Is(err, state.ErrNewerRelease) {
 			return state.Map{}, err
 		}
-		if o.Found != nil && o.turn(targets, answers) {
-			m, err = o.Found(ctx, func(ctx context.Context) error { return o.alone(ctx, targets, answers) })
+		if o.CreateCluster != nil && o.shouldCreate(targets, results) {
+			m, err = o.CreateCluster(ctx, func(ctx context.Context) error { return o.checkStillNew(ctx, targets, results) })
 			if err == nil {
 				return m, nil
 			}
 		}
-		if o.Waits != nil {
-			o.Waits(err)
+		if o.OnWait != nil {
+			o.OnWait(err)
 		}
-		if time.Since(reported) >= joinLogEvery {
-			reported = time.Now()
-			o.Logger.Info("waiting for a join address to answer with a cluster map", "addresses", o.Addrs,
+		if time.Since(lastLogged) >= joinLogEvery {
+			lastLogged = time.Now()
+			o.Logger.Info("waiting for a join address to respond with a cluster map", "addresses", o.Addrs,
 				"waited", time.Since(started).Round(time.Second), "error", err)
 		}
 		if sleep.For(ctx, jitter(backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures))) != nil {
@@ -114,18 +127,17 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	}
 }
 
-// accept checks the cluster's map against what the node insists on.
-func (o JoinOptions) accept(m state.Map) error {
+// checkMap returns an error if this node cannot join the cluster described by m.
+func (o JoinOptions) checkMap(m state.Map) error {
 	s := m.Settings
 	switch {
 	case o.Cluster != [16]byte{} && o.Cluster != s.Cluster:
-		return fmt.Errorf("%w: this data directory belongs to cluster %x, the join address to cluster %x: correct the join "+
-			"addresses or start with an empty data directory", state.ErrForeignCluster, o.Cluster, s.Cluster)
+		return fmt.Errorf("%w: this data directory belongs to cluster %x, but the join address belongs to cluster %x: correct the join addresses or start with an empty data directory", state.ErrForeignCluster, o.Cluster, s.Cluster)
 	case o.Partitions != 0 && o.Partitions != int(s.Partitions):
-		return fmt.Errorf("%w: this node is configured for %d partitions, cluster %x has %d for ever: configure %d, or none",
+		return fmt.Errorf("%w: this node is configured for %d partitions, but cluster %x was created with %d: configure %d or leave the setting unset",
 			state.ErrSettings, o.Partitions, s.Cluster, s.Partitions, s.Partitions)
 	case o.Replicas != 0 && o.Replicas != int(s.Replicas):
-		return fmt.Errorf("%w: this node is configured for %d replicas, cluster %x has %d for ever: configure %d, or none",
+		return fmt.Errorf("%w: this node is configured for %d replicas, but cluster %x was created with %d: configure %d or leave the setting unset",
 			state.ErrSettings, o.Replicas, s.Cluster, s.Replicas, s.Replicas)
 	}
 	if err := s.Validate(); err != nil {
@@ -133,33 +145,34 @@ func (o JoinOptions) accept(m state.Map) error {
 	}
 	self := state.Member{ID: o.ID, Name: o.Name, RPC: o.RPC, State: state.Joining}
 	if r, known := m.Member(o.ID); known && r.State != state.Removed {
-		return lostTime(self, "it is a member already, and this directory has no cluster map")
+		return staleDataDirError(self, "the node is already a member, but this directory has no cluster map")
 	}
 	var replaced ring.NodeID
 	if o.Replace != "" {
 		r, err := m.Find(o.Replace)
 		if err != nil {
-			return fmt.Errorf("gossip: finding the member to replace: %w", err)
+			return fmt.Errorf("gossip: find the member to replace: %w", err)
 		}
 		replaced = r.ID
 	}
-	_, err := enter(m, self, replaced)
+	_, err := withSelf(m, self, replaced)
 	return err
 }
 
-// target is an address to ask. One that a host name shares with others is not alone.
+// target is an address to query. shared is true if it is one of several addresses that a host name
+// resolved to.
 type target struct {
 	addr   string
 	shared bool
-	err    error // why it cannot be asked
+	err    error // set if the address could not be resolved
 }
 
-// targets are the join addresses, with all the addresses that a name stands for: behind one there may be a node that
-// knows the cluster, and behind another one that does not.
+// targets expands the join addresses to all addresses that their host names resolve to. Each must
+// be queried, because one node behind a name may belong to a cluster while another does not.
 func (o JoinOptions) targets(ctx context.Context) []target {
 	targets := make([]target, 0, len(o.Addrs))
 	for _, join := range o.Addrs {
-		host, port, _ := splitJoin(join) // checked by Join
+		host, port, _ := splitJoin(join) // Join has already validated the address
 		if _, notIP := netip.ParseAddr(host); notIP == nil || o.Lookup == nil {
 			targets = append(targets, target{addr: join})
 			continue
@@ -167,7 +180,7 @@ func (o JoinOptions) targets(ctx context.Context) []target {
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 		ips, err := o.Lookup(ctx, host)
 		cancel()
-		ips = oneFamily(ips)
+		ips = preferIPv4(ips)
 		switch {
 		case err != nil:
 			targets = append(targets, target{addr: join, err: fmt.Errorf("%s: %w", join, err)})
@@ -182,8 +195,9 @@ func (o JoinOptions) targets(ctx context.Context) []target {
 	return targets
 }
 
-// oneFamily leaves the IPv4 addresses, if there are any: a node may have one of each family.
-func oneFamily(ips []string) []string {
+// preferIPv4 returns only the IPv4 addresses if there are any, so that a dual-stack node is not
+// counted twice.
+func preferIPv4(ips []string) []string {
 	isIPv6 := func(ip string) bool { return strings.Contains(ip, ":") }
 	if v4 := slices.DeleteFunc(slices.Clone(ips), isIPv6); len(v4) > 0 {
 		return v4
@@ -191,31 +205,31 @@ func oneFamily(ips []string) []string {
 	return ips
 }
 
-// askAll asks all addresses at once. It returns the first map with settings, or why there is none: what each target
-// answered, in their order.
-func askAll(ctx context.Context, fetch Exchanger, targets []target) (state.Map, []error) {
+// fetchAny queries all targets concurrently and returns the first map that has settings. If there
+// is none, it returns one error per target, in order.
+func fetchAny(ctx context.Context, fetch Exchanger, targets []target) (state.Map, []error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	type answer struct {
+	type response struct {
 		from int
 		m    state.Map
 		err  error
 	}
-	answers := make(chan answer, len(targets))
+	responses := make(chan response, len(targets))
 	for i, t := range targets {
 		wg.Go(func() {
-			a := answer{from: i, err: t.err}
+			a := response{from: i, err: t.err}
 			if a.err == nil {
-				a.m, a.err = ask(ctx, fetch, t.addr)
+				a.m, a.err = fetchNearbyPorts(ctx, fetch, t.addr)
 			}
-			answers <- a
+			responses <- a
 		})
 	}
 	errs := make([]error, len(targets))
 	for range targets {
-		a := <-answers
+		a := <-responses
 		if a.err == nil {
 			return a.m, nil
 		}
@@ -224,15 +238,16 @@ func askAll(ctx context.Context, fetch Exchanger, targets []target) (state.Map, 
 	return state.Map{}, errs
 }
 
-// ask tries one join address, and then its neighbours. The error is that of the address as it was given.
-func ask(ctx context.Context, fetch Exchanger, join string) (state.Map, error) {
+// fetchNearbyPorts tries a join address and then its adjacent ports. If all fail, it returns the
+// error for the original address.
+func fetchNearbyPorts(ctx context.Context, fetch Exchanger, join string) (state.Map, error) {
 	addrs, err := candidates(join)
 	if err != nil {
 		return state.Map{}, err
 	}
 	var first error
 	for _, addr := range addrs {
-		m, err := askOne(ctx, fetch, addr)
+		m, err := fetchOne(ctx, fetch, addr)
 		if err == nil {
 			return m, nil
 		}
@@ -240,13 +255,13 @@ func ask(ctx context.Context, fetch Exchanger, join string) (state.Map, error) {
 			first = err
 		}
 		if errors.As(first, new(*newcomerError)) {
-			break // there is a node at the very address
+			break // a node responded at the exact address, so the port is correct
 		}
 	}
 	return state.Map{}, first
 }
 
-func askOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, error) {
+func fetchOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	m, err := fetch.Exchange(ctx, addr, state.Map{})
@@ -257,15 +272,15 @@ func askOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, error
 		if len(m.Members) == 1 {
 			return state.Map{}, &newcomerError{addr, m.Members[0].ID}
 		}
-		return state.Map{}, fmt.Errorf("%s has joined no cluster yet", addr)
+		return state.Map{}, fmt.Errorf("%s has not joined a cluster yet", addr)
 	}
 	return m, nil
 }
 
-// checkAddrs refuses join addresses that could never be dialled.
+// checkAddrs returns an error if there are too many join addresses or one is malformed.
 func checkAddrs(addrs []string) error {
 	if len(addrs) > maxJoinAddrs {
-		return fmt.Errorf("%w: %d join addresses, at most %d", ErrOptions, len(addrs), maxJoinAddrs)
+		return fmt.Errorf("%w: %d join addresses exceed the limit of %d", ErrOptions, len(addrs), maxJoinAddrs)
 	}
 	for _, addr := range addrs {
 		if _, err := candidates(addr); err != nil {
@@ -275,8 +290,8 @@ func checkAddrs(addrs []string) error {
 	return nil
 }
 
-// candidates are the addresses that a join address may mean, the likeliest first: HTTP, RPC and gossip ports are
-// consecutive by default.
+// candidates returns the addresses to try for a join address, most likely first. It includes the
+// adjacent ports because the HTTP, RPC and gossip ports are consecutive by default.
 func candidates(join string) ([]string, error) {
 	host, port, err := splitJoin(join)
 	if err != nil {
@@ -284,7 +299,7 @@ func candidates(join string) ([]string, error) {
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || n == 0 {
-		return nil, fmt.Errorf("port %q: want a number from 1 to 65535", port)
+		return nil, fmt.Errorf("port %q: must be a number from 1 to 65535", port)
 	}
 	var list []string
 	for _, p := range []uint64{n, n - 1, n + 1} {
@@ -295,7 +310,8 @@ func candidates(join string) ([]string, error) {
 	return list, nil
 }
 
-// splitJoin takes host:port apart, or a host alone: a name, an IPv4 address, an IPv6 address with or without brackets.
+// splitJoin splits a join address into host and port, using the default RPC port if there is none.
+// The host may be a name, an IPv4 address, or an IPv6 address with or without brackets.
 func splitJoin(join string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(join)
 	if err != nil {
@@ -305,7 +321,7 @@ func splitJoin(join string) (host, port string, err error) {
 		}
 	}
 	if host == "" {
-		return "", "", errors.New("no host")
+		return "", "", errors.New("missing host")
 	}
 	return host, port, nil
 }

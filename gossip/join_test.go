@@ -92,14 +92,14 @@ func TestJoinWaitsForAPeer(t *testing.T) {
 	})
 }
 
-// TestJoinTakesNoMapWithoutACluster: two fresh nodes that ask each other found no cluster.
-func TestJoinTakesNoMapWithoutACluster(t *testing.T) {
+// TestJoinIgnoresMapWithoutSettings: two fresh nodes that ask each other found no cluster.
+func TestJoinIgnoresMapWithoutSettings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fetch := exchangeFunc(func(context.Context, string, state.Map) (state.Map, error) { return state.Map{}, nil })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, err := Join(ctx, JoinOptions{Addrs: []string{"n1"}, Fetch: fetch, ID: nodeID(1), Name: "n1"})
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no cluster yet") {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "not joined a cluster yet") {
 			t.Fatalf("got %v", err)
 		}
 	})
@@ -111,7 +111,7 @@ func (f exchangeFunc) Exchange(ctx context.Context, addr string, mine state.Map)
 	return f(ctx, addr, mine)
 }
 
-func TestJoinRefuses(t *testing.T) {
+func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 	taken := state.Member{ID: nodeID(1), Name: "n1", Weight: 100, State: state.Active, Boot: 1, Version: 1<<32 | 1}
 	taken.RPC = "10.0.0.1:4701"
 	gone := taken
@@ -133,20 +133,20 @@ func TestJoinRefuses(t *testing.T) {
 		{"the same settings", m, func(o *JoinOptions) { o.Partitions, o.Replicas = 16, 3 }, nil, ""},
 		{"the cluster of the directory", m, func(o *JoinOptions) { o.Cluster = m.Settings.Cluster }, nil, ""},
 		{"the name of a removed member", m, func(o *JoinOptions) { o.Name = "n2" }, nil, ""},
-		{"the ID of a member", m, func(o *JoinOptions) { o.ID, o.Name = nodeID(1), "n1" }, ErrLostTime, "empty data directory"},
+		{"the ID of a member", m, func(o *JoinOptions) { o.ID, o.Name = nodeID(1), "n1" }, ErrStaleDataDir, "empty data directory"},
 		{"a member to replace", m, func(o *JoinOptions) { o.Replace = "n1" }, nil, ""},
 		{"it and its name", m, func(o *JoinOptions) { o.Replace, o.Name = nodeID(1).String(), "n1" }, nil, ""},
 		{"a removed one to replace", m, func(o *JoinOptions) { o.Replace = "n2" }, nil, ""},
 		{"a stranger to replace", m, func(o *JoinOptions) { o.Replace = "n7" }, state.ErrUnknownMember, "n1 (" + nodeID(1).String() + ", active)"},
-		{"one that is replaced", replaced, func(o *JoinOptions) { o.Replace = "n2" }, state.ErrInvalid, "was replaced by"},
+		{"one that is replaced", replaced, func(o *JoinOptions) { o.Replace = "n2" }, state.ErrInvalid, "was already replaced by"},
 		{"itself", m, func(o *JoinOptions) { o.ID, o.Replace = nodeID(2), "n2" }, ErrRemoved, "empty data directory"},
 		{"the name of a lost disk", m, func(o *JoinOptions) { o.Name, o.RPC = "n1", "10.0.0.1:4701" }, nil, ""},
-		{"other partitions", m, func(o *JoinOptions) { o.Partitions = 1024 }, state.ErrSettings, "configure 16, or none"},
-		{"other replicas", m, func(o *JoinOptions) { o.Replicas = 2 }, state.ErrSettings, "configure 3, or none"},
+		{"other partitions", m, func(o *JoinOptions) { o.Partitions = 1024 }, state.ErrSettings, "configure 16 or leave the setting unset"},
+		{"other replicas", m, func(o *JoinOptions) { o.Replicas = 2 }, state.ErrSettings, "configure 3 or leave the setting unset"},
 		{"a taken name", m, func(o *JoinOptions) { o.Name = "n1" }, state.ErrNameTaken, "choose another name"},
 		{"a removed ID", m, func(o *JoinOptions) { o.ID = nodeID(2) }, ErrRemoved, "empty data directory"},
 		{"another cluster", m, func(o *JoinOptions) { o.Cluster[0] = 9 }, state.ErrForeignCluster, "empty data directory"},
-		{"an unknown hash", newer, func(*JoinOptions) {}, state.ErrSettings, "run a release that knows it"},
+		{"an unknown hash", newer, func(*JoinOptions) {}, state.ErrSettings, "run a release that supports the cluster's version"},
 		{"no addresses", m, func(o *JoinOptions) { o.Addrs = nil }, ErrOptions, "no join address"},
 		{"a malformed address", m, func(o *JoinOptions) { o.Addrs = []string{"a:b"} }, ErrOptions, `"a:b"`},
 		{"too many addresses", m, func(o *JoinOptions) { o.Addrs = make([]string, 65) }, ErrOptions, "65"},
@@ -165,7 +165,7 @@ func TestJoinRefuses(t *testing.T) {
 	}
 }
 
-func TestNewClusterFillsIn(t *testing.T) {
+func TestNewClusterAppliesDefaults(t *testing.T) {
 	self := state.Member{ID: nodeID(1), Name: "n1", Weight: 100, Boot: 1}
 	a, err := NewCluster(state.Settings{}, self)
 	if err != nil {
@@ -181,7 +181,7 @@ func TestNewClusterFillsIn(t *testing.T) {
 	if a.Settings.Cluster == b.Settings.Cluster || a.Settings.Secret == b.Settings.Secret || a.Settings.Secret == [32]byte{} {
 		t.Fatal("cluster IDs or secrets are not random")
 	}
-	if r, _ := a.Member(self.ID); r.State != state.Active || r.Settled.Count() != 1024 {
+	if r, _ := a.Member(self.ID); r.State != state.Active || r.InSync.Count() != 1024 {
 		t.Fatalf("got %+v", r)
 	}
 	if _, err := NewCluster(state.Settings{Partitions: 3}, self); !errors.Is(err, state.ErrSettings) {

@@ -16,9 +16,9 @@ type Keyring struct {
 	ring memberlist.Keyring
 }
 
-// Set makes keys, of 32 bytes each, those that are accepted, and the first of them the one that
-// encrypts. Without any the ring stays as it is: memberlist takes an empty one as leave to send
-// and accept plain traffic.
+// Set replaces the accepted keys with keys, which must be 32 bytes each, and uses the first for
+// encryption. It does nothing if keys is empty, because an empty keyring would make memberlist send
+// and accept unencrypted traffic.
 func (k *Keyring) Set(keys [][]byte) error {
 	if len(keys) == 0 {
 		return nil
@@ -29,8 +29,8 @@ func (k *Keyring) Set(keys [][]byte) error {
 	unwanted := func(key []byte) bool {
 		return !slices.ContainsFunc(keys, func(wanted []byte) bool { return bytes.Equal(key, wanted) })
 	}
-	// Keys go from the end: to remove any other, memberlist 0.7.0 shifts the slice that its
-	// packet reader may be looking at.
+	// Remove keys only from the end. To remove any other key, memberlist 0.7.0 shifts a slice that
+	// its packet reader may be using concurrently.
 	for have := k.ring.GetKeys(); err == nil && slices.ContainsFunc(have, unwanted); have = k.ring.GetKeys() {
 		err = k.ring.RemoveKey(have[len(have)-1])
 	}

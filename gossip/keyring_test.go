@@ -20,7 +20,7 @@ func (d *node) hold(letters string) {
 	}
 }
 
-func TestWhoGossipsWithWhom(t *testing.T) {
+func TestSecurityLevelCompatibility(t *testing.T) {
 	for _, tc := range []struct {
 		a, b         certs.Level
 		aKeys, bKeys string

@@ -14,28 +14,32 @@ import (
 	"starling/ring"
 )
 
-// Pauses of Run's loops.
+// Delays used by the background loops.
 const (
-	// publishPause is between two announcements of this node's map hash.
+	// publishPause is the minimum interval between two broadcasts of this node's map hash.
 	publishPause = 50 * time.Millisecond
-	// The random pause before a peer's map is fetched because its hash differs: the peer may be about to hear what
-	// this node knows, and both would ask each other.
+	// A node waits a random delay in this range before it fetches the map of a peer whose hash
+	// differs. The peer may be about to receive the same change, and without a delay both nodes
+	// would start an exchange.
 	minDiffPause, maxDiffPause = 20 * time.Millisecond, 100 * time.Millisecond
-	// The random pause before a map that was merged, not changed here, is passed on to peers that have not announced
-	// the same hash by then.
+	// A node waits a random delay in this range before it forwards a change received from another
+	// node. It skips peers that have announced the same hash by then.
 	minSpreadPause, maxSpreadPause = 200 * time.Millisecond, 500 * time.Millisecond
-	// batchPause lets changes pile up in a large cluster, where acting on each means a walk through all peers.
+	// batchPause batches changes in a large cluster, where handling each change requires a pass
+	// over all peers.
 	batchPause = 200 * time.Millisecond
-	// farewellTimeout bounds telling others that this node removed itself.
-	farewellTimeout = 2 * time.Second
+	// announceRemovalTimeout limits the time spent notifying peers that this node has removed
+	// itself.
+	announceRemovalTimeout = 2 * time.Second
 )
 
-// spreadPeers is how many random peers a change of the map is given to. Each of them passes it on.
+// spreadPeers is the number of random peers that a map change is sent to. Each of them forwards it
+// in turn.
 const spreadPeers = 8
 
-// watch asks peers for their maps whose hash differs from this node's, and any that could vouch for it while none has;
-// it logs and counts who comes and goes.
-func (g *Gossip) watch(ctx context.Context) {
+// watchPeers reacts to changes in the peer table. It logs liveness changes, and schedules exchanges
+// with peers whose map hash differs or whose confirmation of this node's identity is still needed.
+func (g *Gossip) watchPeers(ctx context.Context) {
 	before := map[ring.NodeID]Peer{}
 	for {
 		select {
@@ -45,27 +49,28 @@ func (g *Gossip) watch(ctx context.Context) {
 		}
 		now := maps.Collect(g.table.each)
 		g.logLiveness(before, now)
-		isLarge := large(g.Map())
+		largeCluster := isLarge(g.Map())
 		for id, p := range now {
 			switch {
-			case g.needsVouch(id):
-				g.sync.ask(id, always, between(minDiffPause, maxDiffPause))
-			case isLarge:
-				// Its hash is out of date. If it was away, either side may have missed a change.
+			case g.needsConfirmation(id):
+				g.sync.schedule(id, always, randomDuration(minDiffPause, maxDiffPause))
+			case largeCluster:
+				// Large clusters do not broadcast hashes, so the peer's hash is stale. If the peer
+				// was down, either side may have missed a change.
 				if before[id].Boot != p.Boot {
 					wake(g.toSpread)
 				}
 			case p.MapHash != g.MapHash():
-				g.sync.ask(id, ifDifferent, between(minDiffPause, maxDiffPause))
+				g.sync.schedule(id, ifDifferent, randomDuration(minDiffPause, maxDiffPause))
 			}
 		}
-		if before = now; isLarge {
+		if before = now; largeCluster {
 			_ = sleep.For(ctx, batchPause)
 		}
 	}
 }
 
-// logLiveness logs and counts who came and went.
+// logLiveness logs and counts the peers that came up or went down.
 func (g *Gossip) logLiveness(before, now map[ring.NodeID]Peer) {
 	for id, p := range now {
 		if old, ok := before[id]; !ok || old.Boot != p.Boot {
@@ -85,10 +90,11 @@ func (g *Gossip) name(id ring.NodeID) string {
 	if r, ok := g.Map().Member(id); ok {
 		return r.Name
 	}
-	return id.String() // its record is on its way
+	return id.String() // the peer's record has not arrived yet
 }
 
-// spread gives a changed map to some peers: at once if the change was made here, else after they had time to ask.
+// spread pushes each map change to a few peers. It sends local changes immediately, and forwards
+// other changes after a delay that lets the peers fetch them first.
 func (g *Gossip) spread(ctx context.Context) {
 	for {
 		select {
@@ -96,27 +102,28 @@ func (g *Gossip) spread(ctx context.Context) {
 			return
 		case <-g.toSpread:
 		}
-		here := g.changedHere.Swap(false)
+		local := g.changedLocally.Swap(false)
 		m, peers := g.Map(), g.table.sample(spreadPeers)
-		if next, ok := g.neighbour(m); ok {
+		if next, ok := g.nextPeer(m); ok {
 			peers = append(peers, next)
 		}
 		for _, p := range peers {
 			pause := time.Duration(0)
-			if !here {
-				pause = between(minSpreadPause, maxSpreadPause)
+			if !local {
+				pause = randomDuration(minSpreadPause, maxSpreadPause)
 			}
-			g.sync.ask(p.ID, ifDifferent, pause)
+			g.sync.schedule(p.ID, ifDifferent, pause)
 		}
-		if large(m) {
+		if isLarge(m) {
 			_ = sleep.For(ctx, batchPause)
 		}
 	}
 }
 
-// neighbour is the next live member after this one, in the circle of their IDs. Random picks alone miss one node in
-// e^spreadPeers, which among a thousand is one in every third change; but everybody is somebody's neighbour.
-func (g *Gossip) neighbour(m state.Map) (Peer, bool) {
+// nextPeer returns the next live member after this node in ID order, wrapping around. Random
+// selection alone misses one node in e^spreadPeers, which in a cluster of 1,000 nodes is one node
+// every third change. Always sending to the next peer as well ensures that every node is reached.
+func (g *Gossip) nextPeer(m state.Map) (Peer, bool) {
 	self := slices.IndexFunc(m.Members, func(r state.Member) bool { return r.ID == g.self.ID })
 	for i := range m.Members {
 		if p, ok := g.table.peer(m.Members[(self+1+i)%len(m.Members)].ID); ok {
@@ -126,7 +133,8 @@ func (g *Gossip) neighbour(m state.Map) (Peer, bool) {
 	return Peer{}, false
 }
 
-// announce puts the hash of a small map into memberlist's meta data whenever it changed.
+// announce publishes the map hash in this node's memberlist metadata after each change, as long as
+// the map is small.
 func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 	for {
 		select {
@@ -134,12 +142,13 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 			return
 		case <-g.toAnnounce:
 		}
-		if large(g.Map()) {
-			return // for good: a map never loses a record
+		if isLarge(g.Map()) {
+			return // records are never deleted, so the map stays large
 		}
-		// UpdateNode queues the broadcast at once and then waits for it to go out; nothing here depends on that.
+		// UpdateNode queues the broadcast and then waits for it to be sent. The wait is not needed,
+		// so use a minimal timeout.
 		if err := ml.UpdateNode(time.Millisecond); err != nil {
-			g.logger.Debug("announcing the map", "error", err)
+			g.logger.Debug("map hash broadcast is not complete", "error", err)
 		}
 		if sleep.For(ctx, publishPause) != nil {
 			return
@@ -147,27 +156,29 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 	}
 }
 
-// exchangeAtRandom is the net below: whatever was missed is caught here.
+// exchangeAtRandom periodically exchanges maps with a random peer, to catch changes that the other
+// mechanisms missed.
 func (g *Gossip) exchangeAtRandom(ctx context.Context) {
 	for sleep.For(ctx, jitter(g.opt.ExchangeInterval)) == nil {
 		for _, p := range g.table.sample(1) {
-			g.sync.ask(p.ID, always, 0)
+			g.sync.schedule(p.ID, always, 0)
 		}
 	}
 }
 
-// keepRenewing publishes this node's record anew from time to time.
-func (g *Gossip) keepRenewing(ctx context.Context) {
+// renewLoop periodically republishes this node's record with a new version.
+func (g *Gossip) renewLoop(ctx context.Context) {
 	for sleep.For(ctx, jitter(g.opt.RenewInterval*time.Duration(len(g.Map().Members)))) == nil {
 		if err := g.renew(); err != nil {
-			g.logger.Warn("this node's record was not renewed", "error", err)
+			g.logger.Warn("failed to renew this node's record", "error", err)
 		}
 	}
 }
 
-// farewell tells live peers that this node removed itself; they would never ask again.
-func (g *Gossip) farewell(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, farewellTimeout)
+// announceRemoval pushes the map to live peers after this node has removed itself, because they
+// will not be able to fetch it later.
+func (g *Gossip) announceRemoval(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, announceRemovalTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -177,7 +188,7 @@ func (g *Gossip) farewell(ctx context.Context) {
 		}
 		wg.Go(func() {
 			if _, err := g.opt.Exchanger.Exchange(ctx, p.RPC, g.Map()); err != nil {
-				g.logger.Warn("a peer was not told of the removal", "peer", g.name(p.ID), "error", err)
+				g.logger.Warn("failed to notify peer of this node's removal", "peer", g.name(p.ID), "error", err)
 			}
 		})
 	}

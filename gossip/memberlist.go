@@ -19,15 +19,16 @@ import (
 )
 
 const (
-	// streamTimeout bounds dialling and each state exchange of memberlist.
+	// streamTimeout limits each memberlist dial and state exchange.
 	streamTimeout  = 3 * time.Second
 	gossipInterval = 100 * time.Millisecond
-	// bindTries: TCP and UDP need the same free port, which a free TCP port need not be.
+	// bindTries is the number of attempts to find a port that is free for both TCP and UDP.
 	bindTries = 10
 )
 
-// memberlistConfig is memberlist's for a LAN: a dead node is detected in 6 to 8 seconds. DeadNodeReclaimTime stays 0,
-// since no two starts of a node share a name.
+// memberlistConfig returns a configuration based on memberlist's LAN defaults, which detects a dead
+// node in 6 to 8 seconds. DeadNodeReclaimTime stays 0 because each start of a node has a unique
+// memberlist name.
 func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = nodeName(g.self.ID, g.self.Boot)
@@ -35,7 +36,7 @@ func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 	c.Transport = g.transport
 	c.TCPTimeout = streamTimeout
 	c.GossipInterval = gossipInterval
-	// The few small messages are not worth the CPU.
+	// Messages are few and small, so compression is not worth the CPU time.
 	c.EnableCompression = false
 	if level := g.opt.Security; level != certs.Off {
 		c.Keyring, c.GossipVerifyOutgoing, c.GossipVerifyIncoming = &g.opt.Keys.ring, level >= certs.Prefer, level == certs.Require
@@ -45,14 +46,15 @@ func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 	c.Logger = log.New(&logWriter{logger: g.logger}, "", 0)
 	if ip, port, err := resolve(ctx, g.self.Gossip); err == nil {
 		c.AdvertiseAddr = ip.String()
-		c.AdvertisePort, _ = strconv.Atoi(port) // bind has parsed it
+		c.AdvertisePort, _ = strconv.Atoi(port) // bind has already validated the port
 	} else {
-		g.logger.Warn("the advertised gossip address does not resolve, advertising the bound one", "error", err)
+		g.logger.Warn("failed to resolve the advertised gossip address; advertising the bound address instead", "error", err)
 	}
 	return c
 }
 
-// delegate tells memberlist this node's meta data, and does without all else that memberlist offers to carry.
+// delegate supplies this node's metadata to memberlist. It does not use memberlist's user messages
+// or state transfer.
 type delegate struct{ g *Gossip }
 
 // NodeMeta implements memberlist.Delegate.
@@ -73,7 +75,8 @@ func (delegate) LocalState(bool) []byte { return nil }
 // MergeRemoteState implements memberlist.Delegate.
 func (delegate) MergeRemoteState([]byte, bool) {}
 
-// transport is memberlist's network, or the one of the options, with dials that end when this node stops.
+// transport wraps memberlist's network transport, or Options.Transport, so that dials are cancelled
+// when this node stops.
 type transport struct {
 	memberlist.Transport
 	advertised string // host:port
@@ -81,7 +84,7 @@ type transport struct {
 	cancel     context.CancelFunc
 }
 
-// bind listens on the gossip address and finds out what to advertise.
+// bind listens on the gossip address and determines the address to advertise.
 func bind(o Options) (*transport, error) {
 	t := &transport{Transport: o.Transport, advertised: o.Self.Gossip}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -100,7 +103,8 @@ func bind(o Options) (*transport, error) {
 	return t, nil
 }
 
-// Listen returns the real network at a host:port, TCP and UDP, for a caller that wraps it in a [Transport] of its own.
+// Listen returns a TCP and UDP transport bound to addr (host:port), for callers that wrap the real
+// network in their own [Transport].
 func Listen(addr string, logger *slog.Logger) (*memberlist.NetTransport, error) {
 	ip, port, err := bindAddr(addr)
 	if err != nil {
@@ -119,7 +123,8 @@ func Listen(addr string, logger *slog.Logger) (*memberlist.NetTransport, error) 
 	return nt, nil
 }
 
-// bindAddr makes of a host:port what memberlist wants: an IP address, 0.0.0.0 for any.
+// bindAddr resolves a host:port to the IP address and port that memberlist requires. An empty host
+// becomes 0.0.0.0.
 func bindAddr(bind string) (ip string, port int, err error) {
 	host, service, err := net.SplitHostPort(bind)
 	if err != nil {
@@ -127,7 +132,7 @@ func bindAddr(bind string) (ip string, port int, err error) {
 	}
 	number, err := strconv.ParseUint(service, 10, 16)
 	if err != nil {
-		return "", 0, fmt.Errorf("%w: Bind: port %q", ErrOptions, service)
+		return "", 0, fmt.Errorf("%w: Bind: invalid port %q", ErrOptions, service)
 	}
 	if host == "" {
 		return "0.0.0.0", int(number), nil
@@ -139,7 +144,8 @@ func bindAddr(bind string) (ip string, port int, err error) {
 	return resolved.String(), int(number), nil
 }
 
-// advertise completes the address to advertise with what was bound.
+// advertise returns the address to advertise. It fills in a missing host or port in want from the
+// bound address.
 func advertise(nt *memberlist.NetTransport, want string) (string, error) {
 	var host, port string
 	if want != "" {
@@ -148,13 +154,13 @@ func advertise(nt *memberlist.NetTransport, want string) (string, error) {
 			return "", fmt.Errorf("%w: Self.Gossip: %w", ErrOptions, err)
 		}
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-			return "", fmt.Errorf("%w: Self.Gossip: port %q", ErrOptions, port)
+			return "", fmt.Errorf("%w: Self.Gossip: invalid port %q", ErrOptions, port)
 		}
 	}
 	if host == "" || unspecified(host) {
 		ip, _, err := nt.FinalAdvertiseAddr("", 0)
 		if err == nil && ip.IsUnspecified() {
-			err = errors.New("bound to any address")
+			err = errors.New("listening on a wildcard address")
 		}
 		if err != nil {
 			return "", fmt.Errorf("%w: set the gossip address to advertise: %w", ErrOptions, err)
@@ -172,7 +178,7 @@ func unspecified(host string) bool {
 	return ip != nil && ip.IsUnspecified()
 }
 
-// close ends a transport that no memberlist reads from.
+// close shuts down a transport that memberlist is not reading from.
 func (t *transport) close() error {
 	t.cancel()
 	closed := make(chan struct{})
@@ -180,7 +186,7 @@ func (t *transport) close() error {
 	defer wg.Wait()
 	defer close(closed)
 	wg.Go(func() {
-		// Its listeners may wait for a reader.
+		// Drain the channels, because the transport's listeners may be blocked sending on them.
 		for {
 			select {
 			case <-t.PacketCh():
@@ -219,14 +225,14 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	return &boundConn{Conn: conn, release: context.AfterFunc(t.ctx, func() { _ = conn.Close() })}, nil
 }
 
-// boundConn is a connection that a context closes.
+// boundConn is a connection that is closed when its context is cancelled.
 type boundConn struct {
 	net.Conn
 	release func() bool
 }
 
-// Write implements net.Conn. It closes the connection after an error: memberlist drops one unclosed
-// if it cannot write its label (findings/memberlist-label-write-leak.sh).
+// Write implements net.Conn. It closes the connection on error, because memberlist leaks a
+// connection if writing the label fails (see findings/memberlist-label-write-leak.sh).
 func (c *boundConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if err != nil {
@@ -241,16 +247,19 @@ func (c *boundConn) Close() error {
 	return c.Conn.Close()
 }
 
-// logWriter turns memberlist's lines into log records. What memberlist calls an error is a peer not reached; it is not
-// for the operator to act on.
+// logWriter converts memberlist's log lines to slog records. It logs memberlist's errors and
+// warnings at info level, because they usually mean that a peer was unreachable and need no
+// operator action.
 type logWriter struct {
 	logger *slog.Logger
-	// The lines since a time. A [log.Logger] makes one call at a time.
+	// since is the start of the current rate-limit window, and lines is the number of lines logged
+	// in it. No lock is needed because [log.Logger] serializes calls to Write.
 	since time.Time
 	lines int
 }
 
-// linesPerMinute bounds the lines above level debug: every packet of a stranger causes one.
+// linesPerMinute limits the memberlist lines logged above debug level, because every packet from an
+// unknown sender produces one.
 const linesPerMinute = 60
 
 var memberlistLevels = map[string]slog.Level{

@@ -11,19 +11,21 @@ import (
 	"starling/ring"
 )
 
-// Peer is a live node as memberlist knows it.
+// Peer describes a live node, as reported by memberlist.
 type Peer struct {
 	ID ring.NodeID
-	// Boot is the start of the node that is alive, the latest if several seem to be.
+	// Boot is the boot counter of the node's live start. If several starts appear to be alive, it
+	// is the highest.
 	Boot uint64
-	// RPC and HTTP are the host:port addresses that it serves at now.
+	// RPC and HTTP are the node's current host:port addresses.
 	RPC, HTTP string
-	// MapHash is the hash of its cluster map, as last heard.
+	// MapHash is the most recently received hash of the node's cluster map.
 	MapHash uint64
 }
 
-// The meta data of a memberlist node is a format byte and protobuf fields; unknown fields are skipped. With addresses
-// within state.MaxAddressBytes it stays below memberlist's 512 bytes.
+// A node's memberlist metadata is a format byte followed by protobuf fields. Unknown fields are
+// skipped. With addresses of at most state.MaxAddressBytes, it stays within memberlist's 512-byte
+// limit.
 const (
 	metaV1 = 1
 
@@ -32,18 +34,20 @@ const (
 	metaRPC  = 3 // string
 	metaHTTP = 4 // string
 	metaHash = 5 // fixed64
-	metaPad  = 6 // zero bytes, left out if there are none
+	metaPad  = 6 // zero bytes; omitted if empty
 
-	// maxPad is the longest padding. memberlist 0.7.0 keeps its outgoing messages in a tree keyed by (sent, length,
-	// number), starts the numbers over while one message is still in it, and so loses one of two messages of equal
-	// length. Once that has happened to a node's announcement it happens to its next ones too: nodes with addresses of
-	// equal length were deaf to one of them until the next full state exchange. A random length breaks the spell.
+	// maxPad is the maximum length of the random padding, which works around a bug in memberlist
+	// 0.7.0. memberlist keys its broadcast queue by (transmit count, length, ID) and can restart
+	// the IDs while a message is still queued, so one of two messages of equal length can be lost.
+	// The same node's later announcements are then lost too, so peers with addresses of equal
+	// length missed its updates until the next full state exchange. Randomizing the length prevents
+	// repeated collisions.
 	maxPad = 29
 )
 
-var errMeta = errors.New("gossip: malformed meta data")
+var errMeta = errors.New("gossip: malformed node metadata")
 
-// encode is the meta data with so many bytes of padding.
+// encode returns the peer's memberlist metadata with pad bytes of padding.
 func (p Peer) encode(pad int) []byte {
 	b := []byte{metaV1}
 	b = protowire.AppendBytes(protowire.AppendTag(b, metaID, protowire.BytesType), p.ID[:])
@@ -75,12 +79,13 @@ func decodeMeta(b []byte) (Peer, error) {
 		b = b[n+size:]
 	}
 	if p.ID.IsZero() || p.Boot == 0 {
-		return Peer{}, fmt.Errorf("%w: no identity", errMeta)
+		return Peer{}, fmt.Errorf("%w: missing node ID or boot counter", errMeta)
 	}
 	return p, nil
 }
 
-// setField takes a field that is known to be well-formed; one of another type than ours is skipped like an unknown one.
+// setField decodes one well-formed field into p. It ignores unknown fields and fields with an
+// unexpected wire type.
 func (p *Peer) setField(number protowire.Number, kind protowire.Type, value []byte) {
 	switch {
 	case number == metaID && kind == protowire.BytesType:
@@ -98,14 +103,17 @@ func (p *Peer) setField(number protowire.Number, kind protowire.Type, value []by
 	}
 }
 
-// nodeName is the memberlist name of one start of a node. A restarted node is a new node to memberlist: a name that
-// came back at another address, or at the same within a second, would be in conflict with its former self for a minute.
+// nodeName returns the memberlist name for one start of a node. Each start uses a new name. If a
+// name came back at a different address, or at the same address within a second, memberlist would
+// treat it as conflicting with its previous entry for a minute.
 func nodeName(id ring.NodeID, boot uint64) string {
 	return id.String() + "-" + strconv.FormatUint(boot, 10)
 }
 
-// clusterLabel keeps clusters apart that share a network: memberlist discards what bears another label.
+// clusterLabel returns the memberlist label that isolates clusters on a shared network. memberlist
+// discards traffic that has a different label.
 func clusterLabel(cluster [16]byte) string { return "starling/" + hex.EncodeToString(cluster[:]) }
 
-// namesPeer says whether a memberlist name belongs to the identity in its meta data.
-func namesPeer(name string, p Peer) bool { return name == nodeName(p.ID, p.Boot) }
+// nameMatches reports whether a memberlist name matches the ID and boot counter in the node's
+// metadata.
+func nameMatches(name string, p Peer) bool { return name == nodeName(p.ID, p.Boot) }

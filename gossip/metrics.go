@@ -8,27 +8,28 @@ import (
 	"starling/gossip/state"
 )
 
-// metrics are the counters of one Gossip; it also collects the gauges, from the map and the live peers of the moment.
+// metrics holds the counters of one Gossip. It also computes the gauges from the current map and
+// live peers on each scrape.
 type metrics struct {
 	g *Gossip
 
-	changes, dropped                                            prometheus.Counter
-	exchanges                                                   *prometheus.CounterVec
-	exchangeNews, exchangeSame, exchangeFailed, exchangeRefused prometheus.Counter
-	rejoins                                                     *prometheus.CounterVec
-	rejoinDone, rejoinFailed                                    prometheus.Counter
-	liveness                                                    *prometheus.CounterVec
-	cameAlive, wentDown                                         prometheus.Counter
+	changes, dropped                                                prometheus.Counter
+	exchanges                                                       *prometheus.CounterVec
+	exchangeChanged, exchangeSame, exchangeFailed, exchangeRejected prometheus.Counter
+	rejoins                                                         *prometheus.CounterVec
+	rejoinDone, rejoinFailed                                        prometheus.Counter
+	liveness                                                        *prometheus.CounterVec
+	cameAlive, wentDown                                             prometheus.Counter
 }
 
 var (
 	membersDesc = prometheus.NewDesc("starling_members",
-		"Members in the cluster map, by state and by whether this node believes them alive.",
+		"Number of members in the cluster map, by state and by liveness as seen from this node.",
 		[]string{"state", "alive"}, nil)
 	mapHashDesc = prometheus.NewDesc("starling_cluster_map_hash",
-		"A hash of who owns what by this node's cluster map, the same at nodes that agree. Purges and restarts do not change it.", nil, nil)
+		"Hash of the partition ownership in this node's cluster map. It is equal on nodes that agree, and is not affected by purges or restarts.", nil, nil)
 	healthDesc = prometheus.NewDesc("starling_gossip_health_score",
-		"How far this node lags behind in failure detection: 0 when on time, higher when slow, for example for lack of CPU.", nil, nil)
+		"Local health score of the failure detector. 0 is healthy; higher values mean that this node is slow to probe or respond, for example because it is short of CPU.", nil, nil)
 )
 
 func newMetrics(g *Gossip) *metrics {
@@ -36,31 +37,31 @@ func newMetrics(g *Gossip) *metrics {
 		g: g,
 		changes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_cluster_map_changes_total",
-			Help: "Changes of this node's cluster map, made here or merged.",
+			Help: "Number of changes to this node's cluster map, whether made locally or merged from a peer.",
 		}),
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_gossip_dropped_events_total",
-			Help: "Events of the failure detector that were ignored, because the node had no identity or the queue was full.",
+			Help: "Number of failure detector events that were dropped because the peer's metadata was invalid or the peer table was full.",
 		}),
 		exchanges: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_map_exchanges_total",
-			Help: "Exchanges of cluster maps that this node started, by result: news, same, failed, refused.",
+			Help: "Number of cluster map exchanges started by this node, by result: news (the map changed), same, failed or refused.",
 		}, []string{"result"}),
 		rejoins: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_rejoin_attempts_total",
-			Help: "Attempts to reach members that are not alive, by result: reached, failed.",
+			Help: "Number of attempts to reconnect to members that are down, by result: reached or failed.",
 		}, []string{"result"}),
 	}
 	m.liveness = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_liveness_changes_total",
-		Help: "Times that this node found another one alive (also after a restart) or down.",
+		Help: "Number of times this node saw a peer come up (including restarts) or go down.",
 	}, []string{"to"})
 	m.cameAlive = m.liveness.WithLabelValues("alive")
 	m.wentDown = m.liveness.WithLabelValues("down")
-	m.exchangeNews = m.exchanges.WithLabelValues("news")
+	m.exchangeChanged = m.exchanges.WithLabelValues("news")
 	m.exchangeSame = m.exchanges.WithLabelValues("same")
 	m.exchangeFailed = m.exchanges.WithLabelValues("failed")
-	m.exchangeRefused = m.exchanges.WithLabelValues("refused")
+	m.exchangeRejected = m.exchanges.WithLabelValues("refused")
 	m.rejoinDone = m.rejoins.WithLabelValues("reached")
 	m.rejoinFailed = m.rejoins.WithLabelValues("failed")
 	return m
@@ -88,7 +89,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	for _, c := range m.counters() {
 		c.Collect(ch)
 	}
-	// A float64 holds 53 bits exactly.
+	// Keep only the top 53 bits of the hash, so that a float64 represents it exactly.
 	ch <- prometheus.MustNewConstMetric(mapHashDesc, prometheus.GaugeValue, float64(m.g.LayoutHash()>>11))
 	if ml := m.g.list.Load(); ml != nil {
 		ch <- prometheus.MustNewConstMetric(healthDesc, prometheus.GaugeValue, float64(ml.GetHealthScore()))

@@ -200,7 +200,7 @@ func (x exchanger) Exchange(ctx context.Context, addr string, mine state.Map) (s
 }
 
 func (x exchanger) Offer(ctx context.Context, addr string, o Offer) (Reply, error) {
-	return call(ctx, x, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) { return g.answer(ctx, o, mergeOf(g)) })
+	return call(ctx, x, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) { return g.serveOffer(ctx, o, mergeOf(g)) })
 }
 
 func mergeOf(g *Gossip) MergeFunc {

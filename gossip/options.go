@@ -15,35 +15,38 @@ import (
 	"starling/ring"
 )
 
-// Errors of this package, wrapped with what happened and what to do about it.
+// Errors returned by this package. They are wrapped with details and, where possible, a remedy.
 var (
-	// ErrLostTime: others know of this node what its data directory does not: it is an older copy, or another was in use.
-	ErrLostTime = errors.New("gossip: this data directory has lost time")
-	// ErrRemoved: this node is removed from the cluster, for ever.
+	// ErrStaleDataDir means that other members have information about this node that its data
+	// directory lacks. Either the directory is an old copy, or another copy of it has been in use.
+	ErrStaleDataDir = errors.New("gossip: stale data directory")
+	// ErrRemoved means that this node has been permanently removed from the cluster.
 	ErrRemoved = errors.New("gossip: this node was removed from the cluster")
-	// ErrNotIntroduced: this node's record cannot change before another member has answered.
-	ErrNotIntroduced = errors.New("gossip: no other member was reached since the start")
-	// ErrUnknownMember: the map has no such member.
+	// ErrDataDirUnverified means that this node cannot change its record yet, because it has not
+	// verified its data directory against another member's map.
+	ErrDataDirUnverified = errors.New("gossip: no other member has been reached since startup")
+	// ErrUnknownMember means that the member is not in the cluster map.
 	ErrUnknownMember = errors.New("gossip: no such member")
-	// ErrStopped: Run is not running.
+	// ErrStopped means that [Gossip.Run] has not started or has already stopped.
 	ErrStopped = errors.New("gossip: not running")
-	// ErrOptions: an option is missing or wrong.
+	// ErrOptions means that an option is missing or invalid.
 	ErrOptions = errors.New("gossip: invalid options")
 )
 
-// Exchanger gives a peer this node's map and returns the peer's, merged with it: a call of the peer's [Gossip.Merge]
-// over RPC. rpcAddr is host:port. It is called concurrently.
+// Exchanger sends this node's map to the peer at rpcAddr (host:port) and returns the result of the
+// peer's [Gossip.Merge]. It must be safe for concurrent use.
 type Exchanger interface {
 	Exchange(ctx context.Context, rpcAddr string, mine state.Map) (theirs state.Map, err error)
 }
 
-// Transport carries memberlist's packets and streams, for the simulator and the lab.
+// Transport carries memberlist's packets and streams. The simulator and the lab supply their own
+// implementations.
 type Transport = memberlist.Transport
 
-// Packet is what a [Transport] receives.
+// Packet is a datagram received by a [Transport].
 type Packet = memberlist.Packet
 
-// Defaults of Options.
+// Default values for [Options].
 const (
 	DefaultRejoinInterval   = 5 * time.Second
 	DefaultExchangeInterval = 10 * time.Second
@@ -54,63 +57,70 @@ const (
 
 // Options configure a [Gossip].
 type Options struct {
-	// Self is this start of this node: ID, Boot, and the labels (Name, addresses, Zone, Weight) as configured now. Its
-	// State and Settled bits are used only if Map has no record of the ID; a zero State is then Joining. If Gossip is
-	// empty, or its port is 0, it is completed from the address that was bound.
+	// Self is this node's record for the current start: its ID, Boot and currently configured
+	// labels (Name, addresses, Zone and Weight). State and InSync are used only if Map has no
+	// record for the ID, and a zero State then means Joining. If Gossip is empty or has port 0, it
+	// is filled in from the bound address.
 	Self state.Member
-	// Replace, if not zero, is a member that does not run any more and whose slot this node takes when it becomes a member:
-	// one saved change adds the one and removes the other. Later starts find it done.
+	// Replace, if not zero, is a stopped member whose ring slot this node takes over when it joins.
+	// One saved change adds this node and removes that member. It has no effect on later starts.
 	Replace ring.NodeID
-	// LostLog says that the node's store may have lost acknowledged writes. The first record that this start
-	// publishes then gives up all votes; see [state.Map.LoseLog].
+	// LostLog indicates that the node's store may have lost acknowledged writes. If it is set, the
+	// first record that this start publishes clears all in-sync bits. See [state.Map.WithLogLoss].
 	LostLog bool
-	// Map is what was saved last, or what Join or NewCluster returned. It must have settings.
+	// Map is the most recently saved map, or the result of [Join] or [NewCluster]. It must have
+	// settings.
 	Map state.Map
-	// Save makes a map durable. It is called for every change, one call at a time, and blocks whoever caused it.
+	// Save persists a map. It is called synchronously for every change, and never concurrently.
 	Save func(state.Map) error
-	// Exchanger reaches the peers.
+	// Exchanger exchanges full maps with peers.
 	Exchanger Exchanger
-	// Offer reaches them with abridged maps. Without it, large maps are sent whole too.
+	// Offer exchanges deltas with peers. If it is nil, full maps are sent regardless of their size.
 	Offer OfferFunc
-	// Seeds are the configured join addresses, as in JoinOptions. They are asked while no peer is alive, so that a
-	// cluster whose members have all moved finds itself again. Optional.
+	// Seeds optionally lists the configured join addresses, in the format of JoinOptions.Addrs.
+	// They are contacted while no peer is alive, so that a cluster can reconnect after all of its
+	// members have changed addresses.
 	Seeds []string
 
-	// Bind is the host:port to listen on, TCP and UDP. Port 0 is any free one. Not used with a Transport.
+	// Bind is the host:port to listen on for TCP and UDP. Port 0 selects a free port. Bind is
+	// ignored if Transport is set.
 	Bind string
-	// Transport replaces the network. Self.Gossip must then be given. Optional.
+	// Transport optionally replaces the real network. If it is set, Self.Gossip is required.
 	Transport Transport
 
-	// Security says whether gossip is encrypted, and whether plain gossip is refused. Above certs.Off, Keys must hold a key.
+	// Security controls whether gossip is encrypted and whether unencrypted gossip is rejected. At
+	// any level above certs.Off, Keys must contain a key.
 	Security certs.Level
 	Keys     *Keyring
 
-	// RejoinInterval is the mean pause between attempts to reach missing members, ExchangeInterval that between
-	// exchanges with a random peer; ExchangeTimeout bounds one exchange, LeaveTimeout the farewell when Run ends. Zero
-	// values are the defaults.
+	// RejoinInterval is the mean interval between attempts to reconnect to down members.
+	// ExchangeInterval is the mean interval between exchanges with a random peer. ExchangeTimeout
+	// limits one exchange, and LeaveTimeout limits the shutdown notification when Run ends. Zero
+	// selects the default.
 	RejoinInterval, ExchangeInterval, ExchangeTimeout, LeaveTimeout time.Duration
-	// RenewInterval, times the number of members, is the mean pause between new versions of this node's record: so often does
-	// some record change, in a cluster of any size. A copy of the directory that is older than the last new version is refused,
-	// even if nothing else was published since. Zero is the default.
+	// RenewInterval controls how often this node republishes its record. The mean interval is
+	// RenewInterval times the number of members, so the cluster as a whole sees one renewal per
+	// RenewInterval at any size. Renewals ensure that a copy of the data directory made before the
+	// last renewal is rejected, even if nothing else has changed. Zero selects the default.
 	RenewInterval time.Duration
 
-	// Logger may be nil: nothing is logged.
+	// Logger may be nil, which disables logging.
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
 }
 
-// complete checks the options and fills in the defaults.
-func (o Options) complete() (Options, error) {
+// withDefaults validates the options and fills in default values.
+func (o Options) withDefaults() (Options, error) {
 	switch {
 	case o.Save == nil || o.Exchanger == nil:
-		return o, fmt.Errorf("%w: Save and Exchanger are needed", ErrOptions)
+		return o, fmt.Errorf("%w: Save and Exchanger are required", ErrOptions)
 	case o.Security != certs.Off && (o.Keys == nil || o.Keys.ring.GetPrimaryKey() == nil):
-		return o, fmt.Errorf("%w: Security needs Keys", ErrOptions)
+		return o, fmt.Errorf("%w: Keys must contain a key when Security is enabled", ErrOptions)
 	case o.Self.Boot == 0:
-		return o, fmt.Errorf("%w: the boot counter is 0", ErrOptions)
+		return o, fmt.Errorf("%w: Self.Boot must not be 0", ErrOptions)
 	case o.Transport != nil && o.Self.Gossip == "":
-		return o, fmt.Errorf("%w: a Transport needs Self.Gossip", ErrOptions)
+		return o, fmt.Errorf("%w: Self.Gossip is required when Transport is set", ErrOptions)
 	}
 	if err := o.Map.Settings.Validate(); err != nil {
 		return o, err

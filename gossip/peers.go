@@ -12,12 +12,14 @@ import (
 	"starling/ring"
 )
 
-// maxPeers bounds the memberlist nodes that are remembered, several starts of one member included.
+// maxPeers is the maximum number of memberlist nodes in the peer table. Each start of a member
+// counts separately.
 const maxPeers = 4096
 
-// table is the last word of memberlist on every node that is alive. memberlist calls it under its own lock, so it
-// must not call back, and does not wait for anything but its own short lock.
-type table struct {
+// peerTable holds the latest memberlist state of every live node. memberlist calls its methods
+// while holding its own lock, so they must not call back into memberlist or block on anything other
+// than mu.
+type peerTable struct {
 	self    ring.NodeID
 	dropped prometheus.Counter
 	logger  *slog.Logger
@@ -25,23 +27,24 @@ type table struct {
 	mu     sync.Mutex
 	byName map[string]Peer
 
-	live  sync.Map      // of ring.NodeID to Peer, written under mu: the latest start of every live member, self excluded
-	dirty chan struct{} // capacity 1: live has changed
+	// ring.NodeID to Peer: the latest start of each live member except this node; written under mu
+	live  sync.Map
+	dirty chan struct{} // capacity 1; signalled when live changes
 }
 
-func newTable(self ring.NodeID, dropped prometheus.Counter, logger *slog.Logger) *table {
-	return &table{self: self, dropped: dropped, logger: logger,
+func newPeerTable(self ring.NodeID, dropped prometheus.Counter, logger *slog.Logger) *peerTable {
+	return &peerTable{self: self, dropped: dropped, logger: logger,
 		byName: make(map[string]Peer), dirty: make(chan struct{}, 1)}
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (t *table) NotifyJoin(n *memberlist.Node) { t.heard(n.Name, n.Meta) }
+func (t *peerTable) NotifyJoin(n *memberlist.Node) { t.update(n.Name, n.Meta) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (t *table) NotifyUpdate(n *memberlist.Node) { t.heard(n.Name, n.Meta) }
+func (t *peerTable) NotifyUpdate(n *memberlist.Node) { t.update(n.Name, n.Meta) }
 
 // NotifyLeave implements memberlist.EventDelegate.
-func (t *table) NotifyLeave(n *memberlist.Node) {
+func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	gone, ok := t.byName[n.Name]
@@ -63,15 +66,17 @@ func (t *table) NotifyLeave(n *memberlist.Node) {
 	wake(t.dirty)
 }
 
-func (t *table) heard(name string, meta []byte) {
+func (t *peerTable) update(name string, meta []byte) {
 	p, err := decodeMeta(meta)
-	if err != nil || !namesPeer(name, p) {
+	if err != nil || !nameMatches(name, p) {
 		t.dropped.Inc()
-		t.logger.Debug("ignored a gossip node that does not identify itself", "name", name, "error", err)
+		t.logger.Debug("ignored gossip node with invalid metadata", "name", name, "error", err)
 		return
 	}
 	if p.ID == t.self {
-		return // an earlier start, or a copy of this directory: the maps tell which of the two has to stop
+		// an earlier start of this node or a copy of its directory; the map exchange decides which
+		// must stop
+		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,8 +88,9 @@ func (t *table) heard(name string, meta []byte) {
 	t.publish(p)
 }
 
-// learned records the map hash that a peer told by RPC, which is fresher than what memberlist carries.
-func (t *table) learned(id ring.NodeID, hash uint64) {
+// setMapHash records a map hash obtained over RPC, which is more recent than the hash in the peer's
+// memberlist metadata.
+func (t *peerTable) setMapHash(id ring.NodeID, hash uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p, ok := t.peer(id)
@@ -96,35 +102,36 @@ func (t *table) learned(id ring.NodeID, hash uint64) {
 	t.publish(p)
 }
 
-// publish makes a start of a peer the live one, unless a later one is. The caller holds mu.
-func (t *table) publish(p Peer) {
+// publish makes p the live start of its member, unless a later start is already live. The caller
+// must hold mu.
+func (t *peerTable) publish(p Peer) {
 	if old, _ := t.peer(p.ID); old.Boot <= p.Boot {
 		t.live.Store(p.ID, p)
 	}
 	wake(t.dirty)
 }
 
-// peer is the live start of a member other than this node.
-func (t *table) peer(id ring.NodeID) (Peer, bool) {
+// peer returns the live start of a member other than this node, if there is one.
+func (t *peerTable) peer(id ring.NodeID) (Peer, bool) {
 	v, _ := t.live.Load(id)
 	p, ok := v.(Peer)
 	return p, ok
 }
 
-// each walks the live peers in no particular order.
-func (t *table) each(yield func(ring.NodeID, Peer) bool) {
+// each iterates over the live peers in no particular order.
+func (t *peerTable) each(yield func(ring.NodeID, Peer) bool) {
 	t.live.Range(func(id, p any) bool { return yield(id.(ring.NodeID), p.(Peer)) })
 }
 
 // empty reports whether no peer is alive.
-func (t *table) empty() bool {
+func (t *peerTable) empty() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.byName) == 0
 }
 
-// all lists the live peers by ID.
-func (t *table) all() (list []Peer) {
+// all returns the live peers, sorted by ID.
+func (t *peerTable) all() (list []Peer) {
 	for _, p := range t.each {
 		list = append(list, p)
 	}
@@ -132,8 +139,8 @@ func (t *table) all() (list []Peer) {
 	return list
 }
 
-// sample picks n live peers at random, or all if they are fewer.
-func (t *table) sample(n int) (picked []Peer) {
+// sample returns n randomly chosen live peers, or all of them if there are fewer than n.
+func (t *peerTable) sample(n int) (picked []Peer) {
 	seen := 0
 	for _, p := range t.each {
 		if seen++; seen <= n {
@@ -145,7 +152,7 @@ func (t *table) sample(n int) (picked []Peer) {
 	return picked
 }
 
-// wake leaves a token in a channel of capacity 1.
+// wake signals a channel of capacity 1 without blocking.
 func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -14,16 +14,16 @@ import (
 	"starling/ring"
 )
 
-func testTable() *table {
+func testTable() *peerTable {
 	dropped := prometheus.NewCounter(prometheus.CounterOpts{Name: "dropped"})
-	return newTable(nodeID(1), dropped, slog.New(slog.DiscardHandler))
+	return newPeerTable(nodeID(1), dropped, slog.New(slog.DiscardHandler))
 }
 
 func mlNode(p Peer) *memberlist.Node {
 	return &memberlist.Node{Name: nodeName(p.ID, p.Boot), Meta: p.encode(0)}
 }
 
-func TestTableKnowsTheLatestStart(t *testing.T) {
+func TestPeerTableTracksLatestStart(t *testing.T) {
 	tab := testTable()
 	first, second := Peer{ID: nodeID(2), Boot: 1, RPC: "a:1"}, Peer{ID: nodeID(2), Boot: 2, RPC: "b:1"}
 	tab.NotifyJoin(mlNode(first))
@@ -37,8 +37,8 @@ func TestTableKnowsTheLatestStart(t *testing.T) {
 	if p, _ := tab.peer(nodeID(2)); p != second {
 		t.Fatalf("got %+v", p)
 	}
-	tab.learned(nodeID(2), 8)
-	tab.learned(nodeID(3), 8)
+	tab.setMapHash(nodeID(2), 8)
+	tab.setMapHash(nodeID(3), 8)
 	if p, _ := tab.peer(nodeID(2)); p.MapHash != 8 || len(tab.all()) != 1 {
 		t.Fatalf("got %+v", p)
 	}
@@ -48,7 +48,7 @@ func TestTableKnowsTheLatestStart(t *testing.T) {
 	}
 }
 
-func TestTableAndItself(t *testing.T) {
+func TestPeerTableIgnoresSelf(t *testing.T) {
 	tab := testTable()
 	for _, boot := range []uint64{4, 5, 6} {
 		tab.NotifyJoin(mlNode(Peer{ID: nodeID(1), Boot: boot}))

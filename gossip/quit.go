@@ -11,15 +11,17 @@ import (
 	"starling/internal/sleep"
 )
 
-// quitPause is the pause between two attempts to tell a member that this node quits.
+// quitPause is the interval between attempts to send this node's removal to another member.
 const quitPause = 250 * time.Millisecond
 
-// Quit removes this node from the cluster, which ends Run with [ErrRemoved]. A member that stays saves the removal
-// first: a removed node never starts again, so nobody would learn of a removal that only its own disk has.
+// Quit removes this node from the cluster, which makes Run return [ErrRemoved]. It first has a
+// remaining member save the removal. A removed node never starts again, so a removal that was saved
+// only on its own disk would never reach the cluster.
 //
-// Quit keeps trying until ctx ends. The removal may have reached a member all the same; the next start finds out.
+// Quit retries until ctx is done. Even if it returns an error, the removal may have reached a
+// member, in which case the node detects this on its next start.
 func (g *Gossip) Quit(ctx context.Context) error {
-	g.quits.Store(true)
+	g.quitting.Store(true)
 	for g.stopped() == nil {
 		err := g.tryQuit(ctx)
 		if err == nil {
@@ -30,14 +32,15 @@ func (g *Gossip) Quit(ctx context.Context) error {
 		}
 	}
 	if errors.Is(g.failure, ErrRemoved) {
-		return nil // the answer was lost, and the news has come back by another way
+		return nil // the response was lost, but the removal came back through gossip
 	}
 	return g.stopped()
 }
 
-// tryQuit tells one member, a live one if there is any.
+// tryQuit sends this node's removal to one remaining member, preferring a live one, and then
+// applies it locally.
 func (g *Gossip) tryQuit(ctx context.Context) error {
-	m, err := advanced(g.Map(), g.self.ID, state.Removed)
+	m, err := withState(g.Map(), g.self.ID, state.Removed)
 	if err != nil {
 		return err
 	}

@@ -16,29 +16,32 @@ import (
 )
 
 const (
-	// rejoinDials is how many missing members are dialled at once, and in one round.
+	// rejoinDials is the maximum number of down members that are dialed, concurrently, in one
+	// round.
 	rejoinDials = 4
-	// firstRejoinPause is between rounds of a node that has seen no peer yet; it doubles up to RejoinInterval.
+	// firstRejoinPause is the initial delay between rounds while no peer is alive. It doubles up to
+	// RejoinInterval.
 	firstRejoinPause = 100 * time.Millisecond
 	resolveTimeout   = 2 * time.Second
 )
 
-// rejoin dials members that are not alive, for ever: memberlist gives up on a node after half a minute, so a longer
-// partition would never heal. A node without any live peer also asks for maps: the seeds, and the members themselves, whose
-// gossip may have moved or be cut off.
+// rejoin keeps dialing members that are down. memberlist stops contacting a dead node after 30
+// seconds, so without this loop a longer network partition would never heal. While no peer is
+// alive, rejoin also requests maps over RPC from the seeds and the down members, in case their
+// gossip addresses have changed or are blocked.
 func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
-	lonelyRounds := 0
+	isolatedRounds := 0
 	for round := 0; ; round++ {
-		missing := g.missing()
+		missing := g.downMembers()
 		g.dialSome(ctx, ml, missing, round)
 		if !g.table.empty() || (round+1)*rejoinDials >= len(missing) {
-			g.looked.Store(true) // one that is alive has told who else is
+			g.dialed.Store(true) // every member was dialed, or a live peer has reported the others
 		}
 		next := jitter(g.opt.RejoinInterval)
 		if g.table.empty() {
-			g.askSomebody(ctx, missing, round)
-			lonelyRounds++
-			next = jitter(backoff.Exponential{First: firstRejoinPause, Max: g.opt.RejoinInterval}.Delay(lonelyRounds))
+			g.exchangeWithSeed(ctx, missing, round)
+			isolatedRounds++
+			next = jitter(backoff.Exponential{First: firstRejoinPause, Max: g.opt.RejoinInterval}.Delay(isolatedRounds))
 		}
 		if sleep.For(ctx, next) != nil {
 			return
@@ -46,8 +49,8 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
 	}
 }
 
-// missing lists the members that belong to the cluster and are not alive.
-func (g *Gossip) missing() []state.Member {
+// downMembers returns the non-removed members that are not alive and have a gossip address to dial.
+func (g *Gossip) downMembers() []state.Member {
 	var list []state.Member
 	for _, r := range g.Map().Members {
 		if r.State != state.Removed && r.Gossip != "" && r.Gossip != g.self.Gossip && !g.Alive(r.ID) {
@@ -57,7 +60,7 @@ func (g *Gossip) missing() []state.Member {
 	return list
 }
 
-// dialSome dials a window of the missing members that moves on with each round.
+// dialSome dials up to rejoinDials of the missing members, choosing the next batch in each round.
 func (g *Gossip) dialSome(ctx context.Context, ml *memberlist.Memberlist, missing []state.Member, round int) {
 	if len(missing) > rejoinDials {
 		start := round * rejoinDials % len(missing)
@@ -69,7 +72,7 @@ func (g *Gossip) dialSome(ctx context.Context, ml *memberlist.Memberlist, missin
 		wg.Go(func() {
 			if err := dial(ctx, ml, r.Gossip); err != nil {
 				g.metrics.rejoinFailed.Inc()
-				g.logger.Debug("member not reached", "peer", r.Name, "id", r.ID, "gossip", r.Gossip, "error", err)
+				g.logger.Debug("failed to reach member", "peer", r.Name, "id", r.ID, "gossip", r.Gossip, "error", err)
 				return
 			}
 			g.metrics.rejoinDone.Inc()
@@ -77,8 +80,8 @@ func (g *Gossip) dialSome(ctx context.Context, ml *memberlist.Memberlist, missin
 	}
 }
 
-// dial joins the memberlist node at a host:port. It resolves the host itself: memberlist would ask a DNS server for
-// everything it has under the name, over TCP.
+// dial joins the memberlist node at addr (host:port). It resolves the host first, because
+// memberlist would otherwise send an ANY query to the DNS server over TCP.
 func dial(ctx context.Context, ml *memberlist.Memberlist, addr string) error {
 	ip, port, err := resolve(ctx, addr)
 	if err != nil {
@@ -88,7 +91,7 @@ func dial(ctx context.Context, ml *memberlist.Memberlist, addr string) error {
 	return err
 }
 
-// resolve is the first address, IPv4 if there is one, of a host:port.
+// resolve splits a host:port and returns the host's first IP address, preferring IPv4.
 func resolve(ctx context.Context, addr string) (ip net.IP, port string, err error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -114,9 +117,9 @@ func resolve(ctx context.Context, addr string) (ip net.IP, port string, err erro
 	return ips[0], port, nil
 }
 
-// askSomebody exchanges maps with one join address or missing member, another each round, in the hope that it knows where the
-// others are.
-func (g *Gossip) askSomebody(ctx context.Context, missing []state.Member, round int) {
+// exchangeWithSeed exchanges maps with one seed or missing member, a different one in each round,
+// to learn the other members' current addresses.
+func (g *Gossip) exchangeWithSeed(ctx context.Context, missing []state.Member, round int) {
 	known := slices.Clone(g.opt.Seeds)
 	for _, r := range missing {
 		known = append(known, r.RPC)
@@ -126,7 +129,7 @@ func (g *Gossip) askSomebody(ctx context.Context, missing []state.Member, round 
 	}
 	addrs, err := candidates(known[round%len(known)])
 	if err != nil {
-		return // a member without an RPC address; New refused malformed seeds
+		return // the member has no RPC address; seeds were validated by New
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()

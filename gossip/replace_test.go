@@ -66,7 +66,7 @@ func TestReplace(t *testing.T) {
 		// The dead node's disk comes back.
 		dead.start()
 		err := dead.wait()
-		if !errors.Is(err, ErrRemoved) || errors.Is(err, ErrLostTime) || !strings.Contains(err.Error(), "n5 ("+successor.self.ID.String()+") has replaced it") {
+		if !errors.Is(err, ErrRemoved) || errors.Is(err, ErrStaleDataDir) || !strings.Contains(err.Error(), "n5 ("+successor.self.ID.String()+") has replaced it") {
 			t.Errorf("the replaced node: %v", err)
 		}
 		if err := dead.tryStart(); !errors.Is(err, ErrRemoved) {
@@ -205,7 +205,7 @@ func TestLostDisk(t *testing.T) {
 		fresh, log := lose(4)
 		fresh.join(nodes[0].self.RPC)
 		for _, want := range []string{
-			"the store of n3 (id " + nodeID(3).String() + ") is not here", "joins as a new member n3-2",
+			"the data directory of n3 (id " + nodeID(3).String() + ") is missing", "joins as a new member n3-2",
 			"starling cluster replace n3 --by n3-2", "starling cluster remove n3", "level=WARN",
 		} {
 			if !strings.Contains(log.String(), want) {
@@ -224,7 +224,7 @@ func TestLostDisk(t *testing.T) {
 		fresh.start()
 		waittest.Eventually(t, "one map", agree(live, 4), waittest.Within(2*time.Second))
 		wantName(t, nodes[0], fresh, "n3-2")
-		if !strings.Contains(log.String(), "is the member n3-2") {
+		if !strings.Contains(log.String(), "is running as member n3-2") {
 			t.Errorf("the next start says %s", log)
 		}
 
@@ -274,7 +274,7 @@ func TestTakenNames(t *testing.T) {
 		{"a numbered member, its base", member(2, "n1", "b:1"), "n1-2"},
 		{"a numbered member, another base", member(2, "n3", "b:1"), ""},
 	} {
-		after, err := enter(m, tc.self, ring.NodeID{})
+		after, err := withSelf(m, tc.self, ring.NodeID{})
 		r, _ := after.Member(tc.self.ID)
 		if tc.want == "" && !errors.Is(err, state.ErrNameTaken) || tc.want != "" && (err != nil || r.Name != tc.want) {
 			t.Errorf("%s: named %q, %v, want %q", tc.what, r.Name, err, tc.want)
@@ -301,9 +301,9 @@ func TestChangesOfTheRingBumpTheEpoch(t *testing.T) {
 			want uint64
 		}{
 			{"nothing", func() error { return nil }, 0},
-			{"leaving", func() error { return g.Advance(other.self.ID, state.Leaving) }, 1},
-			{"removed", func() error { return g.Advance(other.self.ID, state.Removed) }, 2},
-			{"removed again", func() error { return g.Advance(other.self.ID, state.Removed) }, 2},
+			{"leaving", func() error { return g.AdvanceState(other.self.ID, state.Leaving) }, 1},
+			{"removed", func() error { return g.AdvanceState(other.self.ID, state.Removed) }, 2},
+			{"removed again", func() error { return g.AdvanceState(other.self.ID, state.Removed) }, 2},
 			{"this node leaves", func() error { return g.Update(func(m *state.Member) { m.State = state.Leaving }) }, 3},
 		} {
 			if err := step.do(); err != nil || g.Map().Epoch() != step.want {
@@ -317,7 +317,7 @@ func TestChangesOfTheRingBumpTheEpoch(t *testing.T) {
 	before := state.Map{Settings: testSettings()}.With(self)
 	for weight, want := range map[uint32]uint64{100: 0, 200: 1} {
 		self.Boot, self.Weight = 2, weight
-		if m, err := startRecord(before, self, ring.NodeID{}); err != nil || m.Epoch() != want {
+		if m, err := withStartRecord(before, self, ring.NodeID{}); err != nil || m.Epoch() != want {
 			t.Errorf("weight %d: epoch %d, want %d, %v", weight, m.Epoch(), want, err)
 		}
 	}

@@ -11,15 +11,16 @@ import (
 	"starling/ring"
 )
 
-// Settings of a new cluster that the user leaves open.
+// Default settings for a new cluster.
 const (
 	DefaultPartitions = 1024
 	DefaultReplicas   = 3
 )
 
-// NewCluster is the map of a brand-new cluster with self as its first member, active and holding every partition. What
-// is zero in s is chosen: the cluster ID and the secret at random, DefaultPartitions, DefaultReplicas, and the hash
-// version of this build. Nothing is saved.
+// NewCluster returns the map of a new cluster whose only member, self, is active and in sync for
+// every partition. Zero fields of s get defaults: a random cluster ID and secret,
+// DefaultPartitions, DefaultReplicas and this build's hash version. NewCluster does not save the
+// map.
 func NewCluster(s state.Settings, self state.Member) (state.Map, error) {
 	if s.Cluster == [16]byte{} {
 		_, _ = crand.Read(s.Cluster[:]) // never fails
@@ -39,15 +40,17 @@ func NewCluster(s state.Settings, self state.Member) (state.Map, error) {
 	return state.NewCluster(s, self)
 }
 
-// New makes this start's record and binds the gossip address. The record enters the map, and is saved, at once if the node is
-// a new member or the only one. Otherwise it does so once a member's map has come and shows nothing that this directory does
-// not know; see [Gossip.Merge].
+// New creates this node's record for the current start and binds the gossip address. If the node is
+// a new member or the only member, the record is added to the map and saved immediately. Otherwise
+// that happens once the data directory has been verified against another member's map (see
+// [Gossip.Merge]). After New succeeds, the caller must call either Run or Close.
 //
-// New is ErrLostTime or ErrRemoved if the map already says so, state.ErrNameTaken if this node goes by another member's name;
-// the documentation of the package has the exceptions. With Options.Replace it is state.ErrUnknownMember or state.ErrInvalid
-// if this node is new and cannot replace that member. The caller then calls Run, or Close if it never gets there.
+// New returns [ErrStaleDataDir] or [ErrRemoved] if Options.Map already shows that condition, and
+// [state.ErrNameTaken] if another member has this node's name (see the package documentation for
+// exceptions). If this node is new and cannot replace Options.Replace, it returns
+// [state.ErrUnknownMember] or [state.ErrInvalid].
 func New(o Options) (*Gossip, error) {
-	o, err := o.complete()
+	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -64,36 +67,36 @@ func New(o Options) (*Gossip, error) {
 
 func newGossip(o Options, t *transport) (*Gossip, error) {
 	o.Self.Gossip = t.advertised
-	m, err := startRecord(o.Map, o.Self, o.Replace)
+	m, err := withStartRecord(o.Map, o.Self, o.Replace)
 	if err != nil {
 		return nil, err
 	}
 	self, _ := m.Member(o.Self.ID)
-	warnOfName(o.Logger, o.Map, self, o.Self.Name)
+	warnIfRenamed(o.Logger, o.Map, self, o.Self.Name)
 	g := &Gossip{
-		opt:        o,
-		self:       self,
-		token:      rand.Uint32(),
-		logger:     o.Logger,
-		changes:    make(chan struct{}, 1),
-		toAnnounce: make(chan struct{}, 1),
-		toSpread:   make(chan struct{}, 1),
-		vouched:    make(chan struct{}),
-		elders:     make(map[ring.NodeID]bool),
-		failed:     make(chan struct{}),
-		transport:  t,
+		opt:          o,
+		self:         self,
+		token:        rand.Uint32(),
+		logger:       o.Logger,
+		changes:      make(chan struct{}, 1),
+		toAnnounce:   make(chan struct{}, 1),
+		toSpread:     make(chan struct{}, 1),
+		confirmed:    make(chan struct{}),
+		initialPeers: make(map[ring.NodeID]bool),
+		failed:       make(chan struct{}),
+		transport:    t,
 	}
 	g.metrics = newMetrics(g)
-	g.table = newTable(self.ID, g.metrics.dropped, g.logger)
+	g.table = newPeerTable(self.ID, g.metrics.dropped, g.logger)
 	g.sync = newSyncer(g)
 	for _, r := range o.Map.Members {
 		if r.ID != self.ID && r.State != state.Removed {
-			g.elders[r.ID] = false
+			g.initialPeers[r.ID] = false
 		}
 	}
 	g.current.Store(newSnapshot(o.Map))
 	_, known := o.Map.Member(self.ID)
-	if m, err = g.begin(o.Map, !known); err != nil {
+	if m, err = g.recordStart(o.Map, !known); err != nil {
 		return nil, err
 	}
 	if err := g.commitChange(m); err != nil {
@@ -105,57 +108,59 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 	return g, nil
 }
 
-// begin is a map that is to be the current one, with this start's record if it may have it. heard says that others have
-// been heard, or need not be; then the start is entered as one that they know of. Until then the map has the record of
-// the last start that they knew, however often the directory was started since: it is what a copy is told by. The caller
-// holds commitMu.
-func (g *Gossip) begin(m state.Map, heard bool) (state.Map, error) {
+// recordStart returns m with this node's record for the current start, if the record may be written
+// yet. verified means that the data directory has been checked against another member's map or
+// needs no check, and causes the start to be added to Starts. Until then, the map keeps the record
+// of the last published start, however often the node restarts, so that a stale copy of the
+// directory remains detectable. The caller must hold commitMu.
+func (g *Gossip) recordStart(m state.Map, verified bool) (state.Map, error) {
 	self, _ := m.Member(g.self.ID)
-	if self.State == state.Removed || !heard && !alone(m, g.self.ID) {
+	if self.State == state.Removed || !verified && !isOnlyMember(m, g.self.ID) {
 		return m, nil
 	}
-	if !g.wrote(self) {
+	if !g.isCurrentStart(self) {
 		var err error
-		if m, err = startRecord(m, g.opt.Self, g.opt.Replace); err != nil {
+		if m, err = withStartRecord(m, g.opt.Self, g.opt.Replace); err != nil {
 			return m, err
 		}
 		if g.opt.LostLog {
-			m = m.LoseLog(g.self.ID)
+			m = m.WithLogLoss(g.self.ID)
 		}
 		self, _ = m.Member(g.self.ID)
 		g.seq = uint32(self.Version)
 	}
-	if heard && !self.Began(g.token) {
-		m = m.With(self.Heard(g.token))
+	if verified && !self.HasStart(g.token) {
+		m = m.With(self.WithStart(g.token))
 	}
 	return m, nil
 }
 
-// wrote says whether a record of this node is of this start. The caller holds commitMu.
-func (g *Gossip) wrote(self state.Member) bool { return g.seq > 0 && self.Boot == g.self.Boot }
+// isCurrentStart reports whether self, a record of this node, was written by the current start. The
+// caller must hold commitMu.
+func (g *Gossip) isCurrentStart(self state.Member) bool { return g.seq > 0 && self.Boot == g.self.Boot }
 
-// alone says whether the map has no other member.
-func alone(m state.Map, id ring.NodeID) bool {
+// isOnlyMember reports whether m has no non-removed member other than id.
+func isOnlyMember(m state.Map, id ring.NodeID) bool {
 	return !slices.ContainsFunc(m.Members, func(r state.Member) bool { return r.ID != id && r.State != state.Removed })
 }
 
-// startRecord is the map with this start's record of this node.
-func startRecord(m state.Map, self state.Member, replace ring.NodeID) (state.Map, error) {
+// withStartRecord returns m with this node's record updated for the current start.
+func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state.Map, error) {
 	self.Version = state.FirstVersion(self.Boot)
 	if old, known := m.Member(self.ID); known {
 		if old.Boot > self.Boot {
-			return m, lostTime(self, fmt.Sprintf("start %d, and this is start %d", old.Boot, self.Boot))
+			return m, staleDataDirError(self, fmt.Sprintf("start %d, while this is only start %d", old.Boot, self.Boot))
 		}
 		if old.Version >= self.Version {
-			// NewCluster wrote this start's first version.
+			// NewCluster has already used the first version of this start.
 			self.Version = old.Version + 1
 		}
-		self.State, self.Settled, self.Epoch, self.Starts, self.Saved = old.State, old.Settled, old.Epoch, old.Starts, old.Saved
+		self.State, self.InSync, self.Epoch, self.Starts, self.SavedEpoch = old.State, old.InSync, old.Epoch, old.Starts, old.SavedEpoch
 		self.Losses = old.Losses
 	} else if self.State == 0 {
 		self.State = state.Joining
 	}
-	m, err := enter(m, self, replace)
+	m, err := withSelf(m, self, replace)
 	if err != nil {
 		return m, err
 	}
@@ -163,30 +168,29 @@ func startRecord(m state.Map, self state.Member, replace ring.NodeID) (state.Map
 	return m, self.Validate()
 }
 
-// lostTime says what others know of this node, and its directory does not.
-func lostTime(self state.Member, what string) error {
-	return fmt.Errorf("%w: other members know more about %s (%v) than it does: %s. It is an older copy, or another copy has been in "+
-		"use, and it is refused however often it is started: start the node with an empty data directory. \"Backups and copies\" "+
-		"in docs/operations.md says how to take the old place in the cluster, and how to read writes that only this directory has",
-		ErrLostTime, self.Name, self.ID, what)
+// staleDataDirError returns an ErrStaleDataDir with advice for the operator. what describes the
+// information that the data directory lacks.
+func staleDataDirError(self state.Member, what string) error {
+	return fmt.Errorf("%w: the cluster has newer information about %s (%v) than this directory: %s. The directory is an older copy, or another copy has been in use, and restarting will not help: start the node with an empty data directory. See \"Backups and copies\" in docs/operations.md for how to take over the old member's partitions and how to recover writes that exist only in this directory",
+		ErrStaleDataDir, self.Name, self.ID, what)
 }
 
-// Removed is ErrRemoved, with who has its slot, where id is removed in a map; else nil. A node that hears so before it starts
-// need not start.
-func Removed(m state.Map, id ring.NodeID) error {
+// CheckRemoved returns [ErrRemoved], naming the successor if there is one, if m shows that member
+// id was removed. A node can use it to fail early during startup.
+func CheckRemoved(m state.Map, id ring.NodeID) error {
 	if self, ok := m.Member(id); ok && self.State == state.Removed {
-		return removed(m, self)
+		return removedError(m, self)
 	}
 	return nil
 }
 
-// removed says that this node cannot go on, and who has its slot.
-func removed(m state.Map, self state.Member) error {
+// removedError returns an ErrRemoved that names this node's successor, if any, and explains how to
+// reuse the machine.
+func removedError(m state.Map, self state.Member) error {
 	how := ""
 	if r, _ := m.Member(self.ID); !r.Successor.IsZero() {
 		successor, _ := m.Member(r.Successor)
 		how = fmt.Sprintf(": %s (%v) has replaced it", successor.Name, r.Successor)
 	}
-	return fmt.Errorf("%w%s: %s (%v) cannot come back under its old identity: to use this machine again, start it with an "+
-		"empty data directory, as a new member", ErrRemoved, how, self.Name, self.ID)
+	return fmt.Errorf("%w%s: %s (%v) cannot rejoin under its old identity: to use this machine again, start it as a new member with an empty data directory", ErrRemoved, how, self.Name, self.ID)
 }

@@ -14,14 +14,16 @@ import (
 )
 
 const (
-	// maxExchanges bounds the exchanges in flight that nobody waits for.
+	// maxExchanges is the maximum number of concurrent background exchanges. Exchanges that a
+	// caller is waiting for do not count.
 	maxExchanges = 8
-	// exchangePause is between two exchanges with one peer. Failed ones back off, doubling up to maxBackoff.
+	// exchangePause is the minimum interval between two exchanges with one peer. After a failure,
+	// the interval doubles up to maxBackoff.
 	exchangePause = 50 * time.Millisecond
 	maxBackoff    = 10 * time.Second
 )
 
-// urgency says when an exchange with a peer is wanted.
+// urgency is the condition under which a scheduled exchange runs.
 type urgency uint8
 
 const (
@@ -30,25 +32,26 @@ const (
 	always
 )
 
-// syncer exchanges maps with peers: one goroutine for each peer that an exchange is wanted with, for as long as it is.
+// syncer schedules map exchanges. It runs one goroutine per peer for as long as exchanges with that
+// peer are pending.
 type syncer struct {
 	g     *Gossip
 	slots chan struct{}
 	wg    sync.WaitGroup
 
 	mu      sync.Mutex
-	ctx     context.Context // nil unless Run runs
-	flights map[ring.NodeID]*flight
+	ctx     context.Context // nil unless Run is active
+	workers map[ring.NodeID]*worker
 }
 
-// flight is what is wanted of one peer next.
-type flight struct {
-	want urgency
-	next *result       // of the next exchange, if somebody waits for it
-	rush chan struct{} // capacity 1: do not wait any longer
+// worker holds the pending exchange request for one peer.
+type worker struct {
+	want      urgency
+	next      *result       // result of the next exchange; nil if no caller is waiting for it
+	skipDelay chan struct{} // capacity 1; signalled to skip the current delay
 }
 
-// result is filled in before done is closed.
+// result is the outcome of an exchange. err is set before done is closed.
 type result struct {
 	done chan struct{}
 	err  error
@@ -62,7 +65,7 @@ func (r *result) finish(err error) {
 }
 
 func newSyncer(g *Gossip) *syncer {
-	return &syncer{g: g, slots: make(chan struct{}, maxExchanges), flights: map[ring.NodeID]*flight{}}
+	return &syncer{g: g, slots: make(chan struct{}, maxExchanges), workers: map[ring.NodeID]*worker{}}
 }
 
 func (s *syncer) start(ctx context.Context) {
@@ -71,7 +74,7 @@ func (s *syncer) start(ctx context.Context) {
 	s.ctx = ctx
 }
 
-// stop waits for all flights; the context given to start must have ended.
+// stop waits for all workers to exit. The context passed to start must already be done.
 func (s *syncer) stop() {
 	s.mu.Lock()
 	s.ctx = nil
@@ -79,49 +82,51 @@ func (s *syncer) stop() {
 	s.wg.Wait()
 }
 
-// ask wants an exchange with a peer after a delay, and nobody waits for it.
-func (s *syncer) ask(id ring.NodeID, want urgency, delay time.Duration) {
+// schedule requests a background exchange with a peer after the given delay.
+func (s *syncer) schedule(id ring.NodeID, want urgency, delay time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx != nil {
-		s.flight(id, want, delay)
+		s.ensureWorker(id, want, delay)
 	}
 }
 
-// request is ask at once with a result to wait for. It cuts short what delays the peer's flight.
+// request starts an exchange with a peer as soon as possible, skipping any pending delay, and
+// returns a result to wait on.
 func (s *syncer) request(id ring.NodeID) (*result, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx == nil {
 		return nil, ErrStopped
 	}
-	f := s.flight(id, always, 0)
+	f := s.ensureWorker(id, always, 0)
 	if f.next == nil {
 		f.next = &result{done: make(chan struct{})}
 	}
-	wake(f.rush)
+	wake(f.skipDelay)
 	return f.next, nil
 }
 
-// flight is the peer's flight, started if there is none. The caller holds mu.
-func (s *syncer) flight(id ring.NodeID, want urgency, delay time.Duration) *flight {
-	f, ok := s.flights[id]
+// ensureWorker returns the peer's worker, starting it if necessary, and raises its urgency to at
+// least want. The caller must hold mu.
+func (s *syncer) ensureWorker(id ring.NodeID, want urgency, delay time.Duration) *worker {
+	f, ok := s.workers[id]
 	if !ok {
-		f = &flight{rush: make(chan struct{}, 1)}
-		s.flights[id] = f
+		f = &worker{skipDelay: make(chan struct{}, 1)}
+		s.workers[id] = f
 		ctx := s.ctx
-		s.wg.Go(func() { s.fly(ctx, id, f, delay) })
+		s.wg.Go(func() { s.runWorker(ctx, id, f, delay) })
 	}
 	f.want = max(f.want, want)
 	return f
 }
 
-// fly exchanges with one peer until nothing more is wanted of it.
-func (s *syncer) fly(ctx context.Context, id ring.NodeID, f *flight, delay time.Duration) {
+// runWorker exchanges maps with one peer until no more exchanges are pending.
+func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay time.Duration) {
 	for failures := 0; ; {
-		_ = sleep.OrWake(ctx, delay, f.rush) // take checks ctx.
-		want, waiting, goOn := s.take(ctx, id, f)
-		if !goOn {
+		_ = sleep.OrWake(ctx, delay, f.skipDelay) // takeRequest checks ctx.
+		want, waiting, ok := s.takeRequest(ctx, id, f)
+		if !ok {
 			return
 		}
 		if want == ifDifferent && !s.differs(id) {
@@ -139,13 +144,14 @@ func (s *syncer) fly(ctx context.Context, id ring.NodeID, f *flight, delay time.
 			delay = jitter(backoff.Exponential{First: 2 * exchangePause, Max: maxBackoff}.Delay(failures))
 		}
 		if s.differs(id) {
-			s.again(f)
+			s.reschedule(f)
 		}
 	}
 }
 
-// take takes what is wanted of the peer now. If that is nothing, or Run ends, the flight is over.
-func (s *syncer) take(ctx context.Context, id ring.NodeID, f *flight) (want urgency, waiting *result, goOn bool) {
+// takeRequest returns and clears the peer's pending request. If there is none or ctx is done, it
+// unregisters the worker and returns false.
+func (s *syncer) takeRequest(ctx context.Context, id ring.NodeID, f *worker) (want urgency, waiting *result, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	want, waiting = f.want, f.next
@@ -155,36 +161,37 @@ func (s *syncer) take(ctx context.Context, id ring.NodeID, f *flight) (want urge
 		want = never
 	}
 	if want == never {
-		delete(s.flights, id)
+		delete(s.workers, id)
 		return never, nil, false
 	}
 	return want, waiting, true
 }
 
-func (s *syncer) again(f *flight) {
+func (s *syncer) reschedule(f *worker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.want = max(f.want, ifDifferent)
 }
 
-// differs says whether a live peer's map is another than this node's, as far as is known.
+// differs reports whether the peer is alive and its last known map hash differs from this node's.
 func (s *syncer) differs(id ring.NodeID) bool {
 	p, ok := s.g.table.peer(id)
 	return ok && p.MapHash != s.g.MapHash()
 }
 
-// exchange is one exchange of maps. It makes progress unless it fails or leaves both sides where they were.
-func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *flight, awaited bool) (progress bool, err error) {
+// exchange performs one map exchange with a peer. progress is true if the exchange changed this
+// node's map or left both maps equal.
+func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaited bool) (progress bool, err error) {
 	addr, ok := s.g.rpcAddr(id)
 	if !ok || addr == "" || addr == s.g.self.RPC {
-		return false, fmt.Errorf("%w: no RPC address of %v", ErrUnknownMember, id)
+		return false, fmt.Errorf("%w: no RPC address for %v", ErrUnknownMember, id)
 	}
 	if !awaited {
 		select {
 		case s.slots <- struct{}{}:
 			defer func() { <-s.slots }()
-		case <-f.rush:
-			// Somebody began to wait for this peer.
+		case <-f.skipDelay:
+			// A caller is now waiting for this exchange, so it is exempt from maxExchanges.
 		case <-ctx.Done():
 			return false, ErrStopped
 		}
@@ -195,25 +202,26 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *flight, awaite
 		return false, err
 	}
 	hash, after := s.g.current.Load().hashOf(theirs), s.g.MapHash()
-	s.g.table.learned(id, hash)
-	s.g.vouch(id, theirs)
+	s.g.table.setMapHash(id, hash)
+	s.g.recordConfirmation(id, theirs)
 	s.g.noteAdmission(id, theirs)
 	return hash == after || before != after, nil
 }
 
-// exchange gives this node's map to whoever answers at addr, merges the answer and returns it. Before anybody knows of this
-// start it only asks: what is in an older copy of the directory is no news for others.
+// exchange sends this node's map to the node at addr, then merges and returns that node's map.
+// Until the current start has been published, it only fetches, because a possibly stale data
+// directory must not spread its map.
 func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
-	askOnly := !g.began()
-	theirs, err = courier{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().outlined, askOnly)
+	fetchOnly := !g.startPublished()
+	theirs, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().summarized, fetchOnly)
 	if errors.Is(err, state.ErrNewerRelease) {
 		return state.Map{}, g.fail(err)
 	}
 	if err != nil {
 		if errors.Is(err, state.ErrForeignCluster) || errors.Is(err, state.ErrSettings) {
-			g.metrics.exchangeRefused.Inc()
+			g.metrics.exchangeRejected.Inc()
 		} else {
 			g.metrics.exchangeFailed.Inc()
 		}
@@ -222,10 +230,10 @@ func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, e
 	_, changed, err := g.merge(theirs)
 	switch {
 	case err != nil:
-		g.metrics.exchangeRefused.Inc()
-		return state.Map{}, fmt.Errorf("gossip: merge the map of %s: %w", addr, err)
+		g.metrics.exchangeRejected.Inc()
+		return state.Map{}, fmt.Errorf("gossip: merge map from %s: %w", addr, err)
 	case changed:
-		g.metrics.exchangeNews.Inc()
+		g.metrics.exchangeChanged.Inc()
 	default:
 		g.metrics.exchangeSame.Inc()
 	}

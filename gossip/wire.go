@@ -10,8 +10,8 @@ import (
 	"starling/ring"
 )
 
-// exchangeMethod gives another node a map, for that node's merged with it. It is the one call that a node may make, and
-// answer, before it has joined.
+// exchangeMethod sends a map to another node and returns the merged map. It is the only RPC that a
+// node may call or serve before it has joined a cluster.
 var exchangeMethod = rpc.NewMethod(2, "exchange", rpc.Greeting, rpc.Message(codeMap), rpc.Message(codeMap))
 
 func codeMap(c *rpc.Codec, m *state.Map) {
@@ -23,7 +23,7 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 		return
 	}
 	if b == nil {
-		c.FailMessage("no map")
+		c.FailMessage("map is missing")
 		return
 	}
 	var err error
@@ -32,30 +32,31 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 	}
 }
 
-// MergeFunc takes in the map of a peer and returns the merged one.
+// MergeFunc merges a peer's map into the local map and returns the result.
 type MergeFunc func(ctx context.Context, theirs state.Map) (state.Map, error)
 
-// HandleExchange has merge answer the exchanges that others begin.
+// HandleExchange returns an RPC handler that serves map exchanges by calling merge.
 func HandleExchange(merge MergeFunc) rpc.Handler {
 	return exchangeMethod.Handle(merge)
 }
 
-// Wire is the [Exchanger] of a node.
-type Wire struct{ Transport *rpc.Transport }
+// RPCExchanger implements [Exchanger] over an RPC transport.
+type RPCExchanger struct{ Transport *rpc.Transport }
 
-// Exchange gives this node's map to whichever node answers at an address and returns that node's.
-func (w Wire) Exchange(ctx context.Context, addr string, mine state.Map) (state.Map, error) {
+// Exchange sends mine to whichever node is listening at addr and returns that node's map.
+func (w RPCExchanger) Exchange(ctx context.Context, addr string, mine state.Map) (state.Map, error) {
 	return w.ExchangeWith(ctx, ring.NodeID{}, addr, mine)
 }
 
-// ExchangeWith is Exchange with one node. It fails where another answers.
-func (w Wire) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, mine state.Map) (state.Map, error) {
+// ExchangeWith is like Exchange, but fails if the node at addr is not the given node.
+func (w RPCExchanger) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, mine state.Map) (state.Map, error) {
 	theirs, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, mine)
-	return theirs, foreign(err)
+	return theirs, markForeignCluster(err)
 }
 
-// foreign adds state.ErrForeignCluster to an error of the wire that means it.
-func foreign(err error) error {
+// markForeignCluster wraps rpc.ErrWrongCluster errors so that they also match
+// state.ErrForeignCluster.
+func markForeignCluster(err error) error {
 	if errors.Is(err, rpc.ErrWrongCluster) {
 		return fmt.Errorf("%w: %w", state.ErrForeignCluster, err)
 	}

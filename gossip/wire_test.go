@@ -16,10 +16,10 @@ func exchanged() []rpctest.Message {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 8, Replicas: 3, HashVersion: 1, Secret: [32]byte{5}}}
 	exchange := rpctest.Of("exchange", m.With(state.Member{
 		ID: ring.NodeID{0: 0xa0, 15: 1}, Name: "n1", RPC: "10.0.0.1:7000", HTTP: "10.0.0.1:8000", Gossip: "10.0.0.1:9000",
-		Zone: "z1", Weight: 100, State: state.Active, Boot: 1, Version: state.FirstVersion(1), Settled: state.FullBits(8),
+		Zone: "z1", Weight: 100, State: state.Active, Boot: 1, Version: state.FirstVersion(1), InSync: state.FullBits(8),
 	}), exchangeMethod.Request)
 	exchange.NeverEmpty = true
-	a := state.Abridged{Hash: 1, Outline: state.Outline{Members: []uint64{2, 3}, Buckets: 4}, Saved: []uint64{0, 5}, Rest: exchange.Full.(state.Map)}
+	a := state.Delta{Hash: 1, Summary: state.Summary{Members: []uint64{2, 3}, Buckets: 4}, SavedEpochs: []uint64{0, 5}, Rest: exchange.Full.(state.Map)}
 	offer, reply := rpctest.Of("offer", Offer{a, true}, offerMethod.Request), rpctest.Of("offer-reply", Reply{a, true}, offerMethod.Reply)
 	offer.NeverEmpty, reply.NeverEmpty = true, true
 	return []rpctest.Message{exchange, offer, reply}
@@ -28,7 +28,7 @@ func exchanged() []rpctest.Message {
 func TestExchangeMessage(t *testing.T) {
 	rpctest.Check(t, exchanged())
 	refuses, exchange := rpctest.ExpectMalformed(t), rpctest.DecodeError(exchangeMethod.Request)
-	refuses("no map", exchange, nil, "no map")
+	refuses("no map", exchange, nil, "map is missing")
 	refuses("bad map", exchange, rpctest.Text(nil, 1, "x"), "malformed")
 }
 
@@ -37,14 +37,14 @@ func FuzzExchangeMessage(f *testing.F) { rpctest.Fuzz(f, exchanged()) }
 func TestExchangeOverTheWire(t *testing.T) {
 	want := exchanged()[0].Full.(state.Map)
 	caller, _, addr := rpctest.Pair(t, HandleExchange(func(context.Context, state.Map) (state.Map, error) { return want, nil }))
-	if got, err := (Wire{caller}).Exchange(t.Context(), addr, state.Map{}); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := (RPCExchanger{caller}).Exchange(t.Context(), addr, state.Map{}); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	if _, err := (Wire{caller}).ExchangeWith(t.Context(), ring.NodeID{9}, addr, state.Map{}); !errors.Is(err, rpc.ErrUnreachable) {
+	if _, err := (RPCExchanger{caller}).ExchangeWith(t.Context(), ring.NodeID{9}, addr, state.Map{}); !errors.Is(err, rpc.ErrUnreachable) {
 		t.Errorf("another node than was asked for: %v", err)
 	}
 	caller.SetCluster([16]byte{0xc2})
-	if _, err := (Wire{caller}).Exchange(t.Context(), addr, state.Map{}); !errors.Is(err, state.ErrForeignCluster) || !errors.Is(err, rpc.ErrUnreachable) {
+	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), addr, state.Map{}); !errors.Is(err, state.ErrForeignCluster) || !errors.Is(err, rpc.ErrUnreachable) {
 		t.Errorf("a node of another cluster: %v", err)
 	}
 }

@@ -125,11 +125,11 @@ func TestMovesByWeight(t *testing.T) {
 func TestPartitionsFor(t *testing.T) {
 	for members := 2; members <= MaxMembers; members++ {
 		q := PartitionsFor(members)
-		if enough, half := (Config{q, 1}).EvenUpTo(), (Config{q / 2, 1}).EvenUpTo(); enough < members || half >= members {
+		if enough, half := (Config{q, 1}).MaxBalancedMembers(), (Config{q / 2, 1}).MaxBalancedMembers(); enough < members || half >= members {
 			t.Fatalf("%d members: %d partitions serve %d, and half as many %d", members, q, enough, half)
 		}
 	}
-	if got := (Config{1024, 3}).EvenUpTo(); got != 85 {
+	if got := (Config{1024, 3}).MaxBalancedMembers(); got != 85 {
 		t.Errorf("the defaults serve %d members, and the documentation says 85", got)
 	}
 }

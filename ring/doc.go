@@ -1,75 +1,99 @@
-// Package ring decides which nodes keep which partition: the partition of a key, the placement of partitions on
-// members, and what a coordinator makes of it while data moves. It is pure: no clock, goroutine, randomness or I/O.
+// Package ring decides which nodes store which partitions. It maps keys to partitions, places
+// partitions on members, and tells a coordinator where to route requests while data is moving. The
+// package uses no clocks, goroutines, randomness or I/O.
 //
-// The 64-bit hash ring is cut into Q equal partitions, a number fixed when the cluster is created (Dynamo, section 6.2,
-// strategy 3: "Q/S tokens per node, equal-sized partitions"). New ranks all members for every partition, the preference
-// list of Dynamo's section 4.3, and makes the first of them targets. A [View] adds which members hold complete data.
+// The 64-bit hash ring is divided into Q equal partitions, where Q is fixed when the cluster is
+// created (Dynamo, section 6.2, strategy 3: "Q/S tokens per node, equal-sized partitions"). For
+// each partition, [New] ranks all members into a preference list (Dynamo, section 4.3) and makes
+// the first N the partition's targets. A [View] combines a ring with the members' in-sync bits,
+// which record the partitions that each member holds completely.
 //
 // # Requirements
 //
-// All nodes build the ring from the same members and configuration; the cluster map sees to that, and the stamp of a
-// [Placement] finds those who have not yet. A node
+// All nodes must build the ring from the same members and configuration. The cluster map
+// distributes both, and the hash of a [Placement] detects nodes that are out of date. Every node
+// must follow these rules:
 //
-//   - announces that it is filling a partition ([Holdings]) before it asks the owners to confirm it, and withdraws the
-//     announcement only together with all confirmations that it has collected;
-//   - sets its settled bit of a partition only when it holds all that the owners hold and a majority of the owners, with
-//     every one that is alive, confirmed before that to see it as pending, by the stamp that is its own still; or, where
-//     there is no owner and an administrator gave up what was lost, when it holds all that the other members have left
-//     and all of those that are alive or pending confirmed it;
-//   - waits for its turn ([View.Turn]) to do so where the partition has fewer owners than N ([View.Short]), and has had it
-//     confirmed by every other pending node as well;
-//   - clears its bit of a partition before it drops data of it or when it lost some, and sets it again in no other way;
-//   - clears it, being outgoing, only when all owners confirmed to see it so, by the stamp that is its own still; and
-//     where the partition is short, only after it listed its data since then, and gave the owners what they lacked;
-//   - knows its own bits at once: it refuses a request whose stamp differs from that of its own view.
+//   - It announces that it is bootstrapping a partition (see [MemberPartitions]) before it requests
+//     confirmations from the owners. If it withdraws the announcement, it discards all
+//     confirmations that it has collected.
+//   - It sets its in-sync bit for a partition only after it has copied all of the owners' data.
+//     Before the copy, a majority of the owners, including every live owner, must have confirmed
+//     that they see the node as pending, under a placement hash that is still the node's current
+//     one. If the partition has no owner and an administrator has accepted the data loss, the node
+//     instead copies whatever the other members still hold, and needs confirmations from all of
+//     them that are alive or pending.
+//   - If the partition has fewer than N owners ([View.IsUnderReplicated]), it sets the bit only
+//     when it is next in line ([View.CanMarkInSync]), and it also needs a confirmation from every
+//     other pending node.
+//   - It clears the bit before it drops any of the partition's data, and whenever it has lost some.
+//     It sets the bit again only by following the rules above.
+//   - If it is outgoing, it clears the bit only after all owners have confirmed that they see it as
+//     outgoing, under a placement hash that is still the node's current one. If the partition is
+//     under-replicated, the node must also list its data after those confirmations and send the
+//     owners whatever they lack.
+//   - It applies changes to its own bits immediately, and rejects any request whose placement hash
+//     differs from the hash in its own view.
 //
 // # Invariants
 //
-//  1. A ring depends on the set of members and the configuration alone: not on their order, not on earlier rings, not on
-//     the platform (there is no floating point in it). Draining members do not change the targets.
-//  2. Order(p) has every member once, and begins with Targets(p): min(N, members that are not draining) different
-//     members, none of them draining.
-//  3. Targets lie in min(N, zones) different zones. Where zones are fewer than N, no zone has two more than another that
-//     has a member left.
-//  4. While Q >= 12 × nodes: no node is a target of more than max(1.10 × its fair share, its fair share rounded up), nor
-//     of less than 0.7 of it, unless that is less than one partition. The fair share is Q × min(N, nodes) by weight, where a node keeps one replica of a
-//     partition at most and a zone what 3 lets it keep; what is over goes to the others by weight. So a zone that is
-//     small for its number of replicas carries more by node: distinct zones go before even loads.
-//  5. A join or a leave moves little more than it must; see the table.
-//  6. Hash, the placement and the stamp are formats that nodes and stores of different versions share. Files in
-//     testdata freeze them.
-//  7. The lists of a Placement are disjoint, hold all targets and all settled members, and have at most N owners.
-//  8. A member that takes the slot of one that is gone, with its zone and weight, has its place in every order; nothing else
-//     moves. Without slots, a member's slot is its ID.
+//  1. A ring depends only on the set of members and the configuration. It does not depend on the
+//     order of the members, on earlier rings or on the platform (no floating point is used).
+//     Draining members do not affect the targets.
+//  2. Order(p) contains every member once and begins with Targets(p), which are min(N, non-draining
+//     members) distinct, non-draining members.
+//  3. The targets are in min(N, zones) distinct zones. If there are fewer than N zones, no zone has
+//     two more targets than another zone that still has an unused member.
+//  4. While Q >= 12 × nodes, no node is a target of more than max(1.10 × its fair share, its fair
+//     share rounded up) partitions, or of less than 0.7 × its fair share unless that is less than
+//     one partition. Fair shares divide the Q × min(N, nodes) replicas by weight, except that a
+//     node holds at most one replica of a partition and a zone holds at most what invariant 3
+//     allows. The excess is divided among the others by weight. Nodes in a zone that is small for
+//     its number of replicas therefore carry more: zone diversity takes priority over even load.
+//  5. A join or a leave moves little more data than necessary. See the table below.
+//  6. The key hash, the placement and the placement hash are formats shared by nodes and stores of
+//     different versions. Golden files in testdata pin them.
+//  7. The three lists of a Placement are disjoint, contain all targets and all in-sync members, and
+//     have at most N owners.
+//  8. A member that takes over the slot, zone and weight of a removed member takes that member's
+//     position in every preference list, and nothing else moves. By default, a member's slot is its
+//     ID.
 //
 // # Placement
 //
-// Consistent hashing with bounded loads (Mirrokni, Thorup, Zadimoghaddam 2016) on weighted rendezvous hashing (Thaler,
-// Ravishankar 1998), in three steps.
+// Placement uses consistent hashing with bounded loads (Mirrokni, Thorup, Zadimoghaddam 2016) on
+// top of weighted rendezvous hashing (Thaler, Ravishankar 1998). It has three steps.
 //
-// Scores. Rendezvous hashing draws a score from the hash of node and partition: then a node's load varies like
-// a sum of coin flips, with a deviation of 6 at a fair share of 36, and as much as 28 % of the nodes are above 1.10 of
-// it. Here a node uses the hashes only to rank all partitions, and its score for a partition is a function of the place
-// in that ranking: every node has the same scores in another order. This takes the node's own luck out and leaves that of
-// its opponents: the deviation is 3.3 and 15 % are above. Whether one node's score beats another's still depends on
-// these two only, so a newcomer takes what it wins and nothing else moves. The score is -log(1-u)/rate, the
-// exponential race of weighted rendezvous, with a rate of -log(1-f) for a node that should be in a fraction f of the
-// partitions: drawing without putting back gives heavy nodes less than their weight otherwise.
+// Scores. Ordinary rendezvous hashing derives a score from the hash of a node and a partition. A
+// node's load then varies like a sum of coin flips: at a fair share of 36 partitions the standard
+// deviation is 6, and up to 28% of the nodes exceed 1.10 × their share. Here, a node uses the
+// hashes only to rank all partitions, and its score for a partition is a function of that rank.
+// Every node thus has the same scores in a different order. This removes the variance of the node's
+// own scores and leaves only the variance of its competitors' scores: the standard deviation is
+// 3.3, and 15% of the nodes exceed the bound. Whether one node beats another still depends only on
+// those two nodes, so a new node takes the partitions that it wins and nothing else moves. The
+// score is -log(1-u)/rate, as in the exponential race of weighted rendezvous hashing. A node that
+// should hold a fraction f of the partitions has the rate -log(1-f), because sampling without
+// replacement would otherwise give heavy nodes less than their weight.
 //
-// Bounds. Pairs of partition and node are taken in the order of score over the whole ring, not partition by partition; a
-// node at its bound takes no more. The score being the preference of both sides, the result is their only stable
-// matching (Gale, Shapley 1962), which hardly changes when one node comes or goes: a node keeps its best partitions
-// and hands on its worst, which are the ones that a newcomer would have taken first. The bound of a node is the
-// promised one less up to 7/16 of a partition drawn from its slot: as clusters grow, nodes then step down to a lower bound at
-// different joins and not all at one.
+// Bounds. (Partition, node) pairs are assigned in score order across the whole ring, rather than
+// one partition at a time, and a node that has reached its load bound is skipped. Because both
+// sides rank by the same score, the result is the unique stable matching (Gale, Shapley 1962). That
+// matching changes little when a node joins or leaves: a node keeps its best partitions and sheds
+// its worst, which a new node would have taken first anyway. A node's bound is the bound of
+// invariant 4 minus up to 7/16 of a partition, derived from its slot. As the cluster grows, the
+// nodes therefore step down to a lower bound at different joins rather than all at once.
 //
-// Repair. Partitions that found all their possible targets at their bounds get one along a chain of exchanges, and a
-// node below 0.7 of its share replaces targets of its best partitions that are above theirs. Both are rare.
+// Repair. If all possible targets of a partition are at their bounds, the partition gets a target
+// through a chain of swaps. A node below 0.7 × its share takes over its best partitions from
+// targets that are above their share. Both cases are rare.
 //
-// Measured over 30 sets of random names each, N = 3: the highest and the lowest load of any node in any set, as multiples of
-// the fair share; what a join of one more node and a leave of one of the then nodes+1 move on average, as multiples of the
-// least possible (what the newcomer gets, what the leaver had); and the same of the plain greedy pass, partition by
-// partition, over hash scores. TestSweep measures again.
+// The table shows measurements for N = 3, with 30 sets of random names per row. "highest" and
+// "lowest" are the extreme loads of any node in any set, as multiples of the fair share. "join" and
+// "leave" are the average data moved when one more node joins and when one of those nodes+1 leaves,
+// as multiples of the minimum (the load of the joining or leaving node). The last two columns are
+// for a plain greedy algorithm that assigns one partition at a time by hash score. TestSweep
+// reproduces the table.
 //
 //	   Q  nodes  highest  lowest   join  leave    plain: lowest   join
 //	1024      5    1.043   0.962  1.000  1.000            0.928  1.000
@@ -91,84 +115,104 @@
 //	4096    170    1.093   0.747  1.151  1.163
 //	4096    200    1.090   0.732  1.210  1.215
 //
-// So a join or leave stays within 1.25 of the least possible up to Q = 13.6 × nodes with Q = 1024 (75 nodes), and takes
-// 1.21 to 1.31 from there to 85 nodes; with Q = 2048 up to about 130 nodes (Q = 15 × nodes), beyond which sizes of
-// 1.2 and of 1.5 alternate. With N = 5 it is 1.07 at worst, with N = 2 above 1.25 from 55 nodes on, with N = 1 from 34.
-// Members of different weights or in equal zones move a little more (3 to 12 zones: 1.02 to 1.15 at 30 to 60 nodes), zones
-// of very different sizes up to 1.7.
+// With Q = 1024, a join or leave moves at most 1.25 × the minimum for up to 75 nodes (Q = 13.6 ×
+// nodes), and 1.21 to 1.31 × from there to 85 nodes. With Q = 2048, the factor stays within 1.25 up
+// to about 130 nodes (Q = 15 × nodes), and then alternates between about 1.2 and 1.5. With N = 5
+// the factor is at most 1.07. It exceeds 1.25 from 55 nodes with N = 2, and from 34 nodes with N =
+// 1. Unequal weights or equal-sized zones raise it slightly (1.02 to 1.15 for 3 to 12 zones and 30
+// to 60 nodes), and zones of very different sizes raise it to as much as 1.7.
 //
-// What moves in excess is the price of the bound. A node above it has handed on some partitions; whenever a join takes one of
-// those it kept, it takes one back, and whenever a join lowers its bound, it hands on one more. A ring that remembered
-// its predecessor could let one cancel the other; a function of the set cannot. The excess is therefore about
-// 1/2 × nodes/share × (the fraction of nodes above the bound), and grows with nodes²/Q.
+// The load bound causes the extra movement. A node that would exceed its bound has shed some
+// partitions. Whenever a join takes one of its remaining partitions, it takes a shed one back, and
+// whenever a join lowers its bound, it sheds another. A ring that depended on the previous ring
+// could cancel these moves against each other, but a pure function of the member set cannot. The
+// extra movement is therefore about 1/2 × nodes/share × (the fraction of nodes above the bound),
+// which grows with nodes²/Q.
 //
-// # Why reads meet writes
+// # Why read and write quorums overlap
 //
-// Let S be the settled nodes of a partition. The owners O are the first N of S in Order, or all of S where it is
-// smaller, or one fewer where draining nodes are to go (see below); the pending P are the nodes outside of S that
-// are targets or have announced that they are filling; the outgoing D are the rest of S. A write needs W + |P| + |D|
-// acknowledgements of O ∪ P ∪ D; a read needs R answers of O.
+// Let S be the in-sync nodes of a partition. The owners O are the first N nodes of S in Order, or
+// all of S if it is smaller, or one fewer if draining nodes are leaving (see below). The pending
+// nodes P are the nodes outside S that are targets or have announced that they are bootstrapping.
+// The outgoing nodes D are the rest of S. A write needs W + |P| + |D| acknowledgements from O ∪ P ∪
+// D. A read needs R responses from O.
 //
-// Lemma: among any nodes T ⊆ O ∪ P ∪ D, at least W + |T| - |O| have acknowledged, since all but |O| - W of the
-// writers have. So a read that takes its R answers from such a T meets the write if R + W > |O|, the owners of the
-// writer: R + W + |T| - |O| > |T|. Numbers with R + W > N do this for all views. Majorities, of the owners that the
-// reader sees and of those that the writer sees, do it unless the reader sees fewer than the writer by two or more.
-// That this cannot be while it matters is shown below; here it is taken for granted.
+// Lemma: in any set T ⊆ O ∪ P ∪ D, at least W + |T| - |O| nodes have acknowledged a successful
+// write, because at most |O| - W of all writers have not. A read that takes its R responses from
+// such a T therefore sees the write if R + W > |O|, where O is the set of owners in the writer's
+// view, since then R + W + |T| - |O| > |T|. Fixed quorums with R + W > N satisfy this in every
+// view. Majority quorums, each computed from the owners in the reader's or writer's own view,
+// satisfy it unless the reader sees at least two fewer owners than the writer. The next section
+// shows that this cannot affect a successful read, and this section assumes it.
 //
-// A reader that is behind the writer: the answers come from its owners, who were settled in its view. Those whose bit
-// changed since refuse, as their own stamp differs. The others are settled in the writer's view too, so they are such
-// a T. Nothing else matters: neither how many rings and bits lie between the two views, nor who knows of them.
+// If the reader's view is older than the writer's, the responses come from nodes that were in sync
+// in the reader's view. Any of them whose bit has changed since then rejects the read, because its
+// own placement hash differs. The others are in sync in the writer's view too, so they form such a
+// T. It does not matter how many ring or bit changes separate the two views, or which nodes have
+// seen those changes.
 //
-// A reader that is ahead of the writer: its owners were settled in the writer's view, or settled since. If the writer
-// saw the latter as pending, they are such a T. If not, they settled by the rule above: a majority of the owners had
-// confirmed them as pending. From then on these refuse the writer's older stamp, and no majority is left that does
-// not; and a write before that reached one of that majority, from whom the settling node copied. (For W below a
-// majority this needs N-W+1 confirmations.)
+// If the reader's view is newer than the writer's, each of the reader's owners either was in sync
+// in the writer's view or became in sync later. If the writer saw all of the latter as pending, the
+// reader's owners form such a T. Otherwise, such a node became in sync under the rules above, so a
+// majority of the owners had confirmed it as pending. From then on, those owners reject the
+// writer's older placement hash, and the remaining owners are not a majority. Any earlier write
+// reached at least one owner in that majority, and the bootstrapping node copied it from there. (If
+// W is less than a majority, this argument needs N-W+1 confirmations.)
 //
-// The announcement is what keeps a confirmation valid. Suppose that the owners confirm x and then learn of a newer ring
-// in which x is no target, while x settles under the old ring. Without the announcement they would acknowledge writes
-// that bypass x, and the settled bit would then make x an owner that lacks them. The confirmed stamp covers the
-// announcement, so each confirming owner keeps x among its writers under every ring, until x itself has settled or
-// withdrawn. TestOverlappingJoins explores this case.
+// The bootstrap announcement keeps a confirmation valid. Suppose that the owners confirm x and then
+// receive a newer ring in which x is not a target, while x marks itself in sync under the old ring.
+// Without the announcement, they would acknowledge writes that bypass x, and the in-sync bit would
+// then make x an owner that lacks those writes. The confirmed placement hash covers the
+// announcement, so each confirming owner keeps x among the writers under every ring, until x marks
+// itself in sync or withdraws the announcement. TestOverlappingJoins explores this case.
 //
-// The least case is one pending node x that settles. Where O has N nodes, x displaces one of them, o. A write under
-// the old placement had both O and O ∪ {x} \ {o} among its writers, one under the new placement too, o being
-// outgoing: by the lemma with |T| = N, W of either have it, and every R of either meet these. Where O is smaller, it
-// grows to O ∪ {x}: W + 1 of that have an older write; W - 1 of O have a newer one, which R of its at most N - 1
-// nodes meet.
+// The simplest case is a single pending node x that becomes in sync. If O has N nodes, x displaces
+// one of them, o. Under the old placement, the writers included both O and O ∪ {x} \ {o}. The same
+// holds under the new placement, because o is outgoing. By the lemma with |T| = N, W nodes of
+// either set have each write, and any R nodes of either set overlap with them. If O has fewer than
+// N nodes, it grows to O ∪ {x}. An older write is then on W + 1 nodes of that set. A newer write is
+// on W - 1 nodes of O, which overlap with any R of its at most N - 1 nodes.
 //
-// The outgoing nodes are counted because a ring may change again before they clear their bits: a join that is
-// followed by a leave can make them owners again at once, without any transfer. An outgoing node clears its bit as
-// soon as it notices that all owners see it so; its data it may drop later.
+// Outgoing nodes count towards writes because the ring may change again before they clear their
+// bits: a join followed by a leave can make them owners again immediately, without any transfer. An
+// outgoing node clears its bit as soon as all owners see it as outgoing. It may drop its data
+// later.
 //
-// # When there are few nodes
+// # Clusters with fewer than N nodes
 //
-// A cluster of fewer than N members, or one that is to become one, has fewer owners than N, and a majority of the
-// owners depends on their number. A majority of n meets one of n+1, in whole numbers n/2+1 + (n+1)/2+1 > n+1, but not
-// one of n+2: a read of the one owner a misses what b and c of {a, b, c} acknowledged. So the number changes by one
-// at a time, and a second step waits until the views before the first are of no use any more.
+// A cluster that has, or is shrinking to, fewer than N members has fewer than N owners per
+// partition, so the size of a majority varies. A majority of n owners overlaps with a majority of
+// n+1, because n/2+1 + (n+1)/2+1 > n+1 in integer arithmetic. It need not overlap with a majority
+// of n+2: a read from the single owner a misses a write that b and c of {a, b, c} acknowledged. The
+// number of owners therefore changes by one at a time, and a second step waits until views from
+// before the first step can no longer form a quorum.
 //
-// It goes down where the targets are fewer than N and all are settled. What else is settled then drains, and the
-// owners are min(|S|, N) - 1, or the targets if these are more; the others are outgoing. The next step down comes
-// when one of these, y, clears its bit: when all owners have confirmed the stamp, and then were given what y had and
-// they lacked. Take a write under n owners, and m <= n-2 owners after that. The confirming nodes and y refuse it
-// since they go by the newer stamp. If y had it when it listed its data, all owners have it. If not, the lemma for
-// the m owners and y says that W + m + 1 - n of the owners have it: at most n - 1 - W lack it, one fewer for every
-// further node that has gone so, and this is less than a majority of m.
+// The number decreases when there are fewer than N targets and all of them are in sync. Any other
+// in-sync nodes are then draining. There are min(|S|, N) - 1 owners, but never fewer than there are
+// targets, and the remaining nodes are outgoing. The next decrease happens when an outgoing node y
+// clears its bit, which it does after all owners have confirmed the placement hash and y has sent
+// them the data that they lacked. Consider a write made under n owners, and a later view with m <=
+// n-2 owners. Once they use the newer placement hash, y and the confirming nodes reject the write.
+// If y had the write when it listed its data, all owners have it. Otherwise, applying the lemma to
+// the m owners and y shows that W + m + 1 - n of the owners have it. At most n - 1 - W owners lack
+// it, and one fewer for each further node that has left in this way, which is less than a majority
+// of m.
 //
-// It goes up when a pending node x settles under n < N owners: most of these have confirmed a view with n owners and
-// x the first of the pending nodes. A reader who sees n-1 is refused by them and finds no majority among the (n+1)/2
-// - 1 others; one who sees fewer found none any more when the number came to n. And x goes alone: who is pending with
-// it has confirmed that x comes first, by a stamp that is still its own, and settles after x under n+1 owners, who
-// must confirm it anew; so must they for anyone who becomes pending later. A pending node that does not answer thus
-// holds those up that are pending with it, until it is back or removed. (A write needs it there, or a hint for it, in
-// most of these cases too.)
+// The number increases when a pending node x becomes in sync under n < N owners. A majority of
+// those owners has confirmed a view with n owners in which x is the first pending node. They reject
+// a reader that sees n-1 owners, and the (n+1)/2 - 1 others are too few for that reader's majority.
+// A reader that sees even fewer owners already lost its majority when the number reached n. Only x
+// becomes in sync in this step: every other pending node has confirmed that x is first, under a
+// placement hash that is still its current one. Such a node becomes in sync after x, and needs new
+// confirmations from the n+1 owners, as does any node that becomes pending later. An unresponsive
+// pending node therefore blocks the other pending nodes until it returns or is removed. (In most of
+// these cases, writes also need that node or a hint for it.)
 //
-// A member that is removed while it is an owner, or that lost its data, takes a step down as well, without having
-// handed over what it held. That is for an administrator to weigh: two such steps at once can hide a write that both
-// of them had acknowledged, as they would if the disks were lost.
+// Removing an owner, or losing an owner's data, also decreases the number by one, but without a
+// handoff. An administrator has to weigh that risk: two such steps at once can hide a write that
+// both nodes had acknowledged, just as the loss of both disks would.
 //
-// TestMajoritiesMeet goes through all that can happen to one write and one read in clusters of three and four nodes
-// that shrink and grow by two nodes at once, and finds the read that misses the write if any of these rules is left
-// out.
+// TestMajoritiesOverlap explores every interleaving of one write and one read in clusters of three
+// and four nodes that shrink and grow by two nodes at once. If any of these rules is omitted, it
+// finds a read that misses the write.
 package ring

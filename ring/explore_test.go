@@ -113,15 +113,15 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 			present = append(present, m)
 		}
 	}
-	v := NextView(nil, mustNew(t, Config{1, e.replicas}, present), 0, func(id NodeID) Holdings {
-		return Holdings{Settled: []byte{min(settled&node[id], 1)}, Filling: []byte{min(node[id]&^idle, 1)}}
+	v := NextView(nil, mustNew(t, Config{1, e.replicas}, present), 0, func(id NodeID) MemberPartitions {
+		return MemberPartitions{InSync: []byte{min(settled&node[id], 1)}, Bootstrapping: []byte{min(node[id]&^idle, 1)}}
 	})
 	pl := v.Placement(0)
-	o := outlook{filling: ^idle, short: v.Short(0), stamp: pl.Stamp}
+	o := outlook{filling: ^idle, short: v.IsUnderReplicated(0), stamp: pl.Hash}
 	for i, list := range [][]NodeID{pl.Owners, pl.Pending, pl.Outgoing} {
 		for _, id := range list {
 			*[]*uint8{&o.owners, &o.pending, &o.outgoing}[i] |= node[id]
-			if v.Turn(id, 0) {
+			if v.CanMarkInSync(id, 0) {
 				o.turn |= node[id]
 			}
 		}
@@ -291,9 +291,9 @@ func (e *explorer) answer(s scene, node int) {
 	e.add(s)
 }
 
-// TestMajoritiesMeet: where quorums are majorities of the owners there are, however few, no read misses a write while
+// TestMajoritiesOverlap: where quorums are majorities of the owners there are, however few, no read misses a write while
 // nodes come and go. It does where one of the rules for partitions with few owners is left out.
-func TestMajoritiesMeet(t *testing.T) {
+func TestMajoritiesOverlap(t *testing.T) {
 	whole := func(*explorer) {}
 	for _, c := range []struct {
 		what            string

@@ -180,17 +180,17 @@ func TestPlacementFrozen(t *testing.T) {
 	golden(t, "placement.golden", b.String())
 }
 
-func TestStampFrozen(t *testing.T) {
+func TestPlacementHashFrozen(t *testing.T) {
 	ids := names(1, 7)
 	var b strings.Builder
 	for _, c := range []struct{ owners, pending, outgoing []NodeID }{
 		{}, {owners: ids[:3]}, {owners: ids[:2], pending: ids[2:3]}, {owners: ids[:3], pending: ids[3:4]},
 		{owners: ids[:3], outgoing: ids[3:4]}, {owners: ids[:3], pending: ids[3:5], outgoing: ids[5:7]},
 	} {
-		fmt.Fprintf(&b, "%d %d %d: %016x\n", len(c.owners), len(c.pending), len(c.outgoing), stamp(0, c.owners, c.pending, c.outgoing))
+		fmt.Fprintf(&b, "%d %d %d: %016x\n", len(c.owners), len(c.pending), len(c.outgoing), placementHash(0, c.owners, c.pending, c.outgoing))
 	}
-	fmt.Fprintf(&b, "3 0 0, epoch 7: %016x\n", stamp(7, ids[:3], nil, nil))
-	fmt.Fprintf(&b, "3 1 0, announcement 9: %016x\n", stampAnnouncement(stamp(0, ids[:3], ids[3:4], nil), ids[3], 9))
+	fmt.Fprintf(&b, "3 0 0, epoch 7: %016x\n", placementHash(7, ids[:3], nil, nil))
+	fmt.Fprintf(&b, "3 1 0, announcement 9: %016x\n", hashAnnouncement(placementHash(0, ids[:3], ids[3:4], nil), ids[3], 9))
 	golden(t, "stamp.golden", b.String())
 }
 

@@ -10,25 +10,25 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// placer builds the targets of one ring.
+// placer computes the targets of every partition of one ring.
 type placer struct {
 	partitions int
 	members    int
 	width      int
-	rows       []candidate // of rank
+	rows       []candidate // each partition's candidates, best first; see rankMembers
 	zones      *zoning
 	quotas     []quota
-	targets    [][]uint16 // of each partition
-	load       []int      // of each member
+	targets    [][]uint16 // indexed by partition
+	load       []int      // number of partitions, indexed by member
 }
 
-// place gives every partition width targets.
+// place assigns width targets to every partition.
 func place(partitions, width int, members []Member) *placer {
 	p := newPlacer(partitions, width, members)
 	if width > 0 {
-		p.take()
-		p.complete()
-		p.lift()
+		p.assignByScore()
+		p.assignMissing()
+		p.raiseToFloors()
 	}
 	return p
 }
@@ -40,7 +40,7 @@ func newPlacer(partitions, width int, members []Member) *placer {
 		partitions: partitions,
 		members:    len(members),
 		width:      width,
-		rows:       rank(partitions, members, rates),
+		rows:       rankMembers(partitions, members, rates),
 		zones:      zones,
 		quotas:     quotas,
 		targets:    make([][]uint16, partitions),
@@ -57,10 +57,11 @@ func (p *placer) row(partition int) []candidate {
 	return p.rows[partition*p.members : (partition+1)*p.members]
 }
 
-// take hands out the pairs of partition and member in the order of their scores, over the whole ring: a pair is taken
-// if the member is below its bound and the partition still wants it. Since both sides prefer by the same score, this is
-// the one stable matching: no partition and member would both rather have each other than what they got.
-func (p *placer) take() {
+// assignByScore assigns (partition, member) pairs in score order across the whole ring. It accepts
+// a pair if the member is below its load bound, the partition needs another target and the zone
+// rules allow it. Because both sides rank by the same score, the result is the unique stable
+// matching: no partition and member would both prefer each other to their assignments.
+func (p *placer) assignByScore() {
 	q := make(scoreQueue, p.partitions)
 	for i := range q {
 		q[i] = cursor{candidate: p.row(i)[0], partition: i}
@@ -94,14 +95,14 @@ func (p *placer) remove(partition int, member uint16) {
 	p.load[member]--
 }
 
-// cursor is how far take has come in the ranking of a partition.
+// cursor is the position that assignByScore has reached in one partition's ranking.
 type cursor struct {
 	candidate
 	partition int
 	at        int
 }
 
-// scoreQueue is a heap of cursors, the best candidate first.
+// scoreQueue is a heap of cursors with the best candidate at the top.
 type scoreQueue []cursor
 
 func (q scoreQueue) Len() int      { return len(q) }
@@ -121,19 +122,21 @@ func (q *scoreQueue) Pop() any {
 	return last
 }
 
-// shareBits is the number of fraction bits of a fair share.
+// shareBits is the number of fractional bits in the fixed-point representation of a fair share.
 const shareBits = 28
 
-// quota is what a member should carry, counted in partitions.
+// quota describes how many partitions a member should hold.
 type quota struct {
-	share   uint64 // the fair share, rounded down to shareBits fraction bits
-	ceiling int    // the load bound
-	floor   int    // what the member gets at least
+	// fair share, in fixed point with shareBits fractional bits, rounded down
+	share   uint64
+	ceiling int // maximum load
+	floor   int // minimum load
 }
 
-// newQuota bounds a member that fairly keeps the fraction f of all partitions. The bound is the promised 1.10 × share,
-// less up to 7/16 of a partition drawn from the slot where more than two partitions are left to spare: the bounds of
-// different nodes then step down at different cluster sizes, not all at the same join.
+// newQuota returns the quota of a member whose fair share is the fraction f of all partitions. The
+// ceiling is 1.10 × share. If that leaves more than two partitions of slack, the ceiling is lowered
+// by up to 7/16 of a partition, derived from the slot, so that the ceilings of different nodes drop
+// at different cluster sizes rather than all at the same join.
 func newQuota(partitions int, f fraction, slot NodeID) quota {
 	hi, lo := bits.Mul64(f.num, uint64(partitions)<<shareBits)
 	share, rest := bits.Div64(hi, lo, f.den)
@@ -152,8 +155,9 @@ func newQuota(partitions int, f fraction, slot NodeID) quota {
 	}
 }
 
-// rate is the parameter of the exponential score that makes a node be among the first of a ranking for the fraction f
-// of all partitions: -log2(1-f) as negLog2 scales it. Where nodes are many this is nearly proportional to f.
+// rate returns the rate of the exponential score for a node that should be a target of the fraction
+// f of all partitions. It is -log2(1-f) in negLog2's fixed-point format, which is nearly
+// proportional to f in a large cluster.
 func (f fraction) rate() uint64 {
 	if f.num >= f.den {
 		return maxLog
@@ -163,48 +167,49 @@ func (f fraction) rate() uint64 {
 	return negLog2(quotient << 1)
 }
 
-// fraction is a non-negative rational number. Numerator and denominator stay below 2^50: they come of weights up to
-// MaxWeight, summed over MaxMembers and multiplied once.
+// fraction is a non-negative rational number. The numerator and denominator stay below 2^50,
+// because they are sums of at most MaxMembers weights of at most MaxWeight, multiplied once.
 type fraction struct{ num, den uint64 }
 
-// party is someone that takes part in a division.
-type party struct {
-	weight          uint64
-	least, greatest uint64
+// recipient is a zone or member that receives a share from divide.
+type recipient struct {
+	weight             uint64
+	minShare, maxShare uint64
 }
 
-// divide gives every party a share of total by weight, but not less than its least nor more than its greatest: what
-// this adds or takes away is settled among the others, again by weight. The parties' least must not exceed total, nor
-// total their greatest.
-func divide(total fraction, parties []party) []fraction {
-	shares := make([]fraction, len(parties))
-	open := make([]int, len(parties))
+// divide splits total among the recipients by weight, clamping each share to the range from
+// minShare to maxShare. Any surplus or deficit caused by clamping is redistributed by weight among
+// the other recipients. total must lie between the sum of all minimums and the sum of all maximums.
+func divide(total fraction, recipients []recipient) []fraction {
+	shares := make([]fraction, len(recipients))
+	open := make([]int, len(recipients))
 	for i := range open {
 		open[i] = i
 	}
 	for len(open) > 0 {
 		var weights, over, under uint64
 		for _, i := range open {
-			weights += parties[i].weight
+			weights += recipients[i].weight
 		}
-		// Shares and limits as multiples of 1/(total.den × weights).
+		// Express shares and limits as multiples of 1/(total.den × weights).
 		unit := total.den * weights
 		for _, i := range open {
-			share, p := total.num*parties[i].weight, parties[i]
-			over += max(share, p.greatest*unit) - p.greatest*unit
-			under += max(p.least*unit, share) - share
+			share, p := total.num*recipients[i].weight, recipients[i]
+			over += max(share, p.maxShare*unit) - p.maxShare*unit
+			under += max(p.minShare*unit, share) - share
 			shares[i] = fraction{share, unit}
 		}
 		if over == 0 && under == 0 {
 			break
 		}
-		// The larger side stays at its limits whatever the other side becomes.
-		atGreatest, taken := over >= under, uint64(0)
+		// Clamp the side (above the maximum or below the minimum) with the larger total violation.
+		// Those recipients stay at their limits however the rest is redistributed.
+		clampToMax, taken := over >= under, uint64(0)
 		open = slices.DeleteFunc(open, func(i int) bool {
-			p, limit := parties[i], parties[i].least
+			p, limit := recipients[i], recipients[i].minShare
 			closed := total.num*p.weight <= limit*unit
-			if atGreatest {
-				limit = p.greatest
+			if clampToMax {
+				limit = p.maxShare
 				closed = total.num*p.weight >= limit*unit
 			}
 			if closed {
@@ -218,21 +223,22 @@ func divide(total fraction, parties []party) []fraction {
 	return shares
 }
 
-// scale is x × num/den, rounded down, for results below 2^64.
+// scale returns x × num/den, rounded down. The result must fit in 64 bits.
 func scale(x, num, den uint64) uint64 {
 	hi, lo := bits.Mul64(x, num)
 	quotient, _ := bits.Div64(hi, lo, den)
 	return quotient
 }
 
-// logBits is the number of fraction bits of what negLog2 returns.
+// logBits is the number of fractional bits in the result of negLog2.
 const logBits = 40
 
-// maxLog is the value of negLog2 for nothing at all, where the true logarithm is infinite.
+// maxLog is the value of negLog2(0), whose true value is infinite.
 const maxLog = 64 << logBits
 
-// negLog2 is -log2(x/2^64) for x > 0, rounded, and maxLog for x = 0. It squares the mantissa once for every bit of the
-// result: integers only, so that every platform gets the same bits.
+// negLog2 returns -log2(x/2^64), rounded to logBits fractional bits, or maxLog if x is 0. It
+// squares the mantissa once per result bit and uses only integer arithmetic, so the result is
+// identical on every platform.
 func negLog2(x uint64) uint64 {
 	if x == 0 {
 		return maxLog
@@ -249,10 +255,10 @@ func negLog2(x uint64) uint64 {
 	return uint64(zeros+1)<<logBits - fraction
 }
 
-// rankOf lists, for every partition, its place (0 to Q-1) in the node's own ranking of all partitions, and the low half
-// of the pair's hash. The ranking is the order of the hashes of (slot, partition): it depends on nothing but the slot
-// and Q.
-func rankOf(slot NodeID, ranks []uint16, ties []uint32, scratch []uint64) {
+// rankPartitions orders all partitions by the hash of (slot, partition). For each partition p, it
+// stores the rank (0 to Q-1) in ranks[p] and the low 32 bits of the hash in ties[p]. The result
+// depends only on the slot and Q.
+func rankPartitions(slot NodeID, ranks []uint16, ties []uint32, scratch []uint64) {
 	var pair [len(slot) + 4]byte
 	copy(pair[:], slot[:])
 	for p := range ranks {
@@ -267,10 +273,10 @@ func rankOf(slot NodeID, ranks []uint16, ties []uint32, scratch []uint64) {
 	}
 }
 
-// candidate is a member in the ranking of one partition.
+// candidate is a member's entry in the ranking of one partition.
 type candidate struct {
 	score  uint64 // lower is better
-	tie    uint32 // of equal scores
+	tie    uint32 // breaks ties between equal scores
 	member uint16
 }
 
@@ -284,20 +290,20 @@ func (a candidate) compare(b candidate) int {
 	return cmp.Compare(a.member, b.member)
 }
 
-// rank sorts all members for every partition, best first, by the exponential score -log(1-u)/rate of weighted
-// rendezvous hashing, where u is the place of the partition in the member's own ranking. The result has Q rows of
-// len(members) candidates.
-func rank(partitions int, members []Member, rates []uint64) []candidate {
+// rankMembers sorts all members for each partition, best first. It uses the exponential score
+// -log(1-u)/rate of weighted rendezvous hashing, where u is the partition's position in the
+// member's own ranking of partitions. The result has Q rows of len(members) candidates.
+func rankMembers(partitions int, members []Member, rates []uint64) []candidate {
 	n := len(members)
 	rows := make([]candidate, partitions*n)
 	logs := make([]uint64, partitions) // by rank
 	for r := range logs {
-		// The middle of the rank's stretch: 1-u = 1 - (2r+1)/2Q, as a fraction of 2^64.
+		// Use the midpoint of the rank's interval: 1-u = 1 - (2r+1)/2Q, as a fraction of 2^64.
 		logs[r] = negLog2(uint64(2*(partitions-r)-1) << (64 - bits.Len(uint(partitions))))
 	}
 	ranks, ties, scratch := make([]uint16, partitions), make([]uint32, partitions), make([]uint64, partitions)
 	for i, m := range members {
-		rankOf(m.slot(), ranks, ties, scratch)
+		rankPartitions(m.slot(), ranks, ties, scratch)
 		for p, r := range ranks {
 			// logs <= 2^45 and rates >= 2^16, so the quotient fits.
 			score, _ := bits.Div64(logs[r]>>32, logs[r]<<32, rates[i])
@@ -310,9 +316,9 @@ func rank(partitions int, members []Member, rates []uint64) []candidate {
 	return rows
 }
 
-// complete gives partitions that take left short, because all members they could still have are at their bounds, the
-// targets they lack.
-func (p *placer) complete() {
+// assignMissing adds targets to the partitions that assignByScore left with too few because all
+// eligible members had reached their load bounds.
+func (p *placer) assignMissing() {
 	for partition := range p.partitions {
 		for len(p.targets[partition]) < p.width {
 			if !p.augment(partition) {
@@ -322,31 +328,34 @@ func (p *placer) complete() {
 	}
 }
 
-// step says that member is to leave partition for the partition of another step, at prev in a list of steps.
+// step is one link in an augmenting path: member moves from partition to the partition of the step
+// at index prev.
 type step struct {
 	partition int
 	member    uint16
 	prev      int
 }
 
-// augment finds a shortest chain in which the partition gets a member at its bound, which leaves another partition,
-// which gets another such member, and so on up to a member below its bound, and carries it out.
+// augment gives partition one more target without exceeding any load bound, and reports whether it
+// succeeded. It searches for a shortest augmenting path: a fully loaded member moves here from
+// another partition, a second member fills that vacancy, and so on, until a member with spare
+// capacity fills the last vacancy.
 func (p *placer) augment(partition int) bool {
 	steps := []step{{partition: partition, prev: -1}}
 	tried := make([]bool, p.members)
 	for at := 0; at < len(steps); at++ {
-		set := p.without(steps[at])
+		set := p.remainingTargets(steps[at])
 		for _, c := range p.row(steps[at].partition) {
 			if tried[c.member] || !p.zones.allows(set, c.member) {
 				continue
 			}
 			if p.load[c.member] < p.quotas[c.member].ceiling {
-				p.shift(steps, at, c.member)
+				p.applyPath(steps, at, c.member)
 				return true
 			}
 			tried[c.member] = true
 			for other := range p.partitions {
-				if slices.Contains(p.targets[other], c.member) && !leads(steps, at, other) {
+				if slices.Contains(p.targets[other], c.member) && !pathContains(steps, at, other) {
 					steps = append(steps, step{partition: other, member: c.member, prev: at})
 				}
 			}
@@ -355,8 +364,8 @@ func (p *placer) augment(partition int) bool {
 	return false
 }
 
-// leads says whether the chain up to steps[at] touches the partition.
-func leads(steps []step, at, partition int) bool {
+// pathContains reports whether the path that ends at steps[at] includes partition.
+func pathContains(steps []step, at, partition int) bool {
 	for ; at >= 0; at = steps[at].prev {
 		if steps[at].partition == partition {
 			return true
@@ -365,8 +374,9 @@ func leads(steps []step, at, partition int) bool {
 	return false
 }
 
-// without is the targets of the step's partition but the member that is to leave.
-func (p *placer) without(s step) []uint16 {
+// remainingTargets returns the targets of the step's partition without the member that the step
+// moves away.
+func (p *placer) remainingTargets(s step) []uint16 {
 	set := slices.Clone(p.targets[s.partition])
 	if s.prev >= 0 {
 		set = slices.DeleteFunc(set, func(member uint16) bool { return member == s.member })
@@ -374,8 +384,9 @@ func (p *placer) without(s step) []uint16 {
 	return set
 }
 
-// shift carries out the chain that ends with member taking a place in the partition of steps[at].
-func (p *placer) shift(steps []step, at int, member uint16) {
+// applyPath performs the moves of the path that ends at steps[at], with member filling the last
+// vacancy.
+func (p *placer) applyPath(steps []step, at int, member uint16) {
 	for at >= 0 {
 		s := steps[at]
 		if s.prev >= 0 {
@@ -386,8 +397,9 @@ func (p *placer) shift(steps []step, at int, member uint16) {
 	}
 }
 
-// overload gives the partition the first member of its ranking that the zones allow, above its bound. Chains that keep all
-// bounds always exist, but augment, which tries every member once, could miss them.
+// overload gives partition the best-ranked member that the zone rules allow, even if that exceeds
+// the member's load bound. A path that respects all bounds always exists, but augment tries each
+// member only once and could miss it.
 func (p *placer) overload(partition int) {
 	for _, c := range p.row(partition) {
 		if p.zones.allows(p.targets[partition], c.member) {
@@ -395,75 +407,78 @@ func (p *placer) overload(partition int) {
 			return
 		}
 	}
-	panic("ring: no member may complete a partition") // the zoning is a matroid of rank width
+	panic("ring: no eligible member for a partition that needs another target") // unreachable: the zone rules form a matroid of rank width
 }
 
-// lift moves targets to the members below their floors, from members above their fair share if there are such in
-// exchange, else from any above their own floors.
-func (p *placer) lift() {
+// raiseToFloors moves partitions to members whose load is below their floor. It takes them from
+// members above their fair share if possible, and otherwise from any member above its floor.
+func (p *placer) raiseToFloors() {
 	for member := range p.quotas {
-		for _, spare := range []func(quota) int{
+		for _, minDonorLoad := range []func(quota) int{
 			func(q quota) int { return int(q.share>>shareBits) + 1 },
 			func(q quota) int { return q.floor + 1 },
 		} {
-			for p.load[member] < p.quotas[member].floor && p.exchange(uint16(member), spare) {
+			for p.load[member] < p.quotas[member].floor && p.takeOverPartition(uint16(member), minDonorLoad) {
 			}
 		}
 	}
 }
 
-// exchange gives the member the best partition of its ranking in which it can replace another member whose load is at
-// least spare of its quota; of several such, the worst ranked.
-func (p *placer) exchange(member uint16, spare func(quota) int) bool {
+// takeOverPartition makes member a target of its best-ranked partition in which it can replace a
+// target whose load is at least minDonorLoad. If several targets qualify, it replaces the
+// worst-ranked one. It reports whether it found such a partition.
+func (p *placer) takeOverPartition(member uint16, minDonorLoad func(quota) int) bool {
 	var best candidate
-	partition, leaver := -1, uint16(0)
+	partition, donor := -1, uint16(0)
 	for at := range p.partitions {
 		row := p.row(at)
 		own := slices.IndexFunc(row, func(c candidate) bool { return c.member == member })
 		if partition >= 0 && row[own].compare(best) > 0 || slices.Contains(p.targets[at], member) {
 			continue
 		}
-		if from, ok := p.replaceable(at, member, spare); ok {
-			best, partition, leaver = row[own], at, from
+		if from, ok := p.findDonor(at, member, minDonorLoad); ok {
+			best, partition, donor = row[own], at, from
 		}
 	}
 	if partition < 0 {
 		return false
 	}
-	p.remove(partition, leaver)
+	p.remove(partition, donor)
 	p.add(partition, member)
 	return true
 }
 
-// replaceable is the worst ranked target of the partition that the member can replace.
-func (p *placer) replaceable(partition int, member uint16, spare func(quota) int) (uint16, bool) {
+// findDonor returns the worst-ranked target of partition that member can replace.
+func (p *placer) findDonor(partition int, member uint16, minDonorLoad func(quota) int) (uint16, bool) {
 	row := p.row(partition)
 	for at := len(row) - 1; at >= 0; at-- {
 		target := row[at].member
-		if !slices.Contains(p.targets[partition], target) || p.load[target] < spare(p.quotas[target]) {
+		if !slices.Contains(p.targets[partition], target) || p.load[target] < minDonorLoad(p.quotas[target]) {
 			continue
 		}
-		if p.zones.allows(p.without(step{partition: partition, member: target}), member) {
+		if p.zones.allows(p.remainingTargets(step{partition: partition, member: target}), member) {
 			return target, true
 		}
 	}
 	return 0, false
 }
 
-// zoning is how the replicas of a partition spread over the zones of the members that are not draining: a zone keeps at
-// most `most` of them, and at most `full` zones keep that many. So the replicas lie in min(N, zones) different zones,
-// and where zones are fewer than N, they differ by one replica at most unless a zone has too few members. Sets of members
-// that obey this are the independent sets of a matroid: any of them that is smaller than N can be extended, and taking
-// members greedily by score gives the best set.
+// zoning holds the rules for spreading a partition's replicas over the zones of the non-draining
+// members. A zone holds at most maxPerZone replicas, and at most maxFullZones zones hold that many.
+// The replicas therefore lie in min(N, zones) distinct zones. If there are fewer than N zones,
+// their replica counts differ by at most one, unless a zone has too few members.
+//
+// The member sets that satisfy these rules are the independent sets of a matroid. Any such set with
+// fewer than N members can be extended, and choosing members greedily by score yields the best set.
 type zoning struct {
-	zone  []int // of each member, -1 for a draining one
-	sizes []int // members of each zone
-	most  int
-	full  int
+	zone         []int // zone index of each member, or -1 if the member is draining
+	sizes        []int // number of members in each zone
+	maxPerZone   int
+	maxFullZones int
 }
 
 func newZoning(members []Member, width int) *zoning {
-	z := &zoning{zone: make([]int, len(members)), full: width}
+	z := &zoning{zone: make([]int, len(members)), maxFullZones: width}
 	numbers := map[string]int{}
 	for i, m := range members {
 		if m.Draining {
@@ -479,23 +494,24 @@ func newZoning(members []Member, width int) *zoning {
 		z.zone[i] = number
 		z.sizes[number]++
 	}
-	// Round by round, every zone that has a member left takes one more replica, until the last round is short.
+	// In each round, every zone with an unused member takes one more replica. Stop at the round
+	// that places the last replica.
 	for {
-		z.most++
+		z.maxPerZone++
 		room := 0
 		for _, size := range z.sizes {
-			if size >= z.most {
+			if size >= z.maxPerZone {
 				room++
 			}
 		}
-		if room >= z.full {
+		if room >= z.maxFullZones {
 			return z
 		}
-		z.full -= room
+		z.maxFullZones -= room
 	}
 }
 
-// allows says whether member i may join the targets of a partition that has the members set already.
+// allows reports whether member i may be added to set, the current targets of a partition.
 func (z *zoning) allows(set []uint16, i uint16) bool {
 	zone := z.zone[i]
 	if zone < 0 {
@@ -510,10 +526,10 @@ func (z *zoning) allows(set []uint16, i uint16) bool {
 			same++
 		}
 	}
-	return same+1 < z.most || same+1 == z.most && z.fullZones(set) < z.full
+	return same+1 < z.maxPerZone || same+1 == z.maxPerZone && z.fullZones(set) < z.maxFullZones
 }
 
-// fullZones is the number of zones that have as many members in set as a zone may have.
+// fullZones returns the number of zones that have maxPerZone members in set.
 func (z *zoning) fullZones(set []uint16) int {
 	full := 0
 	for at, member := range set {
@@ -523,52 +539,53 @@ func (z *zoning) fullZones(set []uint16) int {
 				same++
 			}
 		}
-		if same == z.most {
+		if same == z.maxPerZone {
 			full++
 		}
 	}
 	return full
 }
 
-// quotas are what the members should carry, and rates the parameters of their scores. A fair share is min(N, nodes)
-// replicas of every partition divided by weight, within what zoning demands of the zones and with no more than one
-// replica of a partition on a member.
+// quotas returns each member's quota and score rate. The fair shares divide the min(N, nodes)
+// replicas of every partition by weight, subject to the zone rules and to at most one replica of a
+// partition per member.
 func (z *zoning) quotas(partitions, width int, members []Member) ([]quota, []uint64) {
 	quotas, rates := make([]quota, len(members)), make([]uint64, len(members))
 	var weights uint64
-	for zone, share := range divide(fraction{uint64(width), 1}, z.zoneParties(members)) {
-		inside := z.inside(zone)
-		parties := make([]party, len(inside))
+	for zone, share := range divide(fraction{uint64(width), 1}, z.zoneRecipients(members)) {
+		inside := z.membersOf(zone)
+		recipients := make([]recipient, len(inside))
 		for at, i := range inside {
-			parties[at] = party{weight: uint64(members[i].Weight), greatest: 1}
-			weights += parties[at].weight
+			recipients[at] = recipient{weight: uint64(members[i].Weight), maxShare: 1}
+			weights += recipients[at].weight
 		}
-		for at, f := range divide(share, parties) {
+		for at, f := range divide(share, recipients) {
 			i := inside[at]
 			quotas[i] = newQuota(partitions, f, members[i].slot())
 			rates[i] = f.rate()
 		}
 	}
-	z.rateDraining(rates, weights, members)
+	z.setDrainingRates(rates, weights, members)
 	return quotas, rates
 }
 
-// zoneParties are the zones as parties to the replicas of a partition.
-func (z *zoning) zoneParties(members []Member) []party {
-	parties := make([]party, len(z.sizes))
+// zoneRecipients returns each zone's weight and its minimum and maximum number of replicas of a
+// partition.
+func (z *zoning) zoneRecipients(members []Member) []recipient {
+	recipients := make([]recipient, len(z.sizes))
 	for zone, size := range z.sizes {
-		parties[zone].least, parties[zone].greatest = uint64(min(size, z.most-1)), uint64(min(size, z.most))
+		recipients[zone].minShare, recipients[zone].maxShare = uint64(min(size, z.maxPerZone-1)), uint64(min(size, z.maxPerZone))
 	}
 	for i, zone := range z.zone {
 		if zone >= 0 {
-			parties[zone].weight += uint64(members[i].Weight)
+			recipients[zone].weight += uint64(members[i].Weight)
 		}
 	}
-	return parties
+	return recipients
 }
 
-// inside lists the members of a zone.
-func (z *zoning) inside(zone int) []int {
+// membersOf returns the indexes of the members in zone.
+func (z *zoning) membersOf(zone int) []int {
 	members := make([]int, 0, z.sizes[zone])
 	for i, of := range z.zone {
 		if of == zone {
@@ -578,8 +595,9 @@ func (z *zoning) inside(zone int) []int {
 	return members
 }
 
-// rateDraining gives every draining member the rate by weight that the others have on average.
-func (z *zoning) rateDraining(rates []uint64, weights uint64, members []Member) {
+// setDrainingRates gives each draining member the other members' average rate per unit of weight,
+// multiplied by its own weight.
+func (z *zoning) setDrainingRates(rates []uint64, weights uint64, members []Member) {
 	var sum uint64
 	for _, rate := range rates {
 		sum += rate

@@ -33,7 +33,7 @@ func TestNegLog2(t *testing.T) {
 func TestRankings(t *testing.T) {
 	members := equals(3, 4)
 	rates := []uint64{1 << 40, 1 << 40, 1 << 40, 1 << 41}
-	rows := rank(64, members, rates)
+	rows := rankMembers(64, members, rates)
 	scores := make([][]uint64, len(members))
 	for p := range 64 {
 		row := rows[p*4 : (p+1)*4]
@@ -60,8 +60,8 @@ func TestRankings(t *testing.T) {
 	}
 }
 
-// TestTakeIsGreedy compares take with a twin that sorts all pairs of the ring.
-func TestTakeIsGreedy(t *testing.T) {
+// TestAssignByScoreIsGreedy compares take with a twin that sorts all pairs of the ring.
+func TestAssignByScoreIsGreedy(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
 		if r.width == 0 {
@@ -92,7 +92,7 @@ func TestTakeIsGreedy(t *testing.T) {
 				load[c.member]++
 			}
 		}
-		p.take()
+		p.assignByScore()
 		for partition, set := range sets {
 			if !slices.Equal(set, p.targets[partition]) {
 				t.Errorf("partition %d: took %v, want %v", partition, p.targets[partition], set)
@@ -109,8 +109,8 @@ func TestOverload(t *testing.T) {
 	for i := range p.quotas {
 		p.quotas[i].ceiling = min(p.quotas[i].ceiling, 10)
 	}
-	p.take()
-	p.complete()
+	p.assignByScore()
+	p.assignMissing()
 	over := 0
 	for partition, set := range p.targets {
 		if len(slices.Compact(slices.Sorted(slices.Values(set)))) != 3 {
@@ -137,7 +137,7 @@ func TestAugment(t *testing.T) {
 	p.add(0, 1)
 	p.add(0, 2)
 	p.add(1, 0)
-	p.complete()
+	p.assignMissing()
 	for partition, set := range p.targets {
 		if len(set) != 2 || !slices.Contains(set, 0) {
 			t.Errorf("partition %d: targets %v, want member 0 and another", partition, set)
@@ -148,12 +148,12 @@ func TestAugment(t *testing.T) {
 	}
 }
 
-func TestLift(t *testing.T) {
+func TestRaiseToFloors(t *testing.T) {
 	p := newPlacer(16, 1, mustNew(t, Config{16, 1}, equals(1, 4)).members)
 	for partition := range 16 {
 		p.add(partition, uint16(partition%3)) // member 3 has nothing
 	}
-	p.lift()
+	p.raiseToFloors()
 	if want := p.quotas[3].floor; p.load[3] != want || want != 3 {
 		t.Errorf("loads %v, want %d for the last", p.load, want)
 	}
@@ -164,9 +164,9 @@ func TestLift(t *testing.T) {
 	}
 }
 
-// TestExchangeChoosesByRank: the member enters the best partition of its ranking that has a target to spare, for the worst
+// TestTakeOverPartitionChoosesByRank: the member enters the best partition of its ranking that has a target to spare, for the worst
 // ranked of these.
-func TestExchangeChoosesByRank(t *testing.T) {
+func TestTakeOverPartitionChoosesByRank(t *testing.T) {
 	p := newPlacer(64, 3, mustNew(t, Config{64, 3}, equals(1, 7)).members)
 	for partition := range 64 {
 		for i := range uint16(3) {
@@ -193,7 +193,7 @@ func TestExchangeChoosesByRank(t *testing.T) {
 		}
 	}
 	before := slices.Clone(p.targets[want.partition])
-	if !p.exchange(6, func(quota) int { return spare }) || want.score == 0 {
+	if !p.takeOverPartition(6, func(quota) int { return spare }) || want.score == 0 {
 		t.Fatalf("no exchange, loads %v", p.load)
 	}
 	after := p.targets[want.partition]
@@ -202,10 +202,10 @@ func TestExchangeChoosesByRank(t *testing.T) {
 	}
 }
 
-func TestLeads(t *testing.T) {
+func TestPathContains(t *testing.T) {
 	steps := []step{{partition: 4, prev: -1}, {partition: 7, prev: 0}, {partition: 9, prev: 0}, {partition: 2, prev: 1}}
 	for partition, want := range map[int]bool{2: true, 7: true, 4: true, 9: false, 0: false} {
-		if leads(steps, 3, partition) != want {
+		if pathContains(steps, 3, partition) != want {
 			t.Errorf("the chain up to partition 2 touches %d: %v", partition, !want)
 		}
 	}
@@ -214,15 +214,15 @@ func TestLeads(t *testing.T) {
 func TestDivide(t *testing.T) {
 	for _, c := range []struct {
 		total   fraction
-		parties []party
+		parties []recipient
 		want    []float64
 	}{
-		{fraction{3, 1}, []party{{1, 0, 3}, {1, 0, 3}, {2, 0, 3}}, []float64{.75, .75, 1.5}},
-		{fraction{3, 1}, []party{{1, 0, 1}, {1, 0, 1}, {8, 0, 1}}, []float64{1, 1, 1}},
-		{fraction{2, 1}, []party{{1, 0, 1}, {2, 0, 1}, {9, 0, 1}}, []float64{1. / 3, 2. / 3, 1}},
-		{fraction{5, 1}, []party{{1, 2, 3}, {9, 2, 3}}, []float64{2, 3}},
-		{fraction{4, 1}, []party{{1, 1, 2}, {1, 1, 2}, {18, 1, 2}}, []float64{1, 1, 2}},
-		{fraction{5, 2}, []party{{1, 0, 1}, {1, 0, 1}, {6, 0, 1}}, []float64{.75, .75, 1}},
+		{fraction{3, 1}, []recipient{{1, 0, 3}, {1, 0, 3}, {2, 0, 3}}, []float64{.75, .75, 1.5}},
+		{fraction{3, 1}, []recipient{{1, 0, 1}, {1, 0, 1}, {8, 0, 1}}, []float64{1, 1, 1}},
+		{fraction{2, 1}, []recipient{{1, 0, 1}, {2, 0, 1}, {9, 0, 1}}, []float64{1. / 3, 2. / 3, 1}},
+		{fraction{5, 1}, []recipient{{1, 2, 3}, {9, 2, 3}}, []float64{2, 3}},
+		{fraction{4, 1}, []recipient{{1, 1, 2}, {1, 1, 2}, {18, 1, 2}}, []float64{1, 1, 2}},
+		{fraction{5, 2}, []recipient{{1, 0, 1}, {1, 0, 1}, {6, 0, 1}}, []float64{.75, .75, 1}},
 	} {
 		got := divide(c.total, c.parties)
 		for i, f := range got {

@@ -85,8 +85,8 @@ func missed(replicas int, writers uint, extra int, voters uint) error {
 	return nil
 }
 
-// TestQuorumsMeet checks the two statements of doc.go over all pairs of placements.
-func TestQuorumsMeet(t *testing.T) {
+// TestQuorumsOverlap checks the two statements of doc.go over all pairs of placements.
+func TestQuorumsOverlap(t *testing.T) {
 	for replicas := 1; replicas <= 3; replicas++ {
 		all := allLists(t, replicas)
 		for _, write := range all {
@@ -107,8 +107,8 @@ func TestQuorumsMeet(t *testing.T) {
 	}
 }
 
-// TestOutgoingNodesMatter: if writes left the outgoing nodes out, a change of the ring alone could hide them.
-func TestOutgoingNodesMatter(t *testing.T) {
+// TestWritesMustIncludeOutgoingNodes: if writes left the outgoing nodes out, a change of the ring alone could hide them.
+func TestWritesMustIncludeOutgoingNodes(t *testing.T) {
 	all := allLists(t, 3)
 	for _, write := range all {
 		for _, read := range all {
@@ -120,9 +120,9 @@ func TestOutgoingNodesMatter(t *testing.T) {
 	t.Error("no read misses a write that spares the outgoing nodes: are they needed?")
 }
 
-// TestConfirmedBeforeSettling: a node that was confirmed as pending by a majority C of the owners, and then copied from
+// TestConfirmedPendingNodeMissesNoWrite: a node that was confirmed as pending by a majority C of the owners, and then copied from
 // them, missed no write of a majority W whose coordinator did not know of it.
-func TestConfirmedBeforeSettling(t *testing.T) {
+func TestConfirmedPendingNodeMissesNoWrite(t *testing.T) {
 	for n := 1; n <= MaxReplicas; n++ {
 		owners := uint(1)<<n - 1
 		for confirmed := range owners + 1 {

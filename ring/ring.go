@@ -13,7 +13,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Bounds of what New takes.
+// Limits on the arguments of [New].
 const (
 	MaxPartitions = 65536
 	MaxReplicas   = 7
@@ -21,59 +21,67 @@ const (
 	MaxMembers    = 1024
 )
 
-// Errors of Validate and New, wrapped with the reason.
+// Errors returned by [Config.Validate] and [New]. They are wrapped with details.
 var (
 	ErrConfig = errors.New("ring: invalid configuration")
 	ErrMember = errors.New("ring: invalid member")
 )
 
-// Config is what the whole cluster agreed on when it was created.
+// Config holds the placement settings, which are fixed when the cluster is created.
 type Config struct {
-	// Partitions is Q, the number of equal parts of the hash ring: a power of two, 1 to MaxPartitions.
+	// Partitions is Q, the number of equal parts of the hash ring. It must be a power of two from 1
+	// to MaxPartitions.
 	Partitions int
-	// Replicas is N, the number of nodes a partition is kept on: 1 to MaxReplicas.
+	// Replicas is N, the number of nodes that store each partition. It must be from 1 to
+	// MaxReplicas.
 	Replicas int
 }
 
-// Validate is ErrConfig, wrapped with the reason, for values out of bounds.
+// Validate returns an error wrapping [ErrConfig] if a setting is out of range.
 func (c Config) Validate() error {
 	switch {
 	case c.Partitions < 1 || c.Partitions > MaxPartitions || bits.OnesCount(uint(c.Partitions)) != 1:
-		return fmt.Errorf("%w: %d partitions: want a power of two from 1 to %d", ErrConfig, c.Partitions, MaxPartitions)
+		return fmt.Errorf("%w: partitions must be a power of two from 1 to %[3]d, got %[2]d", ErrConfig, c.Partitions, MaxPartitions)
 	case c.Replicas < 1 || c.Replicas > MaxReplicas:
-		return fmt.Errorf("%w: %d replicas: want 1 to %d", ErrConfig, c.Replicas, MaxReplicas)
+		return fmt.Errorf("%w: replicas must be from 1 to %[3]d, got %[2]d", ErrConfig, c.Replicas, MaxReplicas)
 	}
 	return nil
 }
 
-// partitionsPerMember is how many partitions a member needs for the bounds on its load to hold.
+// partitionsPerMember is the minimum ratio of partitions to members at which the load bounds are
+// guaranteed.
 const partitionsPerMember = 12
 
-// EvenUpTo is the number of members up to which loads are even and a join moves little more than it must. A ring takes
-// more, up to MaxMembers, but gets worse at both.
-func (c Config) EvenUpTo() int {
+// MaxBalancedMembers returns the largest cluster size at which load stays even and a join moves
+// little more data than necessary. A ring accepts up to MaxMembers members, but both properties
+// degrade beyond this size.
+func (c Config) MaxBalancedMembers() int {
 	return min(max(c.Partitions/partitionsPerMember, c.Replicas), MaxMembers)
 }
 
-// PartitionsFor is the least number of partitions that keeps loads even on 1 to MaxMembers members, whatever N is.
+// PartitionsFor returns the smallest partition count that keeps load even across the given number
+// of members, for any N. members must be from 1 to MaxMembers.
 func PartitionsFor(members int) int { return 1 << bits.Len(uint(partitionsPerMember*members-1)) }
 
-// Member is one node as placement sees it.
+// Member holds the attributes of a node that affect placement.
 type Member struct {
 	ID NodeID
-	// Zone is the failure domain: replicas lie in different zones where there are enough. Nodes with equal zones, the
-	// empty one included, fail together.
+	// Zone is the node's failure domain. Replicas are placed in different zones if there are
+	// enough. Nodes with the same zone, including the empty zone, are assumed to fail together.
 	Zone string
-	// Weight is the node's relative share of the data, 100 for a normal node, 1 to MaxWeight.
+	// Weight is the node's relative share of the data, from 1 to MaxWeight. A typical node has
+	// weight 100.
 	Weight uint32
-	// Draining nodes are ranked, since they may still hold data, but are never targets.
+	// Draining marks a node that is leaving. It stays in the preference lists because it may still
+	// hold data, but it is never a target.
 	Draining bool
-	// Slot is what the ring ranks the member by in place of its ID, unless it is zero. A member that takes the slot of
-	// one that is gone, with the same zone and weight, is a target where that one was, and nothing else moves.
+	// Slot, if non-zero, is hashed instead of ID to rank the member. A member that takes over the
+	// slot, zone and weight of a removed member becomes a target of exactly that member's
+	// partitions, and nothing else moves.
 	Slot NodeID
 }
 
-// slot is what the member is ranked by.
+// slot returns the value that is hashed to rank the member: Slot if it is set, and otherwise ID.
 func (m Member) slot() NodeID {
 	if m.Slot.IsZero() {
 		return m.ID
@@ -85,16 +93,16 @@ func (m Member) slot() NodeID {
 type Ring struct {
 	cfg     Config
 	members []Member // sorted by slot
-	ids     []NodeID // of members
-	byID    []uint16 // the indexes of members, sorted by ID
-	width   int      // targets of every partition: min(N, members that are not draining)
-	order   []uint16 // Q rows of all members' indexes in order: targets first
-	targets []NodeID // Q rows of width
-	load    []int    // targets of each member
+	ids     []NodeID // IDs of members, in the same order
+	byID    []uint16 // indexes into members, sorted by ID
+	width   int      // targets per partition: min(N, non-draining members)
+	order   []uint16 // Q preference lists of member indexes, each starting with the targets
+	targets []NodeID // Q rows of width targets each
+	load    []int    // number of partitions for which each member is a target
 }
 
-// New places the partitions on the members. The result is a pure function of cfg and the member set: the order of
-// members does not matter, nor does any earlier ring. No members at all is a valid ring without targets.
+// New places the partitions on members. The result depends only on cfg and the set of members, not
+// on their order or on any earlier ring. An empty member list yields a valid ring with no targets.
 func New(cfg Config, members []Member) (*Ring, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -113,12 +121,12 @@ func New(cfg Config, members []Member) (*Ring, error) {
 	}
 	slices.SortFunc(r.byID, func(a, b uint16) int { return r.ids[a].Compare(r.ids[b]) })
 	r.width = min(r.width, cfg.Replicas)
-	r.fill(place(cfg.Partitions, r.width, sorted))
+	r.copyPlacement(place(cfg.Partitions, r.width, sorted))
 	return r, nil
 }
 
-// fill takes the orders, targets and loads from a placer that is done.
-func (r *Ring) fill(p *placer) {
+// copyPlacement copies the preference lists, targets and loads from a finished placer.
+func (r *Ring) copyPlacement(p *placer) {
 	r.load = p.load
 	r.order = make([]uint16, 0, r.cfg.Partitions*len(r.members))
 	r.targets = make([]NodeID, 0, r.cfg.Partitions*r.width)
@@ -139,29 +147,29 @@ func (r *Ring) fill(p *placer) {
 
 func checkMembers(members []Member) error {
 	if len(members) > MaxMembers {
-		return fmt.Errorf("%w: %d members, at most %d", ErrMember, len(members), MaxMembers)
+		return fmt.Errorf("%w: %d members exceed the limit of %d", ErrMember, len(members), MaxMembers)
 	}
 	ids, slots := make(map[NodeID]bool, len(members)), make(map[NodeID]NodeID, len(members))
 	for _, m := range members {
 		switch other, taken := slots[m.slot()]; {
 		case m.ID.IsZero():
-			return fmt.Errorf("%w: the zero node ID", ErrMember)
+			return fmt.Errorf("%w: node ID is zero", ErrMember)
 		case m.Weight < 1 || m.Weight > MaxWeight:
-			return fmt.Errorf("%w: %v has weight %d: want 1 to %d", ErrMember, m.ID, m.Weight, MaxWeight)
+			return fmt.Errorf("%w: %v has weight %d, must be from 1 to %d", ErrMember, m.ID, m.Weight, MaxWeight)
 		case ids[m.ID]:
-			return fmt.Errorf("%w: %v is there twice", ErrMember, m.ID)
+			return fmt.Errorf("%w: duplicate node ID %v", ErrMember, m.ID)
 		case taken:
-			return fmt.Errorf("%w: %v and %v have one slot", ErrMember, other, m.ID)
+			return fmt.Errorf("%w: %v and %v have the same slot", ErrMember, other, m.ID)
 		}
 		ids[m.ID], slots[m.slot()] = true, m.ID
 	}
 	return nil
 }
 
-// Config is the configuration the ring was made with.
+// Config returns the ring's configuration.
 func (r *Ring) Config() Config { return r.cfg }
 
-// Members are the members sorted by ID. The caller may modify the slice.
+// Members returns the members sorted by ID. The caller may modify the slice.
 func (r *Ring) Members() []Member {
 	members := make([]Member, len(r.members))
 	for at, i := range r.byID {
@@ -176,13 +184,14 @@ func (r *Ring) Has(id NodeID) bool {
 	return ok
 }
 
-// Targets are the nodes that should keep partition p: the first min(N, members not draining) of Order(p). The caller
-// must not modify the slice.
+// Targets returns the nodes that should store partition p, which are the first min(N, non-draining
+// members) nodes of Order(p). The caller must not modify the slice.
 func (r *Ring) Targets(p int) []NodeID {
 	return r.targets[p*r.width : (p+1)*r.width : (p+1)*r.width]
 }
 
-// Order walks all members for partition p: its targets, then the rest by rank, draining ones included.
+// Order iterates over the preference list of partition p: first the targets, then all other members
+// by rank, including draining members.
 func (r *Ring) Order(p int) iter.Seq[NodeID] {
 	return func(yield func(NodeID) bool) {
 		for _, i := range r.row(p) {
@@ -193,7 +202,7 @@ func (r *Ring) Order(p int) iter.Seq[NodeID] {
 	}
 }
 
-// Load is the number of partitions that id is a target of, 0 for a stranger.
+// Load returns the number of partitions for which id is a target, or 0 if id is not a member.
 func (r *Ring) Load(id NodeID) int {
 	if i, ok := r.index(id); ok {
 		return r.load[i]
@@ -206,7 +215,7 @@ func (r *Ring) row(p int) []uint16 {
 	return r.order[p*n : (p+1)*n]
 }
 
-// index is the place of id in members.
+// index returns the position of id in r.members.
 func (r *Ring) index(id NodeID) (int, bool) {
 	at, ok := sort.Find(len(r.byID), func(at int) int { return id.Compare(r.ids[r.byID[at]]) })
 	if !ok {
@@ -215,26 +224,28 @@ func (r *Ring) index(id NodeID) (int, bool) {
 	return int(r.byID[at]), true
 }
 
-// ErrNodeID is returned (wrapped) for text that is no node ID.
+// ErrNodeID is wrapped by the error returned for text that is not a valid node ID.
 var ErrNodeID = errors.New("ring: malformed node ID")
 
-// NodeID names a node for ever: it is the UUID of the node's store, 16 bytes minted with the data directory. Node names
-// and addresses are labels that may change; a NodeID moves with the data. The zero NodeID names no node.
+// NodeID permanently identifies a node. It is the 16-byte UUID of the node's store, generated when
+// the data directory is created. A node's name and addresses may change, but its NodeID stays with
+// its data. The zero NodeID is not a valid ID.
 type NodeID [16]byte
 
-// String is the ID as 32 lower-case hex digits.
+// String returns the ID as 32 lowercase hex digits.
 func (id NodeID) String() string { return hex.EncodeToString(id[:]) }
 
-// IsZero says whether the ID names no node.
+// IsZero reports whether id is the zero NodeID.
 func (id NodeID) IsZero() bool { return id == NodeID{} }
 
-// Compare orders IDs by their bytes: -1, 0 or +1.
+// Compare compares two IDs bytewise and returns -1, 0 or +1.
 func (id NodeID) Compare(other NodeID) int { return bytes.Compare(id[:], other[:]) }
 
-// MarshalText is String as bytes. It never fails.
+// MarshalText implements [encoding.TextMarshaler] using the format of String. It never fails.
 func (id NodeID) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, id[:]), nil }
 
-// UnmarshalText is ParseNodeID into the receiver, which it leaves alone when the text is refused.
+// UnmarshalText implements [encoding.TextUnmarshaler] using [ParseNodeID]. It leaves id unchanged
+// on error.
 func (id *NodeID) UnmarshalText(text []byte) error {
 	parsed, err := ParseNodeID(string(text))
 	if err != nil {
@@ -244,7 +255,8 @@ func (id *NodeID) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ParseNodeID reads what String writes: exactly 32 hex digits, of either case. Anything else is ErrNodeID.
+// ParseNodeID parses exactly 32 hex digits in either case. For any other input, it returns an error
+// wrapping [ErrNodeID].
 func ParseNodeID(s string) (NodeID, error) {
 	var id NodeID
 	if len(s) != hex.EncodedLen(len(id)) {
@@ -256,13 +268,16 @@ func ParseNodeID(s string) (NodeID, error) {
 	return id, nil
 }
 
-// Hash is the position of a key on the ring: XXH64 with seed 0 of the bucket's bytes, one zero byte, the key's bytes.
-// It is a wire format: every node and every stored partition depends on it, and testdata/hash.golden freezes it. A
-// bucket name holds no zero byte (the API refuses one), so two different pairs never hash the same text.
+// Hash returns the position of a key on the ring: the XXH64 (seed 0) of the bucket name, a zero
+// byte and the key. The API rejects bucket names that contain a zero byte, so distinct (bucket,
+// key) pairs never produce the same hash input.
+//
+// All nodes and all stored data depend on this function, so it must not change.
+// testdata/hash.golden pins it.
 func Hash(bucket, key string) uint64 {
 	var d xxhash.Digest
 	d.Reset()
-	// A Digest's writes never fail.
+	// Writes to a Digest never fail.
 	_, _ = d.WriteString(bucket)
 	_, _ = d.Write(separator[:])
 	_, _ = d.WriteString(key)
@@ -271,22 +286,23 @@ func Hash(bucket, key string) uint64 {
 
 var separator [1]byte
 
-// Partition is the partition a key lies in, 0 <= p < partitions: the top bits of Hash. partitions is a power of two, as
-// Config.Validate demands.
+// Partition returns the partition of a key, in the range [0, partitions), using the top bits of
+// [Hash]. partitions must be a power of two, which [Config.Validate] checks.
 func Partition(bucket, key string, partitions int) int {
 	// Shifting by 64 (one partition) gives 0 in Go.
 	return int(Hash(bucket, key) >> (64 - bits.TrailingZeros(uint(partitions))))
 }
 
-// Move is how the targets of one partition differ between two rings.
+// Move describes how the targets of one partition differ between two rings.
 type Move struct {
 	Partition int
-	Gain      []NodeID // targets of the second ring only, in its order
-	Lose      []NodeID // targets of the first ring only, in its order
+	Gain      []NodeID // targets only in the new ring, in its preference order
+	Lose      []NodeID // targets only in the old ring, in its preference order
 }
 
-// Diff lists the partitions, ascending, whose target sets differ from one ring to another. Rings of different
-// partition counts have no partition in common: Diff of them is nil.
+// Diff returns a Move for each partition whose set of targets differs between the two rings, in
+// ascending partition order. It returns nil if the rings have different partition counts, because
+// their partitions are not comparable.
 func Diff(from, to *Ring) []Move {
 	if from.cfg.Partitions != to.cfg.Partitions {
 		return nil
@@ -302,7 +318,7 @@ func Diff(from, to *Ring) []Move {
 	return moves
 }
 
-// without is a minus b, nil if nothing is left.
+// without returns the elements of a that are not in b, or nil if there are none.
 func without(a, b []NodeID) []NodeID {
 	var rest []NodeID
 	for _, id := range a {

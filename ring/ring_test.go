@@ -24,7 +24,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidInput(t *testing.T) {
 	cfg := Config{8, 3}
 	twice := equals(1, 3)
 	twice[2].ID = twice[0].ID
@@ -48,8 +48,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// TestShape checks what holds for every ring whatever its members: invariants 1 to 3.
-func TestShape(t *testing.T) {
+// TestRingInvariants checks what holds for every ring whatever its members: invariants 1 to 3.
+func TestRingInvariants(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
 		byID, zones, eligible := map[NodeID]Member{}, map[string]int{}, 0
@@ -135,8 +135,8 @@ func TestDrainingIsLikeLeaving(t *testing.T) {
 	})
 }
 
-// TestDrainingRanksLikeItsEquals: whoever drains is not pushed to the end of the order, nor to its front.
-func TestDrainingRanksLikeItsEquals(t *testing.T) {
+// TestDrainingMemberKeepsTypicalRank: whoever drains is not pushed to the end of the order, nor to its front.
+func TestDrainingMemberKeepsTypicalRank(t *testing.T) {
 	members := equals(4, 11)
 	members[6].Draining = true
 	r := mustNew(t, Config{1024, 3}, members)
@@ -165,7 +165,7 @@ func TestNoMembers(t *testing.T) {
 	}
 }
 
-func TestOrderStops(t *testing.T) {
+func TestOrderStopsEarly(t *testing.T) {
 	r := mustNew(t, Config{4, 3}, equals(1, 5))
 	for range r.Order(1) {
 		break // a walk that ignored this would panic
@@ -281,9 +281,9 @@ func naiveShares(partitions, replicas int, members []Member) []float64 {
 	return shares
 }
 
-// TestZonesGoFirst: with as many zones as replicas, a small zone carries as much as a large one, whatever its load bound
+// TestZoneDiversityOverridesLoadBounds: with as many zones as replicas, a small zone carries as much as a large one, whatever its load bound
 // by weight would be.
-func TestZonesGoFirst(t *testing.T) {
+func TestZoneDiversityOverridesLoadBounds(t *testing.T) {
 	members := equals(1, 9)
 	for i := range members {
 		members[i].Zone = []string{"a", "b", "b", "c", "c", "c", "c", "c", "c"}[i]

@@ -11,120 +11,138 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Placement is who keeps one partition now, while data moves. Its three lists are disjoint; they belong to the View and
-// must not be modified.
+// Placement lists the nodes that currently store one partition, including nodes that data is moving
+// to or from. The three lists are disjoint. They are shared with the View and must not be modified.
 //
-// A read needs R replies from Owners. A write goes to all three lists and needs W+Extra() acknowledgements from any of
-// them; the package's documentation says why that is enough.
+// A read needs R responses from Owners. A write is sent to all three lists and needs W+ExtraAcks()
+// acknowledgements from any of those nodes. The package documentation explains why these quorums
+// overlap.
 type Placement struct {
 	Partition int
-	// Owners are the first settled nodes in Order: they vote in reads and writes. There are N of them, or all settled ones
-	// if these are fewer. Where the ring has fewer than N targets, they are all settled, and draining nodes are settled
-	// as well, the owners are one fewer, but never fewer than the targets: so the draining nodes go one by one.
+	// Owners are the first N in-sync nodes in preference order, or all in-sync nodes if there are
+	// fewer. They form the read and write quorums.
+	//
+	// If the ring has fewer than N targets, all targets are in sync and some draining nodes are
+	// also in sync, there is one owner fewer, but never fewer owners than targets. This makes the
+	// draining nodes leave one at a time.
 	Owners []NodeID
-	// Pending are the nodes that are not settled yet, but are targets or have announced that they are filling the
-	// partition (see [Holdings]), in Order.
+	// Pending are the nodes that are not yet in sync but are targets or have announced that they
+	// are bootstrapping the partition (see [MemberPartitions]), in preference order.
 	Pending []NodeID
-	// Outgoing are the settled nodes that are not among Owners, in Order, draining ones included. A node is outgoing until
-	// it clears its settled bit: up to then another ring could make it an owner again.
+	// Outgoing are the in-sync nodes that are not owners, including draining nodes, in preference
+	// order. A node stays outgoing until it clears its in-sync bit, because until then a ring
+	// change could make it an owner again.
 	Outgoing []NodeID
-	// Stamp is a hash of the three lists, the announcements of the pending nodes and the view's epoch. It is never 0.
-	// Every replica request carries it, and a replica rejects a request whose stamp differs from its own.
-	Stamp uint64
+	// Hash is the placement hash. It covers the three lists, the pending nodes' announcements and
+	// the view's epoch, and is never 0. Every replica request carries it, and a replica rejects a
+	// request whose placement hash differs from its own.
+	Hash uint64
 }
 
-// Extra is the number of acknowledgements that a write needs on top of W.
-func (p Placement) Extra() int { return len(p.Pending) + len(p.Outgoing) }
+// ExtraAcks returns the number of acknowledgements that a write needs in addition to W.
+func (p Placement) ExtraAcks() int { return len(p.Pending) + len(p.Outgoing) }
 
-// AppendWriters appends the nodes that a write goes to: owners, pending and outgoing nodes.
+// AppendWriters appends the nodes that receive writes (owners, pending nodes and outgoing nodes) to
+// dst.
 func (p Placement) AppendWriters(dst []NodeID) []NodeID {
 	return append(append(append(dst, p.Owners...), p.Pending...), p.Outgoing...)
 }
 
-// Layout is a hash of only the three lists. Unlike Stamp, it does not change with the epoch or with announcements.
-func (p Placement) Layout() uint64 { return stamp(0, p.Owners, p.Pending, p.Outgoing) }
+// LayoutHash returns a hash of only the three lists. Unlike Hash, it does not change with the epoch
+// or with announcements.
+func (p Placement) LayoutHash() uint64 { return placementHash(0, p.Owners, p.Pending, p.Outgoing) }
 
-// Keeps says whether writes of the partition go to a node.
-func (p Placement) Keeps(id NodeID) bool {
+// IsWriter reports whether id receives the partition's writes as an owner, pending node or outgoing
+// node.
+func (p Placement) IsWriter(id NodeID) bool {
 	return slices.Contains(p.Owners, id) || slices.Contains(p.Pending, id) || slices.Contains(p.Outgoing, id)
 }
 
-// Claim names a partition and the placement stamp under which a node sees it. Who is asked under another stamp refuses.
-type Claim struct {
-	Partition uint32
-	Stamp     uint64
+// PartitionVersion identifies a partition and the placement that the sender of a request used for
+// it. The receiver rejects the request if its own placement hash differs.
+type PartitionVersion struct {
+	Partition     uint32
+	PlacementHash uint64
 }
 
-// Claim is the claim of a partition that is placed so.
-func (p Placement) Claim() Claim { return Claim{Partition: uint32(p.Partition), Stamp: p.Stamp} }
+// PartitionVersion returns the partition number and placement hash of p.
+func (p Placement) PartitionVersion() PartitionVersion {
+	return PartitionVersion{Partition: uint32(p.Partition), PlacementHash: p.Hash}
+}
 
-// Holdings is what a member publishes about its partitions. Each set has one bit for each partition, starting with the
-// lowest bit of the first byte, and missing bytes count as zero. A [View] keeps the slices, which must not be modified.
-type Holdings struct {
-	// Settled are the partitions that the member holds completely.
-	Settled []byte
-	// Filling are the partitions that the member has announced it may settle. The member stays pending in them under
-	// every ring, until it settles them or withdraws the announcement.
-	Filling []byte
-	// Announcement identifies the change that last added to Filling. A member never uses a value twice, so an
-	// announcement that was withdrawn cannot be mistaken for a later one.
+// MemberPartitions describes which partitions a member holds and which it is bootstrapping. Each
+// bitmap has one bit per partition, starting with the lowest bit of the first byte, and missing
+// bytes count as zero. A [View] retains the slices, so they must not be modified.
+type MemberPartitions struct {
+	// InSync is the set of partitions that the member holds completely.
+	InSync []byte
+	// Bootstrapping is the set of partitions that the member has announced it is copying. The
+	// member stays pending in these partitions under every ring, until it marks them in sync or
+	// withdraws the announcement.
+	Bootstrapping []byte
+	// Announcement identifies the last change that added a partition to Bootstrapping. A member
+	// never reuses a value, so a withdrawn announcement cannot be mistaken for a later one.
 	Announcement uint64
 }
 
-func (h *Holdings) isSettled(p int) bool { return bitset(h.Settled).get(p) }
-func (h *Holdings) isFilling(p int) bool { return bitset(h.Filling).get(p) && !h.isSettled(p) }
+func (h *MemberPartitions) isInSync(p int) bool { return bitset(h.InSync).get(p) }
+func (h *MemberPartitions) isBootstrapping(p int) bool {
+	return bitset(h.Bootstrapping).get(p) && !h.isInSync(p)
+}
 
-// View is a ring with the settled bits of its members: what a coordinator routes by. It is immutable and safe for
-// concurrent use.
+// View combines a ring with its members' in-sync bits. Coordinators use it to route requests. It is
+// immutable and safe for concurrent use.
 type View struct {
 	ring       *Ring
 	epoch      uint64
-	holdings   []Holdings // by member
+	members    []MemberPartitions // indexed by member
 	placements []Placement
-	doubts     []int
+	inDoubt    []int
 	logLosses  map[int]LogLoss
 }
 
-// NewView is NewViewIn without an epoch.
-func NewView(r *Ring, settled func(id NodeID, p int) bool) *View { return NewViewIn(r, 0, settled) }
+// NewView calls [NewViewAtEpoch] with epoch 0.
+func NewView(r *Ring, inSync func(id NodeID, p int) bool) *View { return NewViewAtEpoch(r, 0, inSync) }
 
-// NewViewIn asks settled once for every member of r and every partition, and works all placements out. Views with
-// different epochs have different stamps everywhere: bumping the epoch makes replicas refuse what set out before.
-func NewViewIn(r *Ring, epoch uint64, settled func(id NodeID, p int) bool) *View {
-	return NextView(nil, r, epoch, func(id NodeID) Holdings {
+// NewViewAtEpoch computes the placements of all partitions, calling inSync once for each member and
+// partition. The epoch is part of every placement hash, so raising it makes replicas reject
+// requests that were routed under an earlier epoch.
+func NewViewAtEpoch(r *Ring, epoch uint64, inSync func(id NodeID, p int) bool) *View {
+	return NextView(nil, r, epoch, func(id NodeID) MemberPartitions {
 		b := make(bitset, (r.cfg.Partitions+7)/8)
 		for p := range r.cfg.Partitions {
-			if settled(id, p) {
+			if inSync(id, p) {
 				b.set(p)
 			}
 		}
-		return Holdings{Settled: b}
+		return MemberPartitions{InSync: b}
 	})
 }
 
-// NextView returns the view of a ring whose members have the given holdings. It only computes the placements that differ
-// from those of prev, which may be nil. If nothing has changed, it returns prev.
-func NextView(prev *View, r *Ring, epoch uint64, holdings func(NodeID) Holdings) *View {
+// NextView returns the view of ring r, calling partitionsOf to get the state of each member. It
+// recomputes only the placements that differ from prev, which may be nil. If nothing has changed,
+// it returns prev.
+func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) MemberPartitions) *View {
 	q := r.cfg.Partitions
-	v := &View{ring: r, epoch: epoch, holdings: make([]Holdings, len(r.ids))}
+	v := &View{ring: r, epoch: epoch, members: make([]MemberPartitions, len(r.ids))}
 	for i, id := range r.ids {
-		v.holdings[i] = holdings(id)
+		v.members[i] = partitionsOf(id)
 	}
-	var changed []bool // nil: all partitions
+	var changed []bool // nil means that all partitions changed
 	if prev != nil && prev.ring == r {
 		if changed = v.changedSince(prev); prev.epoch == epoch && !slices.Contains(changed, true) {
 			return prev
 		}
 	}
-	holders, fillers := make([]int, q), make([]int, q)
-	for i := range v.holdings {
-		h := &v.holdings[i]
-		for p := range bitset(h.Settled).below(q) {
-			holders[p]++
+	numInSync, numBootstrapping := make([]int, q), make([]int, q)
+	for i := range v.members {
+		h := &v.members[i]
+		for p := range bitset(h.InSync).below(q) {
+			numInSync[p]++
 		}
-		for p := range bitset(h.Filling).below(q) {
-			if h.isFilling(p) {
-				fillers[p]++
+		for p := range bitset(h.Bootstrapping).below(q) {
+			if h.isBootstrapping(p) {
+				numBootstrapping[p]++
 			}
 		}
 	}
@@ -132,31 +150,32 @@ func NextView(prev *View, r *Ring, epoch uint64, holdings func(NodeID) Holdings)
 	for p := range q {
 		pl := &v.placements[p]
 		if changed == nil || changed[p] {
-			*pl = v.place(p, holders[p], fillers[p])
+			*pl = v.place(p, numInSync[p], numBootstrapping[p])
 		} else if *pl = prev.placements[p]; prev.epoch == epoch {
 			continue
 		}
-		pl.Stamp = stamp(epoch, pl.Owners, pl.Pending, pl.Outgoing)
+		pl.Hash = placementHash(epoch, pl.Owners, pl.Pending, pl.Outgoing)
 		for _, id := range pl.Pending {
-			if h := v.holdingsOf(id); h.isFilling(p) {
-				pl.Stamp = stampAnnouncement(pl.Stamp, id, h.Announcement)
+			if h := v.partitionsOf(id); h.isBootstrapping(p) {
+				pl.Hash = hashAnnouncement(pl.Hash, id, h.Announcement)
 			}
 		}
 	}
 	return v
 }
 
-// changedSince marks the partitions whose holdings differ from those of another view of the same ring.
+// changedSince reports, for each partition, whether any member's state differs from prev, which
+// must be a view of the same ring.
 func (v *View) changedSince(prev *View) []bool {
 	changed := make([]bool, v.ring.cfg.Partitions)
-	for i := range v.holdings {
-		now, was := &v.holdings[i], &prev.holdings[i]
+	for i := range v.members {
+		now, was := &v.members[i], &prev.members[i]
 		announced := now.Announcement != was.Announcement
-		if !announced && bytes.Equal(now.Settled, was.Settled) && bytes.Equal(now.Filling, was.Filling) {
+		if !announced && bytes.Equal(now.InSync, was.InSync) && bytes.Equal(now.Bootstrapping, was.Bootstrapping) {
 			continue
 		}
 		for p := range changed {
-			if now.isSettled(p) != was.isSettled(p) || now.isFilling(p) != was.isFilling(p) || announced && now.isFilling(p) {
+			if now.isInSync(p) != was.isInSync(p) || now.isBootstrapping(p) != was.isBootstrapping(p) || announced && now.isBootstrapping(p) {
 				changed[p] = true
 			}
 		}
@@ -164,83 +183,91 @@ func (v *View) changedSince(prev *View) []bool {
 	return changed
 }
 
-// place computes the lists of a partition, given how many members have settled it and how many are filling it. These
-// members are nearly always among the first of the order, so the size of the cluster does not matter.
-func (v *View) place(p, holders, fillers int) Placement {
+// place computes the placement of partition p, given the number of members that are in sync and
+// that are bootstrapping. These members are almost always near the start of the preference list, so
+// the loop ends early and its cost does not depend on the cluster size.
+func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 	r := v.ring
-	settled, pending, settledTargets := make([]NodeID, 0, holders), []NodeID{}, 0
+	inSync, pending, inSyncTargets := make([]NodeID, 0, numInSync), []NodeID{}, 0
 	for place, i := range r.row(p) {
 		target := place < r.width
-		if !target && len(settled) == holders && fillers == 0 {
+		if !target && len(inSync) == numInSync && numBootstrapping == 0 {
 			break
 		}
-		switch h := &v.holdings[i]; {
-		case h.isSettled(p):
-			if settled = append(settled, r.ids[i]); target {
-				settledTargets++
+		switch h := &v.members[i]; {
+		case h.isInSync(p):
+			if inSync = append(inSync, r.ids[i]); target {
+				inSyncTargets++
 			}
-		case h.isFilling(p):
-			pending, fillers = append(pending, r.ids[i]), fillers-1
+		case h.isBootstrapping(p):
+			pending, numBootstrapping = append(pending, r.ids[i]), numBootstrapping-1
 		case target:
 			pending = append(pending, r.ids[i])
 		}
 	}
-	owners := min(holders, r.voters(holders, settledTargets))
-	// No list has room to append to.
-	return Placement{Partition: p, Owners: settled[:owners:owners], Pending: slices.Clip(pending), Outgoing: settled[owners:]}
+	owners := min(numInSync, r.maxOwners(numInSync, inSyncTargets))
+	// Clip the slices so that a caller's append cannot overwrite shared memory.
+	return Placement{Partition: p, Owners: inSync[:owners:owners], Pending: slices.Clip(pending), Outgoing: inSync[owners:]}
 }
 
-// voters is how many of the settled nodes own a partition at most. Owners that are to go where the ring has fewer than N
-// targets leave one at a time: a quorum of two fewer could miss what a quorum of the others has.
-func (r *Ring) voters(settled, settledTargets int) int {
-	if r.width == 0 || settledTargets < r.width {
+// maxOwners returns the maximum number of owners of a partition. If the ring has fewer than N
+// targets, draining owners leave one at a time: if two left at once, a majority of the remaining
+// owners could miss a write that an earlier majority acknowledged.
+func (r *Ring) maxOwners(inSync, inSyncTargets int) int {
+	if r.width == 0 || inSyncTargets < r.width {
 		return r.cfg.Replicas
 	}
-	return max(r.width, min(settled, r.cfg.Replicas)-1)
+	return max(r.width, min(inSync, r.cfg.Replicas)-1)
 }
 
-// holdingsOf returns the holdings of a member, which are empty if the ring does not have it.
-func (v *View) holdingsOf(id NodeID) *Holdings {
+// partitionsOf returns the partitions of member id. The result is empty if id is not in the ring.
+func (v *View) partitionsOf(id NodeID) *MemberPartitions {
 	if i, ok := v.ring.index(id); ok {
-		return &v.holdings[i]
+		return &v.members[i]
 	}
-	return &Holdings{}
+	return &MemberPartitions{}
 }
 
-// WithDoubts is the view with these partitions, ascending, in doubt; v itself if they are already.
-func (v *View) WithDoubts(partitions []int) *View {
-	if slices.Equal(v.doubts, partitions) {
+// WithPartitionsInDoubt returns a view in which the given partitions, sorted in ascending order,
+// are in doubt. It returns v if nothing changes.
+func (v *View) WithPartitionsInDoubt(partitions []int) *View {
+	if slices.Equal(v.inDoubt, partitions) {
 		return v
 	}
 	next := *v
-	next.doubts = partitions
+	next.inDoubt = partitions
 	return &next
 }
 
-// Doubts lists the partitions that have lost so many owners that a write to a majority may be gone. It must not be modified.
-func (v *View) Doubts() []int { return v.doubts }
+// PartitionsInDoubt returns the partitions that have lost so many owners that a write acknowledged
+// by a majority may be lost. The caller must not modify the slice.
+func (v *View) PartitionsInDoubt() []int { return v.inDoubt }
 
-// InDoubt reports whether partition p is among [View.Doubts], or has a [View.LogLoss].
+// InDoubt reports whether partition p is in [View.PartitionsInDoubt] or has a [View.LogLoss] other
+// than [QuorumIntact].
 func (v *View) InDoubt(p int) bool {
-	_, found := slices.BinarySearch(v.doubts, p)
+	_, found := slices.BinarySearch(v.inDoubt, p)
 	return found || v.LogLoss(p) != QuorumIntact
 }
 
-// LogLoss says how many owners of a partition have lost their write-ahead log and not caught up yet.
+// LogLoss classifies a partition by how many of its owners have lost their write-ahead log and have
+// not yet caught up.
 type LogLoss uint8
 
 const (
 	// QuorumIntact means that a majority of the remaining owners has every acknowledged write.
 	QuorumIntact LogLoss = iota
-	// MinorityLost means that every acknowledged write is still on some owner, but that a majority
-	// of the remaining owners may miss it. A node must be filled from all of them.
+	// MinorityLost means that every acknowledged write is still on some owner, but a majority of
+	// the remaining owners may not include that owner. A node must therefore bootstrap from all of
+	// them.
 	MinorityLost
-	// MajorityLost means that acknowledged writes may be gone. No node is filled until an
-	// administrator accepts the loss.
+	// MajorityLost means that acknowledged writes may be lost. No node bootstraps the partition
+	// until an administrator accepts the loss.
 	MajorityLost
 )
 
-// WithLogLosses returns the view with these losses, by partition, or v itself if it already has them.
+// WithLogLosses returns a view with the given log losses, keyed by partition. It returns v if
+// nothing changes.
 func (v *View) WithLogLosses(losses map[int]LogLoss) *View {
 	if maps.Equal(v.logLosses, losses) {
 		return v
@@ -253,38 +280,39 @@ func (v *View) WithLogLosses(losses map[int]LogLoss) *View {
 // LogLoss returns the state of partition p. Quorum reads are safe only if it is [QuorumIntact].
 func (v *View) LogLoss(p int) LogLoss { return v.logLosses[p] }
 
-// CountLogLosses returns the number of partitions whose loss is at least as bad as the given one,
+// CountLogLosses returns the number of partitions whose loss is at least as severe as minLoss,
 // which must not be [QuorumIntact].
-func (v *View) CountLogLosses(least LogLoss) (n int) {
+func (v *View) CountLogLosses(minLoss LogLoss) (n int) {
 	for _, loss := range v.logLosses {
-		if loss >= least {
+		if loss >= minLoss {
 			n++
 		}
 	}
 	return n
 }
 
-// Ring is the ring of the view.
+// Ring returns the view's ring.
 func (v *View) Ring() *Ring { return v.ring }
 
-// Epoch is the epoch of the view; see [NewViewIn].
+// Epoch returns the view's epoch. See [NewViewAtEpoch].
 func (v *View) Epoch() uint64 { return v.epoch }
 
-// Placement is who keeps partition p. It does not allocate.
+// Placement returns the placement of partition p. It does not allocate.
 func (v *View) Placement(p int) Placement { return v.placements[p] }
 
-// Fallbacks walks the nodes that may stand in for partition p when others are down: Order without the owners and the
-// pending nodes. The outgoing ones are among them, by rank: a reader may well ask them, a writer has them already.
+// Fallbacks iterates over the nodes that can substitute for unavailable replicas of partition p:
+// the preference list without the owners and pending nodes. It includes outgoing nodes, which are
+// useful fallbacks for reads but already receive every write.
 func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 	return func(yield func(NodeID) bool) {
-		r, settled, owners := v.ring, 0, len(v.placements[p].Owners)
+		r, inSync, owners := v.ring, 0, len(v.placements[p].Owners)
 		for place, i := range r.row(p) {
-			if h := &v.holdings[i]; h.isSettled(p) {
-				settled++
-				if settled <= owners {
+			if h := &v.members[i]; h.isInSync(p) {
+				inSync++
+				if inSync <= owners {
 					continue // an owner
 				}
-			} else if place < r.width || h.isFilling(p) {
+			} else if place < r.width || h.isBootstrapping(p) {
 				continue // pending
 			}
 			if !yield(r.ids[i]) {
@@ -294,57 +322,63 @@ func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 	}
 }
 
-// Short says whether partition p has fewer owners than N, so that its owners, and with them its quorums, become more or
-// fewer when a node sets or clears its bit. More is asked of such a node then; see the duties in the documentation of
-// the package.
-func (v *View) Short(p int) bool { return len(v.placements[p].Owners) < v.ring.cfg.Replicas }
+// IsUnderReplicated reports whether partition p has fewer than N owners. In that case, setting or
+// clearing an in-sync bit changes the number of owners and the quorum size, so stricter rules
+// apply. See "Requirements" in the package documentation.
+func (v *View) IsUnderReplicated(p int) bool {
+	return len(v.placements[p].Owners) < v.ring.cfg.Replicas
+}
 
-// Turn reports whether id may settle partition p next. It must be a pending target, and if the partition is
-// [View.Short], the first of the pending nodes.
-func (v *View) Turn(id NodeID, p int) bool {
+// CanMarkInSync reports whether id may be the next node to mark partition p in sync. The node must
+// be a pending target and, if the partition is under-replicated, the first pending node.
+func (v *View) CanMarkInSync(id NodeID, p int) bool {
 	pl := &v.placements[p]
-	return v.mustFill(id, pl) && (!v.Short(p) || pl.Pending[0] == id)
+	return v.mustBootstrap(id, pl) && (!v.IsUnderReplicated(p) || pl.Pending[0] == id)
 }
 
-// Filling reports whether id has announced that it is filling partition p. It must do so before the owners confirm it.
-func (v *View) Filling(id NodeID, p int) bool { return v.holdingsOf(id).isFilling(p) }
+// IsBootstrapping reports whether id has announced that it is bootstrapping partition p. A node
+// must make this announcement before it requests confirmations from the owners.
+func (v *View) IsBootstrapping(id NodeID, p int) bool { return v.partitionsOf(id).isBootstrapping(p) }
 
-// ToFill lists the partitions, ascending, that id should announce: it is a target of each, and has not settled it.
-func (v *View) ToFill(id NodeID) []int {
-	return v.partitions(func(pl *Placement) bool { return v.mustFill(id, pl) })
+// PartitionsToBootstrap returns, in ascending order, the partitions for which id is a target but is
+// not yet in sync.
+func (v *View) PartitionsToBootstrap(id NodeID) []int {
+	return v.partitions(func(pl *Placement) bool { return v.mustBootstrap(id, pl) })
 }
 
-func (v *View) mustFill(id NodeID, pl *Placement) bool {
+func (v *View) mustBootstrap(id NodeID, pl *Placement) bool {
 	return slices.Contains(pl.Pending, id) && slices.Contains(v.ring.Targets(pl.Partition), id)
 }
 
-// Draining says whether id is a draining member. A writer leaves no hint with such a node, which is about to go; a
-// reader still finds there what it kept before.
-func (v *View) Draining(id NodeID) bool {
+// IsDraining reports whether id is a draining member. Writes do not store hints on a draining node
+// because it is about to leave, but reads can still find data that it stored earlier.
+func (v *View) IsDraining(id NodeID) bool {
 	i, ok := v.ring.index(id)
 	return ok && v.ring.members[i].Draining
 }
 
-// PendingFor lists the partitions, ascending, that id is pending for.
+// PendingFor returns, in ascending order, the partitions in which id is pending.
 func (v *View) PendingFor(id NodeID) []int {
 	return v.partitions(func(p *Placement) bool { return slices.Contains(p.Pending, id) })
 }
 
-// At is the placement of a partition that somebody named; false if v is nil or there is none of that number.
-func (v *View) At(partition uint32) (Placement, bool) {
+// LookupPlacement is like Placement, but accepts an unvalidated partition number. It returns false
+// if v is nil or the partition is out of range.
+func (v *View) LookupPlacement(partition uint32) (Placement, bool) {
 	if v == nil || int64(partition) >= int64(len(v.placements)) {
 		return Placement{}, false
 	}
 	return v.placements[partition], true
 }
 
-// Outgoing lists the partitions, ascending, that id is outgoing in: it should clear its settled bit there, and may
-// drop its copy when all of Pending are settled and hold what it holds.
+// Outgoing returns, in ascending order, the partitions in which id is outgoing. The node should
+// clear its in-sync bit for them, and may drop its replica once all pending nodes are in sync and
+// have its data.
 func (v *View) Outgoing(id NodeID) []int {
 	return v.partitions(func(p *Placement) bool { return slices.Contains(p.Outgoing, id) })
 }
 
-// OwnedBy is the number of partitions that id owns.
+// OwnedBy returns the number of partitions that id owns.
 func (v *View) OwnedBy(id NodeID) int {
 	return len(v.partitions(func(p *Placement) bool { return slices.Contains(p.Owners, id) }))
 }
@@ -359,9 +393,10 @@ func (v *View) partitions(match func(*Placement) bool) []int {
 	return matching
 }
 
-// stamp is XXH64 of the lists, each as its length in four bytes (big endian) and its IDs, and of the epoch in eight
-// bytes unless it is 0; 1 stands for 0. It is a wire format, frozen by testdata/stamp.golden.
-func stamp(epoch uint64, lists ...[]NodeID) uint64 {
+// placementHash returns the XXH64 of the lists, each encoded as a 4-byte big-endian length and its
+// IDs, followed by the 8-byte epoch unless the epoch is 0. A hash of 0 is mapped to 1. The result
+// is part of the wire format, and testdata/stamp.golden pins it.
+func placementHash(epoch uint64, lists ...[]NodeID) uint64 {
 	var d xxhash.Digest
 	d.Reset()
 	for _, list := range lists {
@@ -380,10 +415,11 @@ func stamp(epoch uint64, lists ...[]NodeID) uint64 {
 	return max(1, d.Sum64())
 }
 
-// stampAnnouncement adds the announcement of a pending node to a stamp. The result is the XXH64 of the stamp, the ID and
-// the announcement, with numbers in eight bytes (big endian); 1 stands for 0. It is a wire format like [stamp].
-func stampAnnouncement(stamp uint64, id NodeID, announcement uint64) uint64 {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, 16+len(id)), stamp)
+// hashAnnouncement mixes a pending node's announcement into a placement hash. It returns the XXH64
+// of hash, id and announcement, with each number encoded as 8 big-endian bytes. A result of 0 is
+// mapped to 1. Like [placementHash], it is part of the wire format.
+func hashAnnouncement(hash uint64, id NodeID, announcement uint64) uint64 {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, 16+len(id)), hash)
 	b = binary.BigEndian.AppendUint64(append(b, id[:]...), announcement)
 	return max(1, xxhash.Sum64(b))
 }
@@ -394,7 +430,7 @@ type bitset []byte
 func (b bitset) set(i int)      { b[i/8] |= 1 << (i % 8) }
 func (b bitset) get(i int) bool { return i/8 < len(b) && b[i/8]>>(i%8)&1 != 0 }
 
-// below walks the integers of the set that are less than end.
+// below iterates over the elements of the set that are less than end.
 func (b bitset) below(end int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for at, x := range b {

@@ -54,14 +54,14 @@ func TestPlacementLists(t *testing.T) {
 			if again := v.Placement(p); !slices.Equal(again.Pending, pending) || !slices.Equal(again.Outgoing, outgoing) {
 				t.Errorf("partition %d: appending to a list changed another", p)
 			}
-			if pl.Stamp == 0 || pl.Stamp != stamp(0, owners, pending, outgoing) {
-				t.Errorf("partition %d: stamp %#x", p, pl.Stamp)
+			if pl.Hash == 0 || pl.Hash != placementHash(0, owners, pending, outgoing) {
+				t.Errorf("partition %d: stamp %#x", p, pl.Hash)
 			}
 			if got := slices.Collect(v.Fallbacks(p)); !slices.Equal(got, fallbacks) {
 				t.Errorf("partition %d: fallbacks %v, want %v", p, got, fallbacks)
 			}
-			if writers := pl.AppendWriters(nil); !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) || pl.Extra() != len(pending)+len(outgoing) {
-				t.Errorf("partition %d: writers %v, %d extra", p, writers, pl.Extra())
+			if writers := pl.AppendWriters(nil); !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) || pl.ExtraAcks() != len(pending)+len(outgoing) {
+				t.Errorf("partition %d: writers %v, %d extra", p, writers, pl.ExtraAcks())
 			}
 		}
 	})
@@ -95,7 +95,7 @@ func TestOwnersLeaveOneByOne(t *testing.T) {
 			if !slices.Equal(pl.Owners, order[:c.owners]) || !slices.Equal(pl.Outgoing, order[c.owners:c.settled]) || len(pl.Outgoing) != c.outgoing {
 				t.Errorf("partition %d, %d settled: %+v of %v", p, c.settled, pl, order)
 			}
-			if !v.Short(p) {
+			if !v.IsUnderReplicated(p) {
 				t.Errorf("partition %d, %d owners of 3: not short", p, c.owners)
 			}
 		}
@@ -108,22 +108,22 @@ func TestOwnersLeaveOneByOne(t *testing.T) {
 	members[0].Draining = true
 	v := NewView(mustNew(t, Config{8, 3}, members), func(NodeID, int) bool { return true })
 	for p := range 8 {
-		if pl := v.Placement(p); len(pl.Owners) != 3 || v.Short(p) {
+		if pl := v.Placement(p); len(pl.Owners) != 3 || v.IsUnderReplicated(p) {
 			t.Errorf("partition %d of a cluster that leaves as a whole: %+v", p, pl)
 		}
 	}
 }
 
-func TestTurns(t *testing.T) {
+func TestCanMarkInSync(t *testing.T) {
 	eachView(t, func(t *testing.T, v *View, _ func(NodeID, int) bool) {
 		for p := range v.Ring().Config().Partitions {
 			pl := v.Placement(p)
-			if short := len(pl.Owners) < v.Ring().Config().Replicas; v.Short(p) != short {
-				t.Errorf("partition %d: short %v, want %v", p, v.Short(p), short)
+			if short := len(pl.Owners) < v.Ring().Config().Replicas; v.IsUnderReplicated(p) != short {
+				t.Errorf("partition %d: short %v, want %v", p, v.IsUnderReplicated(p), short)
 			}
 			for _, m := range v.Ring().Members() {
 				at := slices.Index(pl.Pending, m.ID)
-				if want := at == 0 || at > 0 && !v.Short(p); v.Turn(m.ID, p) != want {
+				if want := at == 0 || at > 0 && !v.IsUnderReplicated(p); v.CanMarkInSync(m.ID, p) != want {
 					t.Errorf("partition %d: turn of %v is %v in %+v", p, m.ID, !want, pl)
 				}
 			}
@@ -134,11 +134,11 @@ func TestTurns(t *testing.T) {
 func TestDraining(t *testing.T) {
 	eachView(t, func(t *testing.T, v *View, _ func(NodeID, int) bool) {
 		for _, m := range v.Ring().Members() {
-			if v.Draining(m.ID) != m.Draining {
+			if v.IsDraining(m.ID) != m.Draining {
 				t.Errorf("%v: draining %v", m.ID, !m.Draining)
 			}
 		}
-		if v.Draining(names(1<<30, 1)[0]) {
+		if v.IsDraining(names(1<<30, 1)[0]) {
 			t.Error("a stranger is draining")
 		}
 	})
@@ -169,22 +169,22 @@ func TestPartitionsOfANode(t *testing.T) {
 	})
 }
 
-func TestFallbacksStop(t *testing.T) {
+func TestFallbacksStopEarly(t *testing.T) {
 	v := NewView(mustNew(t, Config{4, 3}, equals(1, 6)), func(NodeID, int) bool { return false })
 	for range v.Fallbacks(1) {
 		break // a walk that ignored this would panic
 	}
 }
 
-// TestStampsTellPlacementsApart: moving a node from one list to another changes the stamp.
-func TestStampsTellPlacementsApart(t *testing.T) {
+// TestPlacementHashDistinguishesPlacements: moving a node from one list to another changes the stamp.
+func TestPlacementHashDistinguishesPlacements(t *testing.T) {
 	ids := names(1, 4)
 	seen := map[uint64]string{}
 	for owners := range len(ids) + 1 {
 		for pending := owners; pending <= len(ids); pending++ {
 			for outgoing := pending; outgoing <= len(ids); outgoing++ {
 				name := fmt.Sprint(owners, pending, outgoing)
-				s := stamp(0, ids[:owners], ids[owners:pending], ids[pending:outgoing])
+				s := placementHash(0, ids[:owners], ids[owners:pending], ids[pending:outgoing])
 				if other, taken := seen[s]; taken {
 					t.Errorf("%s and %s have the same stamp", name, other)
 				}
@@ -192,27 +192,27 @@ func TestStampsTellPlacementsApart(t *testing.T) {
 			}
 		}
 	}
-	if stamp(0, ids[:2], nil, nil) == stamp(0, []NodeID{ids[1], ids[0]}, nil, nil) {
+	if placementHash(0, ids[:2], nil, nil) == placementHash(0, []NodeID{ids[1], ids[0]}, nil, nil) {
 		t.Error("the order of the owners is not in the stamp")
 	}
 }
 
 // An epoch changes every stamp and nothing else.
-func TestEpochsTellViewsApart(t *testing.T) {
+func TestEpochChangesEveryPlacementHash(t *testing.T) {
 	r := mustNew(t, Config{64, 3}, equals(1, 5))
 	settled := func(id NodeID, p int) bool { return (int(id[0])+p)%3 > 0 }
 	seen := map[uint64]uint64{}
 	for _, epoch := range []uint64{0, 1, 2, 1 << 40} {
-		v := NewViewIn(r, epoch, settled)
+		v := NewViewAtEpoch(r, epoch, settled)
 		if v.Epoch() != epoch {
 			t.Errorf("epoch %d, want %d", v.Epoch(), epoch)
 		}
 		pl, plain := v.Placement(5), NewView(r, settled).Placement(5)
-		if other, taken := seen[pl.Stamp]; taken {
+		if other, taken := seen[pl.Hash]; taken {
 			t.Errorf("epochs %d and %d have the same stamp", epoch, other)
 		}
-		seen[pl.Stamp] = epoch
-		pl.Stamp = plain.Stamp
+		seen[pl.Hash] = epoch
+		pl.Hash = plain.Hash
 		if !reflect.DeepEqual(pl, plain) {
 			t.Errorf("epoch %d: %+v, want %+v", epoch, pl, plain)
 		}
@@ -250,14 +250,14 @@ func BenchmarkPlacement(b *testing.B) {
 	}
 }
 
-// TestNextIsWhatANewViewWouldBe changes holdings at random, and compares each
+// TestIncrementalViewMatchesFullRebuild changes holdings at random, and compares each
 // view with one that is computed without a predecessor.
-func TestNextIsWhatANewViewWouldBe(t *testing.T) {
+func TestIncrementalViewMatchesFullRebuild(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	r, other := mustNew(t, Config{64, 3}, equals(1, 6)), mustNew(t, Config{64, 3}, equals(1, 5))
-	holdings, epoch := map[NodeID]Holdings{}, uint64(0)
+	holdings, epoch := map[NodeID]MemberPartitions{}, uint64(0)
 	next := func(prev *View, r *Ring) *View {
-		return NextView(prev, r, epoch, func(id NodeID) Holdings { return holdings[id] })
+		return NextView(prev, r, epoch, func(id NodeID) MemberPartitions { return holdings[id] })
 	}
 	flip := func(old []byte) []byte {
 		b := make([]byte, 8)
@@ -274,9 +274,9 @@ func TestNextIsWhatANewViewWouldBe(t *testing.T) {
 			case 0:
 				h.Announcement++
 			case 1, 2:
-				h.Filling = flip(h.Filling)
+				h.Bootstrapping = flip(h.Bootstrapping)
 			default:
-				h.Settled = flip(h.Settled)
+				h.InSync = flip(h.InSync)
 			}
 			holdings[id] = h
 		}
@@ -297,33 +297,33 @@ func TestNextIsWhatANewViewWouldBe(t *testing.T) {
 	}
 }
 
-// TestAFillingNodeStaysPending checks that a node that has announced a partition
+// TestBootstrappingNodeStaysPending checks that a node that has announced a partition
 // receives its writes even if it is no target, and that each announcement has its
 // own stamp.
-func TestAFillingNodeStaysPending(t *testing.T) {
+func TestBootstrappingNodeStaysPending(t *testing.T) {
 	r := mustNew(t, Config{1, 3}, equals(1, 6))
 	last := slices.Collect(r.Order(0))[5]
-	viewWith := func(h Holdings) *View {
-		return NextView(nil, r, 0, func(id NodeID) Holdings {
+	viewWith := func(h MemberPartitions) *View {
+		return NextView(nil, r, 0, func(id NodeID) MemberPartitions {
 			if id == last {
 				return h
 			} else if slices.Contains(r.Targets(0), id) {
-				return Holdings{Settled: []byte{1}}
+				return MemberPartitions{InSync: []byte{1}}
 			}
-			return Holdings{}
+			return MemberPartitions{}
 		})
 	}
-	v := viewWith(Holdings{Filling: []byte{1}, Announcement: 1})
+	v := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 1})
 	if pl := v.Placement(0); !slices.Equal(pl.Owners, r.Targets(0)) || !slices.Equal(pl.Pending, []NodeID{last}) {
 		t.Errorf("owners %v, pending %v; want the targets, and %v", pl.Owners, pl.Pending, last)
 	}
 	if slices.Contains(slices.Collect(v.Fallbacks(0)), last) {
 		t.Error("a pending node is also a fallback")
 	}
-	if v.Turn(last, 0) || len(v.ToFill(last)) > 0 {
+	if v.CanMarkInSync(last, 0) || len(v.PartitionsToBootstrap(last)) > 0 {
 		t.Error("a node that is no target may settle")
 	}
-	if again := viewWith(Holdings{Filling: []byte{1}, Announcement: 2}); again.Placement(0).Stamp == v.Placement(0).Stamp {
+	if again := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 2}); again.Placement(0).Hash == v.Placement(0).Hash {
 		t.Error("two announcements have the same stamp")
 	}
 }

@@ -93,7 +93,7 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	affected := make(map[int]bool)
 	v := b.n.copies.View()
 	for p := range v.Ring().Config().Partitions {
-		if _, doubted := slices.BinarySearch(v.Doubts(), p); doubted || v.LogLoss(p) == ring.MajorityLost {
+		if _, doubted := slices.BinarySearch(v.PartitionsInDoubt(), p); doubted || v.LogLoss(p) == ring.MajorityLost {
 			affected[p] = true
 		}
 	}

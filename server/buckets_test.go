@@ -140,7 +140,7 @@ func TestRequestsGoOnOverDrops(t *testing.T) {
 	for _, p := range nodes {
 		waittest.Eventually(t, "the old keys are deleted", func() bool {
 			names := p.bucketNames()
-			return len(names) == 0 || slices.Equal(names, []string{bucket.Stored("b", drops)})
+			return len(names) == 0 || slices.Equal(names, []string{bucket.StoredName("b", drops)})
 		})
 	}
 }
@@ -196,7 +196,7 @@ func TestADropIsLearntBeforeServing(t *testing.T) {
 	if !back.copies.Gone("b") {
 		t.Error("it serves a bucket that was dropped")
 	}
-	if m, err := back.loadMap(); err != nil || !m.Buckets.Gone("b") {
+	if m, err := back.loadMap(); err != nil || !m.Buckets.IsDropped("b") {
 		t.Errorf("its disk knows of %v, %v", m.Buckets, err)
 	}
 }

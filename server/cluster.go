@@ -162,9 +162,9 @@ func (n *Node) firstMap(ctx context.Context, self state.Member) (state.Map, erro
 
 func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 	o := gossip.JoinOptions{Addrs: n.cfg.Join, Fetch: n.maps, ID: n.id, Name: n.cfg.Name, RPC: self.RPC, Replace: n.cfg.Replace,
-		Cluster: n.store.Identity().Cluster, Lookup: net.DefaultResolver.LookupHost, Waits: n.joinWaits, Logger: n.log}
+		Cluster: n.store.Identity().Cluster, Lookup: net.DefaultResolver.LookupHost, OnWait: n.joinWaits, Logger: n.log}
 	if n.isNew() {
-		o.Found = n.foundAmong(self)
+		o.CreateCluster = n.foundAmong(self)
 	}
 	if n.cfg.IsSet("partitions") {
 		o.Partitions = n.cfg.Partitions
@@ -198,7 +198,7 @@ func (n *Node) toReplace(ctx context.Context, m state.Map, self state.Member) er
 			return fmt.Errorf("node: %s, which this node is to replace, answers at %s: stop it for good first, or have it leave", dead.Name, dead.RPC)
 		}
 	}
-	verdict, err := topology.Removal(m, dead.ID, func(id ring.NodeID) bool { return id != dead.ID })
+	verdict, err := topology.AssessRemoval(m, dead.ID, func(id ring.NodeID) bool { return id != dead.ID })
 	if err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 		theirs state.Map
 		err    error
 	}
-	answers, known := make(chan answer, len(addrs)), saved.Outlined()
+	answers, known := make(chan answer, len(addrs)), saved.Summarize()
 	for _, addr := range addrs {
 		go func() {
 			theirs, err := n.checkPeer(ctx, addr, known)
@@ -278,7 +278,7 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 }
 
 // checkPeer is the map of who answers at an address, zero if nobody does.
-func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Outlined) (theirs state.Map, err error) {
+func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (theirs state.Map, err error) {
 	saved := known.Map
 	theirs, err = n.maps.Fetch(ctx, addr, known)
 	isMember := slices.ContainsFunc(saved.Members, func(m state.Member) bool { return m.RPC == addr })
@@ -296,7 +296,7 @@ func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Outlined
 		n.log.Debug("a peer did not answer before the start", "addr", addr, "err", err)
 		return state.Map{}, nil
 	}
-	return theirs, gossip.Removed(theirs, n.id)
+	return theirs, gossip.CheckRemoved(theirs, n.id)
 }
 
 // checkTwin looks whether this node runs already, at the address that it was last
@@ -326,7 +326,7 @@ func (n *Node) keepActors(ctx context.Context) error {
 		return nil
 	}
 	select {
-	case <-n.gossip.Load().Vouched():
+	case <-n.gossip.Load().IdentityConfirmed():
 		n.store.Vouch()
 		n.actorsKept.Store(true)
 		n.log.Debug("the actors of the last clean stop may be used again")
@@ -373,7 +373,7 @@ func (n *Node) apply() error {
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
 	g := n.gossip.Load()
-	introduced := g.Introduced() && g.Admitted() // before the map is read
+	introduced := g.DataDirVerified() && g.Admitted() // before the map is read
 	if introduced {
 		// The saved map now has a record without votes, so it carries the knowledge of a lost log.
 		if err := n.store.AcknowledgeLogLoss(); err != nil {
@@ -400,7 +400,7 @@ func (n *Node) applyLocked() error {
 	}
 	if n.store.LogLoss() != "" {
 		// The node cannot change its record before it is introduced, but must not vote meanwhile.
-		m = m.LoseLog(n.id)
+		m = m.WithLogLoss(n.id)
 	}
 	v, err := m.ViewFrom(n.copies.View())
 	if err != nil {
@@ -460,7 +460,7 @@ func (n *Node) exchange(_ context.Context, theirs state.Map) (state.Map, error) 
 func (n *Node) becomeActive() {
 	g := n.gossip.Load()
 	self, _ := g.Map().Member(n.id)
-	if v := n.copies.View(); len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.Short) {
+	if v := n.copies.View(); len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.IsUnderReplicated) {
 		// Other members have taken over the partitions that are left. A failure is retried after the next round.
 		_ = g.Update(func(m *state.Member) { m.Losses.Behind = nil })
 	}
@@ -497,7 +497,7 @@ func (m members) AnnounceFilling() error {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
 	v := m.n.copies.View()
-	if err := m.n.gossip.Load().Update(func(self *state.Member) { self.AnnounceFilling(v) }); err != nil {
+	if err := m.n.gossip.Load().Update(func(self *state.Member) { self.AnnounceBootstrap(v) }); err != nil {
 		return err
 	}
 	return m.n.applyLocked()
@@ -505,13 +505,13 @@ func (m members) AnnounceFilling() error {
 
 // SetSettled implements [antientropy.Membership]. No view comes into force
 // between the look at the stamps and the change of the bits.
-func (m members) SetSettled(claims []ring.Claim, settled bool) (done []ring.Claim, err error) {
+func (m members) SetSettled(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error) {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
 	v := m.n.copies.View()
 	var partitions []int
 	for _, c := range claims {
-		if p := int(c.Partition); v.Placement(p).Stamp == c.Stamp {
+		if p := int(c.Partition); v.Placement(p).Hash == c.PlacementHash {
 			done, partitions = append(done, c), append(partitions, p)
 		}
 	}
@@ -520,9 +520,9 @@ func (m members) SetSettled(claims []ring.Claim, settled bool) (done []ring.Clai
 	}
 	err = m.n.gossip.Load().Update(func(self *state.Member) {
 		if settled {
-			self.Settle(v, partitions...)
+			self.MarkInSync(v, partitions...)
 		} else {
-			self.Settled = self.Settled.Without(partitions...)
+			self.InSync = self.InSync.Without(partitions...)
 		}
 	})
 	if err != nil {

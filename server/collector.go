@@ -82,7 +82,7 @@ func (f epoch) Bump(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := g.Witness(bumped, saved); err != nil {
+	if err := g.RecordSavedEpoch(bumped, saved); err != nil {
 		return 0, err
 	}
 	if _, err := f.spread(ctx); err != nil {

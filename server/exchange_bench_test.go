@@ -98,12 +98,12 @@ func benchCompare(b *testing.B, differing int) {
 	for p := uint32(0); b.Loop(); p = (p + antientropy.MaxSketches) % benchPartitions {
 		req := antientropy.CompareRequest{From: mine.id, Inner: true, Salt: uint64(p)}
 		for i := range uint32(antientropy.MaxSketches) {
-			claim := ring.Claim{Partition: p + i, Stamp: mine.view.Placement(int(p + i)).Stamp}
+			claim := ring.PartitionVersion{Partition: p + i, PlacementHash: mine.view.Placement(int(p + i)).Hash}
 			root, err := mine.store.Root(p + i)
 			if err != nil {
 				b.Fatal(err)
 			}
-			req.Roots = append(req.Roots, antientropy.RootClaim{Claim: claim, Root: root})
+			req.Roots = append(req.Roots, antientropy.RootClaim{PartitionVersion: claim, Root: root})
 			if differing == 0 {
 				continue
 			}

@@ -69,7 +69,7 @@ func TestDroppedBucketsAreForgotten(t *testing.T) {
 	nodes[2] = launch(t, away.cfg.DataDir, away.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_JOIN="+leader.RPCAddr())
 	waittest.Eventually(t, "the buckets are forgotten everywhere", func() bool {
 		_ = leader.forgetter.Round(t.Context(), 0) // it says why not yet
-		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Named()) > 0 })
+		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Buckets()) > 0 })
 	})
 	each(func(_, path string, i int) { do(nodes[i%3], 404, "GET", path+"?consistency=all", "") })
 

@@ -158,7 +158,7 @@ func (n *Node) greet(_ context.Context, theirs state.Map) (state.Map, error) {
 	case n.committed.Load():
 		return state.Map{}, fmt.Errorf("%w: the node is about to have a cluster", rpc.ErrNotReady)
 	}
-	return gossip.Newcomer(n.selfRecord()), nil
+	return gossip.NewcomerMap(n.selfRecord()), nil
 }
 
 // isNew says whether nothing ties the data directory, or what this node was told, to
@@ -262,7 +262,7 @@ func (n *Node) create(self state.Member) (state.Map, error) {
 	if err == nil {
 		n.created = time.Now()
 		n.log.Info("created a cluster", "settings", s.String(), "max_nodes", ring.MaxMembers)
-		if even := s.Ring().EvenUpTo(); even < ring.MaxMembers {
+		if even := s.Ring().MaxBalancedMembers(); even < ring.MaxMembers {
 			n.log.Info(fmt.Sprintf("%d partitions keep loads even on up to %d nodes, and cannot be changed later: for a cluster of twice that size, start over with --partitions %d",
 				s.Partitions, even, ring.PartitionsFor(min(2*even, ring.MaxMembers))))
 		}

@@ -36,7 +36,7 @@ func (n *Node) assembleObserver() error {
 		Cluster: n.observed, Sample: func() diagnosis.Sample { return n.sample(fixed) },
 		Settings: fixed.Settings, Alive: cluster{n}.Alive,
 		Gossips: func(ctx context.Context, id ring.NodeID) bool {
-			_, err := n.gossip.Load().Reach(ctx, id)
+			_, err := n.gossip.Load().Ping(ctx, id)
 			return err == nil
 		},
 		Now: n.wall, Logger: n.log,
@@ -113,7 +113,7 @@ func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
 		return
 	}
 	for _, ref := range lost.Keys {
-		bucketName, _, _ := bucket.Split(ref.Bucket)
+		bucketName, _, _ := bucket.ParseStoredName(ref.Bucket)
 		name := fmt.Sprintf(" %q", bucketName+"/"+ref.Key)
 		if len(s.LostKeyNames)+len(name) > diagnosis.MaxLostKeyNamesBytes {
 			break

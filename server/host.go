@@ -45,7 +45,7 @@ func (h host) Reach(ctx context.Context) []httpapi.Reachability {
 	var tries sync.WaitGroup
 	for i := range ways {
 		way := &ways[i]
-		tries.Go(func() { way.UDP.Took, way.UDP.Err = g.Reach(ctx, way.Node) })
+		tries.Go(func() { way.UDP.Took, way.UDP.Err = g.Ping(ctx, way.Node) })
 		tries.Go(func() {
 			start := time.Now()
 			way.RPC.Err = rpc.Ping(ctx, h.n.transport, way.Node)

@@ -68,7 +68,7 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	for _, r := range prepared {
 		if was := before.Buckets.Find(r.Name); isLinearizable(r) && !was.Declared {
 			// A concurrent drop that picked the same incarnation would put ordinary keys into it.
-			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool { return o.Stored() == r.Stored() && !isLinearizable(o) }) {
+			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool { return o.StoredName() == r.StoredName() && !isLinearizable(o) }) {
 				return nil, errSuperseded
 			}
 			if err := b.checkEmpty(ctx, was); err != nil {
@@ -102,9 +102,9 @@ func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error)
 	g, prepared := b.n.gossip.Load(), slices.Clone(started)
 	err := g.Update(func(self *state.Member) {
 		m := g.Map() // which cannot change during an update
-		highest := m.Buckets.Last()
+		highest := m.Buckets.LastChange()
 		for _, member := range m.Members { // even a removed member may have committed
-			highest = max(highest, member.Prepared.Last())
+			highest = max(highest, member.Prepared.LastChange())
 		}
 		for i := range prepared {
 			prepared[i].Incarnation = max(prepared[i].Incarnation, highest+1)
@@ -200,11 +200,11 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 		return fmt.Errorf("%w: %s did not report on hints", bucket.ErrNoQuorum, b.names(missing))
 	}
 	for id, stored := range hinted {
-		if slices.Contains(stored, r.Stored()) {
+		if slices.Contains(stored, r.StoredName()) {
 			return fmt.Errorf("%w: %s holds hints with writes to %s", bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
 		}
 	}
-	switch empty, err := coordinator.Empty(ctx, b.n.lister.List, r.Stored(), coordinator.LevelAll); {
+	switch empty, err := coordinator.Empty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
 	case errors.Is(err, replica.ErrGone):
 		return errSuperseded
 	case err != nil: // not wrapped, because a listing that timed out has changed nothing

@@ -49,7 +49,7 @@ func (n *Node) leaveWaits() string {
 	if v == nil {
 		return "it has no ring yet"
 	}
-	if !n.gossip.Load().Introduced() {
+	if !n.gossip.Load().DataDirVerified() {
 		return "another member to answer"
 	}
 	held := ""

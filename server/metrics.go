@@ -133,7 +133,7 @@ func survey(view *ring.View, alive func(ring.NodeID) bool) (owners [numOwners]in
 		default:
 			owners[ownersAlive]++
 		}
-		if place.Extra() > 0 {
+		if place.ExtraAcks() > 0 {
 			moving++
 		}
 	}

@@ -76,7 +76,7 @@ type Node struct {
 	id           ring.NodeID
 	listeners    map[string]net.Listener // "http", "rpc" and perhaps "redis"
 	transport    *rpc.Transport
-	maps         gossip.Wire // exchanges cluster maps
+	maps         gossip.RPCExchanger // exchanges cluster maps
 	clock        *clock.Clock
 	copies       *replica.Replica
 	coord        *coordinator.Coordinator
@@ -211,7 +211,7 @@ func (n *Node) assemble() (err error) {
 	if err = n.assembleGuard(); err != nil {
 		return err
 	}
-	n.maps = gossip.Wire{Transport: n.transport}
+	n.maps = gossip.RPCExchanger{Transport: n.transport}
 	n.clock = clock.New(clock.Options{Wall: n.wall, Peers: n.otherMembers, Caller: n.transport, Logger: n.log})
 	n.copies = replica.New(n.id, n.store)
 	n.tracer, err = trace.New(trace.Options{
@@ -386,7 +386,7 @@ func (n *Node) Run(ctx context.Context) error {
 		case errors.Is(cause, errLeft):
 			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Stopped)
 			departed = n.depart(ctx, drained, gossiped)
-		case errors.Is(cause, gossip.ErrLostTime):
+		case errors.Is(cause, gossip.ErrStaleDataDir):
 			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Outdated)
 			n.handOver(back, drained)
 		case ctx.Err() != nil: // it was told to stop, and has not failed

@@ -144,7 +144,7 @@ func form(t testing.TB, n int, env ...string) []*proc {
 func samePlacement(a, b *proc) bool {
 	va, vb := a.copies.View(), b.copies.View()
 	for p := range va.Ring().Config().Partitions {
-		if va.Placement(p).Stamp != vb.Placement(p).Stamp {
+		if va.Placement(p).Hash != vb.Placement(p).Hash {
 			return false
 		}
 	}
@@ -330,13 +330,13 @@ func TestADirectoryThatLostTimeIsRefused(t *testing.T) {
 	}
 	for _, backup := range backups[:2] {
 		for range 4 {
-			wantAll(t, launch(t, backup, "n2", join).ended(), "lost time", "empty data directory")
+			wantAll(t, launch(t, backup, "n2", join).ended(), "stale data directory", "empty data directory")
 		}
 	}
 	back := launch(t, dir, "n2", join) // the directory itself is fine
 	back.knownBy(first)
 	back.shut()
-	wantAll(t, launch(t, backups[2], "n2", join).ended(), "lost time")
+	wantAll(t, launch(t, backups[2], "n2", join).ended(), "stale data directory")
 }
 
 // A copy that reaches nobody serves what it has. It ends when a member is there
@@ -375,11 +375,11 @@ func testCopyAlone(t *testing.T, stops bool) {
 	first, third := nodes[0].again(nodes[0].cfg.DataDir), nodes[2].again(nodes[2].cfg.DataDir)
 	if stops {
 		waittest.Eventually(t, "the others to serve each other", func() bool {
-			return first.ready() && third.ready() && first.gossip.Load().Introduced() && third.gossip.Load().Introduced()
+			return first.ready() && third.ready() && first.gossip.Load().DataDirVerified() && third.gossip.Load().DataDirVerified()
 		})
 		alone = alone.again(copied)
 	}
-	wantAll(t, alone.ended(), "lost time")
+	wantAll(t, alone.ended(), "stale data directory")
 	if code, body := first.request("GET", "/v1/buckets/b/keys/k?consistency=quorum", ""); code != 200 || body != "v" {
 		t.Errorf("what the copy took: %d %s", code, body)
 	}
@@ -423,7 +423,7 @@ func TestCopiesOfADirectoryThatHasNotJoined(t *testing.T) {
 	second := launch(t, copyOf(t, image.cfg.DataDir), "n2", join)
 	second.knownBy(first)
 	for range 3 {
-		wantAll(t, launch(t, image.cfg.DataDir, "n3", join).ended(), "lost time", "empty data directory")
+		wantAll(t, launch(t, image.cfg.DataDir, "n3", join).ended(), "stale data directory", "empty data directory")
 	}
 	if !second.ready() {
 		t.Error("the member stopped")
@@ -444,8 +444,8 @@ func TestAnEpochIsWitnessedByAllMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, r := range m.Members {
-			if r.Saved != bumped || m.Epoch() < bumped {
-				t.Errorf("%s has epoch %d and knows that %s has %d, want %d", n.cfg.Name, m.Epoch(), r.Name, r.Saved, bumped)
+			if r.SavedEpoch != bumped || m.Epoch() < bumped {
+				t.Errorf("%s has epoch %d and knows that %s has %d, want %d", n.cfg.Name, m.Epoch(), r.Name, r.SavedEpoch, bumped)
 			}
 		}
 	}

@@ -50,7 +50,7 @@ func hasReplicas(record func(name string) []byte) bool {
 	m, err := state.Decode(record(mapRecord))
 	holders := 0
 	for _, member := range m.Members {
-		if member.State != state.Removed && len(member.Settled)+len(member.Losses.Behind) > 0 {
+		if member.State != state.Removed && len(member.InSync)+len(member.Losses.Behind) > 0 {
 			holders++
 		}
 	}

@@ -23,7 +23,7 @@ func TestReadinessForRollouts(t *testing.T) {
 		t.Fatal(status, text)
 	}
 	peer.shut() // so that the leave cannot end
-	if err := p.gossip.Load().Advance(p.id, state.Leaving); err != nil {
+	if err := p.gossip.Load().AdvanceState(p.id, state.Leaving); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.Ready(); err != nil {

@@ -158,7 +158,7 @@ func (n *Node) rejected() (by bool) {
 // certificate: nobody would talk to it.
 func (n *Node) checkName(m state.Map) error {
 	self, known := m.Member(n.id)
-	holder, taken := m.Holder(n.cfg.Name, n.id)
+	holder, taken := m.OtherMemberNamed(n.cfg.Name, n.id)
 	switch {
 	case n.certs == nil:
 	case known && self.Name != n.cfg.Name:

@@ -55,7 +55,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 		if _, err := topology.Apply(g.Map(), topology.Change{Leave: []ring.NodeID{req.Node}}); err != nil {
 			return err
 		}
-		return g.Advance(req.Node, state.Leaving)
+		return g.AdvanceState(req.Node, state.Leaving)
 	case member.State == state.Removed && (req.Kind == httpapi.ChangeRemove || member.Successor == req.By):
 		if req.Force { // what is lost may have come out since
 			return g.Remove(req.Node, true)
@@ -94,7 +94,7 @@ func (t membership) mayGo(ctx context.Context, g *gossip.Gossip, member state.Me
 		})
 	}
 	asking.Wait()
-	verdict, err := topology.Removal(g.Map(), member.ID, g.Alive)
+	verdict, err := topology.AssessRemoval(g.Map(), member.ID, g.Alive)
 	if err != nil || len(verdict.Lost) == 0 {
 		return err
 	}
@@ -112,7 +112,7 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 		return topology.Plan{}, err
 	}
 	bytes := t.sizes(ctx)
-	return topology.PlanOf(before, after, topology.Facts{
+	return topology.NewPlan(before, after, topology.Facts{
 		Alive: cluster(t).Alive, Bytes: func(partition int) int64 { return bytes[partition] },
 		BytesPerSecond: t.n.cfg.TransferBytesPerSecond, BusyBytesPerSecond: t.n.busyRate(),
 	})

@@ -19,12 +19,12 @@ func (n *Node) assembleTransfer() (err error) {
 	}
 	n.bootstrapper, err = antientropy.NewBootstrapper(antientropy.BootstrapperOptions{
 		Replica: n.copies, Peers: n.transport, Membership: members{n}, Pace: n.pace, Pressure: n.pressure,
-		HandOver: func(ctx context.Context, c ring.Claim, owners []ring.NodeID) error {
+		HandOver: func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
 			return n.reclaimer.HandOver(ctx, c, owners) // which is made later
 		},
 		Learn: n.copyPartitionState, GivenUp: func() bool {
 			m := cluster{n}.Map()
-			return m.GivenUp() || m.HasAcceptedLogLoss()
+			return m.HasForcedRemoval() || m.HasAcceptedLogLoss()
 		},
 		OnSettled: n.becomeActive, Logger: n.log, Metrics: n.registry,
 	})
@@ -39,7 +39,7 @@ func (n *Node) assembleTransfer() (err error) {
 
 // copyPartitionState copies an owner's idempotency records and its list of lost keys, after the
 // objects have arrived. It returns the partitions for which both are on disk.
-func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partitions []ring.Claim) ([]ring.Claim, error) {
+func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 	if err := n.healer.InheritLosses(ctx, owner, partitions); err != nil {
 		return nil, err
 	}

@@ -129,7 +129,7 @@ func (a *actors) rowID(row []byte) uint64 { return maphash.Bytes(a.seed, row) }
 // forgot reports whether others know a write of the actor to a key that the
 // stored object of the key does not.
 func forgot(actor version.Actor, held, claimed version.Vector) bool {
-	return !held.Of(actor).Descends(claimed.Of(actor))
+	return !held.ForActor(actor).Descends(claimed.ForActor(actor))
 }
 
 // forgotData is forgot for a data row, which may have been purged: what the

@@ -13,7 +13,7 @@ import (
 // ledger holds the dots that all stores of a test minted: none twice.
 type ledger map[version.Dot]bool
 
-func (l ledger) put(t testing.TB, s *Store, ref object.Ref, c version.Vector) object.Written {
+func (l ledger) put(t testing.TB, s *Store, ref object.Ref, c version.Vector) object.WriteResult {
 	t.Helper()
 	w := mustPut(t, s, ref, c, "v")
 	if l[w.Dot] {
@@ -225,12 +225,12 @@ func TestSequencesOnlyRise(t *testing.T) {
 func TestAmnesia(t *testing.T) {
 	ref := testRef(1, "k")
 	claim := func(a version.Actor, seq uint64) object.Object { return foreign(a, seq, "lost") }
-	show := map[string]func(s *Store, o object.Object) object.Written{
-		"merge": func(s *Store, o object.Object) object.Written {
+	show := map[string]func(s *Store, o object.Object) object.WriteResult{
+		"merge": func(s *Store, o object.Object) object.WriteResult {
 			mustMerge(t, s, ref, o)
 			return mustPut(t, s, ref, nil, "new")
 		},
-		"context": func(s *Store, o object.Object) object.Written {
+		"context": func(s *Store, o object.Object) object.WriteResult {
 			return mustPut(t, s, ref, o.Vector, "new")
 		},
 	}

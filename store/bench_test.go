@@ -44,11 +44,11 @@ func benchStore(b *testing.B, o Options) *Store {
 }
 
 // overwrite reads a key's context and puts a value with it, as a client does.
-func overwrite(s *Store, i int, op uint64, value []byte) (object.Written, error) {
+func overwrite(s *Store, i int, op uint64, value []byte) (object.WriteResult, error) {
 	ref := benchRef(i)
 	o, err := s.Get(ref)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	sib := object.Sibling{Value: value, ModifiedMS: 1_700_000_000_000}
 	binary.BigEndian.PutUint64(sib.Op[:], op)
@@ -119,7 +119,7 @@ func cpuTime(b *testing.B) time.Duration {
 func fill(b *testing.B, s *Store, n int) {
 	b.Helper()
 	value := benchValue()
-	var last object.Written
+	var last object.WriteResult
 	for i := range n {
 		w, err := s.Put(benchRef(i), nil, object.Sibling{Value: value})
 		if err != nil {

@@ -156,7 +156,7 @@ func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) 
 		_, wait, err = s.Purge(ref, old.Hash(ref.Bucket, ref.Key))
 	default:
 		sib := object.Sibling{Tombstone: n > 3, ModifiedMS: rng.Int64N(100), ExpiresMS: 1 + rng.Int64N(100)}
-		var w object.Written
+		var w object.WriteResult
 		if w, err = s.Put(ref, old.Vector, sib); err == nil {
 			h.tried(t, w.Dot, attempt{name: name, context: old.Vector, behind: behind})
 			wait = w.Wait
@@ -203,10 +203,12 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	name, put, merge, read := hintName{ref: ref}, s.Put, s.Merge, s.Get
 	if rng.IntN(2) == 0 {
 		name.target = testTarget(1 + rng.IntN(crashTargets))
-		put = func(ref object.Ref, c version.Vector, sib object.Sibling) (object.Written, error) {
+		put = func(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 			return s.PutHint(name.target, ref, c, sib)
 		}
-		merge = func(ref object.Ref, o object.Object) (object.Written, error) { return s.MergeHint(name.target, ref, o) }
+		merge = func(ref object.Ref, o object.Object) (object.WriteResult, error) {
+			return s.MergeHint(name.target, ref, o)
+		}
 		read = func(ref object.Ref) (object.Object, error) { return hintOf(t, s, name), nil }
 	}
 	behind := h.purgeServerOf(name)
@@ -217,7 +219,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		t.Error(err)
 		return
 	}
-	var w object.Written
+	var w object.WriteResult
 	switch n := rng.IntN(8); {
 	case n < 2 && name.target != [16]byte{}:
 		h.deliver(name, old)

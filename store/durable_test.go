@@ -60,12 +60,14 @@ func (h *heldSyncs) hold(held bool) {
 // before the first write is on disk, though its writer never waits.
 func TestWaitOfAWriteThatIsThere(t *testing.T) {
 	ref := testRef(1, "k")
-	again := map[string]func(s *Store, first object.Written) (object.Written, error){
-		"retry": func(s *Store, _ object.Written) (object.Written, error) {
+	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
+		"retry": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
 			return s.Put(ref, nil, object.Sibling{Op: op(1), Value: []byte("v")})
 		},
-		"merge": func(s *Store, first object.Written) (object.Written, error) { return s.Merge(ref, first.Object) },
-		"less":  func(s *Store, _ object.Written) (object.Written, error) { return s.Merge(ref, object.Object{}) },
+		"merge": func(s *Store, first object.WriteResult) (object.WriteResult, error) {
+			return s.Merge(ref, first.Object)
+		},
+		"less": func(s *Store, _ object.WriteResult) (object.WriteResult, error) { return s.Merge(ref, object.Object{}) },
 	}
 	for name, f := range again {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +158,7 @@ func TestWritersShareASync(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w.Then(func(err error) {
+			w.OnDurable(func(err error) {
 				if synced := h.syncs.Load() - before; err != nil || synced != int64(min(i+1, 2)) {
 					t.Errorf("write %d was answered after %d syncs: %v", i, synced, err)
 				}

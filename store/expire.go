@@ -30,9 +30,9 @@ func appendExpiryKey(dst []byte, ms int64, rowKey []byte) []byte {
 // countExpiry adds to the batch what keeps the expiry row of a row true: nothing
 // while a value in it never expires.
 func countExpiry(b *pebble.Batch, r *row, next object.Object) {
-	before, after := r.old.DropsMS(), next.DropsMS()
+	before, after := r.old.DropAtMS(), next.DropAtMS()
 	if r.recalled {
-		before = r.old.EndsMS() // DropsMS of the object with its values
+		before = r.old.DeadAtMS() // DropsMS of the object with its values
 	}
 	if before == after {
 		return
@@ -116,7 +116,7 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 		return err
 	}
 	defer s.release(r)
-	if r.old.DropsMS() != int64(binary.BigEndian.Uint64(expiryKey[1:])) {
+	if r.old.DropAtMS() != int64(binary.BigEndian.Uint64(expiryKey[1:])) {
 		if err := s.mayDelete(); err != nil {
 			return err
 		}

@@ -42,7 +42,7 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 			}
 			last, worth := int64(0), false
 			for _, sib := range o.Siblings {
-				last, worth = max(last, sib.EndsMS()), worth || !sib.Tombstone && len(sib.Value) >= 128
+				last, worth = max(last, sib.DeadAtMS()), worth || !sib.Tombstone && len(sib.Value) >= 128
 			}
 			if worth && last != never {
 				want[hex.EncodeToString(appendExpiryKey(nil, last, key))] = true
@@ -57,7 +57,7 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 func TestDropExpired(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	expires := func(ms int64) object.Sibling {
-		return object.Sibling{Op: op(int(ms)), Run: object.RunFirst, ModifiedMS: 5, ExpiresMS: ms, ContentType: "a/b", Value: large(uint64(ms))}
+		return object.Sibling{Op: op(int(ms)), Attempt: object.AttemptFirst, ModifiedMS: 5, ExpiresMS: ms, ContentType: "a/b", Value: large(uint64(ms))}
 	}
 	ref, other := testRef(1, "k"), testRef(1, "other")
 	before := siblings(expires(20), expires(30), tombstone(25), expiring(5, 20))
@@ -80,7 +80,7 @@ func TestDropExpired(t *testing.T) {
 			if len(sib.Value) > 0 {
 				left = append(left, i)
 			}
-			if sib.Dot != was.Dot || sib.Op != was.Op || sib.Run != was.Run || sib.ModifiedMS != was.ModifiedMS || sib.ExpiresMS != was.ExpiresMS {
+			if sib.Dot != was.Dot || sib.Op != was.Op || sib.Attempt != was.Attempt || sib.ModifiedMS != was.ModifiedMS || sib.ExpiresMS != was.ExpiresMS {
 				t.Errorf("%+v became %+v", was, sib)
 			}
 		}

@@ -34,9 +34,9 @@ func (s *Store) tagOf(key []byte, hash uint64) tag {
 // tombstone without a change of the hash, and so does a replaced put into a repeated one; and
 // whether one that expires has an expiry row depends on its size.
 func recallable(o object.Object) bool {
-	return len(o.Siblings) > 0 && !o.IsRegister() && o.DropsMS() == o.EndsMS() &&
+	return len(o.Siblings) > 0 && !o.IsRegister() && o.DropAtMS() == o.DeadAtMS() &&
 		!slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
-		!slices.ContainsFunc(o.Replaced, func(r object.Replaced) bool { return r.Again })
+		!slices.ContainsFunc(o.Replaced, func(r object.Replaced) bool { return r.Retried })
 }
 
 // hashCache holds the tags of some recallable objects of one stripe. At eight bytes a key it

@@ -82,7 +82,7 @@ func TestDamagedStoreRecallsNothing(t *testing.T) {
 	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 100)
 	_, err := s.Get(ref)
 	wantError(t, err, ErrCorrupt)
-	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.Bare())
+	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.WithoutValues())
 	wantError(t, err, ErrCorrupt)
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	if s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) {
@@ -124,17 +124,17 @@ func TestMergeOverIsMerge(t *testing.T) {
 	oneIn := func(n int) bool { return r.IntN(n) == 0 }
 	type message struct {
 		ref object.Ref
-		object.Written
+		object.WriteResult
 	}
 	var sent []message
 	for i := range 1500 {
 		ref, writer := testRef(1, key(i/50+r.IntN(3))), writers[r.IntN(2)]
-		sib := object.Sibling{Op: op(i), ModifiedMS: int64(i), Tombstone: oneIn(12), Run: object.Run(r.IntN(2))}
+		sib := object.Sibling{Op: op(i), ModifiedMS: int64(i), Tombstone: oneIn(12), Attempt: object.Attempt(r.IntN(2))}
 		if !sib.Tombstone {
 			sib.Value, sib.ExpiresMS = make([]byte, r.IntN(256)), 1000*r.Int64N(3) // some are too small to be dropped
 		}
 		if oneIn(60) {
-			sib.Op, sib.Run = op(i-1-r.IntN(3)), object.RunAgain
+			sib.Op, sib.Attempt = op(i-1-r.IntN(3)), object.AttemptRetry
 		}
 		var seen version.Vector
 		if !oneIn(10) {
@@ -190,7 +190,7 @@ func opsOf(s *Store) map[object.OpID]bool {
 // A base has no values, so it must not stand for a row of which a value stays, whatever a peer sends.
 func TestMergeOverKeepsValues(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
-	base := mustMerge(t, s, ref, foreign(7, 1, "mine")).Object.Bare()
+	base := mustMerge(t, s, ref, foreign(7, 1, "mine")).Object.WithoutValues()
 	if _, err := s.MergeOver(ref, foreign(8, 1, "theirs"), base); err != nil {
 		t.Fatal(err)
 	}
@@ -201,11 +201,11 @@ func TestMergeOverKeepsValues(t *testing.T) {
 func TestMergeOverKeepsWhatIsKnownOfRepetitions(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	mine, base, next := foreign(7, 1, "old"), foreign(7, 1, ""), foreign(7, 2, "new")
-	mine.Replaced = []object.Replaced{{Op: op(1), Again: true}}
+	mine.Replaced = []object.Replaced{{Op: op(1), Retried: true}}
 	base.Replaced = []object.Replaced{{Op: op(1)}}
 	next.Replaced = base.Replaced
 	mustMerge(t, s, ref, mine)
-	if w, err := s.MergeOver(ref, next, base); err != nil || !w.Object.Replaced[0].Again {
+	if w, err := s.MergeOver(ref, next, base); err != nil || !w.Object.Replaced[0].Retried {
 		t.Errorf("the row has %+v, %v", w.Object.Replaced, err)
 	}
 }

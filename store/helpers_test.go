@@ -76,7 +76,7 @@ func testRef(partition uint32, key string) object.Ref {
 func op(n int) object.OpID { return object.OpID{1, byte(n), byte(n >> 8), byte(n >> 16)} }
 
 // mustPut puts a value durably.
-func mustPut(t testing.TB, s *Store, ref object.Ref, c version.Vector, value string) object.Written {
+func mustPut(t testing.TB, s *Store, ref object.Ref, c version.Vector, value string) object.WriteResult {
 	t.Helper()
 	w, err := s.Put(ref, c, object.Sibling{Value: []byte(value)})
 	if err == nil {
@@ -88,7 +88,7 @@ func mustPut(t testing.TB, s *Store, ref object.Ref, c version.Vector, value str
 	return w
 }
 
-func mustMerge(t testing.TB, s *Store, ref object.Ref, o object.Object) object.Written {
+func mustMerge(t testing.TB, s *Store, ref object.Ref, o object.Object) object.WriteResult {
 	t.Helper()
 	w, err := s.Merge(ref, o)
 	if err == nil {

@@ -27,7 +27,7 @@ type hintName struct {
 	ref    object.Ref
 }
 
-func mustPutHint(t testing.TB, s *Store, name hintName, c version.Vector, sib object.Sibling) object.Written {
+func mustPutHint(t testing.TB, s *Store, name hintName, c version.Vector, sib object.Sibling) object.WriteResult {
 	t.Helper()
 	w, err := s.PutHint(name.target, name.ref, c, sib)
 	if err == nil {
@@ -39,7 +39,7 @@ func mustPutHint(t testing.TB, s *Store, name hintName, c version.Vector, sib ob
 	return w
 }
 
-func mustMergeHint(t testing.TB, s *Store, name hintName, o object.Object) object.Written {
+func mustMergeHint(t testing.TB, s *Store, name hintName, o object.Object) object.WriteResult {
 	t.Helper()
 	w, err := s.MergeHint(name.target, name.ref, o)
 	if err == nil {

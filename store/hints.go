@@ -24,13 +24,13 @@ import (
 //
 // The errors are those of Put, and [ErrHintsFull] if the hint has to grow and
 // there is no room. After an error nothing has been written.
-func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling) (object.Written, error) {
+func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	r, err := s.lockHint(target, ref)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	defer s.release(r)
 	return s.put(r, c, sib)
@@ -42,13 +42,13 @@ func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib o
 //
 // The errors are those of Merge, and [ErrHintsFull] if the hint has to grow and
 // there is no room. After an error nothing has been written.
-func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (object.Written, error) {
+func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	r, err := s.lockHint(target, ref)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	defer s.release(r)
 	return s.merge(r, o)

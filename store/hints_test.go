@@ -391,14 +391,14 @@ func checkModel(t *testing.T, s *Store, model map[hintName]object.Object) {
 // the durability of what is there.
 func TestHintWaits(t *testing.T) {
 	name := hintName{testTarget(1), testRef(1, "k")}
-	again := map[string]func(s *Store, first object.Written) (object.Written, error){
-		"retry": func(s *Store, _ object.Written) (object.Written, error) {
+	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
+		"retry": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
 			return s.PutHint(name.target, name.ref, nil, object.Sibling{Op: op(1), Value: []byte("v")})
 		},
-		"merge": func(s *Store, first object.Written) (object.Written, error) {
+		"merge": func(s *Store, first object.WriteResult) (object.WriteResult, error) {
 			return s.MergeHint(name.target, name.ref, first.Object)
 		},
-		"less": func(s *Store, _ object.Written) (object.Written, error) {
+		"less": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
 			return s.MergeHint(name.target, name.ref, object.Object{})
 		},
 	}

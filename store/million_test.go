@@ -113,10 +113,10 @@ func killWhenFull(t *testing.T, dir string) {
 func fillUntilKilled(t *testing.T) {
 	s := mustOpen(t, millionOptions(*millionFill))
 	value := []byte(strings.Repeat("0123456789", 10))
-	each(t, millionKeys, func(i int) (object.Written, error) {
+	each(t, millionKeys, func(i int) (object.WriteResult, error) {
 		return s.Put(millionRef(i), nil, object.Sibling{Value: value, Op: op(i + 1)})
 	})
-	each(t, millionHints, func(i int) (object.Written, error) {
+	each(t, millionHints, func(i int) (object.WriteResult, error) {
 		return s.MergeHint(testTarget(1), millionRef(i), foreign(7, uint64(i+1), string(value)))
 	})
 	fmt.Println("full")
@@ -126,13 +126,13 @@ func fillUntilKilled(t *testing.T) {
 }
 
 // each does n writes from a few goroutines, and waits for the last of each.
-func each(t *testing.T, n int, write func(i int) (object.Written, error)) {
+func each(t *testing.T, n int, write func(i int) (object.WriteResult, error)) {
 	t.Helper()
 	const writers = 4
 	var group errgroup.Group
 	for g := range writers {
 		group.Go(func() error {
-			var last object.Written
+			var last object.WriteResult
 			for i := g; i < n; i += writers {
 				w, err := write(i)
 				if err != nil {

@@ -101,7 +101,7 @@ func TestDropPartition(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, small(fs))
 	s.Vouch()
-	put := func(p uint32, i int) object.Written {
+	put := func(p uint32, i int) object.WriteResult {
 		t.Helper()
 		w, err := s.Put(testRef(p, key(i)), nil, object.Sibling{Value: []byte("v"), Op: op(i + 1)})
 		if err != nil {
@@ -112,7 +112,7 @@ func TestDropPartition(t *testing.T) {
 		}
 		return w
 	}
-	var before [3]object.Written
+	var before [3]object.WriteResult
 	for p := range uint32(3) {
 		for i := range 20 {
 			before[p] = put(p, i)

@@ -17,12 +17,12 @@ import (
 )
 
 func promiseOf(ballot uint64) object.Object {
-	return object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: ballot}}}
+	return object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: ballot}}}
 }
 
 func proposalOf(ballot uint64) object.Object {
-	dot := version.Dot{Actor: object.Accepted, Seq: ballot}
-	return object.Object{Vector: version.Vector{dot, {Actor: object.Promised, Seq: ballot}}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
+	dot := version.Dot{Actor: object.AcceptedActor, Seq: ballot}
+	return object.Object{Vector: version.Vector{dot, {Actor: object.PromisedActor, Seq: ballot}}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
 }
 
 func mergeDurably(t *testing.T, s *Store, ref object.Ref, o object.Object) {

@@ -69,7 +69,7 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 		return false, nil, err
 	}
 	defer s.release(r)
-	next := r.old.Forget(dead)
+	next := r.old.PruneVector(dead)
 	if len(next.Vector) == len(r.old.Vector) {
 		return !names(next.Vector, dead), s.waitFor(r.stripe.last), nil
 	}
@@ -137,7 +137,7 @@ func standingOf(o object.Object) standing {
 	if o.Absent() {
 		return standing{deleteMS: never, pruneMS: never}
 	}
-	st := standing{tombstones: true, deleteMS: o.EndsMS(), pruneMS: never}
+	st := standing{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: never}
 	for i := range o.Siblings {
 		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
 	}
@@ -150,7 +150,7 @@ func standingOf(o object.Object) standing {
 // entries counts the actors of a vector.
 func entries(v version.Vector) (n int) {
 	for ; len(v) > 0; n++ {
-		v = v[len(v.Of(v[0].Actor)):]
+		v = v[len(v.ForActor(v[0].Actor)):]
 	}
 	return n
 }

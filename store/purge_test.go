@@ -105,7 +105,7 @@ func TestPurgeRacesPut(t *testing.T) {
 		}
 		var purged bool
 		var err error
-		var w object.Written
+		var w object.WriteResult
 		var both sync.WaitGroup
 		both.Go(func() { purged, _, err = s.Purge(ref, dead.Hash(ref.Bucket, ref.Key)) })
 		both.Go(func() { w = mustPut(t, s, ref, c, "v") })
@@ -133,7 +133,7 @@ func TestPurgeRacesPut(t *testing.T) {
 // decided which.
 func TestPrune(t *testing.T) {
 	full := wide(12, living(1)) // its sibling is the last actor's
-	full.Replaced = []object.Replaced{{Op: object.OpID{1}, ModifiedMS: 1, Again: true}}
+	full.Replaced = []object.Replaced{{Op: object.OpID{1}, ModifiedMS: 1, Retried: true}}
 	rest := func(v ...version.Dot) version.Vector { return v }
 	for name, tt := range map[string]struct {
 		dead version.Vector

@@ -12,7 +12,7 @@ import (
 )
 
 // mustDelete puts a tombstone made at that time over all that is there.
-func mustDelete(t testing.TB, s *Store, ref object.Ref, modifiedMS int64) object.Written {
+func mustDelete(t testing.TB, s *Store, ref object.Ref, modifiedMS int64) object.WriteResult {
 	t.Helper()
 	w, err := s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Tombstone: true, ModifiedMS: modifiedMS})
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // putOp puts a value under an operation.
-func putOp(t *testing.T, s *Store, ref object.Ref, c version.Vector, n int) object.Written {
+func putOp(t *testing.T, s *Store, ref object.Ref, c version.Vector, n int) object.WriteResult {
 	t.Helper()
 	w, err := s.Put(ref, c, object.Sibling{Op: op(n), Value: []byte(fmt.Sprint(n))})
 	if err == nil {
@@ -24,7 +24,7 @@ func putOp(t *testing.T, s *Store, ref object.Ref, c version.Vector, n int) obje
 }
 
 // wantRetry fails unless w answers the same put as first and changed nothing.
-func wantRetry(t *testing.T, w, first object.Written) {
+func wantRetry(t *testing.T, w, first object.WriteResult) {
 	t.Helper()
 	if w.Changed || w.Dot != first.Dot {
 		t.Errorf("retry is %v, changed %v, want %v", w.Dot, w.Changed, first.Dot)
@@ -36,7 +36,7 @@ func TestRetries(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
 	ref, other := testRef(1, "k"), testRef(1, "other")
-	put := func(ref object.Ref, c version.Vector, n int) object.Written {
+	put := func(ref object.Ref, c version.Vector, n int) object.WriteResult {
 		t.Helper()
 		return putOp(t, s, ref, c, n)
 	}
@@ -98,20 +98,20 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 	ref := testRef(1, "k")
 	var old version.Vector
 	// Each way brings the first put and one that supersedes it to b.
-	ways := map[string]func(a, b *Store) (first object.Written){
-		"merged, then superseded by a put": func(a, b *Store) object.Written {
+	ways := map[string]func(a, b *Store) (first object.WriteResult){
+		"merged, then superseded by a put": func(a, b *Store) object.WriteResult {
 			first := putOp(t, a, ref, old, 1)
 			mustMerge(t, b, ref, first.Object)
 			putOp(t, b, ref, first.Object.Vector, 2)
 			return first
 		},
-		"merged, then superseded by a merge": func(a, b *Store) object.Written {
+		"merged, then superseded by a merge": func(a, b *Store) object.WriteResult {
 			first := putOp(t, a, ref, old, 1)
 			mustMerge(t, b, ref, first.Object)
 			mustMerge(t, b, ref, putOp(t, a, ref, first.Object.Vector, 2).Object)
 			return first
 		},
-		"merged too late": func(a, b *Store) object.Written {
+		"merged too late": func(a, b *Store) object.WriteResult {
 			first := putOp(t, a, ref, old, 1)
 			mustMerge(t, b, ref, putOp(t, a, ref, first.Object.Vector, 2).Object)
 			if w := mustMerge(t, b, ref, first.Object); w.Changed {
@@ -119,7 +119,7 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 			}
 			return first
 		},
-		"merged too late, beside something new": func(a, b *Store) object.Written {
+		"merged too late, beside something new": func(a, b *Store) object.WriteResult {
 			first := putOp(t, a, ref, old, 1)
 			mustMerge(t, b, ref, putOp(t, a, ref, first.Object.Vector, 2).Object)
 			w := mustMerge(t, b, ref, object.Merge(first.Object, foreign(7, 1, "3")))
@@ -175,7 +175,7 @@ func TestRetriesOfHints(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	ref := testRef(1, "k")
 	name := hintName{testTarget(1), ref}
-	put := func(c version.Vector, n int) object.Written {
+	put := func(c version.Vector, n int) object.WriteResult {
 		t.Helper()
 		return mustPutHint(t, s, name, c, object.Sibling{Op: op(n), Value: []byte(fmt.Sprint(n))})
 	}

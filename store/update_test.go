@@ -28,7 +28,7 @@ func increment(o object.Object, _ version.Dot) (version.Vector, object.Sibling, 
 	return o.Vector, object.Sibling{Value: strconv.AppendInt(nil, int64(sum), 10)}, nil
 }
 
-func mustUpdate(t *testing.T, s *Store, ref object.Ref, op object.OpID, make Maker) object.Written {
+func mustUpdate(t *testing.T, s *Store, ref object.Ref, op object.OpID, make Maker) object.WriteResult {
 	t.Helper()
 	w, err := s.Update(ref, op, make)
 	if err == nil {

@@ -164,7 +164,7 @@ func cloneValue(b []byte) []byte {
 // The errors of [object.Object.Update] come through; others are [ErrInvalid],
 // [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. After an error nothing has been
 // written. Section 4.4 of the Dynamo paper, with dotted version vectors.
-func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.Written, error) {
+func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	return s.Update(ref, sib.Op, constant(c, sib))
 }
 
@@ -187,29 +187,29 @@ func constant(c version.Vector, sib object.Sibling) Maker {
 // stored lately, nothing changes, make is not called, and the answer bears the dot
 // of the first time. An error of make comes through as it is; the others are those
 // of [Store.Put]. After an error nothing has been written.
-func (s *Store) Update(ref object.Ref, op object.OpID, make Maker) (object.Written, error) {
+func (s *Store) Update(ref object.Ref, op object.OpID, make Maker) (object.WriteResult, error) {
 	r, err := s.lock(ref)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	defer s.release(r)
 	return s.update(r, op, make)
 }
 
 // put does what Put does with a row that is locked.
-func (s *Store) put(r *row, c version.Vector, sib object.Sibling) (object.Written, error) {
+func (s *Store) put(r *row, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	return s.update(r, sib.Op, constant(c, sib))
 }
 
 // update does what Update does with a row that is locked.
-func (s *Store) update(r *row, op object.OpID, make Maker) (object.Written, error) {
+func (s *Store) update(r *row, op object.OpID, make Maker) (object.WriteResult, error) {
 	if d, known := s.answered(r, op); known {
 		s.counts.retries.Add(1)
 		return s.unchanged(r, d), nil
 	}
 	c, sib, err := s.made(r, make)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	sib.Op = op
 	next, err := r.old.Update(c, sib, s.opts.Limits)
@@ -217,18 +217,18 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.Written, erro
 		if errors.Is(err, object.ErrDotReused) {
 			s.forgetActor(r)
 		}
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	wait, err := s.commit(r, next)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	if r.hint() {
 		s.actors.keep(r.key, sib.Dot)
 	}
-	w := object.Written{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, Then: s.then(next)}
+	w := object.WriteResult{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, OnDurable: s.then(next)}
 	if recallable(r.old.Object) && replaceable(r.old.Object, next) {
-		w.Base = r.old.Bare()
+		w.Base = r.old.WithoutValues()
 	}
 	return s.delay.apply(w), nil
 }
@@ -279,7 +279,7 @@ func (s *Store) answered(r *row, op object.OpID) (d version.Dot, known bool) {
 	if op.IsZero() {
 		return version.Dot{}, false
 	}
-	if d, known = r.old.Knows(op); d.Seq > 0 {
+	if d, known = r.old.FindOp(op); d.Seq > 0 {
 		return d, true
 	}
 	// A row that was dropped in between does not hold what was answered then.
@@ -309,20 +309,20 @@ func (s *Store) remember(r *row, from, next object.Object) {
 // commutative and associative, as [object.Merge] is, and has no limits: the
 // errors are [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed], after
 // which nothing has been written.
-func (s *Store) Merge(ref object.Ref, obj object.Object) (object.Written, error) {
+func (s *Store) Merge(ref object.Ref, obj object.Object) (object.WriteResult, error) {
 	return s.MergeOver(ref, obj, object.Object{})
 }
 
 // MergeOver is [Store.Merge] of an object that has replaced base at another replica, as
 // [object.Written].Base gives it. The outcome is the same, but where the store [Store.Recalls]
 // that it has base too, it does not read the key.
-func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.Written, error) {
+func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.WriteResult, error) {
 	if !replaceable(base, obj) {
 		base = object.Object{}
 	}
 	r, err := s.lockExpecting(ref, base)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	defer s.release(r)
 	s.actors.observe(r.key, ref.Partition, r.old.Vector, obj.Vector)
@@ -330,9 +330,9 @@ func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.Writt
 }
 
 // merge does what Merge does with a row that is locked.
-func (s *Store) merge(r *row, obj object.Object) (object.Written, error) {
+func (s *Store) merge(r *row, obj object.Object) (object.WriteResult, error) {
 	if obj.Equal(r.old.Object) { // no need to copy what the caller has
-		return object.Written{Object: obj, Wait: s.waitFor(r.stripe.last)}, nil
+		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}, nil
 	}
 	next := object.Merge(r.old.Object, obj)
 	if next.Equal(r.old.Object) {
@@ -341,10 +341,10 @@ func (s *Store) merge(r *row, obj object.Object) (object.Written, error) {
 	}
 	wait, err := s.commit(r, next)
 	if err != nil {
-		return object.Written{}, err
+		return object.WriteResult{}, err
 	}
 	s.remember(r, obj, next)
-	return s.delay.apply(object.Written{Object: r.own(next), Changed: true, Wait: wait, Then: s.then(next)}), nil
+	return s.delay.apply(object.WriteResult{Object: r.own(next), Changed: true, Wait: wait, OnDurable: s.then(next)}), nil
 }
 
 // synchronous reports whether a write of the object waits for the disk. A vote must outlast
@@ -360,8 +360,8 @@ func (s *Store) then(o object.Object) func(func(error)) {
 }
 
 // unchanged is the answer to a write that the key holds already.
-func (s *Store) unchanged(r *row, d version.Dot) object.Written {
-	return object.Written{Object: r.own(r.old.Object), Dot: d, Wait: s.waitFor(r.stripe.last)}
+func (s *Store) unchanged(r *row, d version.Dot) object.WriteResult {
+	return object.WriteResult{Object: r.own(r.old.Object), Dot: d, Wait: s.waitFor(r.stripe.last)}
 }
 
 // commit stores the new object of a row, with the rows that follow from it, in

@@ -125,7 +125,7 @@ func TestHotKey(t *testing.T) {
 		wg.Go(func() {
 			for i := range each {
 				v := fmt.Sprintf("%d-%d", g, i)
-				var w object.Written
+				var w object.WriteResult
 				var err error
 				if i%2 == 0 {
 					w, err = s.Put(ref, nil, object.Sibling{Value: []byte(v), Op: op(g*1000 + i)})

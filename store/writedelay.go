@@ -74,7 +74,7 @@ func (d *writeDelay) reserve(size int) time.Time {
 }
 
 // apply returns w with its acknowledgement delayed as the engine's backlog requires.
-func (d *writeDelay) apply(w object.Written) object.Written {
+func (d *writeDelay) apply(w object.WriteResult) object.WriteResult {
 	if d == nil {
 		return w
 	}
@@ -86,12 +86,12 @@ func (d *writeDelay) apply(w object.Written) object.Written {
 	if until.IsZero() {
 		return w
 	}
-	wait, then := w.Wait, w.Then
+	wait, then := w.Wait, w.OnDurable
 	w.Wait = func() error {
 		time.Sleep(time.Until(until))
 		return wait()
 	}
-	w.Then = func(done func(error)) {
+	w.OnDurable = func(done func(error)) {
 		then(func(err error) { time.AfterFunc(time.Until(until), func() { done(err) }) })
 	}
 	return w

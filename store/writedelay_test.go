@@ -26,7 +26,7 @@ func TestLargeWritesAreDelayedAsLevelZeroDeepens(t *testing.T) {
 				t.Fatalf("the write itself took %v and returned %v", time.Since(began), err)
 			}
 			notified := make(chan time.Duration, 1)
-			w.Then(func(error) { notified <- time.Since(began) })
+			w.OnDurable(func(error) { notified <- time.Since(began) })
 			if err := w.Wait(); err != nil {
 				t.Fatal(err)
 			}

@@ -66,7 +66,7 @@ func New(v View, keys []Key) *Round {
 func (r *Round) newPart(keys []Key) *part {
 	number := keys[0].Ref.Partition
 	pl, ok := r.view.Place(number)
-	p := &part{Partition: Partition{Number: number, Layout: pl.Layout()}, owners: pl.Owners,
+	p := &part{Partition: Partition{Number: number, Layout: pl.LayoutHash()}, owners: pl.Owners,
 		writes: make([]uint64, len(r.view.Members)), asked: make([]bool, len(r.view.Members))}
 	for _, k := range keys {
 		p.items = append(p.items, &item{Key: k, part: p})
@@ -74,7 +74,7 @@ func (r *Round) newPart(keys []Key) *part {
 	for _, id := range slices.Concat(pl.Pending, pl.Outgoing) {
 		r.blockers.count(id, whyMoving, len(keys))
 	}
-	p.out = !ok || len(pl.Owners) == 0 || pl.Extra() > 0
+	p.out = !ok || len(pl.Owners) == 0 || pl.ExtraAcks() > 0
 	for _, id := range pl.Owners {
 		if m, member := r.member(id); member {
 			p.asked[m] = true
@@ -457,7 +457,7 @@ func (r *Round) enter(v View) {
 	}
 	r.view = v
 	for _, p := range r.parts {
-		if pl, ok := v.Place(p.Number); !ok || pl.Layout() != p.Layout {
+		if pl, ok := v.Place(p.Number); !ok || pl.LayoutHash() != p.Layout {
 			p.out = true
 		}
 	}

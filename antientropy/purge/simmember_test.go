@@ -72,7 +72,7 @@ func (x *member) write(change func(r *record)) {
 // adopt saves a map and obeys it.
 func (x *member) adopt(m clusterMap) {
 	merged := x.saved.merge(m)
-	if merged != x.saved || x.pl.Stamp == 0 {
+	if merged != x.saved || x.pl.Hash == 0 {
 		x.saved = merged
 		x.pl = x.w.place(merged)
 		if x.w.chance(30) {
@@ -144,7 +144,7 @@ func put[K comparable](m map[K]object.Object, k K, o object.Object) {
 
 // apply merges a copy under the gate.
 func (x *member) apply(ref object.Ref, stamp uint64, o object.Object) bool {
-	if x.pl.Stamp != stamp || !holds(x.pl, x.self()) {
+	if x.pl.Hash != stamp || !holds(x.pl, x.self()) {
 		x.w.stats.refused++
 		return false
 	}

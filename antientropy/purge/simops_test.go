@@ -140,7 +140,7 @@ func (x *member) put(ref object.Ref) {
 	s := object.Sibling{Tombstone: x.w.chance(55)}
 	if x.w.chance(40) {
 		x.w.nextOp++
-		s.Op, s.Run = object.OpID{byte(x.w.nextOp >> 8), byte(x.w.nextOp)}, object.RunFirst
+		s.Op, s.Attempt = object.OpID{byte(x.w.nextOp >> 8), byte(x.w.nextOp)}, object.AttemptFirst
 	}
 	var c version.Vector
 	if s.Tombstone || x.w.chance(50) {
@@ -155,9 +155,9 @@ func (x *member) put(ref object.Ref) {
 // its own. A run that comes after a purge would be a new put: in a node it is over
 // before a tombstone is old enough, here a newer epoch ends it.
 func (p *putOp) again(s object.Sibling) {
-	s.Run = object.RunAgain
+	s.Attempt = object.AttemptRetry
 	p.x.w.call(p.x, p.x.w.rng.IntN(simMembers), func(y *member) func() {
-		if y.pl.Stamp == p.pl.Stamp && y.putWith(p.ref, p.seen, s) != nil {
+		if y.pl.Hash == p.pl.Hash && y.putWith(p.ref, p.seen, s) != nil {
 			y.w.stats.twins++
 		}
 		return nil
@@ -169,7 +169,7 @@ func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *pu
 	p := &putOp{x: x, ref: ref, pl: x.pl, seen: c, acked: map[ring.NodeID]bool{}}
 	switch {
 	case x.owns():
-		if _, known := x.rows[ref].Knows(s.Op); known {
+		if _, known := x.rows[ref].FindOp(s.Op); known {
 			return nil
 		}
 		s.Dot = x.mint(x.actor)
@@ -179,7 +179,7 @@ func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *pu
 	case !holds(x.pl, x.self()) && x.w.chance(30):
 		target := x.pl.Owners[x.w.rng.IntN(len(x.pl.Owners))]
 		k := hintKey{simIndex(target), ref}
-		if _, known := x.hints[k].Knows(s.Op); known {
+		if _, known := x.hints[k].FindOp(s.Op); known {
 			return nil
 		}
 		s.Dot = x.mint(x.w.newActor())
@@ -215,14 +215,14 @@ func (x *member) update(old object.Object, ref object.Ref, c version.Vector, s o
 
 func (p *putOp) ack(id ring.NodeID) {
 	p.acked[id] = true
-	if len(p.acked) == 2+p.pl.Extra() {
+	if len(p.acked) == 2+p.pl.ExtraAcks() {
 		p.x.w.oracle.acked(p.dot)
-		p.x.w.contexts[p.ref] = append(p.x.w.contexts[p.ref], p.o.Reply(p.seen, p.dot))
+		p.x.w.contexts[p.ref] = append(p.x.w.contexts[p.ref], p.o.ReplyContext(p.seen, p.dot))
 	}
 }
 
 func (p *putOp) replicate(id ring.NodeID) {
-	p.x.send(id, p.ref, p.pl.Stamp, p.o, func(ok bool) {
+	p.x.send(id, p.ref, p.pl.Hash, p.o, func(ok bool) {
 		if ok {
 			p.ack(id)
 		} else {
@@ -244,7 +244,7 @@ func (p *putOp) giveUp(id ring.NodeID) {
 		return
 	}
 	p.x.w.callSurely(p.x, other.id, 150, func(y *member) func() {
-		if y.pl.Stamp != p.pl.Stamp {
+		if y.pl.Hash != p.pl.Hash {
 			return nil
 		}
 		y.keep(hintKey{simIndex(id), p.ref}, p.o)
@@ -255,7 +255,7 @@ func (p *putOp) giveUp(id ring.NodeID) {
 
 // keepHint keeps the hint for a replica at the coordinator.
 func (p *putOp) keepHint(id ring.NodeID) {
-	if !p.acked[id] && (p.x.pl.Stamp == p.pl.Stamp || p.x.w.flaw == ungatedHint) {
+	if !p.acked[id] && (p.x.pl.Hash == p.pl.Hash || p.x.w.flaw == ungatedHint) {
 		p.x.keep(hintKey{simIndex(id), p.ref}, p.o)
 	}
 }
@@ -279,7 +279,7 @@ func (x *member) read(ref object.Ref) {
 }
 
 func (r *readOp) serve(y *member) func() {
-	if y.pl.Stamp != r.pl.Stamp {
+	if y.pl.Hash != r.pl.Hash {
 		return nil
 	}
 	var o object.Object
@@ -315,9 +315,9 @@ func (r *readOp) finish() {
 // stampOf is the stamp that goes with what was read after pl.
 func (x *member) stampOf(pl ring.Placement) uint64 {
 	if x.w.flaw == lateStamp {
-		return x.pl.Stamp
+		return x.pl.Hash
 	}
-	return pl.Stamp
+	return pl.Hash
 }
 
 // exchange fetches a key from another owner, or pushes it there.
@@ -340,10 +340,10 @@ func (x *member) exchange(ref object.Ref) {
 		return
 	}
 	x.w.call(x, simIndex(id), func(y *member) func() {
-		if y.pl.Stamp != pl.Stamp || !y.owns() {
+		if y.pl.Hash != pl.Hash || !y.owns() {
 			return nil
 		}
 		o := y.rows[ref]
-		return func() { x.apply(ref, pl.Stamp, o) }
+		return func() { x.apply(ref, pl.Hash, o) }
 	})
 }

@@ -205,7 +205,7 @@ func (x *member) candidates() (keys []Key) {
 // goesBy: the member goes by the placement of a request about a key.
 func (x *member) goesBy(q Request, partition uint32) bool {
 	return x.saved.epoch() >= q.Epoch && slices.ContainsFunc(q.Partitions, func(p Partition) bool {
-		return p.Number == partition && p.Layout == x.pl.Layout()
+		return p.Number == partition && p.Layout == x.pl.LayoutHash()
 	})
 }
 
@@ -277,7 +277,7 @@ func (x *member) purge(q Request) (done int) {
 		case !x.owns() && k.Vector.Descends(o.Vector):
 			x.setRow(k.Ref, object.Object{})
 		case x.owns() && k.Action == Prune:
-			x.deleteRow(k.Ref, o, o.Forget(k.Vector))
+			x.deleteRow(k.Ref, o, o.PruneVector(k.Vector))
 		case x.owns() && same:
 			x.deleteRow(k.Ref, o, object.Object{})
 		default:

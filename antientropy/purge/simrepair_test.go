@@ -66,7 +66,7 @@ func (x *member) deliverHint() {
 		}
 		*missing = len(to)
 		for _, id := range to {
-			x.sendBy(x.w.postTwice, id, k.ref, x.pl.Stamp, o, func(ok bool) {
+			x.sendBy(x.w.postTwice, id, k.ref, x.pl.Hash, o, func(ok bool) {
 				if *missing--; !ok || x.delivering[k] != missing {
 					*missing = -1
 					giveUp()
@@ -81,9 +81,9 @@ func (x *member) deliverHint() {
 
 // moveHint has another member keep a hint.
 func (x *member) moveHint(k hintKey, o object.Object, to int, done func(ok bool)) {
-	stamp := x.pl.Stamp
+	stamp := x.pl.Hash
 	x.w.callBy(x.w.postTwice, x, to, func(y *member) func() {
-		ok := y.pl.Stamp == stamp || x.w.flaw == ungatedMove
+		ok := y.pl.Hash == stamp || x.w.flaw == ungatedMove
 		if ok {
 			y.keep(k, o)
 			y.sync()
@@ -140,7 +140,7 @@ func (x *member) fill() {
 	x.later(func() { x.filling = false })
 	for _, id := range pl.Owners {
 		x.w.call(x, simIndex(id), func(y *member) func() {
-			if y.pl.Stamp != pl.Stamp {
+			if y.pl.Hash != pl.Hash {
 				return nil
 			}
 			page := maps.Clone(y.rows)
@@ -154,12 +154,12 @@ func (x *member) takePage(pl ring.Placement, heard map[ring.NodeID]bool, id ring
 		o := page[ref]
 		if x.w.flaw == ungatedPull {
 			x.setRow(ref, object.Merge(x.rows[ref], o))
-		} else if !x.apply(ref, pl.Stamp, o) {
+		} else if !x.apply(ref, pl.Hash, o) {
 			return
 		}
 	}
 	heard[id] = true
-	if len(heard) == len(pl.Owners) && x.pl.Stamp == pl.Stamp {
+	if len(heard) == len(pl.Owners) && x.pl.Hash == pl.Hash {
 		x.sync()
 		x.write(func(r *record) { r.settled = true })
 	}

@@ -234,6 +234,6 @@ func (w *world) place(m clusterMap) (pl ring.Placement) {
 			b = append(b, id[0])
 		}
 	}
-	pl.Stamp = xxhash.Sum64(b)
+	pl.Hash = xxhash.Sum64(b)
 	return pl
 }

@@ -5,11 +5,12 @@ import (
 	"math/bits"
 )
 
-// Bits is a set of partition numbers, one bit each, the lowest bit of the first byte being partition 0. It has no
-// trailing zero bytes and is nil when empty, so equal sets have equal bytes. It is immutable: With and Without copy.
+// Bits is a set of partition numbers, stored as a bitmap in which partition 0 is the lowest bit of
+// the first byte. It has no trailing zero bytes and is nil when empty, so equal sets have equal
+// bytes. It is immutable: With and Without return copies.
 type Bits []byte
 
-// FullBits is the set of the first n partitions.
+// FullBits returns the set of partitions 0 to n-1.
 func FullBits(n int) Bits {
 	if n <= 0 {
 		return nil
@@ -21,12 +22,12 @@ func FullBits(n int) Bits {
 	return b
 }
 
-// Get says whether partition i is in the set.
+// Get reports whether partition i is in the set.
 func (b Bits) Get(i int) bool {
 	return i >= 0 && i/8 < len(b) && b[i/8]>>(i%8)&1 != 0
 }
 
-// With is the set and the partitions given, each at least 0.
+// With returns a copy of the set with the given partitions added. They must not be negative.
 func (b Bits) With(partitions ...int) Bits {
 	size := len(b)
 	for _, p := range partitions {
@@ -40,7 +41,7 @@ func (b Bits) With(partitions ...int) Bits {
 	return c.trim()
 }
 
-// Without is the set minus the partitions given.
+// Without returns a copy of the set with the given partitions removed.
 func (b Bits) Without(partitions ...int) Bits {
 	c := Bits(bytes.Clone(b))
 	for _, p := range partitions {
@@ -61,7 +62,7 @@ func (b Bits) List() (partitions []int) {
 	return partitions
 }
 
-// Count is the size of the set.
+// Count returns the number of partitions in the set.
 func (b Bits) Count() int {
 	n := 0
 	for _, x := range b {
@@ -70,7 +71,7 @@ func (b Bits) Count() int {
 	return n
 }
 
-// end is one more than the largest partition of the set, 0 if it is empty.
+// end returns the largest partition in the set plus one, or 0 if the set is empty.
 func (b Bits) end() int {
 	for i := len(b) - 1; i >= 0; i-- {
 		if b[i] != 0 {

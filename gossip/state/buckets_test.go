@@ -101,7 +101,7 @@ func TestMergeLawsOfBuckets(t *testing.T) {
 	}
 }
 
-func TestDecodeRefusesBuckets(t *testing.T) {
+func TestDecodeRejectsInvalidBuckets(t *testing.T) {
 	empty := []byte{formatV1}
 	field := func(dst []byte, b []byte) []byte { return appendBytes(dst, mapBuckets, b) }
 	good := goldenBuckets().Buckets
@@ -123,8 +123,8 @@ func TestDecodeRefusesBuckets(t *testing.T) {
 	}
 }
 
-// TestBucketsStay: what changes members does not lose buckets.
-func TestBucketsStay(t *testing.T) {
+// TestMembershipChangesPreserveBuckets: what changes members does not lose buckets.
+func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	m := goldenBuckets()
 	replaced, err := m.With(member(2)).Replace(id(1), id(2))
 	if err != nil {

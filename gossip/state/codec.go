@@ -11,15 +11,16 @@ import (
 	"starling/store/bucket"
 )
 
-// The encoding is a format byte and protobuf fields in ascending order, zero values left out. It is a wire and disk
-// format: testdata/map.golden freezes it. New fields of a record or of the settings get higher numbers, which older
-// builds keep; anything else must wait for a required feature (see [Map.Require]).
+// A map is encoded as a format byte followed by protobuf fields in ascending order, with zero
+// values omitted. The encoding is used on the wire and on disk, and testdata/map.golden pins it.
+// New member or settings fields must use higher field numbers, which older builds preserve. Any
+// other change must be gated by a required feature (see [Map.Require]).
 const formatV1 = 1
 
 const (
 	mapSettings = 1 // message
 	mapMember   = 2 // message, repeated, ascending by ID
-	mapBuckets  = 3 // message, as package bucket encodes it
+	mapBuckets  = 3 // message, encoded by package bucket
 	mapRequired = 4 // varint
 
 	settingsCluster     = 1 // 16 bytes
@@ -38,24 +39,25 @@ const (
 	memberState     = 8  // varint
 	memberBoot      = 9  // varint
 	memberVersion   = 10 // varint
-	memberSettled   = 11 // bytes
+	memberInSync    = 11 // bytes
 	memberEpoch     = 12 // varint
 	memberSuccessor = 13 // 16 bytes
-	// 14 stays free: the frozen file has it, as a field that this release does not know.
-	memberForced         = 15 // varint, 1
-	memberStarts         = 16 // bytes: version and token of each start, 8 and 4 bytes, big end first
-	memberSaved          = 17 // varint
-	memberFeatures       = 18 // varint
-	memberLost           = 19 // varint
-	memberAccepted       = 20 // varint
-	memberDoubted        = 21 // bytes
-	memberDoubtedAt      = 22 // varint
-	memberPrepared       = 23 // message, as package bucket encodes it
-	memberBehind         = 24 // bytes
-	memberBehindAt       = 25 // varint
-	memberBehindAccepted = 26 // varint
-	memberFilling        = 27 // bytes
-	memberFillingAt      = 28 // varint
+	// Field 14 is reserved, because the golden file uses it to test unknown fields.
+	memberForced = 15 // varint, 1
+	// bytes: for each start, an 8-byte version and a 4-byte token, big-endian
+	memberStarts           = 16
+	memberSavedEpoch       = 17 // varint
+	memberFeatures         = 18 // varint
+	memberLost             = 19 // varint
+	memberAccepted         = 20 // varint
+	memberInDoubt          = 21 // bytes
+	memberInDoubtAt        = 22 // varint
+	memberPrepared         = 23 // message, encoded by package bucket
+	memberBehind           = 24 // bytes
+	memberBehindAt         = 25 // varint
+	memberBehindAccepted   = 26 // varint
+	memberBootstrapping    = 27 // bytes
+	memberBootstrapVersion = 28 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -64,7 +66,7 @@ func (m Map) Append(dst []byte) []byte {
 	return dst
 }
 
-// encode hands the map's encoding to write in small parts, which write must not keep.
+// encode passes the map's encoding to write in small chunks. write must not retain them.
 func (m Map) encode(write func([]byte)) {
 	part := []byte{formatV1}
 	if !m.Settings.IsZero() {
@@ -103,8 +105,8 @@ func (r Member) append(dst []byte) []byte {
 	dst = appendNumber(dst, memberState, uint64(r.State))
 	dst = appendNumber(dst, memberBoot, r.Boot)
 	dst = appendNumber(dst, memberVersion, r.Version)
-	if len(r.Settled) > 0 {
-		dst = appendBytes(dst, memberSettled, r.Settled)
+	if len(r.InSync) > 0 {
+		dst = appendBytes(dst, memberInSync, r.InSync)
 	}
 	dst = appendNumber(dst, memberEpoch, r.Epoch)
 	if !r.Successor.IsZero() {
@@ -116,14 +118,14 @@ func (r Member) append(dst []byte) []byte {
 	if len(r.Starts) > 0 {
 		dst = appendBytes(dst, memberStarts, appendStarts(nil, r.Starts))
 	}
-	dst = appendNumber(dst, memberSaved, r.Saved)
+	dst = appendNumber(dst, memberSavedEpoch, r.SavedEpoch)
 	dst = appendNumber(dst, memberFeatures, uint64(r.Features))
 	dst = appendNumber(dst, memberLost, r.Losses.Lost)
 	dst = appendNumber(dst, memberAccepted, r.Losses.Accepted)
-	if len(r.Losses.Doubted) > 0 {
-		dst = appendBytes(dst, memberDoubted, r.Losses.Doubted)
+	if len(r.Losses.InDoubt) > 0 {
+		dst = appendBytes(dst, memberInDoubt, r.Losses.InDoubt)
 	}
-	dst = appendNumber(dst, memberDoubtedAt, r.Losses.DoubtedAt)
+	dst = appendNumber(dst, memberInDoubtAt, r.Losses.InDoubtAt)
 	if len(r.Prepared) > 0 {
 		dst = appendBytes(dst, memberPrepared, r.Prepared.Append(nil))
 	}
@@ -132,10 +134,10 @@ func (r Member) append(dst []byte) []byte {
 	}
 	dst = appendNumber(dst, memberBehindAt, r.Losses.BehindAt)
 	dst = appendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
-	if len(r.Filling) > 0 {
-		dst = appendBytes(dst, memberFilling, r.Filling)
+	if len(r.Bootstrapping) > 0 {
+		dst = appendBytes(dst, memberBootstrapping, r.Bootstrapping)
 	}
-	dst = appendNumber(dst, memberFillingAt, r.FillingAt)
+	dst = appendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
 	return append(dst, r.extra...)
 }
 
@@ -157,8 +159,9 @@ func appendNumber(dst []byte, field protowire.Number, n uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), n)
 }
 
-// Decode is the inverse of Append. Bytes that Append would not write, and maps beyond their bounds, are ErrMalformed.
-// A map that requires a feature beyond [Supported] is ErrNewerRelease. The map does not alias b.
+// Decode is the inverse of [Map.Append]. It returns [ErrMalformed] if b is not a canonical encoding
+// or the map exceeds a limit, and [ErrNewerRelease] if the map requires a feature that is not in
+// [Supported]. The result does not alias b.
 func Decode(b []byte) (Map, error) {
 	if err := checkRequired(b); err != nil {
 		return Map{}, err
@@ -173,11 +176,11 @@ func Decode(b []byte) (Map, error) {
 func decode(b []byte) (Map, error) {
 	switch {
 	case len(b) == 0:
-		return Map{}, fmt.Errorf("empty")
+		return Map{}, fmt.Errorf("input is empty")
 	case len(b) > MaxMapBytes:
-		return Map{}, fmt.Errorf("%d bytes: at most %d", len(b), MaxMapBytes)
+		return Map{}, fmt.Errorf("%d bytes exceed the limit of %d", len(b), MaxMapBytes)
 	case b[0] != formatV1:
-		return Map{}, fmt.Errorf("format %d: this build knows format %d", b[0], formatV1)
+		return Map{}, fmt.Errorf("unsupported format %d: this build reads format %d", b[0], formatV1)
 	}
 	var m Map
 	extra, err := eachField(b[1:], m.decodeField)
@@ -185,15 +188,17 @@ func decode(b []byte) (Map, error) {
 		return Map{}, err
 	}
 	if extra != "" {
-		// What concerns the whole map cannot be kept unread: nobody would know how it merges.
+		// Unknown top-level fields cannot be preserved, because this build does not know how to
+		// merge them.
 		return Map{}, fmt.Errorf("unknown map-wide field")
 	}
-	if err := m.check(); err != nil {
+	if err := m.checkLimits(); err != nil {
 		return Map{}, err
 	}
-	// Writing the map again finds fields out of order, doubled, zero or padded: all that has two encodings.
+	// Re-encode the map to detect non-canonical input, such as fields that are out of order,
+	// duplicated, zero or padded.
 	if !bytes.Equal(m.Append(make([]byte, 0, len(b))), b) {
-		return Map{}, fmt.Errorf("not the canonical encoding")
+		return Map{}, fmt.Errorf("encoding is not canonical")
 	}
 	return m, nil
 }
@@ -244,10 +249,10 @@ func (s *Settings) decode(b []byte) error {
 	})
 	s.extra = extra
 	if err == nil && len(extra) > MaxExtraBytes {
-		err = fmt.Errorf("%d bytes of unknown settings", len(extra))
+		err = fmt.Errorf("unknown settings fields are too large: %d bytes", len(extra))
 	}
 	if err == nil && s.Cluster == [16]byte{} {
-		err = fmt.Errorf("settings without a cluster ID")
+		err = fmt.Errorf("settings have no cluster ID")
 	}
 	return err
 }
@@ -270,7 +275,7 @@ func (r *Member) decode(b []byte) error {
 		case memberWeight:
 			return f.number32(&r.Weight)
 		case memberState:
-			// Validate refuses states above Removed; 255 stands for all that do not fit.
+			// Clamp to 255 so that a large value cannot wrap to a valid state. Validate rejects it.
 			r.State = Lifecycle(min(f.value, 255))
 			return f.want(protowire.VarintType)
 		case memberBoot:
@@ -279,8 +284,8 @@ func (r *Member) decode(b []byte) error {
 		case memberVersion:
 			r.Version = f.value
 			return f.want(protowire.VarintType)
-		case memberSettled:
-			r.Settled = bytes.Clone(f.bytes)
+		case memberInSync:
+			r.InSync = bytes.Clone(f.bytes)
 			return f.want(protowire.BytesType)
 		case memberEpoch:
 			r.Epoch = f.value
@@ -288,14 +293,14 @@ func (r *Member) decode(b []byte) error {
 		case memberSuccessor:
 			return f.fixed(r.Successor[:])
 		case memberForced:
-			r.Forced = f.value != 0 // a number above 1 is not canonical, which is found later
+			r.Forced = f.value != 0 // decode's canonical encoding check rejects values above 1
 			return f.want(protowire.VarintType)
 		case memberStarts:
 			var err error
 			r.Starts, err = decodeStarts(f.bytes)
 			return err
-		case memberSaved:
-			r.Saved = f.value
+		case memberSavedEpoch:
+			r.SavedEpoch = f.value
 			return f.want(protowire.VarintType)
 		case memberLost:
 			r.Losses.Lost = f.value
@@ -303,11 +308,11 @@ func (r *Member) decode(b []byte) error {
 		case memberAccepted:
 			r.Losses.Accepted = f.value
 			return f.want(protowire.VarintType)
-		case memberDoubtedAt:
-			r.Losses.DoubtedAt = f.value
+		case memberInDoubtAt:
+			r.Losses.InDoubtAt = f.value
 			return f.want(protowire.VarintType)
-		case memberDoubted:
-			r.Losses.Doubted = bytes.Clone(f.bytes)
+		case memberInDoubt:
+			r.Losses.InDoubt = bytes.Clone(f.bytes)
 			return f.want(protowire.BytesType)
 		case memberPrepared:
 			var err error
@@ -322,11 +327,11 @@ func (r *Member) decode(b []byte) error {
 		case memberBehindAccepted:
 			r.Losses.BehindAccepted = f.value
 			return f.want(protowire.VarintType)
-		case memberFilling:
-			r.Filling = bytes.Clone(f.bytes)
+		case memberBootstrapping:
+			r.Bootstrapping = bytes.Clone(f.bytes)
 			return f.want(protowire.BytesType)
-		case memberFillingAt:
-			r.FillingAt = f.value
+		case memberBootstrapVersion:
+			r.BootstrapVersion = f.value
 			return f.want(protowire.VarintType)
 		case memberFeatures:
 			r.Features = Features(f.value)
@@ -341,7 +346,7 @@ func (r *Member) decode(b []byte) error {
 	return r.Validate()
 }
 
-// field is one field of a message: a number in value, or bytes, by its kind.
+// field is one decoded protobuf field. Depending on kind, either value or bytes is set.
 type field struct {
 	number protowire.Number
 	kind   protowire.Type
@@ -349,7 +354,7 @@ type field struct {
 	bytes  []byte
 }
 
-// errUnknown: this build does not know a field of that number.
+// errUnknown is returned by a field decoder for a field number that this build does not recognize.
 var errUnknown = errors.New("unknown field")
 
 func (f field) want(kind protowire.Type) error {
@@ -374,13 +379,14 @@ func (f field) text(dst *string) error {
 
 func (f field) number32(dst *uint32) error {
 	if f.value > 1<<32-1 {
-		return fmt.Errorf("field %d is %d: more than 32 bits", f.number, f.value)
+		return fmt.Errorf("field %d: value %d does not fit in 32 bits", f.number, f.value)
 	}
 	*dst = uint32(f.value)
 	return f.want(protowire.VarintType)
 }
 
-// eachField calls decode for each field and returns, as they are, those for which it is errUnknown.
+// eachField calls decode for each field in b. It returns the raw encoding of the fields for which
+// decode returned errUnknown.
 func eachField(b []byte, decode func(field) error) (extra string, err error) {
 	var unknown strings.Builder
 	for len(b) > 0 {

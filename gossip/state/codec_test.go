@@ -20,9 +20,9 @@ var update = flag.Bool("update", false, "rewrite the golden file")
 // goldenMap uses every field.
 func goldenMap() Map {
 	a := member(1)
-	a.Zone, a.Settled = "eu-1", Bits{}.With(0, 5, 15)
+	a.Zone, a.InSync = "eu-1", Bits{}.With(0, 5, 15)
 	a.extra, a.Epoch = "\x72\x03new", 7 // field 14
-	a.Starts, a.Saved = []Start{{Version: 3<<32 | 2, Token: 0xaabbccdd}, {Version: 1<<32 | 9, Token: 5}}, 6
+	a.Starts, a.SavedEpoch = []Start{{Version: 3<<32 | 2, Token: 0xaabbccdd}, {Version: 1<<32 | 9, Token: 5}}, 6
 	b := member(2)
 	b.State, b.Boot, b.Version, b.Successor = Removed, 300, 300<<32|7, id(1)
 	return Map{Settings: settings()}.With(a).With(b)
@@ -67,7 +67,7 @@ func TestCodecRoundTrip(t *testing.T) {
 func TestGoldenWithoutSuccessors(t *testing.T) {
 	m := Map{Settings: settings()}
 	for _, r := range goldenMap().Members {
-		r.Successor, r.extra, r.Starts, r.Saved = ring.NodeID{}, "", nil, 0
+		r.Successor, r.extra, r.Starts, r.SavedEpoch = ring.NodeID{}, "", nil, 0
 		m = m.With(r)
 	}
 	const want = "010a3a0a10c10000000000000000000000000000001010180320012a2007000000000000000000000000000000000000" +
@@ -115,7 +115,7 @@ func TestUnknownFieldsSurvive(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsMalformedInput(t *testing.T) {
 	msg := func(num protowire.Number, body []byte) []byte { return appendBytes([]byte{formatV1}, num, body) }
 	rec := func(m Member, more ...byte) []byte { return msg(mapMember, append(m.append(nil), more...)) }
 	bad := func(change func(*Member)) []byte {
@@ -138,7 +138,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"short ID":               msg(mapMember, appendBytes(nil, memberID, []byte("short"))),
 		"no ID":                  msg(mapMember, nil),
 		"field twice":            rec(member(1), protowire.AppendVarint(protowire.AppendTag(nil, memberWeight, protowire.VarintType), 100)...),
-		"zero field":             rec(member(1), protowire.AppendVarint(protowire.AppendTag(nil, memberSettled, protowire.VarintType), 0)...),
+		"zero field":             rec(member(1), protowire.AppendVarint(protowire.AppendTag(nil, memberInSync, protowire.VarintType), 0)...),
 		"weight 0":               bad(func(m *Member) { m.Weight = 0 }),
 		"state 0":                bad(func(m *Member) { m.State = 0 }),
 		"state 5":                bad(func(m *Member) { m.State = 5 }),
@@ -148,7 +148,7 @@ func TestDecodeRefuses(t *testing.T) {
 		"control character":      bad(func(m *Member) { m.Name = "n\n" }),
 		"not UTF-8":              bad(func(m *Member) { m.Zone = "\xff" }),
 		"boot counter":           bad(func(m *Member) { m.Boot = MaxBoot + 1 }),
-		"settled, removed":       bad(func(m *Member) { m.State = Removed; m.Settled = FullBits(1) }),
+		"settled, removed":       bad(func(m *Member) { m.State = Removed; m.InSync = FullBits(1) }),
 		"successor, not removed": bad(func(m *Member) { m.Successor = id(2) }),
 		"successor of itself":    bad(func(m *Member) { m.State = Removed; m.Successor = id(1) }),
 		"successor of zeros":     rec(member(1), appendBytes(nil, memberSuccessor, make([]byte, 16))...),
@@ -162,10 +162,10 @@ func TestDecodeRefuses(t *testing.T) {
 		"a start twice":          bad(func(m *Member) { m.Starts = []Start{{Version: 1<<32 | 1}, {Version: 1 << 32}} }),
 		"too many starts":        bad(func(m *Member) { m.Starts = make([]Start, MaxStarts+1) }),
 		"starts, removed":        bad(func(m *Member) { m.State = Removed; m.Starts = []Start{{Version: 1 << 32}} }),
-		"saved, removed":         bad(func(m *Member) { m.State = Removed; m.Saved = 1 }),
+		"saved, removed":         bad(func(m *Member) { m.State = Removed; m.SavedEpoch = 1 }),
 		"short successor":        rec(member(1), appendBytes(nil, memberSuccessor, []byte("short"))...),
-		"settled, zero byte":     bad(func(m *Member) { m.Settled = Bits{1, 0} }),
-		"settled, too many":      bad(func(m *Member) { m.Settled = Bits{}.With(65536) }),
+		"settled, zero byte":     bad(func(m *Member) { m.InSync = Bits{1, 0} }),
+		"settled, too many":      bad(func(m *Member) { m.InSync = Bits{}.With(65536) }),
 		"too much unknown":       bad(func(m *Member) { m.extra = string(appendBytes(nil, 99, make([]byte, MaxExtraBytes))) }),
 		"padded varint":          msg(mapMember, bytes.Replace(member(1).append(nil), []byte{memberWeight << 3, 100}, []byte{memberWeight << 3, 0xe4, 0}, 1)),
 		"too long":               make([]byte, MaxMapBytes+1),

@@ -7,11 +7,11 @@ import (
 	"starling/ring"
 )
 
-func TestDoubt(t *testing.T) {
+func TestPartitionsInDoubt(t *testing.T) {
 	whole := Map{Settings: settings()}
 	for n := range byte(3) {
 		r := member(n + 1)
-		r.Settled = FullBits(16)
+		r.InSync = FullBits(16)
 		whole = whole.With(r)
 	}
 	var view *ring.View
@@ -21,8 +21,8 @@ func TestDoubt(t *testing.T) {
 		if err == nil {
 			view, err = m.ViewFrom(view)
 		}
-		if err != nil || !slices.Equal(view.Doubts(), partitions) {
-			t.Fatalf("%s: %v are in doubt, want %v; %v", what, view.Doubts(), partitions, err)
+		if err != nil || !slices.Equal(view.PartitionsInDoubt(), partitions) {
+			t.Fatalf("%s: %v are in doubt, want %v; %v", what, view.PartitionsInDoubt(), partitions, err)
 		}
 	}
 	change := func(m Map, n byte, do func(*Member)) Map {
@@ -32,12 +32,12 @@ func TestDoubt(t *testing.T) {
 		return m.With(r)
 	}
 	damage := func(m Map, n byte, p int) Map {
-		return change(m, n, func(r *Member) { r.Settled = r.Settled.Without(p); r.LoseCopies() })
+		return change(m, n, func(r *Member) { r.InSync = r.InSync.Without(p); r.RecordDataLoss() })
 	}
-	refill := func(m Map, n byte, p int) Map { return change(m, n, func(r *Member) { r.Settle(view, p) }) }
+	refill := func(m Map, n byte, p int) Map { return change(m, n, func(r *Member) { r.MarkInSync(view, p) }) }
 
 	want("two have left", remove(whole, 2, 3))
-	removed := change(whole, 3, func(r *Member) { r.State = Removed; r.LoseCopies() })
+	removed := change(whole, 3, func(r *Member) { r.State = Removed; r.RecordDataLoss() })
 	want("one is removed", removed)
 	damaged := damage(whole, 2, 5)
 	want("one is damaged", damaged)

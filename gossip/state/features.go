@@ -12,7 +12,7 @@ import (
 	"starling/store/datatype"
 )
 
-// Errors about features, wrapped with their names and what to do.
+// Feature errors. They are wrapped with the feature names and a remedy.
 var (
 	// ErrFeatureOff means that some member runs a release without the feature.
 	ErrFeatureOff = errors.New("state: not all members have this feature")
@@ -20,21 +20,22 @@ var (
 	ErrNewerRelease = errors.New("state: the cluster needs a newer release")
 )
 
-// Features is a set of abilities that earlier releases lack. Each member announces its own
-// (Member.Features), and a feature is on while all members have it, running or not.
+// Features is a set of capabilities that earlier releases lack. Each member publishes the features
+// that it supports in Member.Features. A feature is enabled while all members support it, including
+// members that are down.
 type Features uint64
 
-// The features. Their bits are a wire and disk format: add new ones at the end, with a line
-// in featureNames.
+// The known features. Their bit positions are part of the wire and disk formats. Add new features
+// at the end, and add their names to featureNames.
 const (
 	RedisBuckets Features = 1 << iota
 	Backups
 	LinearizableBuckets
 
-	// Supported are all features of this build.
+	// Supported is the set of all features that this build supports.
 	Supported Features = 1<<iota - 1
-	// Permanent are those that leave data which a release without them would misread. Their
-	// first use is recorded by [Map.Require].
+	// Permanent is the set of features that write data which a release without them would misread.
+	// [Map.Require] records their first use.
 	Permanent = RedisBuckets | LinearizableBuckets
 )
 
@@ -60,7 +61,7 @@ func FeaturesOf(buckets bucket.Registry) (f Features) {
 // Has reports whether f includes all of o.
 func (f Features) Has(o Features) bool { return f&o == o }
 
-// All yields each feature of the set by itself, oldest first.
+// All iterates over the individual features in the set, oldest first.
 func (f Features) All() iter.Seq[Features] {
 	return func(yield func(Features) bool) {
 		for one := Features(1); one != 0; one <<= 1 {
@@ -71,7 +72,8 @@ func (f Features) All() iter.Seq[Features] {
 	}
 }
 
-// String lists the names. Features of later releases go by their numbers, counted from 1.
+// String returns the comma-separated feature names. Unknown features are shown by bit number,
+// counting from 1.
 func (f Features) String() string {
 	var names []string
 	for one := range f.All() {
@@ -84,9 +86,9 @@ func (f Features) String() string {
 	return strings.Join(names, ", ")
 }
 
-// Lacking returns the sorted names of the members that keep some of f off. Nobody keeps a
-// required feature off: a member without it cannot run.
-func (m Map) Lacking(f Features) (names []string) {
+// MembersLacking returns the sorted names of the members that lack any feature in f. Features that
+// the map already requires are ignored, because a member without them cannot run.
+func (m Map) MembersLacking(f Features) (names []string) {
 	for _, r := range m.Members {
 		if r.State != Removed && !r.Features.Has(f&^m.Required) {
 			names = append(names, r.Name)
@@ -96,16 +98,17 @@ func (m Map) Lacking(f Features) (names []string) {
 	return names
 }
 
-// CheckFeatures returns [ErrFeatureOff] unless all of f are on.
+// CheckFeatures returns [ErrFeatureOff] unless all features in f are enabled.
 func (m Map) CheckFeatures(f Features) error {
-	if names := m.Lacking(f); len(names) > 0 {
+	if names := m.MembersLacking(f); len(names) > 0 {
 		return fmt.Errorf("%w: to use %v, first upgrade or remove %s", ErrFeatureOff, f&^m.Required, strings.Join(names, ", "))
 	}
 	return nil
 }
 
-// Require returns a map that no build without f can decode, or [ErrFeatureOff]. This cannot be
-// undone. The map must be saved before anything is written that depends on f.
+// Require returns a map that only builds with the features f can decode, or [ErrFeatureOff] if a
+// member lacks one of them. This cannot be undone. The caller must save the map before writing any
+// data that depends on f.
 func (m Map) Require(f Features) (Map, error) {
 	if err := m.CheckFeatures(f); err != nil {
 		return Map{}, err
@@ -114,8 +117,8 @@ func (m Map) Require(f Features) (Map, error) {
 	return m, nil
 }
 
-// checkRequired looks at nothing but the required features of an encoded map: if this build
-// lacks one, the rest may well seem malformed.
+// checkRequired returns ErrNewerRelease if the encoded map requires a feature that this build
+// lacks. It runs before full decoding, because such a map may otherwise appear malformed.
 func checkRequired(b []byte) error {
 	if len(b) == 0 || b[0] != formatV1 {
 		return nil
@@ -128,8 +131,8 @@ func checkRequired(b []byte) error {
 		return nil
 	})
 	if err != nil || unknown == 0 {
-		return nil // decode reports what is malformed
+		return nil // decode reports malformed input
 	}
-	return fmt.Errorf("%w: it has used %v, whose data this release would misread: run the release that the other members run",
+	return fmt.Errorf("%w: the cluster has used %v, whose data this release would misread; run the same release as the other members",
 		ErrNewerRelease, unknown)
 }

@@ -34,7 +34,7 @@ func TestAFeatureIsOnWhileAllMembersHaveIt(t *testing.T) {
 	}
 }
 
-func TestADowngradeTurnsOffOnlyWhatIsNotRequired(t *testing.T) {
+func TestDowngradeDisablesOnlyOptionalFeatures(t *testing.T) {
 	m, err := Map{}.With(having(1, Supported)).Require(RedisBuckets)
 	if err != nil {
 		t.Fatal(err)
@@ -42,8 +42,8 @@ func TestADowngradeTurnsOffOnlyWhatIsNotRequired(t *testing.T) {
 	older := having(1, 0)
 	older.Version++
 	m = mustMerge(t, Map{}.With(older), m)
-	if m.Lacking(RedisBuckets) != nil || !slices.Equal(m.Lacking(Backups), []string{older.Name}) {
-		t.Errorf("%v lack the required feature, %v the other", m.Lacking(RedisBuckets), m.Lacking(Backups))
+	if m.MembersLacking(RedisBuckets) != nil || !slices.Equal(m.MembersLacking(Backups), []string{older.Name}) {
+		t.Errorf("%v lack the required feature, %v the other", m.MembersLacking(RedisBuckets), m.MembersLacking(Backups))
 	}
 }
 

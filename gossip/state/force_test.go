@@ -12,9 +12,9 @@ func held() Map {
 		r := member(n + 1)
 		switch n {
 		case 0:
-			r.Settled = FullBits(8)
+			r.InSync = FullBits(8)
 		case 1:
-			r.Settled = FullBits(16).Without(0, 1, 2, 3, 4, 5, 6, 7)
+			r.InSync = FullBits(16).Without(0, 1, 2, 3, 4, 5, 6, 7)
 		}
 		m = m.With(r)
 	}
@@ -31,7 +31,7 @@ func remove(m Map, members ...byte) Map {
 	return m
 }
 
-func TestForceMarksWhatLosesPartitions(t *testing.T) {
+func TestMarkForcedRequiresLostPartitions(t *testing.T) {
 	for _, tc := range []struct {
 		what   string
 		m      Map
@@ -46,25 +46,25 @@ func TestForceMarksWhatLosesPartitions(t *testing.T) {
 		{"removed with nothing after the last copies went", remove(held(), 1, 3), 3, []int{0, 1, 2, 3, 4, 5, 6, 7}, true},
 		{"a stranger", remove(held(), 1), 9, []int{0, 1, 2, 3, 4, 5, 6, 7}, false},
 	} {
-		if got := tc.m.Lost(); !reflect.DeepEqual(got, tc.lost) {
+		if got := tc.m.LostPartitions(); !reflect.DeepEqual(got, tc.lost) {
 			t.Errorf("%s: lost %v, want %v", tc.what, got, tc.lost)
 		}
-		after := tc.m.Force(id(tc.force))
-		if after.GivenUp() != tc.marked || tc.m.GivenUp() {
-			t.Errorf("%s: given up %v, want %v", tc.what, after.GivenUp(), tc.marked)
+		after := tc.m.MarkForced(id(tc.force))
+		if after.HasForcedRemoval() != tc.marked || tc.m.HasForcedRemoval() {
+			t.Errorf("%s: given up %v, want %v", tc.what, after.HasForcedRemoval(), tc.marked)
 		}
 		if !tc.marked && after.Hash() != tc.m.Hash() {
 			t.Errorf("%s: the map changed", tc.what)
 		}
-		if again := after.Force(id(tc.force)); again.Hash() != after.Hash() {
+		if again := after.MarkForced(id(tc.force)); again.Hash() != after.Hash() {
 			t.Errorf("%s: a second time changes the map again", tc.what)
 		}
 	}
 }
 
 // The mark stays whatever else is merged in: an older record of the member, a removal without force, or a successor.
-func TestTheMarkStays(t *testing.T) {
-	marked := remove(held(), 1).Force(id(1))
+func TestForcedFlagSurvivesMerges(t *testing.T) {
+	marked := remove(held(), 1).MarkForced(id(1))
 	replaced, err := held().Replace(id(1), id(3))
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestTheMarkStays(t *testing.T) {
 		"a replacement":          replaced,
 		"a record that is newer": held().With(newer),
 	} {
-		if m := mustMerge(t, marked, other); !m.GivenUp() || m.Hash() != mustMerge(t, other, marked).Hash() {
+		if m := mustMerge(t, marked, other); !m.HasForcedRemoval() || m.Hash() != mustMerge(t, other, marked).Hash() {
 			t.Errorf("%s: the mark is gone, or depends on the order", what)
 		}
 	}

@@ -6,26 +6,28 @@ import (
 	"starling/ring"
 )
 
-// A member that has lost its write-ahead log gives up its votes, keeps its data, and is filled
-// again like a new member. That restores every acknowledged write as long as a majority of the
-// owners is intact. Otherwise the partition waits for an administrator to accept the loss.
+// A member that has lost its write-ahead log clears its in-sync bits, keeps its data, and
+// bootstraps again like a new member. This restores every acknowledged write as long as a majority
+// of the owners is intact. Otherwise the partition is blocked until an administrator accepts the
+// loss.
 
-// LoseLog returns the map in which a member has given up all its votes because it lost its log.
-// The member's record must already have the Version under which the change is published.
-func (m Map) LoseLog(id ring.NodeID) Map {
+// WithLogLoss returns a map in which member id has cleared all of its in-sync bits because it lost
+// its write-ahead log. The member's record must already have the Version under which the change
+// will be published.
+func (m Map) WithLogLoss(id ring.NodeID) Map {
 	r, ok := m.Member(id)
-	if !ok || len(r.Settled) == 0 {
+	if !ok || len(r.InSync) == 0 {
 		return m
 	}
-	r.Settled, r.Losses.Behind, r.Losses.BehindAt = nil, r.Losses.Behind.With(r.Settled.List()...), r.Version
-	// Without a new epoch the old placement stamps would return with the votes, and a Paxos round
-	// could complete on a promise that the member has forgotten.
+	r.InSync, r.Losses.Behind, r.Losses.BehindAt = nil, r.Losses.Behind.With(r.InSync.List()...), r.Version
+	// Raise the epoch. Otherwise the old placement hashes would recur once the member is in sync
+	// again, and a Paxos round could complete using a promise that the member has lost.
 	r.Epoch = m.Epoch() + 1
 	return m.With(r)
 }
 
-// logLosses classifies the partitions of the map's view by the logs that their owners have lost.
-// It returns nil if none is affected beyond what a quorum tolerates.
+// logLosses classifies partitions by how many of their owners have lost their write-ahead log. v
+// must be the map's view. It returns nil if the quorums of all partitions are intact.
 func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 	var behind []Bits
 	members, lostDisk := 0, false
@@ -48,10 +50,11 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 			}
 		}
 		if affected > 0 && lostDisk {
-			// An owner that was removed, and whose successor is not filled yet, has lost its writes too.
+			// Also count removed owners whose successors have not finished bootstrapping, since
+			// their writes are lost too.
 			affected = max(affected, min(members, int(m.Settings.Replicas))-owners)
 		}
-		// A member whose place another has taken since no longer counts.
+		// Do not count a member whose position as an owner has since been taken by another node.
 		affected = min(affected, int(m.Settings.Replicas)-owners)
 		if affected < 2 && affected <= owners {
 			continue
@@ -66,7 +69,7 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 	return losses
 }
 
-// AcceptLogLosses returns the map in which all known losses of logs are accepted.
+// AcceptLogLosses returns a map in which all recorded write-ahead log losses are accepted.
 func (m Map) AcceptLogLosses() Map {
 	m.Members = slices.Clone(m.Members)
 	for i := range m.Members {
@@ -76,8 +79,9 @@ func (m Map) AcceptLogLosses() Map {
 	return m
 }
 
-// HasAcceptedLogLoss reports whether a member is still behind after a loss that an administrator
-// has accepted. Partitions without an owner may then start again from what the members have left.
+// HasAcceptedLogLoss reports whether any member is still catching up after a log loss that an
+// administrator has accepted. If so, partitions without an owner may be rebuilt from the data that
+// the members still have.
 func (m Map) HasAcceptedLogLoss() bool {
 	return slices.ContainsFunc(m.Members, func(r Member) bool {
 		return r.State != Removed && len(r.Losses.Behind) > 0 && r.Losses.BehindAt <= r.Losses.BehindAccepted

@@ -12,47 +12,51 @@ import (
 	"starling/store/bucket"
 )
 
-// Errors of this package, wrapped with what was found and what to do about it.
+// Errors returned by this package. They are wrapped with details and, where possible, a remedy.
 var (
-	// ErrForeignCluster: two maps are of different clusters.
+	// ErrForeignCluster means that two maps belong to different clusters.
 	ErrForeignCluster = errors.New("state: foreign cluster")
-	// ErrSettings: settings that a whole cluster must share differ, are missing, or are not known to this build.
-	ErrSettings = errors.New("state: cluster settings do not fit")
-	// ErrNameTaken: another member that is not removed has the name.
+	// ErrSettings means that the cluster-wide settings conflict, are missing, or are not supported
+	// by this build.
+	ErrSettings = errors.New("state: incompatible cluster settings")
+	// ErrNameTaken means that another member that has not been removed has the same name.
 	ErrNameTaken = errors.New("state: member name taken")
-	// ErrUnknownMember: no member, or more than one, is meant.
+	// ErrUnknownMember means that a name or ID matches no member, or matches more than one.
 	ErrUnknownMember = errors.New("state: unknown member")
-	// ErrTooManyMembers: a map would have more records, or more members, than MaxRecords or ring.MaxMembers.
+	// ErrTooManyMembers means that a map would exceed MaxRecords records or ring.MaxMembers
+	// members.
 	ErrTooManyMembers = errors.New("state: too many members")
-	// ErrTooManyBuckets: a map would have more records of buckets than bucket.MaxMerged.
+	// ErrTooManyBuckets means that a map would exceed bucket.MaxMerged bucket records.
 	ErrTooManyBuckets = errors.New("state: too many buckets")
-	// ErrInvalid: a record or the settings are out of bounds.
+	// ErrInvalid means that a member record, a change to it, or the settings are invalid.
 	ErrInvalid = errors.New("state: invalid")
-	// ErrMalformed: bytes are not the encoding of a map.
+	// ErrMalformed means that the input is not a valid encoding of a map.
 	ErrMalformed = errors.New("state: malformed map")
 )
 
-// HashVersion is the version of the key hash ([ring.Hash]) and of the placement that this build computes.
+// HashVersion is the version of the key hash ([ring.Hash]) and the placement algorithm that this
+// build implements.
 const HashVersion = 1
 
 // Lifecycle is a member's state. It only moves forward.
 type Lifecycle uint8
 
-// The states of a member. The zero Lifecycle is none of them.
+// The lifecycle states, in order. The zero Lifecycle is invalid.
 const (
-	// Joining members are targets but do not hold all that they own yet.
+	// Joining members are placement targets, but have not finished bootstrapping their partitions.
 	Joining Lifecycle = iota + 1
-	// Active members are targets.
+	// Active members are placement targets and have finished joining.
 	Active
-	// Leaving members are no targets; they serve what they still hold.
+	// Leaving members are no longer placement targets, but continue to serve the data that they
+	// still hold.
 	Leaving
-	// Removed members are gone for ever, and so is their ID.
+	// Removed members have left permanently. Their IDs cannot be reused.
 	Removed
 )
 
 var lifecycleNames = [...]string{Joining: "joining", Active: "active", Leaving: "leaving", Removed: "removed"}
 
-// String is the state's name in the API.
+// String returns the name that the API uses for the state.
 func (l Lifecycle) String() string {
 	if l.Valid() {
 		return lifecycleNames[l]
@@ -60,62 +64,70 @@ func (l Lifecycle) String() string {
 	return fmt.Sprintf("lifecycle(%d)", uint8(l))
 }
 
-// Valid says whether l is one of the four states.
+// Valid reports whether l is one of the four defined states.
 func (l Lifecycle) Valid() bool { return l >= Joining && l <= Removed }
 
-// Member is one member's record.
+// Member is the cluster map's record of one member.
 type Member struct {
 	// ID is the UUID of the member's store.
 	ID ring.NodeID
-	// Name is the label people know the member by, unique among members that are not removed.
+	// Name is the member's human-readable name. It is unique among members that have not been
+	// removed.
 	Name string
-	// RPC, HTTP and Gossip are the host:port addresses that others reach the member at.
+	// RPC, HTTP and Gossip are the member's advertised host:port addresses.
 	RPC, HTTP, Gossip string
-	// Zone is the failure domain, Weight the relative share of the data; see [ring.Member].
+	// Zone is the member's failure domain, and Weight is its relative share of the data. See
+	// [ring.Member].
 	Zone   string
 	Weight uint32
-	// State is moved forward by anyone.
+	// State is the member's lifecycle state. Any node may advance it.
 	State Lifecycle
-	// Boot is how often the member's store was opened.
+	// Boot is the number of times that the member's store has been opened.
 	Boot uint64
-	// Version is Boot<<32 | n, raised by the owner with each change of its record.
+	// Version is Boot<<32 | n. The member increments n each time it changes its record.
 	Version uint64
-	// Settled are the partitions that the member holds completely.
-	Settled Bits
-	// Filling are the partitions that the member has announced it may settle, and FillingAt identifies the
-	// announcement. See [Member.AnnounceFilling].
-	Filling   Bits
-	FillingAt uint64
-	// Epoch is the highest that the member has raised; see [Map.Epoch]. It only grows.
+	// InSync is the set of partitions that the member holds completely.
+	InSync Bits
+	// Bootstrapping is the set of partitions that the member has announced it is copying, and
+	// BootstrapVersion identifies that announcement. See [Member.AnnounceBootstrap].
+	Bootstrapping    Bits
+	BootstrapVersion uint64
+	// Epoch is the highest epoch that was set through this record. It never decreases. See
+	// [Map.Epoch].
 	Epoch uint64
-	// Successor is the member that was given this one's slot in the ring (see [ring.Member]), zero if there is none. Anyone
-	// writes it, with State Removed; of two successors the one of the higher ID stays.
+	// Successor is the member that took over this member's ring slot (see [ring.Member]), or zero
+	// if there is none. Any node may set it when it sets State to Removed. If two successors
+	// conflict, the higher ID wins.
 	Successor ring.NodeID
-	// Forced: the member was removed by force, with the last complete copy of partitions; see [Map.Force]. Anyone sets it,
-	// with State Removed, and nobody takes it back.
+	// Forced is true if the member was removed by force, leaving some partitions without an in-sync
+	// replica (see [Map.MarkForced]). Any node may set it on a removed member. It is never unset.
 	Forced bool
-	// Starts are the latest starts of the member's store that others have heard of, the last one first, [MaxStarts] at most.
-	// The member enters them; none is taken out by a merge but for a later one.
+	// Starts lists the member's most recent process starts that were published to other nodes,
+	// newest first and at most [MaxStarts]. Only the member adds entries. A merge drops an entry
+	// only to make room for a newer one.
 	Starts []Start
-	// Saved is an epoch that the member is known to have on disk: nobody else purges a key before. Anyone raises it.
-	Saved uint64
-	// Features are those of the release that the member last ran.
+	// SavedEpoch is an epoch that the member is known to have persisted. Other nodes record it
+	// before they purge keys. Any node may raise it.
+	SavedEpoch uint64
+	// Features is the set of features supported by the release that the member last ran.
 	Features Features
-	// Losses are what puts the keys of linearizable buckets in doubt.
+	// Losses records data loss that puts the keys of linearizable buckets in doubt.
 	Losses Losses
 	// Prepared holds the new incarnations of buckets that the member is about to commit. Only the member
 	// writes it. See [bucket.Prepared].
 	Prepared bucket.Registry
 
-	// extra holds the encoded fields of a newer release.
+	// extra holds the encoding of unknown fields written by a newer release.
 	extra string
 }
 
-// Settings are fixed when a cluster is created and the same on all its nodes. The zero Settings mean: no cluster yet.
+// Settings are fixed when a cluster is created and are identical on all of its nodes. The zero
+// value means that the node has not joined a cluster yet.
 type Settings struct {
-	// Cluster is random and tells clusters apart.
+	// Cluster is the randomly generated cluster ID.
 	Cluster [16]byte
-	// Partitions is Q, Replicas is N, as in [ring.Config].
+	// Partitions is the partition count Q, and Replicas is the replication factor N. See
+	// [ring.Config].
 	Partitions, Replicas uint32
 	// HashVersion is the cluster's [HashVersion].
 	HashVersion uint32
@@ -125,15 +137,15 @@ type Settings struct {
 	extra string
 }
 
-// IsZero says whether there is no cluster yet.
+// IsZero reports whether s is the zero value, which means that there is no cluster yet.
 func (s Settings) IsZero() bool { return s == Settings{} }
 
-// Ring are the settings that placement depends on.
+// Ring returns the settings that affect placement.
 func (s Settings) Ring() ring.Config {
 	return ring.Config{Partitions: int(s.Partitions), Replicas: int(s.Replicas)}
 }
 
-// String shows the settings without the secret.
+// String formats the settings without the secret.
 func (s Settings) String() string {
 	if s.IsZero() {
 		return "no cluster"
@@ -142,27 +154,28 @@ func (s Settings) String() string {
 		s.Cluster, s.Partitions, s.Replicas, s.HashVersion)
 }
 
-// GoString is String, so that %#v does not show the secret either.
+// GoString returns the same text as String, so that %#v does not reveal the secret.
 func (s Settings) GoString() string { return s.String() }
 
-// Map is the cluster map. Members are sorted by ID, unique. The zero Map is that of a node without a cluster.
+// Map is the cluster map. Members is sorted by ID and has no duplicates. A node that has not joined
+// a cluster has the zero Map.
 type Map struct {
 	Settings Settings
 	Members  []Member
-	// Buckets is what is known of buckets, nil if that is nothing. Placement does not depend on it.
+	// Buckets is the bucket registry, or nil if it is empty. It does not affect placement.
 	Buckets bucket.Registry
-	// Required are the [Permanent] features that have been used. The set only grows.
+	// Required is the set of [Permanent] features that the cluster has used. It only grows.
 	Required Features
 }
 
-// NewCluster is the map of a brand-new cluster: its first member is active and holds every partition. A zero Version
-// of self becomes the first of its boot.
+// NewCluster returns the map of a new cluster whose only member, self, is active and in sync for
+// every partition. If self.Version is zero, it is set to FirstVersion(self.Boot).
 func NewCluster(s Settings, self Member) (Map, error) {
 	if err := s.Validate(); err != nil {
 		return Map{}, err
 	}
 	self.State = Active
-	self.Settled = FullBits(int(s.Partitions))
+	self.InSync = FullBits(int(s.Partitions))
 	if self.Version == 0 {
 		self.Version = FirstVersion(self.Boot)
 	}
@@ -172,11 +185,13 @@ func NewCluster(s Settings, self Member) (Map, error) {
 	return Map{Settings: s}.With(self), nil
 }
 
-// FirstVersion is the first Version that a member writes after its store's given start.
+// FirstVersion returns the first Version that a member uses after starting with the given boot
+// counter.
 func FirstVersion(boot uint64) uint64 { return boot<<32 | 1 }
 
-// Epoch is the highest epoch that any member ever raised. Placement stamps depend on it, so requests that set out below
-// an epoch are refused above it: who has heard from every member that it is above an epoch knows that none are left.
+// Epoch returns the highest epoch in any member's record. Placement hashes include the epoch, so a
+// replica rejects requests that were routed under an earlier one. Once every member has reported a
+// newer epoch, no request from an earlier epoch can still take effect.
 func (m Map) Epoch() (epoch uint64) {
 	for _, r := range m.Members {
 		epoch = max(epoch, r.Epoch)
@@ -194,7 +209,7 @@ func (m Map) Prepared() (all bucket.Prepared) {
 	return all
 }
 
-// Member is the record of id.
+// Member returns the record with the given ID, and whether it exists.
 func (m Map) Member(id ring.NodeID) (Member, bool) {
 	if i, ok := m.index(id); ok {
 		return m.Members[i], true
@@ -206,10 +221,10 @@ func (m Map) index(id ring.NodeID) (int, bool) {
 	return slices.BinarySearchFunc(m.Members, id, func(r Member, id ring.NodeID) int { return r.ID.Compare(id) })
 }
 
-// With is the map with r in place of the record of the same ID. It does not merge: the caller answers for r being a
-// step forward.
+// With returns a map in which r is added or replaces the record with the same ID. It does not merge
+// the records, so the caller must ensure that r is newer.
 func (m Map) With(r Member) Map {
-	r = r.normal()
+	r = r.normalized()
 	i, ok := m.index(r.ID)
 	members := make([]Member, 0, len(m.Members)+1)
 	members = append(members, m.Members[:i]...)
@@ -221,17 +236,18 @@ func (m Map) With(r Member) Map {
 	return m
 }
 
-// CheckName is ErrNameTaken if a member other than id, not removed, is called name.
+// CheckName returns [ErrNameTaken] if a non-removed member other than id has the given name.
 func (m Map) CheckName(name string, id ring.NodeID) error {
-	if r, taken := m.Holder(name, id); taken {
+	if r, taken := m.OtherMemberNamed(name, id); taken {
 		return fmt.Errorf("%w: %q is the %v member %v at %s: choose another name",
 			ErrNameTaken, name, r.State, r.ID, r.RPC)
 	}
 	return nil
 }
 
-// Holder is the member other than id, not removed, that is called name.
-func (m Map) Holder(name string, id ring.NodeID) (Member, bool) {
+// OtherMemberNamed returns the non-removed member other than id that has the given name, if there
+// is one.
+func (m Map) OtherMemberNamed(name string, id ring.NodeID) (Member, bool) {
 	i := slices.IndexFunc(m.Members, func(r Member) bool {
 		return r.Name == name && r.ID != id && r.State != Removed
 	})
@@ -241,45 +257,46 @@ func (m Map) Holder(name string, id ring.NodeID) (Member, bool) {
 	return m.Members[i], true
 }
 
-// Hash is the XXH64 of the map's encoding.
+// Hash returns the XXH64 of the map's encoding.
 func (m Map) Hash() uint64 {
 	d := xxhash.New()
-	m.encode(func(part []byte) { _, _ = d.Write(part) }) // which never fails
+	m.encode(func(part []byte) { _, _ = d.Write(part) }) // writes to a Digest never fail
 	return d.Sum64()
 }
 
-// LayoutHash is a hash of what decides who owns which partition. Unlike [Map.Hash] it does not
-// change with purges, restarts or buckets, so on an ordinary day all members have the same.
+// LayoutHash returns a hash of the fields that determine partition ownership. Unlike [Map.Hash], it
+// is not affected by purges, restarts or bucket changes, so it is normally the same on all members.
 func (m Map) LayoutHash() uint64 {
 	layout := Map{Settings: m.Settings, Members: make([]Member, len(m.Members))}
 	for i, r := range m.Members {
-		layout.Members[i] = Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, State: r.State, Settled: r.Settled, Filling: r.Filling, Successor: r.Successor}
+		layout.Members[i] = Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, State: r.State, InSync: r.InSync, Bootstrapping: r.Bootstrapping, Successor: r.Successor}
 	}
 	return layout.Hash()
 }
 
-// AnnounceFilling sets Filling to the partitions that the member has to fill under a view, in a change to its own
-// record. This withdraws the partitions of which it is no longer a target. "Why reads meet writes" in package ring
-// explains why a member must announce a partition before it settles it.
-func (r *Member) AnnounceFilling(v *ring.View) {
-	partitions := v.ToFill(r.ID)
-	if slices.ContainsFunc(partitions, func(p int) bool { return !r.Filling.Get(p) }) {
-		r.FillingAt = r.Version + 1
+// AnnounceBootstrap sets Bootstrapping to the partitions that the member must bootstrap under view
+// v, which withdraws any partition for which it is no longer a target. A member may call it only
+// while changing its own record. "Why read and write quorums overlap" in package ring explains why
+// a member must announce a partition before marking it in sync.
+func (r *Member) AnnounceBootstrap(v *ring.View) {
+	partitions := v.PartitionsToBootstrap(r.ID)
+	if slices.ContainsFunc(partitions, func(p int) bool { return !r.Bootstrapping.Get(p) }) {
+		r.BootstrapVersion = r.Version + 1
 	}
-	r.Filling = Bits{}.With(partitions...)
+	r.Bootstrapping = Bits{}.With(partitions...)
 }
 
-// normal drops what a removed member has no use for.
-func (r Member) normal() Member {
+// normalized returns r with the fields cleared that do not apply to a removed member.
+func (r Member) normalized() Member {
 	if r.State == Removed {
-		r.Settled, r.Starts, r.Saved = nil, nil, 0
+		r.InSync, r.Starts, r.SavedEpoch = nil, nil, 0
 	}
 	return r
 }
 
-// Find is the member that an administrator means by nameOrID: an ID as ring.NodeID writes it, or a name. A removed
-// member's name counts only if no other member has it. If no member is meant, or several are, the error is
-// ErrUnknownMember and lists those there are.
+// Find returns the member identified by nameOrID, which is a hexadecimal node ID or a member name.
+// A removed member matches by name only if no current member has that name. If there is no match or
+// more than one, Find returns [ErrUnknownMember] with a list of the candidates.
 func (m Map) Find(nameOrID string) (Member, error) {
 	if id, err := ring.ParseNodeID(nameOrID); err == nil {
 		if r, ok := m.Member(id); ok {
@@ -303,28 +320,28 @@ func (m Map) Find(nameOrID string) (Member, error) {
 	case 1:
 		return present[0], nil
 	case 0:
-		return Member{}, fmt.Errorf("%w: %q: there are %s", ErrUnknownMember, nameOrID, m.names())
+		return Member{}, fmt.Errorf("%w: %q: the members are %s", ErrUnknownMember, nameOrID, m.formatCurrentMembers())
 	default:
-		return Member{}, fmt.Errorf("%w: %q is the name of %s: give the ID", ErrUnknownMember, nameOrID, list(present))
+		return Member{}, fmt.Errorf("%w: %q matches %s: specify the member by ID", ErrUnknownMember, nameOrID, formatMembers(present))
 	}
 }
 
-// names lists the members that are not removed.
-func (m Map) names() string {
+// formatCurrentMembers lists the non-removed members for an error message.
+func (m Map) formatCurrentMembers() string {
 	var present []Member
 	for _, r := range m.Members {
 		if r.State != Removed {
 			present = append(present, r)
 		}
 	}
-	return list(present)
+	return formatMembers(present)
 }
 
-// maxListed bounds the members that an error lists.
+// maxListed is the maximum number of members listed in an error message.
 const maxListed = 32
 
-// list names members with their IDs and states.
-func list(members []Member) string {
+// formatMembers lists the members' names, IDs and states for an error message.
+func formatMembers(members []Member) string {
 	if len(members) == 0 {
 		return "none"
 	}
@@ -342,12 +359,13 @@ func list(members []Member) string {
 	return b.String()
 }
 
-// Lost lists, ascending, the partitions that no member has settled: none of those that are left holds them completely.
-func (m Map) Lost() (partitions []int) {
+// LostPartitions returns, in ascending order, the partitions for which no member has an in-sync
+// replica.
+func (m Map) LostPartitions() (partitions []int) {
 	held := make(Bits, (m.Settings.Partitions+7)/8)
 	for _, r := range m.Members {
-		for i := range min(len(held), len(r.Settled)) {
-			held[i] |= r.Settled[i]
+		for i := range min(len(held), len(r.InSync)) {
+			held[i] |= r.InSync[i]
 		}
 	}
 	for p := range int(m.Settings.Partitions) {
@@ -358,27 +376,31 @@ func (m Map) Lost() (partitions []int) {
 	return partitions
 }
 
-// Force is the map in which the removal of a member is marked as one by force, if the member is removed and some partitions
-// are [Map.Lost]; else the map is unchanged. It is no matter whose complete copy of those was the last: who removes a
-// member by force gives up what nobody has.
-func (m Map) Force(id ring.NodeID) Map {
+// MarkForced returns a map in which the removal of member id is marked as forced. It returns m
+// unchanged if the member is not removed or there are no [Map.LostPartitions]. The member need not
+// have held the last replica: a forced removal accepts the loss of every partition that has no
+// in-sync replica.
+func (m Map) MarkForced(id ring.NodeID) Map {
 	r, _ := m.Member(id)
-	if r.State != Removed || r.Forced || len(m.Lost()) == 0 {
+	if r.State != Removed || r.Forced || len(m.LostPartitions()) == 0 {
 		return m
 	}
 	r.Forced = true
 	return m.With(r)
 }
 
-// GivenUp says whether a removal was marked by [Map.Force]. Once it is so it stays so, in every map that comes after. Then
-// members may begin again, with what is left, with partitions that are [Map.Lost].
-func (m Map) GivenUp() bool {
+// HasForcedRemoval reports whether any removal was marked by [Map.MarkForced]. The mark is never
+// unset. Once it is set, members may rebuild [Map.LostPartitions] from whatever data remains.
+func (m Map) HasForcedRemoval() bool {
 	return slices.ContainsFunc(m.Members, func(r Member) bool { return r.Forced })
 }
 
-// Replace is the map in which dead is removed and successor has its slot, in a new epoch. If it is so already, the map is unchanged. It is
-// ErrUnknownMember if the map lacks one of them, and ErrInvalid if dead has another successor, or if successor is dead itself, is no
-// target, or has the slot of another member that is gone.
+// Replace returns a map with a new epoch in which dead is removed and successor has its ring slot.
+// It returns m unchanged if this replacement has already been made.
+//
+// It returns [ErrUnknownMember] if either member is missing. It returns [ErrInvalid] if dead
+// already has a different successor, or if successor equals dead, is leaving or removed, or has
+// already replaced another member.
 func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 	old, ok := m.Member(dead)
 	if !ok {
@@ -395,24 +417,24 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 		return m, nil
 	}
 	if !old.Successor.IsZero() {
-		return Map{}, fmt.Errorf("%w: %s (%v) was replaced by %v already", ErrInvalid, old.Name, dead, old.Successor)
+		return Map{}, fmt.Errorf("%w: %s (%v) was already replaced by %v", ErrInvalid, old.Name, dead, old.Successor)
 	}
 	if next.State >= Leaving {
-		return Map{}, fmt.Errorf("%w: %s (%v) is %v and cannot replace another", ErrInvalid, next.Name, successor, next.State)
+		return Map{}, fmt.Errorf("%w: %s (%v) is %v and cannot replace another member", ErrInvalid, next.Name, successor, next.State)
 	}
 	if before, ok := m.predecessors()[successor]; ok {
-		return Map{}, fmt.Errorf("%w: %s (%v) replaced %v already", ErrInvalid, next.Name, successor, before)
+		return Map{}, fmt.Errorf("%w: %s (%v) has already replaced %v", ErrInvalid, next.Name, successor, before)
 	}
 	old.State, old.Successor, old.Epoch = Removed, successor, m.Epoch()+1
-	old.LoseCopies()
+	old.RecordDataLoss()
 	return m.With(old), nil
 }
 
-// predecessors are, by successor, the removed members that successors replaced. Where nodes that did not know of each other named
-// one successor for several members, that of the lowest ID counts.
+// predecessors maps each successor to the removed member that it replaced. If concurrent changes
+// named the same successor for several members, the member with the lowest ID is used.
 func (m Map) predecessors() map[ring.NodeID]ring.NodeID {
 	before := map[ring.NodeID]ring.NodeID{}
-	for _, r := range m.Members { // by ID
+	for _, r := range m.Members { // in ID order
 		if _, known := before[r.Successor]; !known && !r.Successor.IsZero() {
 			before[r.Successor] = r.ID
 		}
@@ -420,10 +442,12 @@ func (m Map) predecessors() map[ring.NodeID]ring.NodeID {
 	return before
 }
 
-// slot is what the ring ranks the member by that is not removed: zero, which means its ID, or the ID of the first in the
-// line of those that replaced each other up to it. The walk back ends, and no two members have one slot: a member
-// names one successor, and one that is not removed names none. So a line that ran in a circle could not lead out of it, and two
-// that began with one member would be one.
+// slot returns the ring slot of the non-removed member id: the ID of the first member in the chain
+// of replacements that leads to id, or zero (meaning its own ID) if it replaced no member.
+//
+// The loop terminates and slots are unique, because each member has at most one successor and a
+// non-removed member has none. A cycle therefore cannot lead to id, and two chains that start at
+// the same member are identical.
 func slot(id ring.NodeID, before map[ring.NodeID]ring.NodeID) (first ring.NodeID) {
 	for {
 		earlier, ok := before[id]
@@ -434,12 +458,14 @@ func slot(id ring.NodeID, before map[ring.NodeID]ring.NodeID) (first ring.NodeID
 	}
 }
 
-// View is the placement that the map stands for: joining and active members are targets, leaving ones are ranked but
-// no targets, removed ones are left out. It is ErrSettings for a map without a cluster.
+// View computes the placement that the map describes. Joining and active members are targets,
+// leaving members are ranked but are not targets, and removed members are excluded. It returns
+// [ErrSettings] if the map has no valid settings.
 func (m Map) View() (*ring.View, error) { return m.ViewFrom(nil) }
 
-// ViewFrom is View, computed from the view of an earlier map (or nil): placing the members anew, the expensive part,
-// is skipped if nothing that placement depends on has changed, as when only settled bits did.
+// ViewFrom is like View, but reuses prev, the view of an earlier map, which may be nil. It skips
+// the expensive step of rebuilding the ring if the ring's inputs are unchanged, for example when
+// only in-sync bits have changed.
 func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 	if err := m.Settings.Validate(); err != nil {
 		return nil, err
@@ -454,20 +480,20 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 			return nil, err
 		}
 	}
-	v := ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) ring.Holdings {
+	v := ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) ring.MemberPartitions {
 		i, _ := m.index(id)
 		member := &m.Members[i]
-		return ring.Holdings{Settled: member.Settled, Filling: member.Filling, Announcement: member.FillingAt}
+		return ring.MemberPartitions{InSync: member.InSync, Bootstrapping: member.Bootstrapping, Announcement: member.BootstrapVersion}
 	})
-	return v.WithDoubts(m.inDoubt(v)).WithLogLosses(m.logLosses(v)), nil
+	return v.WithPartitionsInDoubt(m.partitionsInDoubt(v)).WithLogLosses(m.logLosses(v)), nil
 }
 
-// SameRing says whether both maps place partitions alike, whatever their settled bits.
+// SameRing reports whether both maps produce the same ring. In-sync bits are ignored.
 func (m Map) SameRing(o Map) bool {
 	return m.Settings.Ring() == o.Settings.Ring() && slices.Equal(m.ringMembers(), o.ringMembers())
 }
 
-// ringMembers are the members that placement ranks, sorted by ID as the map is.
+// ringMembers returns the non-removed members as input for ring.New, sorted by ID.
 func (m Map) ringMembers() []ring.Member {
 	before := m.predecessors()
 	members := make([]ring.Member, 0, len(m.Members))

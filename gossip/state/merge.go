@@ -13,19 +13,23 @@ import (
 	"starling/store/bucket"
 )
 
-// Merge is the map that knows all that a and b know: of each record the furthest State, the highest Epoch, the
-// Successor of the highest ID, the mark of a forced removal if either has it, the latest of all Starts, the highest Saved, and
-// the owner's latest Version; of the buckets what [bucket.Merge] says; and the features that either requires.
-// Two contents under one Version, which only a copied data directory can produce, are settled by comparing their
-// bytes. Zero settings take the other's; others must be equal, else ErrForeignCluster or ErrSettings. Merge is
-// idempotent, commutative and associative. The result shares memory with a and b.
+// Merge combines two maps. For each member, it keeps the most advanced State, the highest Epoch,
+// SavedEpoch and Successor, the Forced flag if either side has it, the newest Starts, and the
+// member-written fields with the highest Version. Different contents with the same Version, which
+// only a copied data directory can produce, are ordered bytewise. Buckets are merged with
+// [bucket.Merge], and the required features are the union of both sides.
+//
+// If one map has zero settings, the other's are used. Otherwise the settings must be equal, or
+// Merge returns [ErrForeignCluster] or [ErrSettings].
+//
+// Merge is idempotent, commutative and associative. The result shares memory with a and b.
 func Merge(a, b Map) (Map, error) {
 	s, err := mergeSettings(a.Settings, b.Settings)
 	if err != nil {
 		return Map{}, err
 	}
 	m := Map{Settings: s, Members: mergeMembers(a.Members, b.Members), Buckets: bucket.Merge(a.Buckets, b.Buckets), Required: a.Required | b.Required}
-	if err := m.check(); err != nil {
+	if err := m.checkLimits(); err != nil {
 		return Map{}, err
 	}
 	return m, nil
@@ -38,18 +42,16 @@ func mergeSettings(a, b Settings) (Settings, error) {
 	case a.IsZero():
 		return b, nil
 	case a.Cluster != b.Cluster:
-		return Settings{}, fmt.Errorf("%w: one side is of cluster %x, the other of cluster %x: "+
-			"correct the join addresses, or start the node that should move with an empty data directory",
+		return Settings{}, fmt.Errorf("%w: one node belongs to cluster %x and the other to cluster %x: correct the join addresses, or restart the node that should change clusters with an empty data directory",
 			ErrForeignCluster, a.Cluster, b.Cluster)
 	default:
-		return Settings{}, fmt.Errorf("%w: cluster %x has %s on one side and %s on the other: "+
-			"start the node that is wrong with an empty data directory and the settings of the cluster",
-			ErrSettings, a.Cluster, a.terms(b), b.terms(a))
+		return Settings{}, fmt.Errorf("%w: cluster %x has %s on one node and %s on the other: restart the misconfigured node with an empty data directory and the cluster's settings",
+			ErrSettings, a.Cluster, a.describeDiff(b), b.describeDiff(a))
 	}
 }
 
-// terms lists what differs from o. The secret is only named.
-func (s Settings) terms(o Settings) string {
+// describeDiff lists the settings of s that differ from o. It never includes the secret's value.
+func (s Settings) describeDiff(o Settings) string {
 	var list []byte
 	add := func(differs bool, format string, args ...any) {
 		if !differs {
@@ -64,25 +66,25 @@ func (s Settings) terms(o Settings) string {
 	add(s.Replicas != o.Replicas, "%d replicas", s.Replicas)
 	add(s.HashVersion != o.HashVersion, "hash version %d", s.HashVersion)
 	add(s.Secret != o.Secret, "one secret")
-	add(s.extra != o.extra, "%d bytes of settings of a newer release", len(s.extra))
+	add(s.extra != o.extra, "%d bytes of settings from a newer release", len(s.extra))
 	return string(list)
 }
 
-// mergeMembers zips two sorted lists.
+// mergeMembers merges two member lists that are sorted by ID.
 func mergeMembers(a, b []Member) []Member {
 	merged := make([]Member, 0, max(len(a), len(b)))
 	for len(a) > 0 && len(b) > 0 {
 		switch c := a[0].ID.Compare(b[0].ID); {
 		case c < 0:
-			merged, a = append(merged, a[0].normal()), a[1:]
+			merged, a = append(merged, a[0].normalized()), a[1:]
 		case c > 0:
-			merged, b = append(merged, b[0].normal()), b[1:]
+			merged, b = append(merged, b[0].normalized()), b[1:]
 		default:
 			merged, a, b = append(merged, mergeMember(a[0], b[0])), a[1:], b[1:]
 		}
 	}
 	for _, r := range slices.Concat(a, b) {
-		merged = append(merged, r.normal())
+		merged = append(merged, r.normalized())
 	}
 	if len(merged) == 0 {
 		return nil
@@ -99,15 +101,16 @@ func mergeMember(a, b Member) Member {
 	r.Forced = a.Forced || b.Forced
 	r.Losses.Lost, r.Losses.Accepted = max(a.Losses.Lost, b.Losses.Lost), max(a.Losses.Accepted, b.Losses.Accepted)
 	r.Losses.BehindAccepted = max(a.Losses.BehindAccepted, b.Losses.BehindAccepted)
-	r.Starts, r.Saved = mergeStarts(a.Starts, b.Starts), max(a.Saved, b.Saved)
+	r.Starts, r.SavedEpoch = mergeStarts(a.Starts, b.Starts), max(a.SavedEpoch, b.SavedEpoch)
 	if r.Successor = a.Successor; r.Successor.Compare(b.Successor) < 0 {
 		r.Successor = b.Successor
 	}
-	return r.normal()
+	return r.normalized()
 }
 
-// compareOwned orders two versions of the owner-written part of one record. The settled bits come last: a removal
-// drops them, and must not change the order of what is left, or Merge would not be associative.
+// compareOwned orders two versions of a record by the fields that only the member writes. InSync
+// must be compared last: a removal clears it, and if that changed the order of the other fields,
+// Merge would not be associative.
 func compareOwned(a, b Member) int {
 	if c := cmp.Compare(a.Version, b.Version); c != 0 {
 		return c
@@ -115,10 +118,10 @@ func compareOwned(a, b Member) int {
 	if c := compareLabels(a, b); c != 0 {
 		return c
 	}
-	return bytes.Compare(a.Settled, b.Settled)
+	return bytes.Compare(a.InSync, b.InSync)
 }
 
-// compareLabels orders the owner-written fields other than Version and Settled.
+// compareLabels orders two records by the member-written fields other than Version and InSync.
 func compareLabels(a, b Member) int {
 	return cmp.Or(
 		cmp.Compare(a.Boot, b.Boot),
@@ -129,46 +132,47 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.Zone, b.Zone),
 		cmp.Compare(a.Weight, b.Weight),
 		cmp.Compare(a.Features, b.Features),
-		cmp.Compare(a.Losses.DoubtedAt, b.Losses.DoubtedAt),
-		bytes.Compare(a.Losses.Doubted, b.Losses.Doubted),
+		cmp.Compare(a.Losses.InDoubtAt, b.Losses.InDoubtAt),
+		bytes.Compare(a.Losses.InDoubt, b.Losses.InDoubt),
 		bytes.Compare(a.Prepared.Append(nil), b.Prepared.Append(nil)),
 		cmp.Compare(a.Losses.BehindAt, b.Losses.BehindAt),
 		bytes.Compare(a.Losses.Behind, b.Losses.Behind),
-		cmp.Compare(a.FillingAt, b.FillingAt),
-		bytes.Compare(a.Filling, b.Filling),
+		cmp.Compare(a.BootstrapVersion, b.BootstrapVersion),
+		bytes.Compare(a.Bootstrapping, b.Bootstrapping),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
 
-// Bounds of a map.
+// Limits on a map.
 const (
-	// MaxRecords is the number of records, removed members included. Members that are not removed are bounded by
-	// ring.MaxMembers.
+	// MaxRecords is the maximum number of member records, including removed members. The number of
+	// non-removed members is limited to ring.MaxMembers.
 	MaxRecords = 4096
-	// MaxNameBytes bounds Name and Zone.
+	// MaxNameBytes is the maximum length of a member's Name and Zone.
 	MaxNameBytes = 128
-	// MaxAddressBytes bounds RPC, HTTP and Gossip.
+	// MaxAddressBytes is the maximum length of a member's RPC, HTTP and Gossip addresses.
 	MaxAddressBytes = 220
-	// MaxExtraBytes bounds the unknown fields of one record, and of the settings.
+	// MaxExtraBytes is the maximum total size of the unknown fields in one record or in the
+	// settings.
 	MaxExtraBytes = 4096
-	// MaxBoot bounds the boot counter, so that Boot<<32|n fits in 64 bits.
+	// MaxBoot is the largest boot counter for which Boot<<32|n fits in 64 bits.
 	MaxBoot = 1<<32 - 1
-	// MaxMapBytes bounds the encoding of a map.
+	// MaxMapBytes is the maximum size of an encoded map.
 	MaxMapBytes = 32 << 20
 )
 
-// Validate is ErrSettings if this build cannot serve a cluster with these settings.
+// Validate returns [ErrSettings] if this build cannot serve a cluster with these settings.
 func (s Settings) Validate() error {
 	switch {
 	case s.IsZero():
-		return fmt.Errorf("%w: there are none: create a cluster or join one", ErrSettings)
+		return fmt.Errorf("%w: settings are missing: create a cluster or join one", ErrSettings)
 	case s.Cluster == [16]byte{}:
 		return fmt.Errorf("%w: the cluster ID is zero", ErrSettings)
 	case s.HashVersion != HashVersion:
-		return fmt.Errorf("%w: cluster %x hashes keys by version %d, this build knows version %d: run a release that knows it",
+		return fmt.Errorf("%w: cluster %x uses key hash version %d, but this build supports version %d: run a release that supports the cluster's version",
 			ErrSettings, s.Cluster, s.HashVersion, HashVersion)
 	case len(s.extra) > MaxExtraBytes:
-		return fmt.Errorf("%w: %d bytes of unknown settings, at most %d", ErrSettings, len(s.extra), MaxExtraBytes)
+		return fmt.Errorf("%w: %d bytes of unknown settings exceed the limit of %d", ErrSettings, len(s.extra), MaxExtraBytes)
 	}
 	if err := s.Ring().Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrSettings, err)
@@ -176,10 +180,10 @@ func (s Settings) Validate() error {
 	return nil
 }
 
-// Validate is ErrInvalid if a field of the record is out of bounds.
+// Validate returns [ErrInvalid] if any field of the record is invalid.
 func (r Member) Validate() error {
 	if r.ID.IsZero() {
-		return fmt.Errorf("%w: a record without a node ID", ErrInvalid)
+		return fmt.Errorf("%w: member record has no node ID", ErrInvalid)
 	}
 	if err := r.check(); err != nil {
 		return fmt.Errorf("%w: record of %v: %w", ErrInvalid, r.ID, err)
@@ -204,38 +208,38 @@ func (r Member) check() error {
 	}
 	switch {
 	case r.Weight < 1 || r.Weight > ring.MaxWeight:
-		return fmt.Errorf("weight %d: want 1 to %d", r.Weight, ring.MaxWeight)
+		return fmt.Errorf("weight %d: must be from 1 to %d", r.Weight, ring.MaxWeight)
 	case !r.State.Valid():
 		return fmt.Errorf("unknown state %d", r.State)
 	case r.Boot > MaxBoot:
-		return fmt.Errorf("boot counter %d: at most %d", r.Boot, uint64(MaxBoot))
+		return fmt.Errorf("boot counter %d exceeds the limit of %d", r.Boot, uint64(MaxBoot))
 	case len(r.extra) > MaxExtraBytes:
-		return fmt.Errorf("%d bytes of unknown fields: at most %d", len(r.extra), MaxExtraBytes)
-	case r.Settled.end() > ring.MaxPartitions:
-		return fmt.Errorf("settled partition %d: at most %d partitions", r.Settled.end()-1, ring.MaxPartitions)
-	case len(r.Filling) > ring.MaxPartitions/8:
-		return fmt.Errorf("filling more than %d partitions", ring.MaxPartitions)
-	case max(len(r.Losses.Doubted), len(r.Losses.Behind)) > ring.MaxPartitions/8:
-		return fmt.Errorf("doubts about more than %d partitions", ring.MaxPartitions)
-	case len(r.Settled) != len(r.Settled.trim()):
-		return fmt.Errorf("settled bits end in zero bytes")
-	case r.State == Removed && len(r.Settled) > 0:
-		return fmt.Errorf("removed, but with settled partitions")
-	case r.State == Removed && (len(r.Starts) > 0 || r.Saved > 0):
-		return fmt.Errorf("removed, but with starts or a saved epoch")
+		return fmt.Errorf("%d bytes of unknown fields exceed the limit of %d", len(r.extra), MaxExtraBytes)
+	case r.InSync.end() > ring.MaxPartitions:
+		return fmt.Errorf("in-sync partition %d is out of range: the limit is %d partitions", r.InSync.end()-1, ring.MaxPartitions)
+	case len(r.Bootstrapping) > ring.MaxPartitions/8:
+		return fmt.Errorf("bootstrap bitmap is longer than %d partitions", ring.MaxPartitions)
+	case max(len(r.Losses.InDoubt), len(r.Losses.Behind)) > ring.MaxPartitions/8:
+		return fmt.Errorf("data loss bitmap is longer than %d partitions", ring.MaxPartitions)
+	case len(r.InSync) != len(r.InSync.trim()):
+		return fmt.Errorf("in-sync bitmap has trailing zero bytes")
+	case r.State == Removed && len(r.InSync) > 0:
+		return fmt.Errorf("removed member has in-sync partitions")
+	case r.State == Removed && (len(r.Starts) > 0 || r.SavedEpoch > 0):
+		return fmt.Errorf("removed member has starts or a saved epoch")
 	case r.State != Removed && !r.Successor.IsZero():
-		return fmt.Errorf("replaced by %v, but not removed", r.Successor)
+		return fmt.Errorf("member has successor %v but is not removed", r.Successor)
 	case r.State != Removed && r.Forced:
-		return fmt.Errorf("removed by force, but not removed")
+		return fmt.Errorf("member is marked as removed by force but is not removed")
 	case r.Successor == r.ID:
-		return fmt.Errorf("replaced by itself")
+		return fmt.Errorf("member is its own successor")
 	}
 	return cmp.Or(r.Prepared.Validate(), checkStarts(r.Starts))
 }
 
 func checkText(s string, maxBytes int) error {
 	if len(s) > maxBytes {
-		return fmt.Errorf("has %d bytes: at most %d", len(s), maxBytes)
+		return fmt.Errorf("has %d bytes (limit %d)", len(s), maxBytes)
 	}
 	if !utf8.ValidString(s) {
 		return fmt.Errorf("is not UTF-8")
@@ -248,10 +252,10 @@ func checkText(s string, maxBytes int) error {
 	return nil
 }
 
-// check is ErrTooManyMembers or ErrTooManyBuckets for a map beyond its bounds.
-func (m Map) check() error {
+// checkLimits returns ErrTooManyMembers or ErrTooManyBuckets if the map exceeds a limit.
+func (m Map) checkLimits() error {
 	if len(m.Members) > MaxRecords {
-		return fmt.Errorf("%w: %d records, removed ones included: at most %d", ErrTooManyMembers, len(m.Members), MaxRecords)
+		return fmt.Errorf("%w: %d records, including removed members (limit %d)", ErrTooManyMembers, len(m.Members), MaxRecords)
 	}
 	live := 0
 	for _, r := range m.Members {
@@ -260,94 +264,103 @@ func (m Map) check() error {
 		}
 	}
 	if live > ring.MaxMembers {
-		return fmt.Errorf("%w: %d: at most %d", ErrTooManyMembers, live, ring.MaxMembers)
+		return fmt.Errorf("%w: %d (limit %d)", ErrTooManyMembers, live, ring.MaxMembers)
 	}
 	if len(m.Buckets) > bucket.MaxMerged {
-		return fmt.Errorf("%w: %d that are declared or were dropped: at most %d", ErrTooManyBuckets, len(m.Buckets), bucket.MaxMerged)
+		return fmt.Errorf("%w: %d declared or dropped buckets (limit %d)", ErrTooManyBuckets, len(m.Buckets), bucket.MaxMerged)
 	}
 	return nil
 }
 
 const (
-	// MaxStarts bounds the starts that a record lists. A copy of a data directory is found out by a member that was away for
-	// fewer starts than that.
+	// MaxStarts is the maximum length of Member.Starts. A peer can detect a stale copy of a
+	// member's data directory as long as the peer has missed fewer than this many of the member's
+	// starts.
 	MaxStarts = 8
 
 	startBytes = 8 + 4
 )
 
-// Start is a start of a member's store that others have heard of.
+// Start identifies one run of a member's process that has been published to other nodes.
 type Start struct {
-	// Version is the last that the member wrote under it. Its upper half is the boot counter.
+	// Version is the last record version that the member wrote during this run. Its upper 32 bits
+	// are the boot counter.
 	Version uint64
-	// Token is random, for two copies of a data directory count the same starts.
+	// Token is a random number that distinguishes two copies of a data directory, which would have
+	// the same boot counter.
 	Token uint32
 }
 
-// order has the latest start first. Two versions of one start are equal.
-func (s Start) order(o Start) int {
+// compare orders starts from newest to oldest. Different versions of the same start compare as
+// equal.
+func (s Start) compare(o Start) int {
 	return cmp.Or(cmp.Compare(o.Version>>32, s.Version>>32), cmp.Compare(o.Token, s.Token))
 }
 
-// mergeStarts is the latest of all starts in a and b, each with its last Version.
+// mergeStarts returns the newest MaxStarts starts in a and b, each with its highest Version.
 func mergeStarts(a, b []Start) []Start {
 	if slices.Equal(a, b) {
 		return a
 	}
 	all := slices.Concat(a, b)
-	slices.SortFunc(all, func(s, o Start) int { return cmp.Or(s.order(o), cmp.Compare(o.Version, s.Version)) })
-	all = slices.CompactFunc(all, func(s, o Start) bool { return s.order(o) == 0 })
+	slices.SortFunc(all, func(s, o Start) int { return cmp.Or(s.compare(o), cmp.Compare(o.Version, s.Version)) })
+	all = slices.CompactFunc(all, func(s, o Start) bool { return s.compare(o) == 0 })
 	return all[:min(len(all), MaxStarts)]
 }
 
-// Heard is the record with its Version entered as one of the start that the token stands for. The member enters a start
-// before anybody hears of it, and each Version under it.
-func (r Member) Heard(token uint32) Member {
+// WithStart returns r with its current Version recorded in Starts under the start identified by
+// token. A member must record the start, and each later Version, before publishing it.
+func (r Member) WithStart(token uint32) Member {
 	r.Starts = mergeStarts(r.Starts, []Start{{Version: r.Version, Token: token}})
 	return r
 }
 
-// Began says whether the record lists the start that the token stands for.
-func (r Member) Began(token uint32) bool {
+// HasStart reports whether Starts contains the start with the given token and the record's current
+// boot counter.
+func (r Member) HasStart(token uint32) bool {
 	return slices.ContainsFunc(r.Starts, func(s Start) bool { return s.Token == token && s.Version>>32 == r.Boot })
 }
 
-// LostTime compares what a map from elsewhere has of a member with mine, the map in the member's own data directory. The
-// directory saves everything before others hear of it; so if they know more, it is an older copy, or another copy has been
-// in use. The answer says what they know, "" if that is nothing. How often the directory was started does not matter.
-func LostTime(mine, theirs Map, id ring.NodeID) string {
+// DetectRollback checks whether member id's data directory is stale. mine is the map from that
+// directory, and theirs is a map from another node. A member persists every change before
+// publishing it, so if theirs has information about the member that mine lacks, the directory is an
+// old copy or another copy has been in use. Restarting the stale directory does not hide this.
+//
+// DetectRollback returns a description of the missing information, or "" if there is none.
+func DetectRollback(mine, theirs Map, id ring.NodeID) string {
 	here, _ := mine.Member(id)
 	there, known := theirs.Member(id)
 	if !known {
 		return ""
 	}
 	for _, s := range there.Starts {
-		if !here.wrote(s) {
+		if !here.includesStart(s) {
 			return fmt.Sprintf("start %d, change %d", s.Version>>32, uint32(s.Version))
 		}
 	}
-	if there.Saved > mine.Epoch() {
-		return fmt.Sprintf("epoch %d, where it has %d, and keys may have been purged since", there.Saved, mine.Epoch())
+	if there.SavedEpoch > mine.Epoch() {
+		return fmt.Sprintf("epoch %d (this directory has %d, and keys may have been purged since)", there.SavedEpoch, mine.Epoch())
 	}
 	return ""
 }
 
-// wrote says whether a start, up to its Version, is one of the record's own. Those older than a full list were dropped
-// from it.
-func (r Member) wrote(s Start) bool {
-	i, found := slices.BinarySearchFunc(r.Starts, s, Start.order)
+// includesStart reports whether the record's own history includes s up to s.Version. A start older
+// than every entry of a full list is assumed to have been evicted, and counts as included.
+func (r Member) includesStart(s Start) bool {
+	i, found := slices.BinarySearchFunc(r.Starts, s, Start.compare)
 	if found {
 		return s.Version <= r.Starts[i].Version
 	}
 	return i == MaxStarts
 }
 
-// Witness is the map with a note that these members have saved a map with this epoch.
-func (m Map) Witness(epoch uint64, ids []ring.NodeID) Map {
+// WithSavedEpoch returns a map that records that the given members have persisted a map with this
+// epoch.
+func (m Map) WithSavedEpoch(epoch uint64, ids []ring.NodeID) Map {
 	m.Members = slices.Clone(m.Members)
 	for i, r := range m.Members {
-		if r.State != Removed && r.Saved < epoch && slices.Contains(ids, r.ID) {
-			m.Members[i].Saved = epoch
+		if r.State != Removed && r.SavedEpoch < epoch && slices.Contains(ids, r.ID) {
+			m.Members[i].SavedEpoch = epoch
 		}
 	}
 	return m
@@ -362,7 +375,7 @@ func appendStarts(dst []byte, starts []Start) []byte {
 
 func decodeStarts(b []byte) ([]Start, error) {
 	if len(b) == 0 || len(b)%startBytes != 0 || len(b) > MaxStarts*startBytes {
-		return nil, fmt.Errorf("list of starts of %d bytes", len(b))
+		return nil, fmt.Errorf("start list has invalid length %d bytes", len(b))
 	}
 	var starts []Start
 	for ; len(b) > 0; b = b[startBytes:] {
@@ -371,13 +384,13 @@ func decodeStarts(b []byte) ([]Start, error) {
 	return starts, nil
 }
 
-// checkStarts refuses a list that no merge makes.
+// checkStarts returns an error if starts is too long or is not sorted from newest to oldest.
 func checkStarts(starts []Start) error {
 	if len(starts) > MaxStarts {
-		return fmt.Errorf("%d starts: at most %d", len(starts), MaxStarts)
+		return fmt.Errorf("%d starts exceed the limit of %d", len(starts), MaxStarts)
 	}
 	for i := 1; i < len(starts); i++ {
-		if starts[i-1].order(starts[i]) >= 0 {
+		if starts[i-1].compare(starts[i]) >= 0 {
 			return fmt.Errorf("start %d is not older than the one before it", i)
 		}
 	}

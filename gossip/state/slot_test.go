@@ -77,8 +77,8 @@ func TestSlotsAreDifferent(t *testing.T) {
 	}
 }
 
-// TestReplaceMovesOnePlace: what the dead was a target of, its successor is, and all else stays.
-func TestReplaceMovesOnePlace(t *testing.T) {
+// TestReplaceMovesOnlyReplacedMembersPartitions: what the dead was a target of, its successor is, and all else stays.
+func TestReplaceMovesOnlyReplacedMembersPartitions(t *testing.T) {
 	m := Map{Settings: settings()}
 	for n := range byte(5) {
 		m = m.With(member(n + 1))
@@ -116,7 +116,7 @@ func mustView(t *testing.T, m Map) *ring.View {
 	return v
 }
 
-func TestReplaceRefuses(t *testing.T) {
+func TestReplaceRejectsInvalidMembers(t *testing.T) {
 	leaving := member(3)
 	leaving.State = Leaving
 	m := Map{Settings: settings()}.With(member(1)).With(member(2)).With(leaving).With(replacedBy(4, 1)).With(replacedBy(5, 0))
@@ -175,7 +175,7 @@ func TestFind(t *testing.T) {
 		t.Errorf("%q lists removed members", err)
 	}
 	_, err = m.Find("twin")
-	for _, says := range []string{id(7).String(), id(8).String(), "give the ID"} {
+	for _, says := range []string{id(7).String(), id(8).String(), "specify the member by ID"} {
 		if !strings.Contains(err.Error(), says) {
 			t.Errorf("%q does not say %q", err, says)
 		}

@@ -30,7 +30,7 @@ func randomMember(r *rand.Rand, n byte) Member {
 	m.Version = m.Boot<<32 | uint64(1+r.IntN(2))
 	m.RPC = []string{"a:1", "b:1"}[r.IntN(2)]
 	m.Weight = uint32(1 + r.IntN(2))
-	m.Settled = FullBits(r.IntN(3))
+	m.InSync = FullBits(r.IntN(3))
 	m.Epoch = uint64(r.IntN(2))
 	if successor := byte(r.IntN(6)); m.State == Removed && successor > 0 && successor != n {
 		m.Successor = id(successor)
@@ -40,12 +40,12 @@ func randomMember(r *rand.Rand, n byte) Member {
 		start := Start{Version: uint64(r.IntN(2*MaxStarts))<<32 | uint64(r.IntN(2)), Token: uint32(r.IntN(2))}
 		m.Starts = mergeStarts(m.Starts, []Start{start})
 	}
-	m.Saved = uint64(r.IntN(2))
-	m.Filling, m.FillingAt = FullBits(r.IntN(2)), r.Uint64N(2)
-	m.Losses = Losses{Lost: r.Uint64N(2), Accepted: r.Uint64N(2), Doubted: FullBits(r.IntN(2)), DoubtedAt: r.Uint64N(2)}
+	m.SavedEpoch = uint64(r.IntN(2))
+	m.Bootstrapping, m.BootstrapVersion = FullBits(r.IntN(2)), r.Uint64N(2)
+	m.Losses = Losses{Lost: r.Uint64N(2), Accepted: r.Uint64N(2), InDoubt: FullBits(r.IntN(2)), InDoubtAt: r.Uint64N(2)}
 	m.Features = Features(r.IntN(2))
 	m.extra = []string{"", "\xf0\x01\x07"}[r.IntN(2)]
-	return m.normal()
+	return m.normalized()
 }
 
 func randomMap(r *rand.Rand) Map {
@@ -116,16 +116,16 @@ func checkMerged(t *testing.T, a, b, ab Map) {
 				t.Fatal(err)
 			}
 		}
-		if got.State == Removed && got.Settled != nil {
-			t.Fatalf("record %d: removed, settled %x", n+1, got.Settled)
+		if got.State == Removed && got.InSync != nil {
+			t.Fatalf("record %d: removed, settled %x", n+1, got.InSync)
 		}
-		if x.Version > y.Version && (got.RPC != x.RPC || got.State != Removed && !reflect.DeepEqual(got.Settled, x.Settled)) {
+		if x.Version > y.Version && (got.RPC != x.RPC || got.State != Removed && !reflect.DeepEqual(got.InSync, x.InSync)) {
 			t.Fatalf("record %d: not the content of the later version", n+1)
 		}
 	}
 }
 
-func TestMergeRefusesOtherClusters(t *testing.T) {
+func TestMergeRejectsOtherClusters(t *testing.T) {
 	a, b := Map{Settings: settings()}, Map{Settings: settings()}
 	b.Settings.Cluster = [16]byte{0xc2}
 	_, err := Merge(a, b)
@@ -139,7 +139,7 @@ func TestMergeRefusesOtherClusters(t *testing.T) {
 	}
 }
 
-func TestMergeRefusesOtherSettings(t *testing.T) {
+func TestMergeRejectsOtherSettings(t *testing.T) {
 	for _, tc := range []struct {
 		change func(*Settings)
 		says   []string
@@ -198,7 +198,7 @@ func TestMergeBounds(t *testing.T) {
 	}
 }
 
-func TestLostTime(t *testing.T) {
+func TestDetectRollback(t *testing.T) {
 	start := func(boot, n uint64, token uint32) Start { return Start{Version: boot<<32 | n, Token: token} }
 	mine := member(1)
 	mine.Boot, mine.Version = 5, 5<<32|2
@@ -225,8 +225,8 @@ func TestLostTime(t *testing.T) {
 		{"more of this start", mine, func(r *Member) { r.Starts = []Start{start(5, 3, 50)} }, true},
 		{"a start that I have dropped", full, func(r *Member) { r.Starts = []Start{start(1, 7, 1)} }, false},
 		{"one that I have not", full, func(r *Member) { r.Starts = []Start{start(3, 1, 7)} }, true},
-		{"an epoch that I have saved", mine, func(r *Member) { r.Saved = 7 }, false},
-		{"an epoch that I have not", mine, func(r *Member) { r.Saved = 8 }, true},
+		{"an epoch that I have saved", mine, func(r *Member) { r.SavedEpoch = 7 }, false},
+		{"an epoch that I have not", mine, func(r *Member) { r.SavedEpoch = 8 }, true},
 		{"told to leave", mine, func(r *Member) { r.State = Leaving }, false},
 		{"removed", mine, func(r *Member) { r.State = Removed }, false},
 	} {
@@ -234,26 +234,26 @@ func TestLostTime(t *testing.T) {
 		tc.change(&theirs)
 		other := member(2)
 		other.Epoch = 7
-		if got := LostTime(Map{}.With(other).With(tc.mine), Map{}.With(theirs), theirs.ID); (got != "") != tc.lost {
+		if got := DetectRollback(Map{}.With(other).With(tc.mine), Map{}.With(theirs), theirs.ID); (got != "") != tc.lost {
 			t.Errorf("%s: %q", tc.what, got)
 		}
 	}
-	if got := LostTime(Map{}, Map{}.With(member(2)), id(1)); got != "" {
+	if got := DetectRollback(Map{}, Map{}.With(member(2)), id(1)); got != "" {
 		t.Errorf("a stranger: %q", got)
 	}
-	if got := LostTime(Map{}, Map{}.With(mine), id(1)); got == "" {
+	if got := DetectRollback(Map{}, Map{}.With(mine), id(1)); got == "" {
 		t.Error("a directory without a record, of which others have one")
 	}
 }
 
-func TestWitness(t *testing.T) {
+func TestWithSavedEpoch(t *testing.T) {
 	gone := member(3)
 	gone.State = Removed
 	m := Map{}.With(member(1)).With(member(2)).With(gone)
-	w := m.Witness(4, []ring.NodeID{id(1), id(3)}).Witness(3, []ring.NodeID{id(1)})
+	w := m.WithSavedEpoch(4, []ring.NodeID{id(1), id(3)}).WithSavedEpoch(3, []ring.NodeID{id(1)})
 	for i, want := range []uint64{4, 0, 0} {
-		if w.Members[i].Saved != want || m.Members[i].Saved != 0 {
-			t.Errorf("member %d: %d, want %d", i+1, w.Members[i].Saved, want)
+		if w.Members[i].SavedEpoch != want || m.Members[i].SavedEpoch != 0 {
+			t.Errorf("member %d: %d, want %d", i+1, w.Members[i].SavedEpoch, want)
 		}
 	}
 }
@@ -300,7 +300,7 @@ func TestNewCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, _ := m.Member(id(1))
-	if got.State != Active || got.Settled.Count() != 16 || got.Version != FirstVersion(2) {
+	if got.State != Active || got.InSync.Count() != 16 || got.Version != FirstVersion(2) {
 		t.Fatalf("got %+v", got)
 	}
 	if _, err := NewCluster(Settings{}, self); !errors.Is(err, ErrSettings) {

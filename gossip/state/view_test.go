@@ -14,7 +14,7 @@ func TestViewFollowsStates(t *testing.T) {
 		r := member(byte(n + 1))
 		r.State = s
 		if s != Joining && s != Removed {
-			r.Settled = FullBits(16)
+			r.InSync = FullBits(16)
 		}
 		m = m.With(r)
 	}
@@ -44,7 +44,7 @@ func TestViewFromReusesTheRing(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := member(1)
-	r.Settled = FullBits(16)
+	r.InSync = FullBits(16)
 	bits := m.With(r)
 	v2, err := bits.ViewFrom(v)
 	if err != nil {

@@ -10,29 +10,32 @@ import (
 	"starling/ring"
 )
 
-// normalWeight is the weight of a newcomer that names none.
-const normalWeight = 100
+// defaultWeight is the weight of a new member that does not specify one.
+const defaultWeight = 100
 
-// NewID is the ID that stands for a member that has none yet.
-func NewID(name string) (id ring.NodeID) {
+// PlaceholderID derives a temporary ID from the name of a member that has not joined yet.
+func PlaceholderID(name string) (id ring.NodeID) {
 	sum := sha256.Sum256([]byte("member to come: " + name))
 	copy(id[:], sum[:])
 	return id
 }
 
-// Apply is the map as the change would make it, with nothing moved yet. It is [ErrChange], wrapped with what is wrong,
-// if a member is unknown, removed already or named for two things, if a newcomer's name is taken or its labels are out
-// of bounds, or if no member would be left to keep data. A member that is leaving already may be named in Leave again.
-// What takes the last complete copies is done by force, or not at all: the map is marked then.
+// Apply returns the map that would result from the change, before any data has moved. The result is
+// only for planning: its records differ from the ones that the members would write.
 //
-// The result is for plans: its records are not those that an owner would write.
+// It returns an error wrapping [ErrChange] if a member is unknown, already removed or named in two
+// operations, if a new member's name is taken or its labels are invalid, or if no member would be
+// left to store data. Listing a member that is already leaving in Leave is allowed. Removing a
+// partition's last in-sync replica is only possible by force, so Apply marks such a removal as
+// forced.
 func Apply(m state.Map, c Change) (state.Map, error) {
 	if err := m.Settings.Validate(); err != nil {
 		return state.Map{}, fmt.Errorf("%w: %w", ErrChange, err)
 	}
-	e := edit{m: m, fate: map[ring.NodeID]string{}}
-	// Removals come first, since they free names, and successors after newcomers, since they may be among them.
-	for _, step := range []func(Change) error{e.remove, e.join, e.replace, e.leave, e.label} {
+	e := edit{m: m, departures: map[ring.NodeID]string{}}
+	// Apply removals first because they free names. Assign successors after joins because a
+	// successor may be a new member.
+	for _, step := range []func(Change) error{e.remove, e.join, e.replace, e.leave, e.relabel} {
 		if err := step(c); err != nil {
 			return state.Map{}, fmt.Errorf("%w: %w", ErrChange, err)
 		}
@@ -40,51 +43,52 @@ func Apply(m state.Map, c Change) (state.Map, error) {
 	if err := checkMembers(m, e.m); err != nil {
 		return state.Map{}, fmt.Errorf("%w: %w", ErrChange, err)
 	}
-	for _, r := range gone(m, e.m) {
-		e.m = e.m.Force(r.ID)
+	for _, r := range removedMembers(m, e.m) {
+		e.m = e.m.MarkForced(r.ID)
 	}
 	return e.m, nil
 }
 
-// edit is a map under change.
+// edit holds a map while Apply changes it.
 type edit struct {
-	m    state.Map
-	fate map[ring.NodeID]string // what becomes of members that go
+	m          state.Map
+	departures map[ring.NodeID]string // how each departing member goes: "removed", "replaced" or "leaving"
 }
 
-// member is the record of a member that is not removed.
+// member returns the record for id, or an error if the member is unknown, removed or already
+// departing in this change.
 func (e *edit) member(id ring.NodeID) (state.Member, error) {
 	r, ok := e.m.Member(id)
 	switch {
 	case !ok:
 		return r, fmt.Errorf("no member has the ID %v", id)
-	case e.fate[id] != "":
-		return r, fmt.Errorf("%s is already %s by this change", label(r), e.fate[id])
+	case e.departures[id] != "":
+		return r, fmt.Errorf("%s is already %s by this change", displayName(r), e.departures[id])
 	case r.State == state.Removed:
-		return r, fmt.Errorf("%s is removed already", label(r))
+		return r, fmt.Errorf("%s is already removed", displayName(r))
 	}
 	return r, nil
 }
 
-// end moves a member to one of the last two states.
-func (e *edit) end(id ring.NodeID, to state.Lifecycle, fate string) error {
+// depart moves a member to the Leaving or Removed state.
+func (e *edit) depart(id ring.NodeID, to state.Lifecycle, how string) error {
 	r, err := e.member(id)
 	if err != nil {
 		return err
 	}
 	r.State = to
-	e.m, e.fate[id] = e.m.With(r), fate
+	e.m, e.departures[id] = e.m.With(r), how
 	return nil
 }
 
 func (e *edit) remove(c Change) error {
 	for _, id := range c.Remove {
-		if err := e.end(id, state.Removed, "removed"); err != nil {
+		if err := e.depart(id, state.Removed, "removed"); err != nil {
 			return err
 		}
 	}
 	for _, r := range c.Replace {
-		if err := e.end(r.Dead, state.Removed, "replaced"); err != nil {
+		if err := e.depart(r.Dead, state.Removed, "replaced"); err != nil {
 			return err
 		}
 	}
@@ -100,23 +104,23 @@ func (e *edit) join(c Change) error {
 	return nil
 }
 
-// add adds a newcomer.
+// add adds a new member in the Joining state and returns its placeholder ID.
 func (e *edit) add(n NewMember) (ring.NodeID, error) {
 	if n.Weight == 0 {
-		n.Weight = normalWeight
+		n.Weight = defaultWeight
 	}
-	r := state.Member{ID: NewID(n.Name), Name: n.Name, Zone: n.Zone, Weight: n.Weight, State: state.Joining}
+	r := state.Member{ID: PlaceholderID(n.Name), Name: n.Name, Zone: n.Zone, Weight: n.Weight, State: state.Joining}
 	if n.Name == "" {
-		return r.ID, fmt.Errorf("a newcomer without a name")
+		return r.ID, fmt.Errorf("new member has no name")
 	}
 	if err := e.m.CheckName(n.Name, r.ID); err != nil {
 		return r.ID, err
 	}
 	if known, ok := e.m.Member(r.ID); ok {
-		return r.ID, fmt.Errorf("%s joins twice", label(known))
+		return r.ID, fmt.Errorf("%s joins twice", displayName(known))
 	}
 	if err := r.Validate(); err != nil {
-		return r.ID, fmt.Errorf("newcomer %s: %w", n.Name, err)
+		return r.ID, fmt.Errorf("new member %s: %w", n.Name, err)
 	}
 	e.m = e.m.With(r)
 	return r.ID, nil
@@ -135,7 +139,8 @@ func (e *edit) replace(c Change) error {
 	return nil
 }
 
-// successor finds or adds the member that takes the place of another. Who has such a place already would keep but one.
+// successor returns the ID of the member that replaces dead, adding the member if it is new. A
+// member has only one ring slot, so it cannot replace more than one other member.
 func (e *edit) successor(n NewMember, dead state.Member) (ring.NodeID, error) {
 	successor, ok := byName(e.m, n.Name)
 	if !ok {
@@ -149,19 +154,19 @@ func (e *edit) successor(n NewMember, dead state.Member) (ring.NodeID, error) {
 	}
 	switch {
 	case n.Zone != "" || n.Weight != 0:
-		return successor.ID, fmt.Errorf("%s is a member already: its zone and weight are its own", label(successor))
+		return successor.ID, fmt.Errorf("%s is already a member: a replacement cannot set its zone or weight", displayName(successor))
 	case successor.State == state.Leaving:
-		return successor.ID, fmt.Errorf("%s is leaving: it cannot take the place of %s", label(successor), label(dead))
+		return successor.ID, fmt.Errorf("%s is leaving and cannot replace %s", displayName(successor), displayName(dead))
 	}
 	for _, r := range e.m.Members {
 		if r.Successor == successor.ID {
-			return successor.ID, fmt.Errorf("%s has the place of %s already: it cannot take that of %s too", label(successor), label(r), label(dead))
+			return successor.ID, fmt.Errorf("%s has already replaced %s and cannot also replace %s", displayName(successor), displayName(r), displayName(dead))
 		}
 	}
 	return successor.ID, nil
 }
 
-// byName is the member that is called name and not removed.
+// byName returns the non-removed member with the given name.
 func byName(m state.Map, name string) (state.Member, bool) {
 	i := slices.IndexFunc(m.Members, func(r state.Member) bool { return r.Name == name && r.State != state.Removed })
 	if i < 0 {
@@ -172,15 +177,15 @@ func byName(m state.Map, name string) (state.Member, bool) {
 
 func (e *edit) leave(c Change) error {
 	for _, id := range c.Leave {
-		if err := e.end(id, state.Leaving, "leaving"); err != nil {
+		if err := e.depart(id, state.Leaving, "leaving"); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// label changes weights and zones.
-func (e *edit) label(c Change) error {
+// relabel applies the weight and zone changes.
+func (e *edit) relabel(c Change) error {
 	ids := slices.Collect(maps.Keys(c.Weights))
 	for id := range c.Zones {
 		if _, both := c.Weights[id]; !both {
@@ -207,26 +212,27 @@ func (e *edit) label(c Change) error {
 	return nil
 }
 
-// checkMembers refuses maps without a member to keep data, and such with too many.
+// checkMembers rejects a change that leaves no member to store data or exceeds a member limit.
 func checkMembers(before, after state.Map) error {
 	if countPlaced(before) > 0 && countPlaced(after) == 0 {
-		return fmt.Errorf("no member would be left to keep data: let another join first")
+		return fmt.Errorf("no member would be left to store data: add another member first")
 	}
-	switch live := len(present(after)); {
+	switch live := len(currentMembers(after)); {
 	case live > ring.MaxMembers:
-		return fmt.Errorf("%w: %d: at most %d", state.ErrTooManyMembers, live, ring.MaxMembers)
+		return fmt.Errorf("%w: %d (limit %d)", state.ErrTooManyMembers, live, ring.MaxMembers)
 	case len(after.Members) > state.MaxRecords:
-		return fmt.Errorf("%w: %d records, removed ones included: at most %d", state.ErrTooManyMembers, len(after.Members), state.MaxRecords)
+		return fmt.Errorf("%w: %d records, including removed members (limit %d)", state.ErrTooManyMembers, len(after.Members), state.MaxRecords)
 	}
 	return nil
 }
 
-// present are the members that are not removed.
-func present(m state.Map) []state.Member {
+// currentMembers returns the members that have not been removed.
+func currentMembers(m state.Map) []state.Member {
 	return slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool { return r.State == state.Removed })
 }
 
-// countPlaced counts the members that partitions are placed on.
+// countPlaced returns the number of members that can be placement targets, which are the joining
+// and active members.
 func countPlaced(m state.Map) (n int) {
 	for _, r := range m.Members {
 		if r.State == state.Joining || r.State == state.Active {

@@ -22,8 +22,8 @@ func TestApply(t *testing.T) {
 	if r, _ := after.Member(leaving.ID); r.State != state.Leaving {
 		t.Errorf("leaving again: %v", r.State)
 	}
-	r, ok := after.Member(NewID("n7"))
-	if !ok || r.Name != "n7" || r.State != state.Joining || r.Zone != "a" || r.Weight != 200 || r.Settled.Count() != 0 {
+	r, ok := after.Member(PlaceholderID("n7"))
+	if !ok || r.Name != "n7" || r.State != state.Joining || r.Zone != "a" || r.Weight != 200 || r.InSync.Count() != 0 {
 		t.Errorf("the newcomer is %+v", r)
 	}
 	for _, want := range []state.Member{{ID: id(4), Zone: "b", Weight: 50}, {ID: id(3), Zone: "c", Weight: 100}} {
@@ -53,7 +53,7 @@ func TestApplyReplace(t *testing.T) {
 	} {
 		after := apply(t, m, Change{Replace: []Replacement{{dead.ID, tc.successor}}})
 		gone, _ := after.Member(dead.ID)
-		if gone.State != state.Removed || gone.Successor != NewID(tc.successor.Name) || gone.Settled.Count() != 0 {
+		if gone.State != state.Removed || gone.Successor != PlaceholderID(tc.successor.Name) || gone.InSync.Count() != 0 {
 			t.Errorf("%+v: the dead member is %+v", tc.successor, gone)
 		}
 		if r, _ := after.Member(gone.Successor); r.State != state.Joining || r.Zone != tc.wantZone || r.Weight != tc.wantWeight {
@@ -67,10 +67,10 @@ func TestApplyReplace(t *testing.T) {
 	}
 }
 
-func TestApplyRefuses(t *testing.T) {
+func TestApplyRejectsInvalidChanges(t *testing.T) {
 	m := healthy(t, 3, 4)
 	removed := member(8)
-	removed.State, removed.Settled, removed.Successor = state.Removed, nil, id(4)
+	removed.State, removed.InSync, removed.Successor = state.Removed, nil, id(4)
 	leaver := member(7)
 	leaver.State = state.Leaving
 	m = m.With(removed).With(leaver)
@@ -82,24 +82,24 @@ func TestApplyRefuses(t *testing.T) {
 		want   string
 	}{
 		{"unknown", m, Change{Leave: []ring.NodeID{{1}}}, "no member has the ID 01000000"},
-		{"removed already", m, Change{Remove: []ring.NodeID{id(8)}}, "n8 is removed already"},
-		{"leave of a removed one", m, Change{Leave: []ring.NodeID{id(8)}}, "n8 is removed already"},
-		{"weight of a removed one", m, Change{Weights: map[ring.NodeID]uint32{id(8): 1}}, "n8 is removed already"},
-		{"replacing a removed one", m, Change{Replace: []Replacement{{id(8), NewMember{Name: "x"}}}}, "n8 is removed already"},
+		{"removed already", m, Change{Remove: []ring.NodeID{id(8)}}, "n8 is already removed"},
+		{"leave of a removed one", m, Change{Leave: []ring.NodeID{id(8)}}, "n8 is already removed"},
+		{"weight of a removed one", m, Change{Weights: map[ring.NodeID]uint32{id(8): 1}}, "n8 is already removed"},
+		{"replacing a removed one", m, Change{Replace: []Replacement{{id(8), NewMember{Name: "x"}}}}, "n8 is already removed"},
 		{"leave and removal", m, Change{Leave: []ring.NodeID{id(1)}, Remove: []ring.NodeID{id(1)}}, "n1 is already removed by this change"},
 		{"removal twice", m, Change{Remove: []ring.NodeID{id(1), id(1)}}, "n1 is already removed by this change"},
 		{"name taken", m, Change{Join: []NewMember{{Name: "n2"}}}, `"n2" is the active member`},
 		{"join twice", m, Change{Join: []NewMember{{Name: "x"}, {Name: "x"}}}, "x joins twice"},
-		{"join without a name", m, Change{Join: []NewMember{{}}}, "a newcomer without a name"},
-		{"weight too large", m, Change{Join: []NewMember{{Name: "x", Weight: 10001}}}, "weight 10001: want 1 to 10000"},
-		{"weight zero", m, Change{Weights: map[ring.NodeID]uint32{id(1): 0}}, "weight 0: want 1 to 10000"},
+		{"join without a name", m, Change{Join: []NewMember{{}}}, "new member has no name"},
+		{"weight too large", m, Change{Join: []NewMember{{Name: "x", Weight: 10001}}}, "weight 10001: must be from 1 to 10000"},
+		{"weight zero", m, Change{Weights: map[ring.NodeID]uint32{id(1): 0}}, "weight 0: must be from 1 to 10000"},
 		{"zone too long", m, Change{Zones: map[ring.NodeID]string{id(1): strings.Repeat("z", 200)}}, "zone has 200 bytes"},
-		{"successor with labels", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "n2", Weight: 100}}}}, "n2 is a member already"},
-		{"leaving successor", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "n7"}}}}, "n7 is leaving: it cannot take the place of n1"},
-		{"successor of two", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "n4"}}}}, "n4 has the place of n8 already: it cannot take that of n1 too"},
-		{"newcomer for two", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "x"}}, {id(2), NewMember{Name: "x"}}}}, "x has the place of n1 already"},
-		{"the last leaves", lone, Change{Leave: []ring.NodeID{id(1)}}, "no member would be left to keep data"},
-		{"the last is removed", lone, Change{Remove: []ring.NodeID{id(1)}}, "no member would be left to keep data"},
+		{"successor with labels", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "n2", Weight: 100}}}}, "n2 is already a member"},
+		{"leaving successor", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "n7"}}}}, "n7 is leaving and cannot replace n1"},
+		{"successor of two", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "n4"}}}}, "n4 has already replaced n8 and cannot also replace n1"},
+		{"newcomer for two", m, Change{Replace: []Replacement{{id(1), NewMember{Name: "x"}}, {id(2), NewMember{Name: "x"}}}}, "x has already replaced n1"},
+		{"the last leaves", lone, Change{Leave: []ring.NodeID{id(1)}}, "no member would be left to store data"},
+		{"the last is removed", lone, Change{Remove: []ring.NodeID{id(1)}}, "no member would be left to store data"},
 		{"no cluster", state.Map{}, Change{}, "create a cluster or join one"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"starling/store/bucket"
 )
 
-// TestBucketsStay: a map as a change would make it knows the buckets of before, and what moves does not depend on them.
-func TestBucketsStay(t *testing.T) {
+// TestMembershipChangesPreserveBuckets: a map as a change would make it knows the buckets of before, and what moves does not depend on them.
+func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	plain := healthy(t, 3, 5)
 	m := plain
 	m.Buckets = bucket.Registry{bucket.Record{Name: "b"}.Drop(id(1))}
@@ -30,8 +30,8 @@ func TestBucketsStay(t *testing.T) {
 			t.Errorf("%s: the plan is %+v, without buckets %+v", what, got, want)
 		}
 	}
-	got, err := Removal(m, id(1), but(2))
-	want, _ := Removal(plain, id(1), but(2))
+	got, err := AssessRemoval(m, id(1), but(2))
+	want, _ := AssessRemoval(plain, id(1), but(2))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("Removal: %+v, %v; without buckets %+v", got, err, want)
 	}

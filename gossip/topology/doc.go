@@ -1,35 +1,42 @@
-// Package topology says what a change of the cluster would do before it is made, and whether a member may be stopped:
-// the arithmetic behind the plan, the checks before a removal, and "is it safe to stop this node?". It is pure: maps and
-// facts in, numbers and sentences out.
+// Package topology predicts the effects of a membership change and decides whether a member can be
+// stopped safely. It provides the calculations behind the cluster plan, the checks before a
+// removal, and the safe-to-stop check. Its functions take cluster maps and [Facts], return numbers
+// and messages, and do no I/O.
 //
 // # Requirements
 //
-// The map is one that the node has itself, and the facts are of the same moment. All answers are about that moment: who
-// acts upon them later asks again. Facts that are missing make an answer vaguer, never rosier: unknown hints are a reason
-// not to stop a member.
+// The caller passes the node's own map, and facts gathered at the same time. The results apply only
+// to that moment, so a caller that acts later must recompute them. Missing facts make a result less
+// precise, but never more optimistic. For example, an unknown hint count is a reason not to stop a
+// member.
 //
-// # What is counted
+// # Counting replicas and failures
 //
-// A complete copy of a partition is a settled bit of a member that is not removed. Partial copies, of members that are
-// still filling, and hints count for nothing, although they may save data.
+// A replica counts only if it is in sync and its member has not been removed. Hints and the partial
+// replicas of bootstrapping members are ignored, although they may prevent data loss in practice.
 //
-// A partition has a quorum while at most |O| - majority(|O|) of the nodes that its writes go to are out: owners O, pending
-// and outgoing ones. Reads need a majority of O, writes need that and one acknowledgement for each pending and
-// outgoing node (package ring has the argument); the latter is the stronger demand. Hints, which may stand in for
-// writers, are not counted on: they are the reserve. So of k failures beside those that are down, the worst ones for a
-// partition are any k of its writers, and the least spare over all partitions is how many the cluster can bear. For zones
-// the worst are those with most writers of the partition.
+// A partition's writers are its owners O, its pending nodes and its outgoing nodes. It has a quorum
+// while at most |O| - majority(|O|) writers are down. Reads need a majority of O, and writes
+// additionally need one acknowledgement per pending or outgoing node (see package ring), so writes
+// are the stricter condition. Hints can substitute for writers, but are treated as a reserve and
+// are not counted.
+//
+// The worst k additional failures for a partition are therefore any k of its writers, and the
+// cluster's fault tolerance is the minimum over all partitions. The worst zone failures are the
+// zones that contain the most writers of the partition.
 //
 // # Invariants
 //
-//  1. A [Plan] is a function of the two maps and the facts alone; lists and sentences have a fixed order.
-//  2. The In of all members add up to Replicas, their BytesIn to Bytes, their BytesSent to the bytes of the copies
-//     that can be made of complete ones while the members that are down stay down.
-//  3. A partition is in at most one of Lost, AtRisk and Unreachable, and in one of them only if the change takes a
-//     complete copy from it.
-//  4. SafeToStop says that a member that is up is safe to stop only if every partition that it is a writer of has a quorum
-//     without it, it keeps no hints, and nothing moves to it, from it, or beside it with its vote.
+//  1. A [Plan] depends only on the two maps and the facts. Its lists and warnings have a
+//     deterministic order.
+//  2. Summed over all members, In equals Replicas and BytesIn equals Bytes. The sum of BytesSent is
+//     the size of the transfers that can be served from in-sync replicas while the members that are
+//     down stay down.
+//  3. A partition is in at most one of Lost, AtRisk and Unreachable, and only if the change removes
+//     one of its in-sync replicas.
+//  4. SafeToStop reports a live member as safe to stop only if all of its partitions have a quorum
+//     without it, it holds no hints, and no transfer involves it as a receiver, source or voter.
 //
-// The placement of a member that has no ID yet is computed with one made of its name: its own numbers and which
-// partitions it gets are an estimate. The loads stay within the bounds that package ring states.
+// A member that has no ID yet is placed using an ID derived from its name, so its partitions and
+// totals are estimates. The loads stay within the bounds documented in package ring.
 package topology

@@ -14,7 +14,7 @@ import (
 const partitions = 128
 
 // id is the ID of member n.
-func id(n int) ring.NodeID { return NewID(fmt.Sprintf("store of n%d", n)) }
+func id(n int) ring.NodeID { return PlaceholderID(fmt.Sprintf("store of n%d", n)) }
 
 func member(n int) state.Member {
 	return state.Member{ID: id(n), Name: fmt.Sprintf("n%d", n), Weight: 100, State: state.Active}
@@ -49,10 +49,10 @@ func settle(t testing.TB, m state.Map) state.Map {
 	t.Helper()
 	v := view(t, m)
 	for _, r := range m.Members {
-		r.Settled = nil
+		r.InSync = nil
 		for p := range v.Ring().Config().Partitions {
 			if slices.Contains(v.Ring().Targets(p), r.ID) {
-				r.Settled = r.Settled.With(p)
+				r.InSync = r.InSync.With(p)
 			}
 		}
 		m = m.With(r)
@@ -80,7 +80,7 @@ func apply(t testing.TB, m state.Map, c Change) state.Map {
 
 func planOf(t testing.TB, before, after state.Map, f Facts) Plan {
 	t.Helper()
-	p, err := PlanOf(before, after, f)
+	p, err := NewPlan(before, after, f)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func randomMap(r *rand.Rand) state.Map {
 		rec.Weight = uint32(50 + 50*r.IntN(3))
 		for p := range 8 {
 			if r.IntN(2) == 0 {
-				rec.Settled = rec.Settled.With(p)
+				rec.InSync = rec.InSync.With(p)
 			}
 		}
 		if r.IntN(2) == 0 && rec.State == state.Removed {

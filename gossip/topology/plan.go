@@ -10,43 +10,44 @@ import (
 	"starling/ring"
 )
 
-// PlanOf says what moves between two maps of one cluster, the second being what [Apply] makes of the first. It is
-// [ErrChange] if they are of different clusters, and whatever makes a map unfit for a ring. Both maps may be the same:
-// then the plan is what earlier changes still owe.
-func PlanOf(before, after state.Map, f Facts) (Plan, error) {
+// NewPlan computes the data movement between two maps of one cluster, where after is the result of
+// calling [Apply] on before. If the maps are the same, the plan describes the transfers still
+// outstanding from earlier changes. NewPlan returns [ErrChange] if the maps belong to different
+// clusters, or the error from building the ring if a map is invalid.
+func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 	if before.Settings != after.Settings {
-		return Plan{}, fmt.Errorf("%w: the maps before and after it are of different clusters", ErrChange)
+		return Plan{}, fmt.Errorf("%w: the old and new maps belong to different clusters", ErrChange)
 	}
-	p := planner{facts: f, before: withoutFilling(before), after: withoutFilling(after), entries: map[ring.NodeID]*entry{}}
-	if err := p.view(); err != nil {
+	p := planner{facts: f, before: withoutBootstrapping(before), after: withoutBootstrapping(after), entries: map[ring.NodeID]*entry{}}
+	if err := p.buildViews(); err != nil {
 		return Plan{}, err
 	}
-	p.enter()
+	p.initEntries()
 	for part := range p.viewAfter.Ring().Config().Partitions {
-		p.move(part)
+		p.countTransfers(part)
 	}
-	p.leaveCopies()
-	if err := p.finish(); err != nil {
+	p.countDroppedReplicas()
+	if err := p.computeFaultTolerance(); err != nil {
 		return Plan{}, err
 	}
-	v := losses(before, after, p.alive)
+	v := removalImpact(before, after, p.alive)
 	p.plan.Lost, p.plan.AtRisk, p.plan.Unreachable = v.Lost, v.AtRisk, v.Unreachable
 	p.collect()
 	p.plan.Warnings = p.warnings()
 	return p.plan, nil
 }
 
-// withoutFilling returns the map without announcements, so that only targets are pending. A member that a change
-// displaces withdraws its announcement and makes no copy.
-func withoutFilling(m state.Map) state.Map {
+// withoutBootstrapping returns m without bootstrap announcements, so that only targets are pending.
+// A member that the change displaces will withdraw its announcement and copy nothing.
+func withoutBootstrapping(m state.Map) state.Map {
 	m.Members = slices.Clone(m.Members)
 	for i := range m.Members {
-		m.Members[i].Filling = nil
+		m.Members[i].Bootstrapping = nil
 	}
 	return m
 }
 
-// planner works a plan out.
+// planner holds the intermediate state of NewPlan.
 type planner struct {
 	facts                 Facts
 	before, after         state.Map
@@ -54,20 +55,21 @@ type planner struct {
 	entries               map[ring.NodeID]*entry
 	plan                  Plan
 
-	during  Failures // what the cluster bears as soon as the change is made
-	owed    int      // copies that an earlier change owes
-	stuck   int      // copies that wait for owners, and who of these is down
+	during      FaultTolerance // fault tolerance immediately after the change, while data is moving
+	outstanding int            // transfers still outstanding from earlier changes
+	// transfers that cannot start; blocked holds the down members that they wait for
+	stuck   int
 	blocked map[ring.NodeID]bool
 }
 
-// entry is a member's part so far.
+// entry accumulates one member's part of the plan.
 type entry struct {
 	NodePlan
-	fills  []int // partitions that it can fill now
-	coming int64 // bytes of these
+	ready      []int // partitions that the member can bootstrap now
+	readyBytes int64 // total size of those partitions
 }
 
-func (p *planner) view() (err error) {
+func (p *planner) buildViews() (err error) {
 	if p.viewBefore, err = p.before.View(); err != nil {
 		return err
 	}
@@ -75,7 +77,7 @@ func (p *planner) view() (err error) {
 	return err
 }
 
-// alive is the opinion of a member; those that come will be alive.
+// alive reports whether a member is alive. Members that the change adds are assumed to be alive.
 func (p *planner) alive(id ring.NodeID) bool {
 	if _, known := p.before.Member(id); !known {
 		return true
@@ -83,8 +85,9 @@ func (p *planner) alive(id ring.NodeID) bool {
 	return p.facts.alive(id)
 }
 
-// enter makes an entry for each member of either map that was not removed before.
-func (p *planner) enter() {
+// initEntries creates an entry for each member, except members that were removed before this
+// change.
+func (p *planner) initEntries() {
 	for _, r := range p.after.Members {
 		if was, ok := p.before.Member(r.ID); ok && was.State == state.Removed {
 			continue
@@ -104,8 +107,8 @@ func (p *planner) bytes(part int) int64 {
 	return p.facts.Bytes(part)
 }
 
-// move counts the copies of one partition that are to be made.
-func (p *planner) move(part int) {
+// countTransfers adds one partition's transfers to the plan.
+func (p *planner) countTransfers(part int) {
 	pl, size := p.viewAfter.Placement(part), p.bytes(part)
 	if len(pl.Pending) == 0 {
 		return
@@ -114,55 +117,56 @@ func (p *planner) move(part int) {
 	p.plan.Replicas += len(pl.Pending)
 	p.plan.Bytes += size * int64(len(pl.Pending))
 	sources := slices.DeleteFunc(slices.Clone(pl.Owners), func(id ring.NodeID) bool { return p.entries[id].Down })
-	can := len(sources) >= majority(len(pl.Owners)) || p.beginsAgain(pl)
+	canStart := len(sources) >= majority(len(pl.Owners)) || p.canRebuild(pl)
 	made := 0
 	for _, id := range pl.Pending {
 		e := p.entries[id]
 		e.In++
 		e.BytesIn += size
 		if slices.Contains(p.viewBefore.Placement(part).Pending, id) {
-			p.owed++
+			p.outstanding++
 		}
 		switch {
 		case e.Down:
-		case !can:
-			p.block(pl)
+		case !canStart:
+			p.recordBlocked(pl)
 		default:
 			made++
-			e.coming += size
-			e.fills = append(e.fills, part)
+			e.readyBytes += size
+			e.ready = append(e.ready, part)
 		}
 	}
-	p.send(sources, size*int64(made))
+	p.addBytesSent(sources, size*int64(made))
 }
 
-// beginsAgain says whether a partition without an owner is given up, and all that are to keep it are there to compare what
-// they have left.
-func (p *planner) beginsAgain(pl ring.Placement) bool {
-	return len(pl.Owners) == 0 && p.after.GivenUp() &&
+// canRebuild reports whether a partition without owners can be rebuilt from the remaining data.
+// This requires a forced removal to have accepted the loss, and all of the partition's pending
+// nodes to be alive.
+func (p *planner) canRebuild(pl ring.Placement) bool {
+	return len(pl.Owners) == 0 && p.after.HasForcedRemoval() &&
 		!slices.ContainsFunc(pl.Pending, func(id ring.NodeID) bool { return p.entries[id].Down })
 }
 
-// block notes a copy that cannot be made because too few owners would confirm it, or where there are none, too few of those
-// that are to keep the partition.
-func (p *planner) block(pl ring.Placement) {
+// recordBlocked counts a transfer that cannot start, and records the down members that it waits
+// for. These are the partition's owners or, if it has none and is being rebuilt, its pending nodes.
+func (p *planner) recordBlocked(pl ring.Placement) {
 	p.stuck++
 	if p.blocked == nil {
 		p.blocked = map[ring.NodeID]bool{}
 	}
-	who := pl.Owners
-	if len(who) == 0 && p.after.GivenUp() {
-		who = pl.Pending
+	needed := pl.Owners
+	if len(needed) == 0 && p.after.HasForcedRemoval() {
+		needed = pl.Pending
 	}
-	for _, id := range who {
+	for _, id := range needed {
 		if p.entries[id].Down {
 			p.blocked[id] = true
 		}
 	}
 }
 
-// send divides what is read of one partition evenly among its sources.
-func (p *planner) send(sources []ring.NodeID, bytes int64) {
+// addBytesSent divides the bytes transferred for one partition evenly among its sources.
+func (p *planner) addBytesSent(sources []ring.NodeID, bytes int64) {
 	for i, id := range sources {
 		left := int64(len(sources) - i)
 		share := (bytes + left - 1) / left
@@ -171,13 +175,13 @@ func (p *planner) send(sources []ring.NodeID, bytes int64) {
 	}
 }
 
-// leaveCopies counts the complete copies that members give up.
-func (p *planner) leaveCopies() {
+// countDroppedReplicas counts the in-sync replicas that each member will no longer hold.
+func (p *planner) countDroppedReplicas() {
 	r := p.viewAfter.Ring()
-	for _, was := range present(p.before) {
+	for _, was := range currentMembers(p.before) {
 		e := p.entries[was.ID]
 		for part := range r.Config().Partitions {
-			if was.Settled.Get(part) && !slices.Contains(r.Targets(part), was.ID) {
+			if was.InSync.Get(part) && !slices.Contains(r.Targets(part), was.ID) {
 				e.Out++
 				e.BytesOut += p.bytes(part)
 			}
@@ -185,14 +189,15 @@ func (p *planner) leaveCopies() {
 	}
 }
 
-// finish works out what the cluster bears now, while the copies are made, and when all are made that can be.
-func (p *planner) finish() error {
-	p.plan.SurvivesBefore = survives(p.viewBefore, p.alive)
-	p.during = survives(p.viewAfter, p.alive)
+// computeFaultTolerance computes the cluster's fault tolerance before the change, during the
+// transfers, and after all possible transfers have finished.
+func (p *planner) computeFaultTolerance() error {
+	p.plan.SurvivesBefore = faultTolerance(p.viewBefore, p.alive)
+	p.during = faultTolerance(p.viewAfter, p.alive)
 	m := p.after
 	for _, r := range p.after.Members {
-		if e := p.entries[r.ID]; e != nil && len(e.fills) > 0 {
-			r.Settled = r.Settled.With(e.fills...)
+		if e := p.entries[r.ID]; e != nil && len(e.ready) > 0 {
+			r.InSync = r.InSync.With(e.ready...)
 			m = m.With(r)
 		}
 	}
@@ -200,24 +205,25 @@ func (p *planner) finish() error {
 	if err != nil {
 		return err
 	}
-	final, err := p.release(m, filled)
+	final, err := p.releaseOutgoing(m, filled)
 	if err != nil {
 		return err
 	}
-	p.plan.SurvivesAfter = survives(final, p.alive)
+	p.plan.SurvivesAfter = faultTolerance(final, p.alive)
 	return nil
 }
 
-// release clears settled bits until no outgoing member may clear one: where few are left, owners go one at a time.
-func (p *planner) release(m state.Map, v *ring.View) (*ring.View, error) {
+// releaseOutgoing simulates outgoing members clearing their in-sync bits, and returns the final
+// view. It repeats until nothing changes, because in a small cluster owners leave one at a time.
+func (p *planner) releaseOutgoing(m state.Map, v *ring.View) (*ring.View, error) {
 	for {
-		released := p.released(v)
+		released := p.releasable(v)
 		if len(released) == 0 {
 			return v, nil
 		}
 		for id, parts := range released {
 			r, _ := m.Member(id)
-			r.Settled = r.Settled.Without(parts...)
+			r.InSync = r.InSync.Without(parts...)
 			m = m.With(r)
 		}
 		var err error
@@ -227,9 +233,9 @@ func (p *planner) release(m state.Map, v *ring.View) (*ring.View, error) {
 	}
 }
 
-// released lists by member the partitions that it is outgoing in and hands over for good: all owners must confirm
-// that.
-func (p *planner) released(v *ring.View) map[ring.NodeID][]int {
+// releasable returns, for each live member, the partitions in which it is outgoing and can clear
+// its in-sync bit. All owners must be alive to confirm this.
+func (p *planner) releasable(v *ring.View) map[ring.NodeID][]int {
 	parts := map[ring.NodeID][]int{}
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
@@ -244,11 +250,11 @@ func (p *planner) released(v *ring.View) map[ring.NodeID][]int {
 	return parts
 }
 
-// collect sums the entries up.
+// collect copies the entries into the plan and estimates its duration.
 func (p *planner) collect() {
 	var busiest int64
 	for _, e := range p.entries {
-		busiest = max(busiest, e.coming, e.BytesSent)
+		busiest = max(busiest, e.readyBytes, e.BytesSent)
 		p.plan.Nodes = append(p.plan.Nodes, e.NodePlan)
 	}
 	slices.SortFunc(p.plan.Nodes, func(a, b NodePlan) int {
@@ -262,204 +268,210 @@ func (p *planner) collect() {
 	}
 }
 
-// label is what people call the member.
-func label(r state.Member) string {
+// displayName returns the member's name, or its ID if it has no name.
+func displayName(r state.Member) string {
 	if r.Name == "" {
 		return r.ID.String()
 	}
 	return r.Name
 }
 
-// labelOf is the label of the ID's record.
-func labelOf(m state.Map, id ring.NodeID) string {
+// displayNameOf returns the display name of the member with the given ID.
+func displayNameOf(m state.Map, id ring.NodeID) string {
 	r, ok := m.Member(id)
 	if !ok {
 		return id.String()
 	}
-	return label(r)
+	return displayName(r)
 }
 
-// none is [words.Count] with a word for zero.
-func none(n int, noun string) string {
+// countOrNo is like [words.Count], but writes "no" instead of 0.
+func countOrNo(n int, noun string) string {
 	if n == 0 {
 		return "no " + noun
 	}
 	return words.Count(n, noun)
 }
 
-// are is the list of names and the verb that goes with it: "n4 is", "n4 and n5 are".
-func are(names []string) string { return words.List(names) + words.Form(len(names), " is", " are") }
-
-// have is are for the other verb.
-func have(names []string) string { return words.List(names) + words.Form(len(names), " has", " have") }
-
-// warnings are the sentences of the plan, what is worst first.
-func (p *planner) warnings() []string {
-	return slices.Concat(p.warnCopies(), p.warnLeavers(), p.warnWaiting(), p.warnFailures(), p.warnMembers(), p.warnNumbers())
+// listWithIs joins names and appends "is" or "are", as in "n4 is" or "n4 and n5 are".
+func listWithIs(names []string) string {
+	return words.List(names) + words.Form(len(names), " is", " are")
 }
 
-// warnCopies is about data that may be lost.
-func (p *planner) warnCopies() (w []string) {
-	who := words.List(labels(gone(p.before, p.after), func(state.Member) bool { return true }))
+// listWithHas joins names and appends "has" or "have".
+func listWithHas(names []string) string {
+	return words.List(names) + words.Form(len(names), " has", " have")
+}
+
+// warnings returns the plan's warnings, most severe first.
+func (p *planner) warnings() []string {
+	return slices.Concat(p.warnDataLoss(), p.warnDepartures(), p.warnWaiting(), p.warnFailures(), p.warnMembers(), p.warnNumbers())
+}
+
+// warnDataLoss returns warnings about data that may be lost.
+func (p *planner) warnDataLoss() (w []string) {
+	who := words.List(displayNames(removedMembers(p.before, p.after), func(state.Member) bool { return true }))
 	if n := len(p.plan.Lost); n > 0 {
-		w = append(w, fmt.Sprintf("The last complete %s of %s %s with %s: the data is lost but for what hints and partial copies have (partitions %s).",
-			words.Form(n, "copy", "copies"), words.Count(n, "partition"), words.Form(n, "goes", "go"), who, words.List(p.plan.Lost)))
+		w = append(w, fmt.Sprintf("The last in-sync %s of %s %s removed with %s: the data is lost, except for anything in hints and partial replicas (partitions %s).",
+			words.Form(n, "replica", "replicas"), words.Count(n, "partition"), words.Form(n, "is", "are"), who, words.List(p.plan.Lost)))
 	}
 	if n := len(p.plan.AtRisk); n > 0 {
-		need := words.Count(majority(p.config().Replicas), "complete copy")
-		w = append(w, fmt.Sprintf("%s %s fewer than %s until filled again: writes that %s alone acknowledged are lost, and one more loss may take the rest.",
+		need := words.Count(majority(p.config().Replicas), "in-sync replica")
+		w = append(w, fmt.Sprintf("%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, and one more failure may lose the remaining data.",
 			words.Count(n, "partition"), words.Form(n, "keeps", "keep"), need, who))
 	}
 	if n := len(p.plan.Unreachable); n > 0 {
-		down := p.down(func(r state.Member) bool {
-			return slices.ContainsFunc(p.plan.Unreachable, r.Settled.Get)
+		down := p.downNames(func(r state.Member) bool {
+			return slices.ContainsFunc(p.plan.Unreachable, r.InSync.Get)
 		})
-		w = append(w, fmt.Sprintf("%s %s complete copies only on members that are down (%s) and cannot be read until one of them is back.",
+		w = append(w, fmt.Sprintf("%s %s in-sync replicas only on members that are down (%s) and cannot be read until one of them is back.",
 			words.Count(n, "partition"), words.Form(n, "has", "have"), words.List(down)))
 	}
-	if n := len(empty(p.viewBefore)); n > 0 {
-		w = append(w, fmt.Sprintf("%s %s no complete copy on any member now, before this change.",
+	if n := len(ownerlessPartitions(p.viewBefore)); n > 0 {
+		w = append(w, fmt.Sprintf("%s %s no in-sync replica on any member, even before this change.",
 			words.Count(n, "partition"), words.Form(n, "has", "have")))
 	}
 	return w
 }
 
-// warnLeavers is about members that go the wrong way.
-func (p *planner) warnLeavers() (w []string) {
-	up := labels(gone(p.before, p.after), func(r state.Member) bool { return p.alive(r.ID) })
+// warnDepartures warns about removing a member that is up, and about a leave by a member that is
+// down.
+func (p *planner) warnDepartures() (w []string) {
+	up := displayNames(removedMembers(p.before, p.after), func(r state.Member) bool { return p.alive(r.ID) })
 	if len(up) > 0 {
-		w = append(w, fmt.Sprintf("%s up: let %s leave instead, to hand over what only %s may have.",
-			are(up), words.Form(len(up), "it", "them"), words.Form(len(up), "it", "they")))
+		w = append(w, fmt.Sprintf("%s up: let %s leave instead, so that %s can hand off data that no other member has.",
+			listWithIs(up), words.Form(len(up), "it", "them"), words.Form(len(up), "it", "they")))
 	}
-	if down := p.down(func(r state.Member) bool { return r.State == state.Leaving }); len(down) > 0 {
-		w = append(w, fmt.Sprintf("%s down and cannot hand over anything: the leave waits until %s back. A member that is gone for good must be removed or replaced.",
-			are(down), words.Form(len(down), "it is", "they are")))
+	if down := p.downNames(func(r state.Member) bool { return r.State == state.Leaving }); len(down) > 0 {
+		w = append(w, fmt.Sprintf("%s down and cannot hand off data: the leave waits until %s back. Remove or replace a member that is permanently gone.",
+			listWithIs(down), words.Form(len(down), "it is", "they are")))
 	}
 	return w
 }
 
-// warnWaiting is about copies that cannot be made now.
+// warnWaiting returns warnings about transfers that cannot start now.
 func (p *planner) warnWaiting() (w []string) {
 	for _, n := range p.plan.Nodes {
 		if n.Down && n.In > 0 {
-			w = append(w, fmt.Sprintf("%s is down: the %s that it has to get %s for it.",
-				labelOf(p.after, n.ID), words.Count(n.In, "copy"), words.Form(n.In, "waits", "wait")))
+			w = append(w, fmt.Sprintf("%s is down: %s to it %s until it is back.",
+				displayNameOf(p.after, n.ID), words.Count(n.In, "transfer"), words.Form(n.In, "waits", "wait")))
 		}
 	}
 	if p.stuck > 0 {
-		w = append(w, fmt.Sprintf("%s cannot be made now, since too few members answer to confirm and give the data: %s.",
-			words.Count(p.stuck, "copy"), p.whyStuck()))
+		w = append(w, fmt.Sprintf("%s cannot start now, because too few members are available to confirm and send the data: %s.",
+			words.Count(p.stuck, "transfer"), p.whyStuck()))
 	}
 	return w
 }
 
-// whyStuck names the owners that copies wait for.
+// whyStuck explains why the blocked transfers cannot start.
 func (p *planner) whyStuck() string {
 	if len(p.blocked) == 0 {
-		return "there is no complete copy, and none was given up by a removal by force"
+		return "there is no in-sync replica, and no forced removal has accepted the loss"
 	}
-	return are(p.down(func(r state.Member) bool { return p.blocked[r.ID] })) + " down"
+	return listWithIs(p.downNames(func(r state.Member) bool { return p.blocked[r.ID] })) + " down"
 }
 
-// warnFailures is about what the cluster bears.
+// warnFailures returns warnings about reduced fault tolerance.
 func (p *planner) warnFailures() (w []string) {
 	was, will := p.plan.SurvivesBefore, p.plan.SurvivesAfter
 	if n := countPlaced(p.after); n < p.config().Replicas {
-		w = append(w, fmt.Sprintf("%s %s for %d replicas: partitions have %s until more join.",
-			words.Count(n, "member"), words.Form(n, "stays", "stay"), p.config().Replicas, words.Count(n, "copy")))
+		w = append(w, fmt.Sprintf("%s %s for a replication factor of %d: partitions have only %s until more members join.",
+			words.Count(n, "member"), words.Form(n, "remains", "remain"), p.config().Replicas, words.Count(n, "replica")))
 	}
-	if idle := p.idle(); len(idle) > 0 {
-		w = append(w, fmt.Sprintf("%s down and counted as failed in what the cluster bears.", are(idle)))
+	if idle := p.otherDownMembers(); len(idle) > 0 {
+		w = append(w, fmt.Sprintf("%s down and counted as failed when computing fault tolerance.", listWithIs(idle)))
 	}
 	switch {
 	case p.during.Nodes < 0 && was.Nodes >= 0:
-		w = append(w, "While the copies are made, some partitions cannot be read and written at quorum.")
+		w = append(w, "During the transfers, some partitions cannot be read and written at quorum.")
 	case p.during.Nodes < min(was.Nodes, will.Nodes):
-		w = append(w, fmt.Sprintf("While the copies are made, the cluster bears the failure of %s; now it bears %d.",
-			none(p.during.Nodes, "member"), was.Nodes))
+		w = append(w, fmt.Sprintf("During the transfers, the cluster tolerates the failure of %s; it currently tolerates %d.",
+			countOrNo(p.during.Nodes, "member"), was.Nodes))
 	}
 	switch {
 	case will.Nodes < 0:
 		w = append(w, "Afterwards some partitions still cannot be read and written at quorum: members that are down must come back, or be removed or replaced.")
 	case will.Nodes < was.Nodes:
-		w = append(w, fmt.Sprintf("Afterwards the cluster bears the failure of %s; now it bears %d.", none(will.Nodes, "member"), was.Nodes))
+		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", countOrNo(will.Nodes, "member"), was.Nodes))
 	}
 	if will.Nodes >= 0 && will.Zones < was.Zones {
-		w = append(w, fmt.Sprintf("Afterwards the cluster bears the failure of %s; now it bears %d.", none(will.Zones, "zone"), was.Zones))
+		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", countOrNo(will.Zones, "zone"), was.Zones))
 	}
 	return w
 }
 
-// idle are the members that are down and in no other sentence.
-func (p *planner) idle() []string {
-	return p.down(func(r state.Member) bool {
+// otherDownMembers returns the names of the down members that no other warning mentions.
+func (p *planner) otherDownMembers() []string {
+	return p.downNames(func(r state.Member) bool {
 		e := p.entries[r.ID]
 		return e != nil && e.In == 0 && r.State != state.Leaving && !p.blocked[r.ID]
 	})
 }
 
-// warnMembers is about labels that are likely not meant so.
+// warnMembers returns warnings about zones, weights and cluster sizes that are probably unintended.
 func (p *planner) warnMembers() (w []string) {
-	unzoned := labels(p.newcomers(), func(r state.Member) bool { return r.Zone == "" })
-	if len(unzoned) > 0 && slices.ContainsFunc(present(p.before), func(r state.Member) bool { return r.Zone != "" }) {
-		w = append(w, fmt.Sprintf("%s no zone, while others have one: members without a zone are taken to fail together.", have(unzoned)))
+	unzoned := displayNames(p.newMembers(), func(r state.Member) bool { return r.Zone == "" })
+	if len(unzoned) > 0 && slices.ContainsFunc(currentMembers(p.before), func(r state.Member) bool { return r.Zone != "" }) {
+		w = append(w, fmt.Sprintf("%s no zone, but other members do: members without a zone are assumed to fail together.", listWithHas(unzoned)))
 	}
-	for _, dead := range gone(p.before, p.after) {
+	for _, dead := range removedMembers(p.before, p.after) {
 		now, _ := p.after.Member(dead.ID)
 		successor, ok := p.after.Member(now.Successor)
 		if ok && (successor.Zone != dead.Zone || successor.Weight != dead.Weight) {
-			w = append(w, fmt.Sprintf("%s (zone %q, weight %d) differs from %s (zone %q, weight %d): more moves than what %s had.",
-				label(successor), successor.Zone, successor.Weight, label(dead), dead.Zone, dead.Weight, label(dead)))
+			w = append(w, fmt.Sprintf("%s (zone %q, weight %d) differs from %s (zone %q, weight %d): more data will move than %s held.",
+				displayName(successor), successor.Zone, successor.Weight, displayName(dead), dead.Zone, dead.Weight, displayName(dead)))
 		}
 		if e := p.entries[now.Successor]; e != nil && e.PartitionsBefore > 0 {
-			w = append(w, fmt.Sprintf("%s is a target of %s already: with the place of %s it gives up its own.",
-				label(successor), words.Count(e.PartitionsBefore, "partition"), label(dead)))
+			w = append(w, fmt.Sprintf("%s is already a target of %s: replacing %s moves those partitions to other members.",
+				displayName(successor), words.Count(e.PartitionsBefore, "partition"), displayName(dead)))
 		}
 	}
-	if q, n := p.config().Partitions, countPlaced(p.after); n > countPlaced(p.before) && n > p.config().EvenUpTo() {
-		w = append(w, fmt.Sprintf("%d partitions are few for %s: loads will differ more than usual (12 partitions a member keep them even).",
+	if q, n := p.config().Partitions, countPlaced(p.after); n > countPlaced(p.before) && n > p.config().MaxBalancedMembers() {
+		w = append(w, fmt.Sprintf("%d partitions are too few for %s: load will be less even than usual (even load needs 12 partitions per member).",
 			q, words.Count(n, "member")))
 	}
 	return w
 }
 
-// warnNumbers says what the plan's numbers are not.
+// warnNumbers returns caveats about the accuracy and scope of the plan's numbers.
 func (p *planner) warnNumbers() (w []string) {
-	successors := map[ring.NodeID]bool{} // their places do not depend on their IDs
+	successors := map[ring.NodeID]bool{} // a successor's placement depends on its slot, not its ID
 	for _, r := range p.after.Members {
 		successors[r.Successor] = true
 	}
-	unknown := labels(p.newcomers(), func(r state.Member) bool { return r.ID == NewID(r.Name) && !successors[r.ID] })
+	unknown := displayNames(p.newMembers(), func(r state.Member) bool { return r.ID == PlaceholderID(r.Name) && !successors[r.ID] })
 	if n := len(unknown); n > 0 {
-		w = append(w, fmt.Sprintf("The numbers are an estimate: which partitions %s %s depends on %s that %s will mint.",
+		w = append(w, fmt.Sprintf("The numbers are an estimate: which partitions %s %s depends on %s that %s will generate.",
 			words.List(unknown), words.Form(n, "gets", "get"), words.Form(n, "the ID", "the IDs"), words.Form(n, "its store", "their stores")))
 	}
-	if p.owed > 0 {
-		w = append(w, fmt.Sprintf("%s that earlier changes still owe %s counted in.", words.Count(p.owed, "copy"), words.Form(p.owed, "is", "are")))
+	if p.outstanding > 0 {
+		w = append(w, fmt.Sprintf("%s still outstanding from earlier changes %s included.", words.Count(p.outstanding, "transfer"), words.Form(p.outstanding, "is", "are")))
 	}
 	return w
 }
 
 func (p *planner) config() ring.Config { return p.viewAfter.Ring().Config() }
 
-// newcomers are the members that were not there before.
-func (p *planner) newcomers() []state.Member {
-	return slices.DeleteFunc(present(p.after), func(r state.Member) bool {
+// newMembers returns the members that the change adds.
+func (p *planner) newMembers() []state.Member {
+	return slices.DeleteFunc(currentMembers(p.after), func(r state.Member) bool {
 		_, known := p.before.Member(r.ID)
 		return known
 	})
 }
 
-// down are the labels, sorted, of the members after the change that match and are down.
-func (p *planner) down(match func(state.Member) bool) []string {
-	return labels(present(p.after), func(r state.Member) bool { return match(r) && !p.alive(r.ID) })
+// downNames returns the sorted names of the members that remain after the change, are down and
+// satisfy match.
+func (p *planner) downNames(match func(state.Member) bool) []string {
+	return displayNames(currentMembers(p.after), func(r state.Member) bool { return match(r) && !p.alive(r.ID) })
 }
 
-// labels are the labels, sorted, of the members that match.
-func labels(all []state.Member, match func(state.Member) bool) (names []string) {
+// displayNames returns the sorted display names of the members that satisfy match.
+func displayNames(all []state.Member, match func(state.Member) bool) (names []string) {
 	for _, r := range all {
 		if match(r) {
-			names = append(names, label(r))
+			names = append(names, displayName(r))
 		}
 	}
 	slices.Sort(names)

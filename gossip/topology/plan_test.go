@@ -25,7 +25,7 @@ func dumbNode(before, after *ring.View, was state.Member, n NodePlan) NodePlan {
 		if target {
 			want.PartitionsAfter++
 		}
-		switch has := was.Settled.Get(p); {
+		switch has := was.InSync.Get(p); {
 		case target && !has:
 			want.In++
 			want.BytesIn += size(p)
@@ -46,7 +46,7 @@ func TestPlanShrinkInZones(t *testing.T) {
 	}
 	m := cluster(t, 5, members...)
 	p := planOf(t, m, apply(t, m, Change{Leave: []ring.NodeID{id(2), id(3)}}), Facts{})
-	if was, will := (Failures{2, 0}), (Failures{1, 1}); p.SurvivesBefore != was || p.SurvivesAfter != will {
+	if was, will := (FaultTolerance{2, 0}), (FaultTolerance{1, 1}); p.SurvivesBefore != was || p.SurvivesAfter != will {
 		t.Errorf("survives %+v, then %+v; want %+v, then %+v", p.SurvivesBefore, p.SurvivesAfter, was, will)
 	}
 }
@@ -54,23 +54,23 @@ func TestPlanShrinkInZones(t *testing.T) {
 // dumbNodes are all who are a member before or after.
 func dumbNodes(before, after state.Map) map[ring.NodeID]bool {
 	ids := map[ring.NodeID]bool{}
-	for _, r := range append(present(before), present(after)...) {
+	for _, r := range append(currentMembers(before), currentMembers(after)...) {
 		ids[r.ID] = true
 	}
 	return ids
 }
 
 // dumbVerdict counts copies partition by partition.
-func dumbVerdict(before, after state.Map, up func(ring.NodeID) bool) (v Verdict) {
+func dumbVerdict(before, after state.Map, up func(ring.NodeID) bool) (v RemovalImpact) {
 	for p := range int(before.Settings.Partitions) {
 		had, has, reachable := 0, 0, 0
 		for _, r := range before.Members {
-			if r.Settled.Get(p) {
+			if r.InSync.Get(p) {
 				had++
 			}
 		}
 		for _, r := range after.Members {
-			if r.Settled.Get(p) {
+			if r.InSync.Get(p) {
 				has++
 				if up(r.ID) {
 					reachable++
@@ -90,8 +90,8 @@ func dumbVerdict(before, after state.Map, up func(ring.NodeID) bool) (v Verdict)
 	return v
 }
 
-// TestPlanTwin compares plans of random changes of random clusters with ones that are counted in the plainest way.
-func TestPlanTwin(t *testing.T) {
+// TestPlanMatchesModel compares plans of random changes of random clusters with ones that are counted in the plainest way.
+func TestPlanMatchesModel(t *testing.T) {
 	planned, refused := 0, 0
 	each(t, func(t *testing.T, r *rand.Rand) {
 		before := randomMap(r)
@@ -147,7 +147,7 @@ func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool,
 	if want := dumbSent(va, before, up); sent != want {
 		t.Errorf("%d bytes are sent, want %d", sent, want)
 	}
-	v := Verdict{plan.Lost, plan.AtRisk, plan.Unreachable}
+	v := RemovalImpact{plan.Lost, plan.AtRisk, plan.Unreachable}
 	if want := dumbVerdict(before, after, up); !reflect.DeepEqual(v, want) {
 		t.Errorf("verdict %+v, want %+v", v, want)
 	}
@@ -190,17 +190,17 @@ func step(v *ring.View, m state.Map, up func(ring.NodeID) bool) (state.Map, bool
 			}
 		}
 		for _, id := range pl.Pending {
-			again := len(pl.Owners) == 0 && m.GivenUp() && !slices.ContainsFunc(pl.Pending, func(id ring.NodeID) bool { return !up(id) })
+			again := len(pl.Owners) == 0 && m.HasForcedRemoval() && !slices.ContainsFunc(pl.Pending, func(id ring.NodeID) bool { return !up(id) })
 			if up(id) && (confirmed > len(pl.Owners)/2 || again) {
 				r, _ := m.Member(id)
-				r.Settled = r.Settled.With(p)
+				r.InSync = r.InSync.With(p)
 				return m.With(r), true
 			}
 		}
 		for _, id := range pl.Outgoing {
 			if up(id) && confirmed == len(pl.Owners) {
 				r, _ := m.Member(id)
-				r.Settled = r.Settled.Without(p)
+				r.InSync = r.InSync.Without(p)
 				return m.With(r), true
 			}
 		}
@@ -240,63 +240,63 @@ func TestPlan(t *testing.T) {
 		change        Change
 		down          []int
 		moves         bool
-		was, will     Failures
+		was, will     FaultTolerance
 		lost, atRisk  bool
 		wantFragments []string
 	}{
-		{name: "nothing", before: five, was: Failures{1, 0}, will: Failures{1, 0}},
+		{name: "nothing", before: five, was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0}},
 		{name: "a join", before: five, change: Change{Join: []NewMember{{Name: "n6"}}}, moves: true,
-			was: Failures{1, 0}, will: Failures{1, 0}, wantFragments: []string{"The numbers are an estimate: which partitions n6 gets depends on the ID that its store will mint."}},
+			was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0}, wantFragments: []string{"The numbers are an estimate: which partitions n6 gets depends on the ID that its store will generate."}},
 		{name: "two joins", before: healthy(t, 3, 3), change: Change{Join: []NewMember{{Name: "n4"}, {Name: "n5"}}}, moves: true,
-			was: Failures{1, 0}, will: Failures{1, 0}, wantFragments: []string{"which partitions n4 and n5 get depends on the IDs that their stores will mint."}},
+			was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0}, wantFragments: []string{"which partitions n4 and n5 get depends on the IDs that their stores will generate."}},
 		{name: "the second node", before: healthy(t, 3, 1), change: Change{Join: []NewMember{{Name: "n2"}}}, moves: true,
-			wantFragments: []string{"2 members stay for 3 replicas: partitions have 2 copies until more join.", "estimate"}},
+			wantFragments: []string{"2 members remain for a replication factor of 3: partitions have only 2 replicas until more members join.", "estimate"}},
 		{name: "the third node", before: healthy(t, 3, 2), change: Change{Join: []NewMember{{Name: "n3"}}}, moves: true,
-			will: Failures{1, 0}, wantFragments: []string{"estimate"}},
-		{name: "a leave", before: five, change: Change{Leave: []ring.NodeID{id(2)}}, moves: true, was: Failures{1, 0}, will: Failures{1, 0}},
-		{name: "two leaves", before: five, change: Change{Leave: []ring.NodeID{id(2), id(5)}}, moves: true, was: Failures{1, 0}, will: Failures{1, 0}},
-		{name: "a leave below N", before: healthy(t, 3, 3), change: Change{Leave: []ring.NodeID{id(2)}}, was: Failures{1, 0},
-			wantFragments: []string{"2 members stay for 3 replicas", "Afterwards the cluster bears the failure of no member; now it bears 1."}},
-		{name: "two leaves below N", before: healthy(t, 5, 5), change: Change{Leave: []ring.NodeID{id(2), id(4)}}, was: Failures{2, 0}, will: Failures{1, 0},
-			wantFragments: []string{"3 members stay for 5 replicas", "Afterwards the cluster bears the failure of 1 member; now it bears 2."}},
+			will: FaultTolerance{1, 0}, wantFragments: []string{"estimate"}},
+		{name: "a leave", before: five, change: Change{Leave: []ring.NodeID{id(2)}}, moves: true, was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0}},
+		{name: "two leaves", before: five, change: Change{Leave: []ring.NodeID{id(2), id(5)}}, moves: true, was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0}},
+		{name: "a leave below N", before: healthy(t, 3, 3), change: Change{Leave: []ring.NodeID{id(2)}}, was: FaultTolerance{1, 0},
+			wantFragments: []string{"2 members remain for a replication factor of 3", "Afterwards the cluster tolerates the failure of no member; it currently tolerates 1."}},
+		{name: "two leaves below N", before: healthy(t, 5, 5), change: Change{Leave: []ring.NodeID{id(2), id(4)}}, was: FaultTolerance{2, 0}, will: FaultTolerance{1, 0},
+			wantFragments: []string{"3 members remain for a replication factor of 5", "Afterwards the cluster tolerates the failure of 1 member; it currently tolerates 2."}},
 		{name: "a leave of one that is down", before: five, change: Change{Leave: []ring.NodeID{id(2)}}, down: []int{2}, moves: true,
-			wantFragments: []string{"n2 is down and cannot hand over anything: the leave waits until it is back."}},
-		{name: "a removal", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, down: []int{2}, moves: true, will: Failures{1, 0}},
+			wantFragments: []string{"n2 is down and cannot hand off data: the leave waits until it is back."}},
+		{name: "a removal", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, down: []int{2}, moves: true, will: FaultTolerance{1, 0}},
 		{name: "a removal of one that is up", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, moves: true,
-			was: Failures{1, 0}, will: Failures{1, 0},
-			wantFragments: []string{"n2 is up: let it leave instead, to hand over what only it may have.", "bears the failure of no member; now it bears 1"}},
+			was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0},
+			wantFragments: []string{"n2 is up: let it leave instead, so that it can hand off data that no other member has.", "tolerates the failure of no member; it currently tolerates 1"}},
 		{name: "two removals", before: five, change: Change{Remove: []ring.NodeID{id(2), id(5)}}, down: []int{2, 5}, moves: true, atRisk: true,
-			was: Failures{-1, -1}, will: Failures{1, 0},
-			wantFragments: []string{"fewer than 2 complete copies until filled again: writes that n2 and n5 alone acknowledged are lost"}},
+			was: FaultTolerance{-1, -1}, will: FaultTolerance{1, 0},
+			wantFragments: []string{"fewer than 2 in-sync replicas until re-replicated: writes acknowledged only by n2 and n5 are lost"}},
 		{name: "three removals", before: five, change: Change{Remove: []ring.NodeID{id(2), id(5), id(1)}}, down: []int{1, 2, 5}, moves: true,
-			atRisk: true, lost: true, was: Failures{-1, -1},
-			wantFragments: []string{"with n1, n2 and n5: the data is lost but for what hints and partial copies have (partitions ",
-				"fewer than 2 complete copies", "2 members stay"}},
+			atRisk: true, lost: true, was: FaultTolerance{-1, -1},
+			wantFragments: []string{"with n1, n2 and n5: the data is lost, except for anything in hints and partial replicas (partitions ",
+				"fewer than 2 in-sync replicas", "2 members remain"}},
 		{name: "a removal while another is down", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, down: []int{2, 3}, moves: true,
-			was: Failures{-1, -1}, will: Failures{-1, -1},
-			wantFragments: []string{"n3 is down: the ", "too few members answer to confirm and give the data: n3 is down.", "Afterwards some partitions still cannot"}},
+			was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
+			wantFragments: []string{" to it wait", "too few members are available to confirm and send the data: n3 is down.", "Afterwards some partitions still cannot"}},
 		{name: "a join while one is down", before: five, change: Change{Join: []NewMember{{Name: "n6"}}}, down: []int{3}, moves: true,
-			wantFragments: []string{"n3 is down and counted as failed in what the cluster bears.", "estimate"}},
+			wantFragments: []string{"n3 is down and counted as failed when computing fault tolerance.", "estimate"}},
 		{name: "a replacement", before: five, change: Change{Replace: []Replacement{{id(2), NewMember{Name: "n2"}}}}, down: []int{2}, moves: true,
-			will: Failures{1, 0}},
+			will: FaultTolerance{1, 0}},
 		{name: "a smaller successor", before: five, change: Change{Replace: []Replacement{{id(2), NewMember{Name: "n6", Weight: 50, Zone: "a"}}}},
-			down: []int{2}, moves: true, will: Failures{1, 0},
-			wantFragments: []string{`n6 (zone "a", weight 50) differs from n2 (zone "", weight 100): more moves than what n2 had.`}},
+			down: []int{2}, moves: true, will: FaultTolerance{1, 0},
+			wantFragments: []string{`n6 (zone "a", weight 50) differs from n2 (zone "", weight 100): more data will move than n2 held.`}},
 		{name: "a successor that has data", before: five, change: Change{Replace: []Replacement{{id(2), NewMember{Name: "n4"}}}}, down: []int{2}, moves: true,
-			will: Failures{1, 0}, wantFragments: []string{"n4 is a target of "}},
+			will: FaultTolerance{1, 0}, wantFragments: []string{"n4 is already a target of "}},
 		{name: "one copy", before: healthy(t, 1, 3), change: Change{Remove: []ring.NodeID{id(2)}}, down: []int{2}, moves: true, lost: true,
-			was: Failures{-1, -1}, wantFragments: []string{"the data is lost"}},
+			was: FaultTolerance{-1, -1}, wantFragments: []string{"the data is lost"}},
 		{name: "one copy, while one that is to have it is down", before: healthy(t, 1, 3), change: Change{Remove: []ring.NodeID{id(2)}},
-			down: []int{2, 3}, moves: true, lost: true, was: Failures{-1, -1}, will: Failures{-1, -1},
-			wantFragments: []string{"the data is lost", "n3 is down: the ", "1 copy cannot be made now", "Afterwards some partitions still cannot"}},
+			down: []int{2, 3}, moves: true, lost: true, was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
+			wantFragments: []string{"the data is lost", " to it wait", "1 transfer cannot start now", "Afterwards some partitions still cannot"}},
 		{name: "two copies, while one that is to have them is down", before: healthy(t, 2, 4), change: Change{Remove: []ring.NodeID{id(1), id(2)}},
-			down: []int{1, 2, 3}, moves: true, lost: true, atRisk: true, was: Failures{-1, -1}, will: Failures{-1, -1},
-			wantFragments: []string{"the data is lost", "fewer than 2 complete copies", "n3 is down: the ",
-				"too few members answer to confirm and give the data: n3 is down", "Afterwards some partitions still cannot"}},
+			down: []int{1, 2, 3}, moves: true, lost: true, atRisk: true, was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
+			wantFragments: []string{"the data is lost", "fewer than 2 in-sync replicas", " to it wait",
+				"too few members are available to confirm and send the data: n3 is down", "Afterwards some partitions still cannot"}},
 		{name: "what was not given up", before: held(healthy(t, 1, 3), all()[1:], nil, nil), moves: true,
-			was: Failures{-1, -1}, will: Failures{-1, -1},
-			wantFragments: []string{"1 partition has no complete copy on any member now", "there is no complete copy, and none was given up",
-				"copies that earlier changes still owe", "Afterwards some partitions still cannot"}},
+			was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
+			wantFragments: []string{"1 partition has no in-sync replica on any member", "there is no in-sync replica, and no forced removal has accepted the loss",
+				"transfers still outstanding from earlier changes", "Afterwards some partitions still cannot"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := planOf(t, tc.before, apply(t, tc.before, tc.change), facts(tc.down...))

@@ -13,33 +13,33 @@ import (
 func held(m state.Map, parts ...[]int) state.Map {
 	for i, of := range parts {
 		r, _ := m.Member(id(i + 1))
-		r.Settled = state.Bits(nil).With(of...)
+		r.InSync = state.Bits(nil).With(of...)
 		m = m.With(r)
 	}
 	return m
 }
 
-func TestRemoval(t *testing.T) {
+func TestAssessRemoval(t *testing.T) {
 	five := healthy(t, 3, 5)
 	for _, tc := range []struct {
 		name string
 		m    state.Map
 		dead int
 		down []int
-		want Verdict
+		want RemovalImpact
 	}{
-		{"healthy", five, 3, []int{3}, Verdict{}},
-		{"another is down", five, 3, []int{3, 4}, Verdict{}},
-		{"one copy", held(healthy(t, 1, 3), []int{1, 3}, []int{0, 5}, []int{7}), 2, nil, Verdict{Lost: []int{0, 5}}},
-		{"a copy of three left", held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{2, 4}), 5, nil, Verdict{Lost: []int{4}}},
-		{"a copy of two left", held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{4}), 4, nil, Verdict{AtRisk: []int{2}}},
-		{"the others are down", held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil), 3, []int{1, 2}, Verdict{Unreachable: []int{1, 2}}},
-		{"one other is down", held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil), 3, []int{1}, Verdict{}},
-		{"it holds nothing", held(five, nil, []int{1}, []int{1}, nil, nil), 1, nil, Verdict{}},
-		{"alone", healthy(t, 3, 1), 1, nil, Verdict{Lost: all()}},
+		{"healthy", five, 3, []int{3}, RemovalImpact{}},
+		{"another is down", five, 3, []int{3, 4}, RemovalImpact{}},
+		{"one copy", held(healthy(t, 1, 3), []int{1, 3}, []int{0, 5}, []int{7}), 2, nil, RemovalImpact{Lost: []int{0, 5}}},
+		{"a copy of three left", held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{2, 4}), 5, nil, RemovalImpact{Lost: []int{4}}},
+		{"a copy of two left", held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{4}), 4, nil, RemovalImpact{AtRisk: []int{2}}},
+		{"the others are down", held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil), 3, []int{1, 2}, RemovalImpact{Unreachable: []int{1, 2}}},
+		{"one other is down", held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil), 3, []int{1}, RemovalImpact{}},
+		{"it holds nothing", held(five, nil, []int{1}, []int{1}, nil, nil), 1, nil, RemovalImpact{}},
+		{"alone", healthy(t, 3, 1), 1, nil, RemovalImpact{Lost: all()}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			got, err := Removal(tc.m, id(tc.dead), but(tc.down...))
+			got, err := AssessRemoval(tc.m, id(tc.dead), but(tc.down...))
 			if err != nil || !reflect.DeepEqual(got, tc.want) {
 				t.Errorf("Removal: %+v, %v; want %+v", got, err, tc.want)
 			}
@@ -47,7 +47,7 @@ func TestRemoval(t *testing.T) {
 	}
 	removed := apply(t, five, Change{Remove: []ring.NodeID{id(2)}})
 	for _, dead := range []ring.NodeID{id(2), id(9)} {
-		if _, err := Removal(removed, dead, nil); !errors.Is(err, ErrChange) {
+		if _, err := AssessRemoval(removed, dead, nil); !errors.Is(err, ErrChange) {
 			t.Errorf("removing %v: %v", dead, err)
 		}
 	}
@@ -115,21 +115,21 @@ func TestSecondsAndSources(t *testing.T) {
 }
 
 // What an earlier change still owes is in the plan of the next, and in that of no change at all.
-func TestPlanOfWhatIsOwed(t *testing.T) {
+func TestPlanIncludesOutstandingTransfers(t *testing.T) {
 	joining := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	p := planOf(t, joining, joining, Facts{Bytes: size})
 	if n := node(t, p, "n4"); n.In == 0 || n.In != p.Replicas || n.PartitionsBefore != n.In || n.State != state.Joining {
 		t.Errorf("n4 %+v of %d copies", n, p.Replicas)
 	}
-	wantText(t, p.Warnings, "copies that earlier changes still owe are counted in.")
+	wantText(t, p.Warnings, "transfers still outstanding from earlier changes are included.")
 }
 
-func TestPlanOfForeignMaps(t *testing.T) {
+func TestPlanRejectsMapsOfDifferentClusters(t *testing.T) {
 	a, b := healthy(t, 3, 3), healthy(t, 2, 3)
-	if _, err := PlanOf(a, b, Facts{}); !errors.Is(err, ErrChange) {
+	if _, err := NewPlan(a, b, Facts{}); !errors.Is(err, ErrChange) {
 		t.Errorf("maps of two clusters: %v", err)
 	}
-	if _, err := PlanOf(state.Map{}, state.Map{}, Facts{}); !errors.Is(err, state.ErrSettings) {
+	if _, err := NewPlan(state.Map{}, state.Map{}, Facts{}); !errors.Is(err, state.ErrSettings) {
 		t.Errorf("maps of no cluster: %v", err)
 	}
 }
@@ -147,7 +147,7 @@ func BenchmarkPlan(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		if _, err := PlanOf(m, after, Facts{Bytes: size, BytesPerSecond: 1}); err != nil {
+		if _, err := NewPlan(m, after, Facts{Bytes: size, BytesPerSecond: 1}); err != nil {
 			b.Fatal(err)
 		}
 	}

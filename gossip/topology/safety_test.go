@@ -12,7 +12,7 @@ import (
 func TestSafeToStop(t *testing.T) {
 	five := healthy(t, 3, 5)
 	joining := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
-	newcomer := NewID("n4")
+	newcomer := PlaceholderID("n4")
 	leaving := apply(t, five, Change{Leave: []ring.NodeID{id(2)}})
 	removed := apply(t, five, Change{Remove: []ring.NodeID{id(2)}})
 	hints := func(n int64, known bool) func(ring.NodeID) (int64, bool) {
@@ -35,31 +35,31 @@ func TestSafeToStop(t *testing.T) {
 		{"a neighbour down", five, id(3), but(4), noHints, false, []string{KindQuorum},
 			[]string{" partitions that need n3 could not be read and written at quorum without it, since n4 is down."}},
 		{"two neighbours down", five, id(3), but(4, 5), noHints, false, []string{KindQuorum},
-			[]string{"since n4 and n5 are down; 13 have no quorum as it is; for 13 no other owner would answer."}},
+			[]string{"since n4 and n5 are down; 13 already have no quorum; for 13, no other owner is available."}},
 		{"it is down", five, id(3), but(3), hints(0, false), true, []string{KindDown},
 			[]string{"n3 is down already: stopping it changes nothing."}},
 		{"it and another are down", five, id(3), but(3, 4), hints(0, false), true, []string{KindDown},
-			[]string{" of those it is needed for have no quorum now."}},
+			[]string{" that it serves currently have no quorum."}},
 		{"two zones, one node down", zoned(t), id(1), but(4), noHints, false, []string{KindQuorum}, []string{"since n4 is down"}},
 		{"two zones", zoned(t), id(1), nil, noHints, true, nil, nil},
-		{"hints", five, id(3), nil, hints(12, true), false, []string{KindHints}, []string{"n3 keeps 12 hints that have not been delivered"}},
-		{"a hint", five, id(3), nil, hints(1, true), false, []string{KindHints}, []string{"n3 keeps 1 hint that has not been delivered"}},
-		{"no word of hints", five, id(3), nil, hints(0, false), false, []string{KindUnknown}, []string{"It is not known whether n3 keeps hints"}},
-		{"nobody to ask for hints", five, id(3), nil, nil, false, []string{KindUnknown}, []string{"It is not known whether n3 keeps hints"}},
-		{"one copy", healthy(t, 1, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"without it, since each has 1 copy; for "}},
-		{"two copies", healthy(t, 2, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"since each has 2 copies and a majority of 2 is both."}},
-		{"two nodes", healthy(t, 3, 2), id(1), nil, noHints, false, []string{KindQuorum}, []string{"128 of the 128 partitions that need n1 could not be read and written at quorum without it, since each has 2 copies"}},
+		{"hints", five, id(3), nil, hints(12, true), false, []string{KindHints}, []string{"n3 holds 12 hints that have not been delivered"}},
+		{"a hint", five, id(3), nil, hints(1, true), false, []string{KindHints}, []string{"n3 holds 1 hint that has not been delivered"}},
+		{"no word of hints", five, id(3), nil, hints(0, false), false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
+		{"nobody to ask for hints", five, id(3), nil, nil, false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
+		{"one copy", healthy(t, 1, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"without it, since each has 1 replica; for "}},
+		{"two copies", healthy(t, 2, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"since each has 2 replicas and a majority requires both."}},
+		{"two nodes", healthy(t, 3, 2), id(1), nil, noHints, false, []string{KindQuorum}, []string{"128 of the 128 partitions that need n1 could not be read and written at quorum without it, since each has 2 replicas"}},
 		{"alone", healthy(t, 3, 1), id(1), nil, noHints, false, []string{KindQuorum}, []string{"n1 is the only member: without it nothing can be read or written."}},
 		{"it joins", joining, newcomer, nil, noHints, false, []string{KindTransfer, KindTransfer},
-			[]string{"n4 has 93 partitions still to fill.", "n4 is joining: "}},
+			[]string{"n4 has 93 partitions still to bootstrap.", "n4 is joining: "}},
 		{"another joins", joining, id(1), nil, noHints, false, []string{KindTransfer}, []string{"93 partitions of n1 are being copied to n4."}},
 		{"another joins and is down", joining, id(1), aliveBut(newcomer), noHints, false, []string{KindQuorum, KindTransfer},
 			[]string{"since n4 is down", "being copied to n4 (n4 is down: bring it back or remove it)."}},
 		{"it leaves", leaving, id(2), nil, noHints, false, []string{KindTransfer, KindTransfer},
 			[]string{" partitions of n2 are being copied to n1, n3, n4 and n5.", "n2 is leaving: "}},
-		{"it is removed", removed, id(2), nil, noHints, true, []string{KindDown}, []string{"n2 is removed: it has no part in anything."}},
+		{"it is removed", removed, id(2), nil, noHints, true, []string{KindDown}, []string{"n2 has been removed and no longer serves any partition."}},
 		{"unknown", five, id(9), nil, noHints, false, []string{KindUnknown}, []string{"No member has the ID "}},
-		{"no cluster", state.Map{Members: five.Members}, id(1), nil, noHints, false, []string{KindUnknown}, []string{"There is no ring to judge by"}},
+		{"no cluster", state.Map{Members: five.Members}, id(1), nil, noHints, false, []string{KindUnknown}, []string{"Cannot compute the ring"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := SafeToStop(tc.m, tc.id, Facts{Alive: tc.alive, Hints: tc.hints})
@@ -86,9 +86,9 @@ func zoned(t *testing.T) state.Map {
 }
 
 // An owner relieved of partitions still has a vote in them until all owners have confirmed that it has not.
-func TestSafeToStopRelieved(t *testing.T) {
+func TestSafeToStopOutgoingMember(t *testing.T) {
 	m := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
-	m = fill(t, m, NewID("n4"))
+	m = fill(t, m, PlaceholderID("n4"))
 	reasons := SafeToStop(m, id(1), Facts{Hints: noHints}).Reasons
 	if len(reasons) != 1 || reasons[0].Kind != KindTransfer || reasons[0].Partitions != len(view(t, m).Outgoing(id(1))) {
 		t.Errorf("reasons %+v", reasons)
@@ -98,12 +98,12 @@ func TestSafeToStopRelieved(t *testing.T) {
 // fill settles what the member has pending.
 func fill(t *testing.T, m state.Map, id ring.NodeID) state.Map {
 	r, _ := m.Member(id)
-	r.Settled = r.Settled.With(view(t, m).PendingFor(id)...)
+	r.InSync = r.InSync.With(view(t, m).PendingFor(id)...)
 	return m.With(r)
 }
 
-// TestSafeToStopTwin stops members of random clusters and looks at what is left.
-func TestSafeToStopTwin(t *testing.T) {
+// TestSafeToStopMatchesModel stops members of random clusters and looks at what is left.
+func TestSafeToStopMatchesModel(t *testing.T) {
 	safe, unsafe := 0, 0
 	each(t, func(t *testing.T, r *rand.Rand) {
 		m := randomMap(r)
@@ -114,7 +114,7 @@ func TestSafeToStopTwin(t *testing.T) {
 		if r.IntN(2) == 0 {
 			up = but()
 		}
-		for _, rec := range present(m) {
+		for _, rec := range currentMembers(m) {
 			if !up(rec.ID) {
 				continue
 			}
@@ -156,7 +156,7 @@ func dumbStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) bo
 			broken++
 		}
 	}
-	if len(present(m)) == 1 {
+	if len(currentMembers(m)) == 1 {
 		broken = v.Ring().Config().Partitions
 	}
 	return broken, moving

@@ -62,7 +62,7 @@ func most(v *ring.View, things []string, of func(ring.NodeID) string, up func(ri
 }
 
 // dumbSurvives tries everything.
-func dumbSurvives(v *ring.View, up func(ring.NodeID) bool) Failures {
+func dumbSurvives(v *ring.View, up func(ring.NodeID) bool) FaultTolerance {
 	zone := map[ring.NodeID]string{}
 	var nodes, zones []string
 	for _, m := range v.Ring().Members() {
@@ -74,14 +74,14 @@ func dumbSurvives(v *ring.View, up func(ring.NodeID) bool) Failures {
 			}
 		}
 	}
-	return Failures{
+	return FaultTolerance{
 		Nodes: most(v, nodes, ring.NodeID.String, up),
 		Zones: most(v, zones, func(id ring.NodeID) string { return zone[id] }, up),
 	}
 }
 
-func TestSurvivesTwin(t *testing.T) {
-	seen := map[Failures]int{}
+func TestFaultToleranceMatchesModel(t *testing.T) {
+	seen := map[FaultTolerance]int{}
 	each(t, func(t *testing.T, r *rand.Rand) {
 		m := randomMap(r)
 		if r.IntN(2) == 0 {
@@ -91,20 +91,20 @@ func TestSurvivesTwin(t *testing.T) {
 		if r.IntN(2) == 0 {
 			up = but()
 		}
-		got, want := survives(v, up), dumbSurvives(v, up)
+		got, want := faultTolerance(v, up), dumbSurvives(v, up)
 		if got != want {
 			t.Errorf("survives %+v, want %+v", got, want)
 		}
 		seen[got]++
 	})
-	for _, f := range []Failures{{-1, -1}, {0, 0}, {1, 0}, {1, 1}} {
+	for _, f := range []FaultTolerance{{-1, -1}, {0, 0}, {1, 0}, {1, 1}} {
 		if seen[f] == 0 {
 			t.Errorf("no cluster bears %+v: %v", f, seen)
 		}
 	}
 }
 
-func TestSurvives(t *testing.T) {
+func TestFaultTolerance(t *testing.T) {
 	inZone := func(n int, zone string) (r state.Member) {
 		r = member(n)
 		r.Zone = zone
@@ -115,20 +115,20 @@ func TestSurvives(t *testing.T) {
 		replicas int
 		members  []state.Member
 		down     []int
-		want     Failures
+		want     FaultTolerance
 	}{
-		{"five of three", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, nil, Failures{1, 0}},
-		{"five of five", 5, []state.Member{member(1), member(2), member(3), member(4), member(5)}, nil, Failures{2, 0}},
-		{"one down", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, []int{4}, Failures{0, 0}},
-		{"two down", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, []int{4, 1}, Failures{-1, -1}},
-		{"one copy", 1, []state.Member{member(1), member(2)}, nil, Failures{0, 0}},
-		{"two copies", 2, []state.Member{member(1), member(2), member(3)}, nil, Failures{0, 0}},
-		{"alone", 3, []state.Member{member(1)}, nil, Failures{0, 0}},
-		{"two zones", 3, []state.Member{inZone(1, "a"), inZone(2, "a"), inZone(3, "b"), inZone(4, "b")}, nil, Failures{1, 0}},
-		{"three zones", 3, []state.Member{inZone(1, "a"), inZone(2, "b"), inZone(3, "c"), inZone(4, "c")}, nil, Failures{1, 1}},
+		{"five of three", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, nil, FaultTolerance{1, 0}},
+		{"five of five", 5, []state.Member{member(1), member(2), member(3), member(4), member(5)}, nil, FaultTolerance{2, 0}},
+		{"one down", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, []int{4}, FaultTolerance{0, 0}},
+		{"two down", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, []int{4, 1}, FaultTolerance{-1, -1}},
+		{"one copy", 1, []state.Member{member(1), member(2)}, nil, FaultTolerance{0, 0}},
+		{"two copies", 2, []state.Member{member(1), member(2), member(3)}, nil, FaultTolerance{0, 0}},
+		{"alone", 3, []state.Member{member(1)}, nil, FaultTolerance{0, 0}},
+		{"two zones", 3, []state.Member{inZone(1, "a"), inZone(2, "a"), inZone(3, "b"), inZone(4, "b")}, nil, FaultTolerance{1, 0}},
+		{"three zones", 3, []state.Member{inZone(1, "a"), inZone(2, "b"), inZone(3, "c"), inZone(4, "c")}, nil, FaultTolerance{1, 1}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if got := survives(view(t, cluster(t, tc.replicas, tc.members...)), but(tc.down...)); got != tc.want {
+			if got := faultTolerance(view(t, cluster(t, tc.replicas, tc.members...)), but(tc.down...)); got != tc.want {
 				t.Errorf("survives %+v, want %+v", got, tc.want)
 			}
 		})

@@ -7,74 +7,84 @@ import (
 	"starling/ring"
 )
 
-// ErrChange: the change asked for cannot be made; it is wrapped with what is wrong and about whom.
+// ErrChange means that the requested change cannot be made. It is wrapped with the reason and the
+// affected member.
 var ErrChange = errors.New("topology: impossible change")
 
-// Change is what an administrator would like to do, all of it at once. The zero Change asks what is still to be moved.
+// Change is a set of membership changes that are planned together. Planning the zero Change shows
+// the transfers that are still outstanding.
 type Change struct {
-	// Leave are members that hand over what they hold and go.
+	// Leave lists members that hand off their data and then leave the cluster.
 	Leave []ring.NodeID
-	// Remove are members that are gone for good, with their data.
+	// Remove lists members that are permanently gone, along with their data.
 	Remove []ring.NodeID
-	// Replace gives the places of members that are gone for good to others.
+	// Replace assigns the ring slots of permanently failed members to other members.
 	Replace []Replacement
-	// Join are members that come.
+	// Join lists members to add.
 	Join []NewMember
-	// Weights and Zones are what members would have instead of theirs.
+	// Weights and Zones assign new weights and zones to existing members.
 	Weights map[ring.NodeID]uint32
 	Zones   map[ring.NodeID]string
 }
 
-// Replacement removes Dead and puts Successor in its place.
+// Replacement removes Dead and gives its ring slot to Successor.
 type Replacement struct {
 	Dead ring.NodeID
-	// Successor is by its name a member already, whose Zone and Weight must be left empty here, or a newcomer, whose Zone and
-	// Weight are those of Dead where they are left empty.
+	// Successor names an existing member or describes a new one. For an existing member, Zone and
+	// Weight must be unset. For a new member, they default to the values of Dead.
 	Successor NewMember
 }
 
-// NewMember is a member that is not there yet. Its store will mint its ID; until then the one that [NewID] makes of the
-// name stands for it.
+// NewMember describes a member that has not joined yet. Its real ID is generated when its store is
+// created, so plans use [PlaceholderID].
 type NewMember struct {
 	Name string
 	Zone string
-	// Weight is as in [ring.Member]; 0 stands for 100.
+	// Weight is the member's relative share of the data (see [ring.Member]). Zero means 100.
 	Weight uint32
 }
 
-// Facts are what is known beside the cluster map. Each function may be nil.
+// Facts is runtime information that is not in the cluster map. Any of the functions may be nil.
 type Facts struct {
-	// Bytes estimates one copy of a partition. Nil: nothing is known, all byte counts are 0.
+	// Bytes estimates the size of one replica of a partition. If it is nil, all byte counts are 0.
 	Bytes func(partition int) int64
-	// Alive is the failure detector's opinion. Nil: all members are alive. Members that a change would add are.
+	// Alive reports whether the failure detector considers a member alive. If it is nil, all
+	// members are assumed to be alive. Members that a change adds are always assumed to be alive.
 	Alive func(ring.NodeID) bool
-	// Impaired members are alive, but [SafeToStop] lets no quorum depend on them.
+	// Impaired lists members that are alive but that [SafeToStop] does not count towards a quorum.
 	Impaired []ring.NodeID
-	// BytesPerSecond is the pace of one member's transfers, BusyBytesPerSecond that of a member which serves clients;
-	// 0: unknown.
+	// BytesPerSecond is the transfer rate of an idle member, and BusyBytesPerSecond is the rate of
+	// a member that is also serving clients. Zero means unknown.
 	BytesPerSecond, BusyBytesPerSecond int64
-	// Hints is the number of hints that a member keeps for others, false if it did not say. Nil: unknown for all.
+	// Hints returns the number of hints that a member holds, or false if the member did not report
+	// it. If Hints is nil, the count is unknown for all members.
 	Hints func(ring.NodeID) (int64, bool)
 }
 
-// Plan is what a change would move, and what the cluster could bear before and after it.
+// Plan describes the data that a change would move, and the cluster's fault tolerance before and
+// after the change.
 type Plan struct {
-	// Nodes are the members before and after, sorted by name, then ID. Members that were removed before are left out.
+	// Nodes lists the existing and new members, sorted by name and then ID. Members removed by
+	// earlier changes are omitted.
 	Nodes []NodePlan
-	// Partitions is the number of partitions with a copy to make, Replicas the number of copies and Bytes their size,
-	// those included that an earlier change still owes.
+	// Partitions is the number of partitions that need a new replica, Replicas is the number of new
+	// replicas, and Bytes is their total size. All three include transfers still outstanding from
+	// earlier changes.
 	Partitions int
 	Replicas   int
 	Bytes      int64
-	// Seconds is how long the busiest receiver or sender is at it, at Facts.BytesPerSecond, BusySeconds how long where
-	// the members serve clients, at Facts.BusyBytesPerSecond. The copies that must wait for a member that is down are
-	// left out. 0 if the pace is unknown or nothing moves.
+	// Seconds estimates how long the busiest sender or receiver needs at Facts.BytesPerSecond, and
+	// BusySeconds how long it needs at Facts.BusyBytesPerSecond. Transfers that wait for a down
+	// member are excluded. Each is 0 if its rate is unknown or no data moves.
 	Seconds, BusySeconds float64
-	// SurvivesBefore is about now, SurvivesAfter about the time when all copies are made that can be made.
-	SurvivesBefore, SurvivesAfter Failures
-	// Lost, AtRisk and Unreachable are as in [Verdict], for all that the change removes.
+	// SurvivesBefore is the current fault tolerance. SurvivesAfter is the fault tolerance once all
+	// possible transfers have finished.
+	SurvivesBefore, SurvivesAfter FaultTolerance
+	// Lost, AtRisk and Unreachable are as in [RemovalImpact], for all members that the change
+	// removes.
 	Lost, AtRisk, Unreachable []int
-	// Warnings are sentences for people: everything that should be thought about before the change is made.
+	// Warnings are human-readable messages that an operator should consider before making the
+	// change.
 	Warnings []string
 }
 
@@ -84,63 +94,71 @@ type NodePlan struct {
 	Name string
 	// State is the member's state after the change.
 	State state.Lifecycle
-	// Down: the member does not answer now.
+	// Down is true if the member is currently unreachable.
 	Down bool
-	// PartitionsBefore and PartitionsAfter count the partitions that the ring wants on the member.
+	// PartitionsBefore and PartitionsAfter are the number of partitions for which the member is a
+	// target, before and after the change.
 	PartitionsBefore, PartitionsAfter int
-	// In counts the copies that the member has to get, Out the complete ones that it has and gives up.
+	// In is the number of replicas that the member must receive. Out is the number of in-sync
+	// replicas that it will no longer hold.
 	In, Out int
-	// BytesIn and BytesOut are the sizes of these.
+	// BytesIn and BytesOut are the total sizes of the In and Out replicas.
 	BytesIn, BytesOut int64
-	// BytesSent is what others read from the member: every copy comes from one owner, which is taken to be any of those
-	// alive with equal chance.
+	// BytesSent is the expected amount of data that the member sends. Each new replica is copied
+	// from one owner, and all live owners are assumed to be equally likely sources.
 	BytesSent int64
 }
 
-// Failures says how many members, and how many whole zones, may fail at once beside those that are down, whichever
-// they are, so that every partition can still be read and written at quorum without a hint's help. In a partition at
-// rest that is: a majority of its owners is left. -1: some partition cannot even without another failure.
-type Failures struct{ Nodes, Zones int }
+// FaultTolerance is the number of additional members, and of whole zones, that can fail at once in
+// the worst case while every partition can still be read and written at quorum without hints. When
+// no data is moving, this means that a majority of each partition's owners remains. Both fields are
+// -1 if some partition already has no quorum.
+type FaultTolerance struct{ Nodes, Zones int }
 
-// Verdict is what becomes of the complete copies when members go for good. All partitions are ascending; each is in
-// one list at most.
-type Verdict struct {
-	// Lost are the partitions whose last complete copies go: their data is gone but for what hints and partial copies
-	// have of it.
+// RemovalImpact lists the partitions that are endangered by permanently removing members. Each list
+// is in ascending order, and a partition appears in at most one list.
+type RemovalImpact struct {
+	// Lost lists the partitions that lose their last in-sync replica. Their data is lost, except
+	// for anything in hints and partial replicas.
 	Lost []int
-	// AtRisk are the partitions that lose a complete copy and keep fewer than a majority of N: a write that was
-	// acknowledged by those who go alone is lost, and the next failure may take the rest.
+	// AtRisk lists the partitions that lose an in-sync replica and keep fewer than a majority of N.
+	// Writes acknowledged only by the removed members are lost, and one more failure may lose the
+	// remaining data.
 	AtRisk []int
-	// Unreachable are the other partitions that lose a complete copy and keep such copies on members that are down only.
+	// Unreachable lists the other partitions that lose an in-sync replica and whose remaining
+	// in-sync replicas are all on members that are down.
 	Unreachable []int
 }
 
-// Safety is the answer to: may this member be stopped for a while?
+// Safety is the result of [SafeToStop].
 type Safety struct {
 	Safe bool
-	// Reasons are why not; where Safe is set, at most a note of [KindDown].
+	// Reasons explains why stopping the member is unsafe. If Safe is true, it contains at most one
+	// [KindDown] note.
 	Reasons []Reason
 }
 
 // The kinds of a [Reason].
 const (
-	// KindQuorum: partitions could no longer be read and written at quorum.
+	// KindQuorum means that some partitions would lose their read or write quorum.
 	KindQuorum = "quorum"
-	// KindHints: the member keeps writes that others have not got yet.
+	// KindHints means that the member holds hints that have not been delivered.
 	KindHints = "hints"
-	// KindTransfer: data is moving that the member gives or takes.
+	// KindTransfer means that the member is sending or receiving partition data.
 	KindTransfer = "transfer"
-	// KindUnknown: something that would have to be known is not.
+	// KindUnknown means that information needed for the decision is unavailable.
 	KindUnknown = "unknown"
-	// KindDown: the member is down or gone already; it is no reason against stopping it.
+	// KindDown means that the member is already down or removed. It does not make stopping the
+	// member unsafe.
 	KindDown = "down"
 )
 
 // Reason is one reason against stopping a member.
 type Reason struct {
 	Kind string
-	// Partitions is how many partitions it is about, 0 if it is about none.
+	// Partitions is the number of affected partitions, or 0 if the reason does not concern
+	// partitions.
 	Partitions int
-	// Detail is a sentence for people.
+	// Detail is a human-readable explanation.
 	Detail string
 }

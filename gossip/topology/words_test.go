@@ -14,11 +14,11 @@ func TestWords(t *testing.T) {
 		{words.List(numbers[:2]), "1 and 2"},
 		{words.List(numbers[:9]), "1, 2, 3, 4, 5, 6, 7, 8 and 9"},
 		{words.List(numbers), "1, 2, 3, 4, 5, 6, 7, 8 and 2 more"},
-		{are([]string{"n1"}), "n1 is"},
-		{are([]string{"n1", "n2"}), "n1 and n2 are"},
-		{have([]string{"n1", "n2"}), "n1 and n2 have"},
-		{none(0, "zone"), "no zone"},
-		{none(1, "zone"), "1 zone"},
+		{listWithIs([]string{"n1"}), "n1 is"},
+		{listWithIs([]string{"n1", "n2"}), "n1 and n2 are"},
+		{listWithHas([]string{"n1", "n2"}), "n1 and n2 have"},
+		{countOrNo(0, "zone"), "no zone"},
+		{countOrNo(1, "zone"), "1 zone"},
 	} {
 		if tc.got != tc.want {
 			t.Errorf("%q, want %q", tc.got, tc.want)

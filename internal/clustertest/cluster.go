@@ -110,7 +110,7 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 // SettledView returns a view with no transfers in progress, in which each partition is owned by
 // exactly its target nodes.
 func SettledView(r *ring.Ring, epoch uint64) *ring.View {
-	return ring.NewViewIn(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+	return ring.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
 
 // SetView gives every node the same view.

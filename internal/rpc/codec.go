@@ -658,13 +658,13 @@ func (c *Codec) Ref(x *object.Ref) {
 }
 
 // Claim encodes or decodes a partition number and its placement hash as fields 1 and 2.
-func (c *Codec) Claim(x *ring.Claim) {
+func (c *Codec) Claim(x *ring.PartitionVersion) {
 	Number(c, 1, &x.Partition, MaxPartition)
-	c.Fixed(2, &x.Stamp)
+	c.Fixed(2, &x.PlacementHash)
 }
 
 // Claims encodes or decodes a list of claims as repeated field 1.
-func (c *Codec) Claims(x *[]ring.Claim) { List(c, 1, x, ring.MaxPartitions, (*Codec).Claim) }
+func (c *Codec) Claims(x *[]ring.PartitionVersion) { List(c, 1, x, ring.MaxPartitions, (*Codec).Claim) }
 
 // Entries encodes or decodes a page of objects and their keys as a repeated field.
 func (c *Codec) Entries(num protowire.Number, xs *[]object.Entry) {

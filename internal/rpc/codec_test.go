@@ -33,7 +33,7 @@ type sample struct {
 	Settings *claims
 }
 
-type claims struct{ All []ring.Claim }
+type claims struct{ All []ring.PartitionVersion }
 
 var (
 	sampleMessage = rpc.Message(codeSample)
@@ -61,7 +61,7 @@ func codeClaims(c *rpc.Codec, x *claims) { c.Claims(&x.All) }
 
 func samples() []rpctest.Message {
 	vector := version.Vector{{Actor: 7, Seq: 300}}
-	all := claims{[]ring.Claim{{Partition: 1, Stamp: 1}, {Partition: 65535, Stamp: math.MaxUint64}}}
+	all := claims{[]ring.PartitionVersion{{Partition: 1, PlacementHash: 1}, {Partition: 65535, PlacementHash: math.MaxUint64}}}
 	ref := object.Ref{Partition: 1023, Bucket: "birds", Key: "murmuration"}
 	err, bad := sampleMessage.Decode(sampleMessage.Append(nil, sample{Err: rpc.ErrOverloaded}))
 	if bad != nil {

@@ -71,7 +71,7 @@ func (j *job) create(ctx context.Context) (err error) {
 		Began: client.Time{Time: now}, Only: slices.Sorted(slices.Values(j.request.Buckets)),
 	}}
 	for _, name := range c.manifest.Only {
-		c.only = append(c.only, c.registry.Find(name).Stored())
+		c.only = append(c.only, c.registry.Find(name).StoredName())
 	}
 	if err := c.run(ctx); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
@@ -143,7 +143,7 @@ func (c *creation) snapshot() archive.Manifest {
 
 // wanted reports whether the objects under a stored name belong in the backup.
 func (c *creation) wanted(stored string) bool {
-	name, incarnation, _ := bucket.Split(stored)
+	name, incarnation, _ := bucket.ParseStoredName(stored)
 	return incarnation == c.registry.Find(name).Incarnation && (len(c.only) == 0 || slices.Contains(c.only, stored))
 }
 
@@ -152,16 +152,16 @@ func (c *creation) conclude() {
 	m := &c.manifest
 	// A bucket that was declared during the run may have objects in it that need its mode.
 	records := map[string]bucket.Record{}
-	for _, r := range slices.Concat(c.registry.Named(), c.opts.Replica.Buckets().Named()) {
-		if c.wanted(r.Stored()) {
+	for _, r := range slices.Concat(c.registry.Buckets(), c.opts.Replica.Buckets().Buckets()) {
+		if c.wanted(r.StoredName()) {
 			if records[r.Name] = r; r.Declared {
-				c.totals.add(r.Stored(), 0, 0)
+				c.totals.add(r.StoredName(), 0, 0)
 			}
 		}
 	}
 	m.Registry = slices.SortedFunc(maps.Values(records), func(a, b bucket.Record) int { return cmp.Compare(a.Name, b.Name) })
 	for stored, b := range c.totals {
-		if b.Name, _, _ = bucket.Split(stored); c.dropped[stored] {
+		if b.Name, _, _ = bucket.ParseStoredName(stored); c.dropped[stored] {
 			c.note("The bucket %s was dropped meanwhile, and is not in the backup.", b.Name)
 			continue
 		}

@@ -49,7 +49,7 @@ func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err
 
 // holds reports whether this node keeps a partition, or still has rows of it.
 func (s *Service) holds(pl ring.Placement) bool {
-	if pl.Keeps(s.opts.Replica.Self()) {
+	if pl.IsWriter(s.opts.Replica.Self()) {
 		return true
 	}
 	held, err := s.opts.Replica.Holds(uint32(pl.Partition))
@@ -57,23 +57,23 @@ func (s *Service) holds(pl ring.Placement) bool {
 }
 
 // The conditions under which hints, rows and hashes are read.
-func forHints(pl ring.Placement, stamp uint64) bool { return pl.Stamp == stamp }
+func forHints(pl ring.Placement, stamp uint64) bool { return pl.Hash == stamp }
 
 func (s *Service) forRows(pl ring.Placement, stamp uint64) bool {
-	return pl.Stamp == stamp && s.holds(pl)
+	return pl.Hash == stamp && s.holds(pl)
 }
 
 func (s *Service) forHashes(pl ring.Placement, layout uint64) bool {
-	return pl.Layout() == layout && s.holds(pl)
+	return pl.LayoutHash() == layout && s.holds(pl)
 }
 
 // under runs read, and is [replica.ErrStaleRing] unless all claims hold before and after it.
-func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.Claim, read func() error) error {
+func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.PartitionVersion, read func() error) error {
 	check := func() error {
 		for _, c := range claims {
 			if pl, err := s.opts.Replica.Placement(c.Partition); err != nil {
 				return err
-			} else if !holds(pl, c.Stamp) {
+			} else if !holds(pl, c.PlacementHash) {
 				return replica.StaleRing(c.Partition)
 			}
 		}
@@ -85,8 +85,8 @@ func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.C
 	return errors.Join(read(), check())
 }
 
-func (s *Service) handleRoot(_ context.Context, layout ring.Claim) (sum uint64, err error) {
-	err = s.under(s.forHashes, []ring.Claim{layout}, func() error {
+func (s *Service) handleRoot(_ context.Context, layout ring.PartitionVersion) (sum uint64, err error) {
+	err = s.under(s.forHashes, []ring.PartitionVersion{layout}, func() error {
 		root, err := s.opts.Replica.Root(layout.Partition)
 		sum = root.Sum
 		return err
@@ -107,7 +107,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		}
 		return true
 	}
-	err := s.under(s.forHashes, []ring.Claim{q.Layout}, func() (err error) {
+	err := s.under(s.forHashes, []ring.PartitionVersion{q.Layout}, func() (err error) {
 		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.First, add)
 		return err
 	})
@@ -115,7 +115,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 }
 
 func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
-	err = s.under(forHints, []ring.Claim{q.Claim}, func() error {
+	err = s.under(forHints, []ring.PartitionVersion{q.Claim}, func() error {
 		for _, t := range s.opts.Replica.HintTotals() {
 			after := object.Ref{Partition: q.Claim.Partition}
 			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
@@ -175,11 +175,11 @@ func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
 func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, err error) {
 	stamps := make(map[uint32]uint64, len(q.Claims))
 	for _, c := range q.Claims {
-		stamps[c.Partition] = c.Stamp
+		stamps[c.Partition] = c.PlacementHash
 	}
 	var waits []func() error // all at the end, so that the writes share their syncs
 	for _, e := range q.Entries {
-		var w object.Written
+		var w object.WriteResult
 		if w, err = s.opts.Replica.Merge(e.Ref, stamps[e.Ref.Partition], e.Object); err != nil {
 			break
 		}

@@ -40,7 +40,7 @@ type holdings struct{ Hints, Rows []uint32 }
 type keysRequest struct {
 	// Layout has [ring.Placement.Layout] for a stamp, like the request for a root: no object
 	// travels, and a long listing must outlast the epochs of purges.
-	Layout ring.Claim
+	Layout ring.PartitionVersion
 	Known  [merkle.Leaves]uint64
 	First  uint16
 	// Only are the stored names of the buckets that matter; empty for all.
@@ -57,7 +57,7 @@ type keysPage struct {
 // hintsRequest asks for the keys of a partition's hints, in the order of their targets, behind
 // the one After of Target.
 type hintsRequest struct {
-	Claim  ring.Claim
+	Claim  ring.PartitionVersion
 	Target ring.NodeID
 	After  object.Ref
 }
@@ -70,7 +70,7 @@ type hintsPage struct {
 
 // readRequest asks for the rows of some keys, or for their hints. Claims cover their partitions.
 type readRequest struct {
-	Claims []ring.Claim
+	Claims []ring.PartitionVersion
 	Refs   []object.Ref
 	Hints  bool
 }
@@ -83,7 +83,7 @@ type readPage struct {
 
 // writeRequest has objects merged, durably.
 type writeRequest struct {
-	Claims  []ring.Claim
+	Claims  []ring.PartitionVersion
 	Entries []object.Entry
 }
 

@@ -46,18 +46,18 @@ func (c *cluster) list(ctx context.Context, partition uint32, known *listing, on
 		keys = map[object.Ref]uint64{}
 		pl := v.view.Placement(int(partition))
 		for _, id := range slices.Concat(at[leaversHints], at[otherHints]) {
-			if err := c.listHints(ctx, id, pl.Claim(), keys); err != nil {
+			if err := c.listHints(ctx, id, pl.PartitionVersion(), keys); err != nil {
 				return err
 			}
 		}
-		q := keysRequest{Layout: ring.Claim{Partition: partition, Stamp: pl.Layout()}, Only: only}
+		q := keysRequest{Layout: ring.PartitionVersion{Partition: partition, PlacementHash: pl.LayoutHash()}, Only: only}
 		return c.listRows(ctx, slices.Concat(at[keepersRows], at[formerRows]), q, *known, keys)
 	})
 	return keys, err
 }
 
 // listHints enters the keys that a member has hints of as disputed.
-func (c *cluster) listHints(ctx context.Context, id ring.NodeID, claim ring.Claim, keys map[object.Ref]uint64) error {
+func (c *cluster) listHints(ctx context.Context, id ring.NodeID, claim ring.PartitionVersion, keys map[object.Ref]uint64) error {
 	for q := (hintsRequest{Claim: claim}); ; {
 		page, err := ask(ctx, c.Service, hintsMethod, id, q)
 		if err != nil || len(page.Refs) == 0 {
@@ -72,7 +72,7 @@ func (c *cluster) listHints(ctx context.Context, id ring.NodeID, claim ring.Clai
 // listRows brings a listing up to date with the first of some members, compares the others with
 // that, and enters the outcome in keys.
 func (c *cluster) listRows(ctx context.Context, ids []ring.NodeID, q keysRequest, first listing, keys map[object.Ref]uint64) error {
-	roots, errs := askAll(ctx, c.Service, rootMethod, ids, func(ring.NodeID) ring.Claim { return q.Layout })
+	roots, errs := askAll(ctx, c.Service, rootMethod, ids, func(ring.NodeID) ring.PartitionVersion { return q.Layout })
 	if err := cmp.Or(errs...); err != nil {
 		return err
 	}
@@ -194,11 +194,11 @@ func (c *cluster) read(ctx context.Context, v *survey, refs []object.Ref, places
 }
 
 // claim adds that of a key's partition, unless it is the last one already.
-func (v *survey) claim(claims []ring.Claim, ref object.Ref) []ring.Claim {
+func (v *survey) claim(claims []ring.PartitionVersion, ref object.Ref) []ring.PartitionVersion {
 	if n := len(claims); n > 0 && claims[n-1].Partition == ref.Partition {
 		return claims
 	}
-	return append(claims, v.view.Placement(int(ref.Partition)).Claim())
+	return append(claims, v.view.Placement(int(ref.Partition)).PartitionVersion())
 }
 
 // account counts a page, and returns its cost.

@@ -80,7 +80,7 @@ func (r *restoration) chosen(known bucket.Registry) (names, dropped []string) {
 		return r.request.Buckets, nil
 	}
 	for _, b := range r.manifest.Buckets {
-		gone := known.Gone(r.manifest.Registry.Find(b.Name).Stored())
+		gone := known.IsDropped(r.manifest.Registry.Find(b.Name).StoredName())
 		if here := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // whose incarnations are others
 			gone = here.Incarnation > 0 && !here.Declared
 		}
@@ -107,7 +107,7 @@ func (r *restoration) findUsed(ctx context.Context) error {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).Stored())
+		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).StoredName())
 		if cancel(); err != nil {
 			return fmt.Errorf("looking for keys in the bucket %s: %w", to, err)
 		}
@@ -142,7 +142,7 @@ func (r *restoration) declare(known bucket.Registry) (g bucket.Registry, err err
 				return nil, err
 			}
 		}
-		r.into[saved.Stored()] = new(g.Find(to))
+		r.into[saved.StoredName()] = new(g.Find(to))
 	}
 	if r.request.DryRun {
 		return known, nil
@@ -168,7 +168,7 @@ func (r *restoration) stored(b *bucket.Record) (string, error) {
 	if now.Incarnation > b.Incarnation || b.Declared && !now.Declared && !r.request.DryRun {
 		return "", fmt.Errorf("the bucket %s was dropped during the restore", b.Name)
 	}
-	return now.Stored(), nil
+	return now.StoredName(), nil
 }
 
 // savedKey is a key to restore. Its object is absent if the backup does not have it.
@@ -303,7 +303,7 @@ func (r *restoration) write(ctx context.Context, v *survey, entries []object.Ent
 	for _, e := range entries {
 		pl := v.view.Placement(int(e.Ref.Partition))
 		replicas := pl.AppendWriters(nil)
-		if err := v.require(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.Extra()); err != nil {
+		if err := v.require(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.ExtraAcks()); err != nil {
 			return 0, err
 		}
 		for _, id := range replicas {

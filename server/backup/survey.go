@@ -91,15 +91,15 @@ type places [formerRows + 1][]ring.NodeID
 func (v *survey) places(partition uint32) (at places, err error) {
 	pl, leaving := v.view.Placement(int(partition)), false
 	for id := range v.members {
-		leaving = leaving || v.view.Draining(id)
+		leaving = leaving || v.view.IsDraining(id)
 	}
 	for id, h := range v.members {
-		if _, hinted := slices.BinarySearch(h.Hints, partition); v.view.Draining(id) {
+		if _, hinted := slices.BinarySearch(h.Hints, partition); v.view.IsDraining(id) {
 			at[leaversHints] = append(at[leaversHints], id)
 		} else if hinted || leaving {
 			at[otherHints] = append(at[otherHints], id)
 		}
-		if _, held := slices.BinarySearch(h.Rows, partition); held && !pl.Keeps(id) {
+		if _, held := slices.BinarySearch(h.Rows, partition); held && !pl.IsWriter(id) {
 			at[formerRows] = append(at[formerRows], id)
 		}
 	}

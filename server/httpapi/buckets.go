@@ -148,7 +148,7 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, propert
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.Stored(), coordinator.LevelQuorum)
+	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.StoredName(), coordinator.LevelQuorum)
 	// Another client may have declared the same properties and written a key during the listing.
 	now := s.opts.Cluster.Map().Buckets.Find(name)
 	return err == nil && empty || now.Declared && now.Properties == properties
@@ -433,7 +433,7 @@ func (s *Server) lookUp(q *keyRequest) (changed bool) {
 	before := q.stored
 	q.cluster = s.opts.Cluster.Map()
 	q.record = q.cluster.Buckets.Find(q.bucket)
-	q.stored = q.record.Stored()
+	q.stored = q.record.StoredName()
 	return q.stored != before
 }
 

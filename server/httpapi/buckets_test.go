@@ -39,7 +39,7 @@ func (f *fakeBuckets) ChangeBuckets(ctx context.Context, change func(bucket.Regi
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := bucket.Step(m.Buckets, next); err != nil {
+	if err := bucket.CheckTransition(m.Buckets, next); err != nil {
 		return nil, nil, err
 	}
 	f.changes++
@@ -270,7 +270,7 @@ func TestKeysAreKeptByTheStoredName(t *testing.T) {
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(after)).want(404)
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(before)).want(404)
 
-	stored := bucket.Stored("b", 1+drops)
+	stored := bucket.StoredName("b", 1+drops)
 	var where struct{ Partition int }
 	f.do("GET", "/v1/ring/b/k", "").want(200).decode(&where)
 	if want := ring.Partition(stored, "k", testPartitions); where.Partition != want {

@@ -53,7 +53,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 		b.Usage = &client.BucketUsage{Keys: count.Keys, Bytes: count.Bytes, Estimated: count.Estimated}
 		doc.Buckets, listed[b.Name] = append(doc.Buckets, b), true
 	}
-	for _, record := range known.Named() {
+	for _, record := range known.Buckets() {
 		b := bucketDocument(record)
 		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.Reveal(b.Name) {
 			continue

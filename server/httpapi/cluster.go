@@ -123,7 +123,7 @@ func (s *Server) getKeyRing(w http.ResponseWriter, r *http.Request) *problem {
 		return s.notReady(opAdmin)
 	}
 	m := s.opts.Cluster.Map()
-	partition := ring.Partition(m.Buckets.Find(bucket).Stored(), key, view.Ring().Config().Partitions)
+	partition := ring.Partition(m.Buckets.Find(bucket).StoredName(), key, view.Ring().Config().Partitions)
 	pl := view.Placement(partition)
 	doc := client.Placement{Partition: partition, Owners: nodeNames(m, pl.Owners), Pending: nodeNames(m, pl.Pending), Fallbacks: []string{}}
 	for id := range view.Fallbacks(partition) {
@@ -165,7 +165,7 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 		owns, waits = l.owns, l.waits
 		for f := range state.Supported.All() {
 			doc.Features = append(doc.Features, client.Feature{
-				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), Lacking: m.Lacking(f),
+				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), Lacking: m.MembersLacking(f),
 			})
 		}
 	}

@@ -21,7 +21,7 @@ func TestRing(t *testing.T) {
 	f.cluster.dead[nodeID(4)] = true
 	m := testMap()
 	joining, _ := m.Member(nodeID(5))
-	joining.State, joining.Settled = state.Joining, state.Bits(nil).With(0)
+	joining.State, joining.InSync = state.Joining, state.Bits(nil).With(0)
 	f.cluster.set(t, m.With(joining))
 	a := f.do("GET", "/v1/ring", "").want(200)
 	var doc client.Ring
@@ -98,7 +98,7 @@ func TestCluster(t *testing.T) {
 	f := serve(t)
 	m := testMap()
 	joining, _ := m.Member(nodeID(5))
-	joining.State, joining.Settled = state.Joining, nil
+	joining.State, joining.InSync = state.Joining, nil
 	m = m.With(joining)
 	f.cluster.set(t, m)
 	f.cluster.dead[nodeID(2)] = true

@@ -120,7 +120,7 @@ func (s *Server) mayBecomeLinearizable(ctx context.Context, was bucket.Record) *
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.Stored(), coordinator.LevelQuorum)
+	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.StoredName(), coordinator.LevelQuorum)
 	switch now := s.opts.Cluster.Map(); {
 	case now.Buckets.Find(was.Name).Declared: // somebody else was quicker
 		return nil

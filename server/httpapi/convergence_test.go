@@ -173,7 +173,7 @@ func trio(t *testing.T) (state.Map, *ring.View) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 1, Replicas: 3, HashVersion: state.HashVersion}}
 	for n := byte(1); n <= 3; n++ {
 		mem, _ := testMap().Member(nodeID(n))
-		mem.Settled = state.FullBits(1)
+		mem.InSync = state.FullBits(1)
 		m = m.With(mem)
 	}
 	view, err := m.View()
@@ -304,7 +304,7 @@ func TestMeterWithoutTheRemoved(t *testing.T) {
 func TestMeterOfOne(t *testing.T) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 4, Replicas: 3, HashVersion: state.HashVersion}}
 	mem, _ := testMap().Member(nodeID(1))
-	mem.Settled = state.FullBits(4)
+	mem.InSync = state.FullBits(4)
 	m = m.With(mem)
 	view, err := m.View()
 	if err != nil {

@@ -77,7 +77,7 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.DefaultTimeout)
 	defer cancel()
 	record := s.opts.Cluster.Map().Buckets.Find(bucket)
-	e, err := s.opts.Diagnostics.Explain(ctx, record.Stored(), key)
+	e, err := s.opts.Diagnostics.Explain(ctx, record.StoredName(), key)
 	m := s.opts.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err, false, m)

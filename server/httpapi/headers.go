@@ -187,14 +187,14 @@ func idempotencyKey(h http.Header) (string, *problem) {
 // before, and how long ago that began: what a write replaces that gives no context
 // must not be newer than its first run. Where the caller does not tell, any such
 // write may be a repetition.
-func runOf(q *keyRequest) (run object.Run, age time.Duration, _ *problem) {
+func runOf(q *keyRequest) (run object.Attempt, age time.Duration, _ *problem) {
 	h := q.r.Header
 	v, p := one(h, hIdempotencyAge)
 	if p != nil {
 		return 0, 0, p
 	}
 	if _, given := h[hIdempotencyAge]; !given {
-		return object.RunAgain, 0, nil
+		return object.AttemptRetry, 0, nil
 	}
 	ms, err := strconv.ParseUint(v, 10, 32)
 	age = time.Duration(ms) * time.Millisecond
@@ -203,9 +203,9 @@ func runOf(q *keyRequest) (run object.Run, age time.Duration, _ *problem) {
 		return 0, 0, badHeader(hIdempotencyAge, fmt.Sprintf("%s is how many milliseconds ago the first request with this %s was sent: 0 for the first, at most %d.",
 			hIdempotencyAge, hIdempotencyKey, maxIdempotencyAge.Milliseconds()))
 	case age == 0:
-		return object.RunFirst, 0, nil
+		return object.AttemptFirst, 0, nil
 	}
-	return object.RunAgain, age + time.Since(q.start), nil // the body may have been long on its way
+	return object.AttemptRetry, age + time.Since(q.start), nil // the body may have been long on its way
 }
 
 // operationID names a write. With an idempotency key it is the same for every

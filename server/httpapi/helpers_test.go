@@ -74,7 +74,7 @@ func testMap() state.Map {
 		m = m.With(state.Member{
 			ID: nodeID(n), Name: fmt.Sprintf("n%d", n), Weight: 100, State: state.Active, Boot: 3, Version: state.FirstVersion(3),
 			HTTP: fmt.Sprintf("127.0.0.1:47%d0", n), RPC: fmt.Sprintf("127.0.0.1:47%d1", n), Gossip: fmt.Sprintf("127.0.0.1:47%d2", n),
-			Settled: state.FullBits(testPartitions),
+			InSync: state.FullBits(testPartitions),
 		})
 	}
 	return m
@@ -114,7 +114,7 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 	f := &fixture{t: t, now: clock, cluster: &staticCluster{dead: map[ring.NodeID]bool{}},
 		kv: &memoryKV{objects: map[string]object.Object{}, now: clock.Now}}
 	f.kv.modeOf = func(stored string) datatype.Mode {
-		name, _, _ := bucket.Split(stored)
+		name, _, _ := bucket.ParseStoredName(stored)
 		return f.cluster.Map().Buckets.Find(name).Properties.Mode
 	}
 	f.cluster.set(t, testMap())

@@ -376,11 +376,11 @@ func TestListOfABucketThatWasDropped(t *testing.T) {
 	}
 	var doc struct{ Keys []struct{ Context string } }
 	f.list("/v1/buckets/b/keys?values=true", "").want(200).decode(&doc)
-	if got := l.last(); len(l.asked) != 2 || got.Bucket != record.Stored() || l.asked[0].Bucket != "b" || got.Consistency.Level != coordinator.LevelAll {
+	if got := l.last(); len(l.asked) != 2 || got.Bucket != record.StoredName() || l.asked[0].Bucket != "b" || got.Consistency.Level != coordinator.LevelAll {
 		t.Errorf("asked %+v", l.asked)
 	}
 	m := f.cluster.Map()
-	if _, err := version.NewSealer(m.Settings.Secret[:]).Open(record.Stored(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~")); err != nil {
+	if _, err := version.NewSealer(m.Settings.Secret[:]).Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~")); err != nil {
 		t.Errorf("the context is not of the present incarnation: %v", err)
 	}
 }

@@ -181,7 +181,7 @@ func made(req ChangeRequest, m state.Map) bool {
 // removal that was not marked as forced.
 func givesUp(req ChangeRequest, m state.Map) bool {
 	mem, _ := m.Member(req.Node)
-	return req.Force && !mem.Forced && len(m.Lost()) > 0
+	return req.Force && !mem.Forced && len(m.LostPartitions()) > 0
 }
 
 // proposed is the change that a request asks for.

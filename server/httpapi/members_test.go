@@ -164,7 +164,7 @@ func TestForceAgain(t *testing.T) {
 			m := f.cluster.Map()
 			for _, mem := range m.Members {
 				if tc.lost {
-					mem.Settled = mem.Settled.Without(0)
+					mem.InSync = mem.InSync.Without(0)
 				}
 				if mem.ID == nodeID(3) {
 					mem.State, mem.Forced = state.Removed, tc.forced
@@ -334,10 +334,10 @@ func TestPlan(t *testing.T) {
 	top.plan = topology.Plan{
 		Nodes: []topology.NodePlan{
 			{ID: nodeID(2), Name: "n2", State: state.Leaving, Down: true, PartitionsBefore: 10, Out: 10, BytesOut: 1000, BytesSent: 40},
-			{ID: topology.NewID("n6"), Name: "n6", State: state.Joining, PartitionsAfter: 10, In: 10, BytesIn: 1000},
+			{ID: topology.PlaceholderID("n6"), Name: "n6", State: state.Joining, PartitionsAfter: 10, In: 10, BytesIn: 1000},
 		},
 		Partitions: 9, Replicas: 10, Bytes: 1000, Seconds: 2.5, BusySeconds: 40.5,
-		SurvivesBefore: topology.Failures{Nodes: 1, Zones: -1}, SurvivesAfter: topology.Failures{Nodes: 2, Zones: 1},
+		SurvivesBefore: topology.FaultTolerance{Nodes: 1, Zones: -1}, SurvivesAfter: topology.FaultTolerance{Nodes: 2, Zones: 1},
 		Lost: []int{1}, AtRisk: []int{2, 3}, Unreachable: []int{4},
 		Warnings: []string{"think of " + nodeID(2).String()},
 	}

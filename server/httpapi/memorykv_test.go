@@ -74,7 +74,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	}
 	for _, s := range o.Siblings {
 		if s.Op == req.ID && !s.Op.IsZero() {
-			res.Dot, res.ModifiedMS, res.Context = s.Dot, s.ModifiedMS, o.Reply(req.Context, s.Dot)
+			res.Dot, res.ModifiedMS, res.Context = s.Dot, s.ModifiedMS, o.ReplyContext(req.Context, s.Dot)
 			res.Count, _ = datatype.Count(o, kv.now().UnixMilli())
 			return res, nil
 		}

@@ -172,7 +172,7 @@ func dotsOf(siblings []object.Sibling) []version.Dot {
 // The vector alone would not do: when a sibling expires it stays the same.
 // The tag of a register is its version.
 func etagOf(seen version.Vector, shown ...version.Dot) string {
-	if len(shown) == 1 && shown[0].Actor == object.Accepted {
+	if len(shown) == 1 && shown[0].Actor == object.AcceptedActor {
 		return versionTag(register.Ballot(shown[0].Seq))
 	}
 	b := version.AppendVector(make([]byte, 0, 128), seen)

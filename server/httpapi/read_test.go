@@ -316,12 +316,12 @@ func TestPutWithoutContextReplaces(t *testing.T) {
 func TestIdempotencyAge(t *testing.T) {
 	f := serve(t)
 	for header, want := range map[string]struct {
-		run object.Run
+		run object.Attempt
 		age time.Duration
 	}{
-		"Idempotency-Age: 0":    {object.RunFirst, 0},
-		"Idempotency-Age: 1500": {object.RunAgain, 1500 * time.Millisecond},
-		"X-Unrelated: 1":        {object.RunAgain, 0},
+		"Idempotency-Age: 0":    {object.AttemptFirst, 0},
+		"Idempotency-Age: 1500": {object.AttemptRetry, 1500 * time.Millisecond},
+		"X-Unrelated: 1":        {object.AttemptRetry, 0},
 	} {
 		f.do("PUT", testKey, "v", "Idempotency-Key: "+header, header).want(204)
 		if put := f.kv.lastPut(); put.Run != want.run || put.Age < want.age || put.Age > want.age && want.age == 0 {
@@ -329,7 +329,7 @@ func TestIdempotencyAge(t *testing.T) {
 		}
 	}
 	f.do("PUT", testKey, "v").want(204)
-	if put := f.kv.lastPut(); put.Run != object.RunOnly {
+	if put := f.kv.lastPut(); put.Run != object.AttemptOnly {
 		t.Errorf("without a key: run %d", put.Run)
 	}
 	for _, method := range []string{"PUT", "DELETE"} {

@@ -36,7 +36,7 @@ func (s *Server) write(q *keyRequest) *problem {
 		}
 	}
 	if idempotency != "" {
-		if sib.Run, q.age, p = runOf(q); p != nil {
+		if sib.Attempt, q.age, p = runOf(q); p != nil {
 			return p
 		}
 	}
@@ -65,7 +65,7 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 		condition = q.contextCondition(q.context, q.given)
 	}
 	m := datatype.Mutation{
-		Attempt: datatype.Attempt{ID: under(condition, sib.Op), Run: sib.Run, Age: q.age},
+		Attempt: datatype.Attempt{ID: under(condition, sib.Op), Run: sib.Attempt, Age: q.age},
 		Context: q.context, Scope: scopeOf(q.op, q.given),
 	}
 	if q.op == opAdd {

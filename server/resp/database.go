@@ -57,7 +57,7 @@ func (db *database) decides(command string, key []byte) error {
 // address is how a request to the coordinator names a bucket, and the consistency that it asks for.
 func (db *database) address(name string) (stored string, _ coordinator.Consistency) {
 	r := db.registry.Find(name)
-	return r.Stored(), coordinator.Consistency{}.In(r.Properties)
+	return r.StoredName(), coordinator.Consistency{}.In(r.Properties)
 }
 
 func (db *database) properties(key []byte) bucket.Properties {

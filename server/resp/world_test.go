@@ -160,7 +160,7 @@ func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coord
 		case len(page.Entries) == 3:
 			page.More = true
 		default:
-			page.Entries, page.Next = append(page.Entries, object.Entry{Ref: ref, Object: o.Bare()}), ref.Key
+			page.Entries, page.Next = append(page.Entries, object.Entry{Ref: ref, Object: o.WithoutValues()}), ref.Key
 		}
 	}
 	return page, nil

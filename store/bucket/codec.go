@@ -12,15 +12,16 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// ErrMalformed: bytes are not the encoding of a registry.
+// ErrMalformed means that the input is not a valid encoding of a registry.
 var ErrMalformed = errors.New("bucket: malformed registry")
 
-// The encoding is protobuf fields in ascending order, zero values left out. It
-// is a wire and disk format, frozen by testdata/registry.golden. New fields of a
-// record get higher numbers, which older builds keep.
+// A registry is encoded as protobuf fields in ascending order, with zero values omitted. The
+// encoding is used on the wire and on disk, and testdata/registry.golden pins it. New record fields
+// must use higher field numbers, which older builds preserve.
 //
-// A new mode or level, or a wider bound, is no new field: builds without it
-// refuse the whole registry. It needs a feature: see state.FeaturesOf.
+// A new mode, a new consistency level or a higher limit is not backward compatible, because older
+// builds would reject the whole registry. Such a change must be gated by a feature. See
+// state.FeaturesOf.
 const (
 	registryRecord = 1 // message, repeated, ascending by name
 
@@ -41,7 +42,7 @@ const (
 	recordLast          = recordSloppy
 )
 
-// Append appends the registry's encoding to dst: nothing for an empty one.
+// Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
 func (g Registry) Append(dst []byte) []byte {
 	var scratch []byte
 	for _, r := range g {
@@ -65,8 +66,8 @@ func (r Record) append(dst []byte) []byte {
 	dst = appendNumber(dst, recordTTL, uint64(p.TTL))
 	dst = appendNumber(dst, recordMaxSiblings, uint64(p.MaxSiblings))
 	dst = appendNumber(dst, recordMaxValueBytes, p.MaxValueBytes)
-	if r.closing() {
-		dst = protowire.AppendBytes(protowire.AppendTag(dst, recordClosing, protowire.BytesType), r.Closing[:])
+	if r.isClosed() {
+		dst = protowire.AppendBytes(protowire.AppendTag(dst, recordClosing, protowire.BytesType), r.ClosedBy[:])
 	}
 	dst = appendNumber(dst, recordSloppy, uint64(p.Sloppy))
 	return append(dst, r.extra...)
@@ -86,9 +87,9 @@ func appendNumber(dst []byte, field protowire.Number, n uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), n)
 }
 
-// Decode is the inverse of [Registry.Append]. Bytes that Append would not write,
-// and registries beyond their bounds, are ErrMalformed, wrapped. The registry
-// does not alias b, and is nil if b is empty.
+// Decode is the inverse of [Registry.Append]. It returns an error wrapping [ErrMalformed] if b is
+// not a canonical encoding or the registry exceeds a limit. The result does not alias b, and is nil
+// if b is empty.
 func Decode(b []byte) (Registry, error) {
 	g, err := decode(b)
 	if err != nil {
@@ -110,12 +111,11 @@ func decode(b []byte) (Registry, error) {
 	if err == nil {
 		err = g.Validate()
 	}
-	// Writing it again finds fields out of order, doubled, zero or padded, of
-	// another type, or with numbers that do not fit: all that has two encodings.
-	// It finds unknown fields of the whole registry too. They cannot be kept
-	// unread: nobody would know how they merge.
+	// Re-encode the registry to detect every non-canonical input: fields that are out of order,
+	// duplicated, zero, padded, of the wrong type or too large. This also rejects unknown top-level
+	// fields, which cannot be preserved because this build does not know how to merge them.
 	if err == nil && !bytes.Equal(g.Append(make([]byte, 0, len(b))), b) {
-		err = fmt.Errorf("not the canonical encoding")
+		err = fmt.Errorf("encoding is not canonical")
 	}
 	return g, err
 }
@@ -149,7 +149,7 @@ func (r *Record) decode(b []byte) (err error) {
 		case recordMaxValueBytes:
 			p.MaxValueBytes = f.value
 		case recordClosing:
-			copy(r.Closing[:], f.bytes)
+			copy(r.ClosedBy[:], f.bytes)
 		case recordSloppy:
 			p.Sloppy = Sloppiness(f.value)
 		}
@@ -158,15 +158,15 @@ func (r *Record) decode(b []byte) (err error) {
 	return err
 }
 
-// field is one field of a message: a number in value, or bytes, by its kind.
+// field is one decoded protobuf field. Depending on the wire type, either value or bytes is set.
 type field struct {
 	number protowire.Number
 	value  uint64
 	bytes  []byte
 }
 
-// eachField calls known for the fields up to the last known number and returns
-// the others as they are.
+// eachField calls known for each field whose number is at most last, and returns the raw encoding
+// of all other fields.
 func eachField(b []byte, last protowire.Number, known func(field) error) (extra string, err error) {
 	var unknown strings.Builder
 	for len(b) > 0 {

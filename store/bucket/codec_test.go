@@ -84,7 +84,7 @@ func TestUnknownFields(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsMalformedInput(t *testing.T) {
 	number := func(n protowire.Number, value uint64) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(nil, n, protowire.VarintType), value)
 	}
@@ -175,8 +175,8 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("merged with itself to %+v", merged)
 		}
 		for _, r := range g {
-			if got := g.Find(r.Name); got != r || g.Gone(r.Stored()) || len(r.Stored()) > MaxStoredBytes {
-				t.Fatalf("found %+v, gone %v, want %+v", got, g.Gone(r.Stored()), r)
+			if got := g.Find(r.Name); got != r || g.IsDropped(r.StoredName()) || len(r.StoredName()) > MaxStoredBytes {
+				t.Fatalf("found %+v, gone %v, want %+v", got, g.IsDropped(r.StoredName()), r)
 			}
 		}
 	})

@@ -1,43 +1,39 @@
-// Package bucket is what is known of buckets: the properties that a cluster
-// gave them, and which incarnations of them were dropped. It is pure: nodes
-// merge what they know, in any order, and come to the same.
+// Package bucket implements the bucket registry, which records the properties of each bucket and
+// which of its incarnations have been dropped. The package does no I/O. Nodes can merge their
+// registries in any order and reach the same result.
 //
-// A bucket that is dropped goes on under the same name in its next
-// incarnation, which is empty. The objects of each incarnation are stored under
-// a name of its own, so that one that turns up late, from a node that was down,
-// belongs to a bucket that is known to be gone.
+// Dropping a bucket starts a new, empty incarnation with the same name. Each incarnation stores its
+// objects under a distinct name, so an object that arrives late, for example from a node that was
+// down, is recognized as belonging to a dropped incarnation.
 //
-// A drop and a declaration that did not know of each other come to the drop:
-// the incarnation counts before all else.
+// If a drop and a declaration are concurrent, the drop wins, because records are ordered by
+// incarnation first.
 //
 // # Requirements
 //
-//   - Who changes a registry starts from the latest that it knows, makes the
-//     next record by [Registry.Declare] or [Registry.Drop], and makes the result
-//     durable before anyone else hears of it. [Step] checks what it can.
-//   - A record with a new incarnation is [Prepared] at a majority of the owners of
-//     every partition before it enters a registry.
-//   - A writer's name is its own: no two nodes change records under one.
-//   - A registry is not modified once it is shared.
-//   - A bucket is forgotten only as [Registry.Forget] says.
+//   - A node that changes the registry must start from its latest registry, create the new record
+//     with [Registry.Declare] or [Registry.Drop], and persist the result before sending it to other
+//     nodes. [CheckTransition] verifies part of this.
+//   - A record with a new incarnation must be [Prepared] on a majority of the owners of every
+//     partition before it is added to a registry.
+//   - Writer IDs must be unique: two nodes never change records under the same ID.
+//   - A registry must not be modified once it is shared.
+//   - A bucket's record may be removed only as described at [Registry.Purge].
 //
 // # Invariants
 //
-//  1. A name's incarnation never falls, and under one incarnation its version,
-//     until the bucket is forgotten.
-//  2. [Merge] is idempotent, commutative and associative: it is the larger of
-//     two records in a total order, name by name, but for those that one side has
-//     forgotten.
-//  3. [Stored] is injective, and [Split] its inverse.
-//  4. A record leaves a registry only when nobody holds anything of the bucket or
-//     would take it, or an object of before would come back; and then it stays away.
-//  5. The encoding is canonical: equal registries have equal bytes, and
-//     [Decode] accepts no others, never panics, and returns only what
-//     [Registry.Validate] accepts.
-//  6. Fields of a record that this build does not know are kept, merged and
-//     encoded with it; a declaration keeps them, a drop does not.
-//  7. Whatever input can grow is bounded: see the Max constants. Registries
-//     that each are within [MaxRecords] merge unless there are more than
-//     [MaxMerged] records in all: sides of a network that was cut in two must
-//     not find that they cannot be one again.
+//  1. Until a bucket is purged, its incarnation never decreases, and neither does its version
+//     within an incarnation.
+//  2. [Merge] is idempotent, commutative and associative. For each name, it keeps the greater of
+//     two records under a total order, except for records that one side has purged.
+//  3. [StoredName] is injective, and [ParseStoredName] is its inverse.
+//  4. A record is removed only when no node holds or would accept data for the bucket, because old
+//     objects could otherwise reappear. A removed record never returns.
+//  5. The encoding is canonical: equal registries encode to equal bytes. [Decode] accepts no other
+//     bytes, never panics, and returns only registries that pass [Registry.Validate].
+//  6. Unknown record fields are preserved, merged and encoded with their record. A declaration
+//     keeps them, and a drop discards them.
+//  7. Everything that input can grow is bounded by one of the Max constants. Registries that are
+//     each within [MaxRecords] can be merged as long as the result has at most [MaxMerged] records,
+//     so that the two sides of a network partition can always merge again.
 package bucket

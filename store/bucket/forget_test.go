@@ -47,7 +47,7 @@ func (f *forgetting) change(i int) error {
 		return nil
 	}
 	if err == nil {
-		err = Step(g, next)
+		err = CheckTransition(g, next)
 	}
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (f *forgetting) forget(i int) error {
 		due[r.Name] = f.rand.IntN(3) > 0
 	}
 	closed := f.members[i].Close(due, writer(byte(i+1)))
-	if err := errors.Join(Step(f.members[i], closed), f.set(i, closed)); err != nil {
+	if err := errors.Join(CheckTransition(f.members[i], closed), f.set(i, closed)); err != nil {
 		return err
 	}
 	for _, j := range f.rand.Perm(len(f.members)) {
@@ -76,8 +76,8 @@ func (f *forgetting) forget(i int) error {
 		}
 	}
 	before := f.members[i]
-	after := before.Forget(writer(byte(i+1)), closed.Last(), func(string) bool { return f.rand.IntN(4) == 0 })
-	for _, was := range before.Named() {
+	after := before.Purge(writer(byte(i+1)), closed.LastChange(), func(string) bool { return f.rand.IntN(4) == 0 })
+	for _, was := range before.Buckets() {
 		switch is := after.Find(was.Name); {
 		case is.Version == 0:
 			f.last[was.Name] = Record{}
@@ -87,7 +87,7 @@ func (f *forgetting) forget(i int) error {
 			f.opened++
 		}
 	}
-	return errors.Join(Step(before, after), f.set(i, after))
+	return errors.Join(CheckTransition(before, after), f.set(i, after))
 }
 
 // others does something at members that do not forget anything just now.
@@ -108,7 +108,7 @@ func (f *forgetting) others(but int) error {
 
 // What was forgotten does not come back with any map, late as it may be, and what
 // was not is lost by none.
-func TestForget(t *testing.T) {
+func TestPurge(t *testing.T) {
 	forgotten, opened := 0, 0
 	for seed := range uint64(300) {
 		f := &forgetting{rand: rand.New(rand.NewPCG(seed, 0)), members: make([]Registry, 3), late: []Registry{nil}, last: map[string]Record{}}
@@ -134,7 +134,7 @@ func TestForget(t *testing.T) {
 		}
 		for name, want := range f.last {
 			got := all.Find(name)
-			got.Closing = [16]byte{}
+			got.ClosedBy = [16]byte{}
 			if want == (Record{}) {
 				want.Name = name
 			}
@@ -163,17 +163,17 @@ func TestClosedBuckets(t *testing.T) {
 		t.Errorf("dropped while closed: %v", err)
 	}
 	for stored, want := range map[string][2]bool{"b": {true, false}, "b~1": {true, false}, "c": {false, true}, "c~2": {}, "d": {}} {
-		if got := [2]bool{g.Closed(stored), g.Gone(stored)}; got != want {
+		if got := [2]bool{g.IsClosed(stored), g.IsDropped(stored)}; got != want {
 			t.Errorf("%s: closed, gone %v, want %v", stored, got, want)
 		}
 	}
-	g = g.Forget(writer(2), g.Last(), func(string) bool { return false })
+	g = g.Purge(writer(2), g.LastChange(), func(string) bool { return false })
 	for stored, want := range map[string]bool{"b": false, "b~1": true, "b~2": true, "b~3": false, "c": true, "c~2": false} {
-		if g.Gone(stored) != want || g.Closed(stored) {
-			t.Errorf("%s after that: gone %v, closed %v", stored, g.Gone(stored), g.Closed(stored))
+		if g.IsDropped(stored) != want || g.IsClosed(stored) {
+			t.Errorf("%s after that: gone %v, closed %v", stored, g.IsDropped(stored), g.IsClosed(stored))
 		}
 	}
-	if r := g.Drop("b", writer(1)); r.Incarnation != 3 || len(g.Named()) != 1 {
+	if r := g.Drop("b", writer(1)); r.Incarnation != 3 || len(g.Buckets()) != 1 {
 		t.Errorf("dropped anew as %+v in %+v", r, g)
 	}
 	if got, err := Decode(g.Append(nil)); err != nil || !reflect.DeepEqual(got, g) {

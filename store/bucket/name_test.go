@@ -22,7 +22,7 @@ func TestValidName(t *testing.T) {
 	}
 }
 
-func TestStored(t *testing.T) {
+func TestStoredName(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
 		incarnation uint64
@@ -34,26 +34,26 @@ func TestStored(t *testing.T) {
 		{"birds", 36, "birds~10"},
 		{strings.Repeat("n", MaxNameBytes), math.MaxUint64, strings.Repeat("n", MaxNameBytes) + "~3w5e11264sgsf"},
 	} {
-		if got := Stored(tc.name, tc.incarnation); got != tc.want || len(got) > MaxStoredBytes {
+		if got := StoredName(tc.name, tc.incarnation); got != tc.want || len(got) > MaxStoredBytes {
 			t.Errorf("Stored(%q, %d) = %q, want %q", tc.name, tc.incarnation, got, tc.want)
 		}
 	}
 }
 
-func TestSplitRefuses(t *testing.T) {
+func TestParseStoredNameRejectsInvalidNames(t *testing.T) {
 	for _, stored := range []string{
 		"", "~", "~1", "b~", "b~0", "b~01", "b~+1", "b~-1", "b~1~1", "b~A", "b~ 1", "b~1_0", "b~3w5e11264sgsg", "a b", "a b~1",
 		strings.Repeat("n", MaxNameBytes+1) + "~1",
 	} {
-		if name, n, ok := Split(stored); ok {
+		if name, n, ok := ParseStoredName(stored); ok {
 			t.Errorf("Split(%q) = %q, %d", stored, name, n)
 		}
 	}
 }
 
-// TestStoredAndSplitAreInverse: what Split takes apart is what Stored puts together, and nothing else. So Stored is
+// TestStoredNameRoundTrip: what Split takes apart is what Stored puts together, and nothing else. So Stored is
 // injective.
-func TestStoredAndSplitAreInverse(t *testing.T) {
+func TestStoredNameRoundTrip(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
@@ -67,16 +67,16 @@ func TestStoredAndSplitAreInverse(t *testing.T) {
 	taken := 0
 	for range 20000 {
 		name, incarnation := "b"+draw("aZ09._-", 5), r.Uint64()>>r.IntN(64)
-		if n, i, ok := Split(Stored(name, incarnation)); !ok || n != name || i != incarnation {
+		if n, i, ok := ParseStoredName(StoredName(name, incarnation)); !ok || n != name || i != incarnation {
 			t.Fatalf("Split(Stored(%q, %d)) = %q, %d, %v", name, incarnation, n, i, ok)
 		}
 		stored := draw("bA01~ ", 6)
-		n, i, ok := Split(stored)
+		n, i, ok := ParseStoredName(stored)
 		if !ok {
 			continue
 		}
 		taken++
-		if back := Stored(n, i); back != stored {
+		if back := StoredName(n, i); back != stored {
 			t.Fatalf("%q is split to %q, %d, which is stored as %q", stored, n, i, back)
 		}
 	}

@@ -2,17 +2,19 @@ package bucket
 
 import "errors"
 
-// A change that starts a new incarnation discards the keys of the current one, so it must not take
-// effect long after it was requested. It is made by two-phase commit. The member that makes it first
-// publishes the new record as prepared, which only suspends writes to the earlier incarnations. Once
-// enough members have that on disk, the member commits the record. Otherwise it withdraws the record.
-// No other member commits or withdraws it, but a later drop can supersede it.
+// Starting a new incarnation discards the keys of the current one, so the change must not take
+// effect long after it was requested. It therefore uses two-phase commit. The initiating member
+// first publishes the new record as prepared, which only suspends writes to earlier incarnations.
+// Once enough members have persisted the prepared record, the initiator commits it. Otherwise the
+// initiator withdraws it. No other member commits or withdraws the record, but a later drop can
+// supersede it.
 
 var (
 	// ErrNoQuorum means that too few members responded to start a new incarnation. The change never
 	// takes effect.
 	ErrNoQuorum = errors.New("bucket: too few members responded")
-	// ErrUnconfirmed means that a new incarnation was committed, but too few members confirmed that.
+	// ErrUnconfirmed means that a new incarnation was committed, but too few members acknowledged
+	// the commit.
 	ErrUnconfirmed = errors.New("bucket: too few members confirmed the change")
 	// ErrNotEmpty means that a bucket cannot become linearizable because it has keys.
 	ErrNotEmpty = errors.New("bucket: only an empty bucket can become linearizable")
@@ -20,7 +22,7 @@ var (
 
 // NewIncarnations returns the records of next that have a later incarnation than in g.
 func (g Registry) NewIncarnations(next Registry) (started Registry) {
-	for _, r := range next.Named() {
+	for _, r := range next.Buckets() {
 		if r.Incarnation > g.Find(r.Name).Incarnation {
 			started = append(started, r)
 		}
@@ -47,6 +49,6 @@ func (p Prepared) Suspends(stored string) bool {
 	if len(p) == 0 {
 		return false
 	}
-	name, incarnation, ok := Split(stored)
+	name, incarnation, ok := ParseStoredName(stored)
 	return ok && incarnation < p.Incarnation(name)
 }

@@ -10,16 +10,18 @@ import (
 	"starling/store/datatype"
 )
 
-// ErrInvalid is wrapped with what is wrong and what is allowed.
+// ErrInvalid means that a bucket's name, properties or record are invalid. It is wrapped with the
+// offending value and the allowed values.
 var ErrInvalid = errors.New("bucket: invalid")
 
-// Bounds of [Properties].
+// Limits on [Properties].
 const (
 	MinTTL        = time.Second
 	MaxTTL        = 100 * 365 * 24 * time.Hour
 	MaxSiblings   = 10_000
 	MaxValueBytes = 1 << 30
-	// MaxReplicas bounds R and W here; a cluster's N bounds them further.
+	// MaxReplicas is the upper limit of R and W in this package. The cluster's replication factor N
+	// limits them further.
 	MaxReplicas = 255
 )
 
@@ -27,27 +29,28 @@ const (
 // owners that are down.
 type Sloppiness uint8
 
-// The values of [Sloppiness]. The numbers are stored.
+// The values of [Sloppiness]. They are persisted, so they must not be renumbered.
 const (
 	SloppyDefault Sloppiness = iota // depends on the mode; see [Properties.IsSloppy]
 	SloppyTrue
 	SloppyFalse
 )
 
-// Properties are what a bucket differs in. The zero value of each is the
-// default of the node that serves a request.
+// Properties are the per-bucket settings. For each field, the zero value selects the default of the
+// node that serves the request.
 type Properties struct {
 	Mode datatype.Mode
-	// Level is the consistency of requests that name none: one, two, three,
-	// quorum or all; any is for requests alone. R and W, if not 0, win over it.
+	// Level is the default consistency level: one, two, three, quorum or all. The level "any" can
+	// only be set per request. Non-zero R and W override Level.
 	Level string
 	R, W  uint32
-	// TTL is how long values are read that came without a time of their own.
+	// TTL is the time to live of values that are written without their own TTL.
 	TTL time.Duration
-	// MaxSiblings and MaxValueBytes bound what a put may bring a key to.
+	// MaxSiblings and MaxValueBytes limit a key's sibling count and value size. They are enforced
+	// on puts.
 	MaxSiblings   uint32
 	MaxValueBytes uint64
-	// Sloppy applies to requests that do not choose for themselves.
+	// Sloppy is the default for requests that do not specify whether to use a sloppy quorum.
 	Sloppy Sloppiness
 }
 
@@ -62,38 +65,40 @@ func (p Properties) IsSloppy() bool {
 	return p.Sloppy == SloppyTrue
 }
 
-// Validate is ErrInvalid, wrapped, if a property is out of bounds.
+// Validate returns an error wrapping [ErrInvalid] if a property is out of range.
 func (p Properties) Validate() error {
 	switch {
 	case p.Mode.Validate() != nil:
-		return fmt.Errorf("%w: conflicts %s", ErrInvalid, p.Mode)
+		return fmt.Errorf("%w: conflicts %s: unknown mode", ErrInvalid, p.Mode)
 	case p.Level != "" && p.Level != "one" && p.Level != "two" && p.Level != "three" && p.Level != "quorum" && p.Level != "all":
-		return fmt.Errorf("%w: consistency %q: one, two, three, quorum or all", ErrInvalid, p.Level)
+		return fmt.Errorf("%w: consistency %q: must be one, two, three, quorum or all", ErrInvalid, p.Level)
 	case p.R > MaxReplicas || p.W > MaxReplicas:
-		return fmt.Errorf("%w: r %d, w %d: at most %d", ErrInvalid, p.R, p.W, MaxReplicas)
+		return fmt.Errorf("%w: r %d, w %d: each must be at most %d", ErrInvalid, p.R, p.W, MaxReplicas)
 	case p.Sloppy > SloppyFalse:
 		return fmt.Errorf("%w: sloppy %d: must be true, false or unset", ErrInvalid, p.Sloppy)
 	case p.TTL != 0 && (p.TTL < MinTTL || p.TTL > MaxTTL):
-		return fmt.Errorf("%w: ttl %v: %v to %v, or 0 for none", ErrInvalid, p.TTL, MinTTL, MaxTTL)
+		return fmt.Errorf("%w: ttl %v: must be from %v to %v, or 0 for no expiry", ErrInvalid, p.TTL, MinTTL, MaxTTL)
 	case p.MaxSiblings > MaxSiblings:
-		return fmt.Errorf("%w: max_siblings %d: at most %d", ErrInvalid, p.MaxSiblings, MaxSiblings)
+		return fmt.Errorf("%w: max_siblings %d: must be at most %d", ErrInvalid, p.MaxSiblings, MaxSiblings)
 	case p.MaxValueBytes > MaxValueBytes:
-		return fmt.Errorf("%w: max_value_bytes %d: at most %d", ErrInvalid, p.MaxValueBytes, MaxValueBytes)
+		return fmt.Errorf("%w: max_value_bytes %d: must be at most %d", ErrInvalid, p.MaxValueBytes, MaxValueBytes)
 	}
 	return nil
 }
 
-// MaxNameBytes bounds the name of a bucket; MaxStoredBytes that under which its
-// objects are stored.
+// MaxNameBytes is the maximum length of a bucket name. MaxStoredBytes is the maximum length of the
+// result of [StoredName].
 const (
 	MaxNameBytes   = 64
-	MaxStoredBytes = MaxNameBytes + 1 + 13 // 64 bits in base 36
+	MaxStoredBytes = MaxNameBytes + 1 + 13 // a uint64 has at most 13 digits in base 36
 )
 
-// mark stands between a name and its incarnation. No name has it.
-const mark = '~'
+// separator divides a bucket name from its incarnation in a stored name. It is not allowed in
+// bucket names.
+const separator = '~'
 
-// ValidName says whether a name is 1 to [MaxNameBytes] of A-Z a-z 0-9 . _ -
+// ValidName reports whether name consists of 1 to [MaxNameBytes] ASCII letters, digits, dots,
+// underscores and hyphens.
 func ValidName(name string) bool {
 	for i := range len(name) {
 		c := name[i]
@@ -106,19 +111,20 @@ func ValidName(name string) bool {
 	return name != "" && len(name) <= MaxNameBytes
 }
 
-// Stored is the name that the objects of an incarnation are stored under, and
-// their keys are hashed with: the bucket's own for incarnation 0.
-func Stored(name string, incarnation uint64) string {
+// StoredName returns the name under which an incarnation's objects are stored and hashed. For
+// incarnation 0, this is the bucket name itself.
+func StoredName(name string, incarnation uint64) string {
 	if incarnation == 0 {
 		return name
 	}
-	return name + string(mark) + strconv.FormatUint(incarnation, 36)
+	return name + string(separator) + strconv.FormatUint(incarnation, 36)
 }
 
-// Split is the inverse of [Stored]. ok is false for what it never returns.
-func Split(stored string) (name string, incarnation uint64, ok bool) {
-	name, digits, marked := strings.Cut(stored, string(mark))
-	if !marked {
+// ParseStoredName is the inverse of [StoredName]. ok is false if StoredName could not have returned
+// stored.
+func ParseStoredName(stored string) (name string, incarnation uint64, ok bool) {
+	name, digits, hasIncarnation := strings.Cut(stored, string(separator))
+	if !hasIncarnation {
 		return name, 0, ValidName(name)
 	}
 	n, err := strconv.ParseUint(digits, 36, 64)

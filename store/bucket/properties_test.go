@@ -22,13 +22,13 @@ func TestPropertiesValidate(t *testing.T) {
 		{Properties{Level: "quorum"}, ""},
 		{Properties{Mode: datatype.Mode(9)}, "conflicts mode(9)"},
 		{Properties{Level: "any"}, `consistency "any": one,`},
-		{Properties{R: MaxReplicas + 1}, "r 256, w 0: at most 255"},
-		{Properties{W: MaxReplicas + 1}, "r 0, w 256: at most 255"},
-		{Properties{TTL: MinTTL - 1}, "ttl 999.999999ms: 1s to"},
+		{Properties{R: MaxReplicas + 1}, "r 256, w 0: each must be at most 255"},
+		{Properties{W: MaxReplicas + 1}, "r 0, w 256: each must be at most 255"},
+		{Properties{TTL: MinTTL - 1}, "ttl 999.999999ms: must be from 1s to"},
 		{Properties{TTL: MaxTTL + 1}, "to 876000h0m0s"},
 		{Properties{TTL: -time.Hour}, "ttl -1h0m0s"},
-		{Properties{MaxSiblings: MaxSiblings + 1}, "max_siblings 10001: at most 10000"},
-		{Properties{MaxValueBytes: MaxValueBytes + 1}, "max_value_bytes 1073741825: at most 1073741824"},
+		{Properties{MaxSiblings: MaxSiblings + 1}, "max_siblings 10001: must be at most 10000"},
+		{Properties{MaxValueBytes: MaxValueBytes + 1}, "max_value_bytes 1073741825: must be at most 1073741824"},
 	} {
 		err := tc.p.Validate()
 		if tc.says == "" && err != nil || tc.says != "" && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), tc.says)) {

@@ -63,9 +63,9 @@ func TestMergeLaws(t *testing.T) {
 	}
 }
 
-// TestHistories: nodes that declare, drop and hear of each other in any order know what the dumb twin knows, who keeps
+// TestRandomHistoriesMatchModel: nodes that declare, drop and hear of each other in any order know what the dumb twin knows, who keeps
 // every record that was ever heard of and picks the furthest. All that was stored before a drop is gone.
-func TestHistories(t *testing.T) {
+func TestRandomHistoriesMatchModel(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
@@ -90,7 +90,7 @@ func TestHistories(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if err := Step(before, next); err != nil || next.Find(rec.Name) != rec {
+				if err := CheckTransition(before, next); err != nil || next.Find(rec.Name) != rec {
 					t.Fatalf("%+v to %+v: %v", before, next, err)
 				}
 				nodes[n], heard[n] = next, append(heard[n], rec)
@@ -123,7 +123,7 @@ func checkHeard(t *testing.T, g Registry, heard []Record) {
 			t.Fatalf("%+v, want %+v of %+v", got, want, heard)
 		}
 		for i := range want.Incarnation + 2 {
-			if gone := g.Gone(Stored(name, i)); gone != (i < want.Incarnation) {
+			if gone := g.IsDropped(StoredName(name, i)); gone != (i < want.Incarnation) {
 				t.Fatalf("incarnation %d of %d is gone: %v", i, want.Incarnation, gone)
 			}
 		}
@@ -156,17 +156,17 @@ func TestDropWins(t *testing.T) {
 	}
 }
 
-func TestGone(t *testing.T) {
+func TestIsDropped(t *testing.T) {
 	g := Registry{Record{Name: "b"}.Drop(writer(1)).Drop(writer(1)), Record{Name: "c"}.Declare(Properties{}, writer(1))}
 	for stored, want := range map[string]bool{
 		"b": true, "b~1": true, "b~2": false, "b~3": false, "c": false, "c~1": false, "unknown": false, "unknown~1": false,
 		"b~": false, "b~01": false, "": false,
 	} {
-		if got := g.Gone(stored); got != want {
+		if got := g.IsDropped(stored); got != want {
 			t.Errorf("%q: %v", stored, got)
 		}
 	}
-	if Registry(nil).Gone("b") {
+	if Registry(nil).IsDropped("b") {
 		t.Error("gone, and nothing was dropped")
 	}
 }
@@ -203,7 +203,7 @@ func TestGrowth(t *testing.T) {
 	if full, err := g.With(one); !errors.Is(err, ErrInvalid) || len(full) != MaxRecords {
 		t.Errorf("%d records, %v", len(full), err)
 	}
-	if err := Step(g, Merge(g, Registry{one})); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "4096 buckets") {
+	if err := CheckTransition(g, Merge(g, Registry{one})); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "4096 buckets") {
 		t.Errorf("a step beyond the bound: %v", err)
 	}
 	merged := Merge(g, some(5*MaxRecords, 10))
@@ -211,7 +211,7 @@ func TestGrowth(t *testing.T) {
 	if err != nil || len(changed) != MaxRecords+10 || changed[3].Incarnation != 1 {
 		t.Errorf("a change of what was merged: %d records, %v", len(changed), err)
 	}
-	if err := Step(merged, changed); err != nil {
+	if err := CheckTransition(merged, changed); err != nil {
 		t.Error(err)
 	}
 	if _, err := merged.With(one); !errors.Is(err, ErrInvalid) {
@@ -219,7 +219,7 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
-func TestStep(t *testing.T) {
+func TestCheckTransition(t *testing.T) {
 	a, b := Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(1)), Record{Name: "b"}.Declare(Properties{}, writer(1)).Declare(Properties{}, writer(1))
 	from := Registry{a, b}
 	for _, tc := range []struct {
@@ -240,11 +240,11 @@ func TestStep(t *testing.T) {
 		{"order", Registry{b.Declare(Properties{}, writer(1)), a}, false},
 		{"out of bounds", Registry{a, b.Declare(Properties{TTL: 1}, writer(1))}, false},
 	} {
-		if err := Step(from, tc.to); (err == nil) != tc.ok || err != nil && !errors.Is(err, ErrInvalid) {
+		if err := CheckTransition(from, tc.to); (err == nil) != tc.ok || err != nil && !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: %v", tc.what, err)
 		}
 	}
-	if err := Step(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))}); !errors.Is(err, ErrInvalid) {
+	if err := CheckTransition(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))}); !errors.Is(err, ErrInvalid) {
 		t.Errorf("an incarnation back: %v", err)
 	}
 }

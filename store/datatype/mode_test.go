@@ -52,7 +52,7 @@ func TestEachModeAcceptsItsOperations(t *testing.T) {
 
 // applyPut applies a put or delete of s in mode m to o, for a writer that has seen c.
 func applyPut(m Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
-	mutation := Mutation{Op: Store(s), Attempt: Attempt{ID: s.Op, Run: s.Run}, Context: c}
+	mutation := Mutation{Op: Store(s), Attempt: Attempt{ID: s.Op, Run: s.Attempt}, Context: c}
 	if _, err := m.Type().Plan(mutation); err != nil {
 		return nil, object.Sibling{}, err
 	}

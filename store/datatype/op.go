@@ -90,7 +90,7 @@ type Attempt struct {
 	// or [*Delete] must have one.
 	ID object.OpID
 	// Run says whether there may be other attempts.
-	Run object.Run
+	Run object.Attempt
 	// Age is how long ago the first attempt began, if Run is [object.RunAgain]. Zero means unknown.
 	Age time.Duration
 }
@@ -107,7 +107,7 @@ type Mutation struct {
 // Sibling returns the value or tombstone as the client gave it, without a dot or a timestamp.
 func (m Mutation) Sibling() object.Sibling {
 	s := m.Op.sibling()
-	s.Op, s.Run = m.ID, m.Run
+	s.Op, s.Attempt = m.ID, m.Run
 	return s
 }
 

@@ -69,7 +69,7 @@ func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, e
 		if s.Op.IsZero() {
 			put = version.AppendDot(nil, s.Dot)
 		}
-		s.Dot, s.Op, s.Run = dot, object.OpID(digest(subject, put)), object.RunOnly
+		s.Dot, s.Op, s.Attempt = dot, object.OpID(digest(subject, put)), object.AttemptOnly
 		if next, err = next.Update(o.Vector, s, object.Limits{}); err != nil {
 			return object.Object{}, err
 		}

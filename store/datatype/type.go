@@ -175,7 +175,7 @@ func (Base) Apply(m Mutation, at Target) (Update, error) {
 	s := at.Sibling(m)
 	// Two attempts at one write may have been merged with different values, so neither may be
 	// discarded as a duplicate of the other.
-	s.Run = object.RunOnly
+	s.Attempt = object.AttemptOnly
 	return Update{Sibling: s, Supersedes: m.Context}, nil
 }
 

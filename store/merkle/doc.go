@@ -1,31 +1,27 @@
-// Package merkle compares what two replicas hold of a partition without
-// sending it. A replica sums up its keys in [Leaves] leaves; a [Tree] adds
-// [Fanout] inner nodes and a root. All sums are modulo 2^64, so a tree is
-// linear: a leaf changes its inner node and the root by the same difference,
-// and no order of keys matters.
+// Package merkle compares two replicas of a partition without transferring their data. A replica
+// summarizes its keys in [Leaves] leaves, and a [Tree] adds [Fanout] inner nodes and a root. Each
+// node is a sum modulo 2^64, so the order of the keys does not matter, and a change to a leaf
+// changes its inner node and the root by the same amount.
 //
-// The root is compared in full. Below it nodes are compared by [Digest]s of 32
-// bits, which a salt makes different in every comparison. If at most
-// [SketchLeaves] leaves differ, two [Sketch]es of their digests tell which, in a
-// few dozen bytes.
+// The root is compared in full. Lower nodes are compared by 32-bit [Digest]s, which are salted
+// differently for each comparison. If at most [SketchLeaves] leaves differ, two [Sketch]es of a few
+// dozen bytes are enough to identify them.
 //
 // # Guarantees
 //
-//  1. Equal trees have equal nodes and, under any salt, equal digests.
-//  2. Two nodes that differ have the same digest with a chance of 2^-32,
-//     independently for every salt: what one comparison overlooks, the next
-//     does not.
-//  3. Two sketches tell exactly the leaves whose digests differ, or that they
-//     are too many.
-//  4. Digests and sketches are a wire format, frozen by testdata/digest.golden
-//     and testdata/sketch.golden.
+//  1. Equal trees have equal nodes, and equal digests under any salt.
+//  2. Two different nodes have the same digest with probability 2^-32, independently for each salt.
+//     A difference that one comparison misses is therefore found by a later one.
+//  3. Comparing two sketches yields exactly the leaves whose digests differ, or reports that too
+//     many differ.
+//  4. Digests and sketches are part of the wire format. testdata/digest.golden and
+//     testdata/sketch.golden pin them.
 //
 // # Requirements
 //
-// The sums of the leaves are sums of hashes that look random. Nobody who can
-// choose hashes is guarded against.
+// Each leaf must be a sum of uniformly distributed hashes. The package does not protect against an
+// attacker who can choose the hashes.
 //
-// The trees are those of section 4.7 of the Dynamo paper (DeCandia et al.,
-// 2007), with sums in the place of hashes of hashes, so that they can be kept
-// up to date by adding.
+// The design follows the Merkle trees in section 4.7 of the Dynamo paper (DeCandia et al., 2007),
+// but uses sums instead of hashes of hashes so that a tree can be updated incrementally.
 package merkle

@@ -6,29 +6,29 @@ import (
 	"math/bits"
 )
 
-// The shape of a tree: a root over Fanout inner nodes over Fanout leaves each.
-// Inner node i is over the leaves from i*Fanout up to, without, (i+1)*Fanout.
+// A tree has a root, Fanout inner nodes, and Fanout leaves under each inner node. Inner node i
+// covers the leaves in [i*Fanout, (i+1)*Fanout).
 const (
 	Fanout = 32
 	Leaves = Fanout * Fanout
 )
 
-// leafShift leaves the 16 top bits of the hash to the partition, so that a
-// key's leaf does not depend on how many partitions there are.
+// leafShift skips the top 16 bits of a key's hash, which select the partition, so that a key's leaf
+// does not depend on the number of partitions.
 const leafShift = 64 - 16 - 10
 
-// LeafOf is the leaf of a key whose name has that hash. It is part of the wire format:
-// replicas compare leaves by number.
+// LeafOf returns the leaf index for a key with the given hash. The mapping is part of the wire
+// format, because replicas compare leaves by index.
 func LeafOf(nameHash uint64) uint16 { return uint16(nameHash >> leafShift % Leaves) }
 
-// ErrShape: there are not as many leaves or digests as there have to be.
+// ErrShape means that the number of leaves or digests is wrong.
 var ErrShape = errors.New("merkle: wrong number of nodes")
 
-// Node sums up the keys below it.
+// Node summarizes the keys in a subtree.
 type Node struct {
-	// Sum adds the hashes of their objects modulo 2^64.
+	// Sum is the sum of the keys' object hashes, modulo 2^64.
 	Sum uint64
-	// Keys counts them.
+	// Keys is the number of keys.
 	Keys uint64
 }
 
@@ -38,22 +38,22 @@ func (n Node) Plus(o Node) Node { return Node{Sum: n.Sum + o.Sum, Keys: n.Keys +
 // Minus is the inverse of [Node.Plus].
 func (n Node) Minus(o Node) Node { return Node{Sum: n.Sum - o.Sum, Keys: n.Keys - o.Keys} }
 
-// Tree is over the leaves of one partition. It does not change.
+// Tree is the Merkle tree of one partition. It is immutable.
 type Tree struct {
 	root   Node
 	inner  [Fanout]Node
 	leaves []Node
 }
 
-// Build makes the tree over exactly [Leaves] leaves, else it fails with
-// [ErrShape]. It keeps the slice, which must not change any more.
+// Build returns the tree for the given leaves. It returns [ErrShape] unless there are exactly
+// [Leaves] of them. The tree retains the slice, so the caller must not modify it afterwards.
 func Build(leaves []Node) (*Tree, error) {
 	if len(leaves) != Leaves {
 		return nil, fmt.Errorf("%w: %d leaves, want %d", ErrShape, len(leaves), Leaves)
 	}
 	t := &Tree{leaves: leaves}
 	for i := range t.inner {
-		for _, leaf := range t.under(i) {
+		for _, leaf := range t.leavesOf(i) {
 			t.inner[i] = t.inner[i].Plus(leaf)
 		}
 		t.root = t.root.Plus(t.inner[i])
@@ -61,41 +61,40 @@ func Build(leaves []Node) (*Tree, error) {
 	return t, nil
 }
 
-// under are the leaves of an inner node.
-func (t *Tree) under(inner int) []Node { return t.leaves[inner*Fanout : (inner+1)*Fanout] }
+// leavesOf returns the leaves under an inner node.
+func (t *Tree) leavesOf(inner int) []Node { return t.leaves[inner*Fanout : (inner+1)*Fanout] }
 
-// Root sums up all leaves.
+// Root returns the root node, which is the sum of all leaves.
 func (t *Tree) Root() Node { return t.root }
 
-// Inner is inner node i (0..Fanout-1).
+// Inner returns inner node i, for 0 <= i < Fanout.
 func (t *Tree) Inner(i int) Node { return t.inner[i] }
 
-// Leaf is leaf i (0..Leaves-1).
+// Leaf returns leaf i, for 0 <= i < Leaves.
 func (t *Tree) Leaf(i int) Node { return t.leaves[i] }
 
-// Digest is a node's short form under a salt. Two nodes that differ have the
-// same digest with a chance of 2^-32, and hardly under the next salt too.
+// Digest is a salted 32-bit hash of a node. Two different nodes have the same digest with
+// probability 2^-32, independently for each salt.
 type Digest uint32
 
-// Digest is the node's digest under a salt.
+// Digest returns the node's digest for the given salt.
 func (n Node) Digest(salt uint64) Digest {
-	// The salt goes in on both sides of a mixing step: whether two nodes
-	// collide depends on it.
+	// Add the salt both before and after a mixing step, so that two nodes that collide under one
+	// salt are unlikely to collide under another.
 	h := mix(n.Sum + mix(salt+1))
 	h = mix(h ^ (n.Keys + bits.RotateLeft64(salt, 32)))
 	return Digest(h >> 32)
 }
 
-// mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014): a
-// bijection in which every bit of the input changes each of the output with a
-// chance of about one half.
+// mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014). It is a bijection in which
+// flipping any input bit flips each output bit with a probability of about one half.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
 }
 
-// InnerDigests are those of all inner nodes.
+// InnerDigests returns the digests of all inner nodes.
 func (t *Tree) InnerDigests(salt uint64) (digests [Fanout]Digest) {
 	for i := range digests {
 		digests[i] = t.inner[i].Digest(salt)
@@ -103,8 +102,8 @@ func (t *Tree) InnerDigests(salt uint64) (digests [Fanout]Digest) {
 	return digests
 }
 
-// DiffInner has bit i set for each inner node whose digest differs from the
-// other side's.
+// DiffInner returns a bitmask in which bit i is set if the digest of inner node i differs from
+// theirs[i].
 func (t *Tree) DiffInner(salt uint64, theirs *[Fanout]Digest) (inner uint32) {
 	for i := range theirs {
 		if t.inner[i].Digest(salt) != theirs[i] {
@@ -114,21 +113,21 @@ func (t *Tree) DiffInner(salt uint64, theirs *[Fanout]Digest) (inner uint32) {
 	return inner
 }
 
-// LeafDigests are those of the leaves under the inner nodes whose bits are
-// set, in order: Fanout for each bit.
+// LeafDigests returns, in order, the digests of the leaves under the inner nodes selected by the
+// bitmask inner. The result has Fanout digests for each set bit.
 func (t *Tree) LeafDigests(salt uint64, inner uint32) []Digest {
 	digests := make([]Digest, 0, bits.OnesCount32(inner)*Fanout)
 	for ; inner != 0; inner &= inner - 1 {
-		for _, leaf := range t.under(bits.TrailingZeros32(inner)) {
+		for _, leaf := range t.leavesOf(bits.TrailingZeros32(inner)) {
 			digests = append(digests, leaf.Digest(salt))
 		}
 	}
 	return digests
 }
 
-// DiffLeaves are the numbers, ascending, of the leaves under these inner nodes
-// whose digests differ from the other side's, which are as [Tree.LeafDigests]
-// gives them; else it fails with [ErrShape].
+// DiffLeaves returns, in ascending order, the indexes of the leaves under the selected inner nodes
+// whose digests differ from theirs. theirs must be the peer's result of [Tree.LeafDigests] for the
+// same salt and bitmask. DiffLeaves returns [ErrShape] if it has the wrong length.
 func (t *Tree) DiffLeaves(salt uint64, inner uint32, theirs []Digest) ([]uint16, error) {
 	if want := bits.OnesCount32(inner) * Fanout; len(theirs) != want {
 		return nil, fmt.Errorf("%w: %d leaf digests, want %d", ErrShape, len(theirs), want)
@@ -136,7 +135,7 @@ func (t *Tree) DiffLeaves(salt uint64, inner uint32, theirs []Digest) ([]uint16,
 	var differ []uint16
 	for ; inner != 0; inner &= inner - 1 {
 		i := bits.TrailingZeros32(inner)
-		for j, leaf := range t.under(i) {
+		for j, leaf := range t.leavesOf(i) {
 			if leaf.Digest(salt) != theirs[j] {
 				differ = append(differ, uint16(i*Fanout+j))
 			}

@@ -78,7 +78,7 @@ func (w twin) change(rng *rand.Rand, times int) {
 	}
 }
 
-func TestTwoTreesFindWhatDiffersAsTheTwinDoes(t *testing.T) {
+func TestTreeDiffMatchesModel(t *testing.T) {
 	const seed = 11
 	rng := rand.New(rand.NewPCG(seed, 0))
 	found := 0
@@ -136,7 +136,7 @@ func TestNodesAreSumsOfTheirLeaves(t *testing.T) {
 	}
 }
 
-func TestWrongNumbersOfNodesAreRefused(t *testing.T) {
+func TestWrongNodeCountIsRejected(t *testing.T) {
 	if _, err := Build(make([]Node, Leaves-1)); !errors.Is(err, ErrShape) {
 		t.Errorf("a leaf short: %v", err)
 	}
@@ -150,7 +150,7 @@ func TestWrongNumbersOfNodesAreRefused(t *testing.T) {
 
 // Nodes that differ little, or in a way that keeps their sum, are told apart,
 // and those that one salt takes for equal the next does not.
-func TestDigestsSpread(t *testing.T) {
+func TestDigestsDistinguishSimilarNodes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(13, 0))
 	for _, n := range []Node{{}, {Sum: 1}, {Keys: 1}, {Sum: math.MaxUint64, Keys: 5}, {Sum: rng.Uint64(), Keys: 1}} {
 		for _, o := range []Node{{n.Sum + 1, n.Keys}, {n.Sum, n.Keys + 1}, {n.Sum + 1, n.Keys - 1}, {n.Keys, n.Sum + 1}, {n.Sum ^ 1<<63, n.Keys}} {
@@ -175,7 +175,7 @@ func TestDigestsSpread(t *testing.T) {
 
 // Collisions come as often as with random numbers: 300,000 digests have
 // about 10 pairs of equals, under every salt other ones.
-func TestDigestsCollideAsSeldomAsRandomNumbers(t *testing.T) {
+func TestDigestCollisionRate(t *testing.T) {
 	const nodes = 300_000
 	colliding := func(salt uint64) (pairs int, firsts map[uint64]bool) {
 		type numbered struct {

@@ -1,23 +1,22 @@
 package merkle
 
-// SketchLeaves is how many leaves two sketches tell that differ.
+// SketchLeaves is the maximum number of differing leaves that a pair of sketches can identify.
 const SketchLeaves = 8
 
-// Sketch sums up the leaves of a tree under a salt, so that the sketches of two
-// trees tell which leaves differ, if these are few. A leaf's digest is a number
-// of the field of integers modulo prime, and element k of a sketch adds, for
-// every leaf i that holds something, the digest times (i+1)^k. So the
-// difference of two sketches is what a Reed-Solomon code calls the syndrome of
-// the leaves that differ.
+// Sketch is a salted summary of a tree's leaves. Comparing the sketches of two trees identifies the
+// differing leaves, provided that there are few of them.
+//
+// Each leaf digest is treated as an element of the field of integers modulo prime. Element k of the
+// sketch is the sum of digest × (i+1)^k over all non-empty leaves i. The difference between two
+// sketches is therefore the Reed-Solomon syndrome of the differing leaves.
 type Sketch [2 * SketchLeaves]uint32
 
-// prime is the largest below 2^32. A product of two numbers of the field and a
-// third fit into 64 bits.
+// prime is the largest prime below 2^32. For field elements a, b and c, a*b + c fits in 64 bits.
 const prime = 1<<32 - 5
 
-// Sketch is that of the tree under a salt.
+// Sketch returns the tree's sketch for the given salt.
 func (t *Tree) Sketch(salt uint64) (s Sketch) {
-	var sums [len(s)]uint64 // of at most Leaves numbers below 2^32
+	var sums [len(s)]uint64 // cannot overflow: each sums at most Leaves terms below 2^32
 	for i, leaf := range t.leaves {
 		if leaf == (Node{}) {
 			continue
@@ -34,64 +33,65 @@ func (t *Tree) Sketch(salt uint64) (s Sketch) {
 	return s
 }
 
-// Differ gives the numbers, ascending, of the leaves in which two trees differ,
-// from their sketches under one salt. ok is false if there are more than
-// [SketchLeaves]. One leaf that differs is overlooked as if by its [Digest]; that
-// many are taken for few is far less likely.
-func (s *Sketch) Differ(o *Sketch) (leaves []uint16, ok bool) {
+// Diff returns, in ascending order, the indexes of the leaves in which two trees differ, given
+// their sketches for the same salt. ok is false if more than [SketchLeaves] leaves differ. A
+// differing leaf is missed with the probability of a [Digest] collision. Mistaking many differences
+// for a few is far less likely.
+func (s *Sketch) Diff(o *Sketch) (leaves []uint16, ok bool) {
 	var syndrome [len(s)]uint64
 	for k := range syndrome {
 		syndrome[k] = minus(uint64(s[k])%prime, uint64(o[k])%prime)
 	}
-	locator, n := locate(&syndrome)
+	locator, n := findLocator(&syndrome)
 	if n > SketchLeaves {
 		return nil, false
 	}
 	for i := range uint16(Leaves) {
-		if locator.at(n, uint64(i+1)) == 0 {
+		if locator.eval(n, uint64(i+1)) == 0 {
 			leaves = append(leaves, i)
 		}
 	}
 	return leaves, len(leaves) == n
 }
 
-// polynomial has the coefficients c[0], c[1], …
+// polynomial holds the coefficients of a polynomial over the integers modulo prime.
 type polynomial [2*SketchLeaves + 1]uint64
 
-// at is the sum of c[j]·x^(n-j) for j up to n.
-func (c *polynomial) at(n int, x uint64) (y uint64) {
+// eval returns the sum of c[j]·x^(n-j) for j from 0 to n.
+func (c *polynomial) eval(n int, x uint64) (y uint64) {
 	for _, a := range c[:n+1] {
 		y = (y*x + a) % prime
 	}
 	return y
 }
 
-// locate finds the shortest recurrence that makes the syndrome: for every k
-// from n on, the sum of c[j]·syndrome[k-j] for j up to n is 0. If at most
-// SketchLeaves leaves differ these are n, and their numbers plus one are the
-// zeros of c. It is the algorithm of Berlekamp and Massey (Massey, "Shift-register
-// synthesis and BCH decoding", 1969).
-func locate(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
-	// before is what c was when n last changed, gap how many elements ago that
-	// was, and missed by how much before had failed then.
+// findLocator returns the error locator polynomial c and its degree n, using the Berlekamp-Massey
+// algorithm (Massey, "Shift-register synthesis and BCH decoding", 1969).
+//
+// c is the shortest linear recurrence that generates the syndrome: for every k >= n, the sum of
+// c[j]·syndrome[k-j] for j from 0 to n is 0. If at most SketchLeaves leaves differ, n is their
+// number, and the roots of c are their indexes plus one.
+func findLocator(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
+	// prev is the value of c before n last changed, gap is the number of iterations since then, and
+	// prevDiscrepancy is the discrepancy that caused that change.
 	c[0] = 1
-	before, gap, missed := c, 1, uint64(1)
+	prev, gap, prevDiscrepancy := c, 1, uint64(1)
 	for k := range syndrome {
-		var off uint64
+		var discrepancy uint64
 		for j := range n + 1 {
-			off = (off + c[j]*syndrome[k-j]) % prime
+			discrepancy = (discrepancy + c[j]*syndrome[k-j]) % prime
 		}
-		if off == 0 {
+		if discrepancy == 0 {
 			gap++
 			continue
 		}
 		was := c
-		factor := off * inverse(missed) % prime
+		factor := discrepancy * inverse(prevDiscrepancy) % prime
 		for j := gap; j < len(c); j++ {
-			c[j] = minus(c[j], factor*before[j-gap]%prime)
+			c[j] = minus(c[j], factor*prev[j-gap]%prime)
 		}
 		if gap++; 2*n <= k {
-			before, n, gap, missed = was, k+1-n, 1, off
+			prev, n, gap, prevDiscrepancy = was, k+1-n, 1, discrepancy
 		}
 	}
 	return c, n
@@ -99,7 +99,8 @@ func locate(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
 
 func minus(a, b uint64) uint64 { return (a + prime - b) % prime }
 
-// inverse of a number that is not zero: its power of prime-2, by Fermat.
+// inverse returns the multiplicative inverse of a non-zero x, which is x^(prime-2) by Fermat's
+// little theorem.
 func inverse(x uint64) uint64 {
 	y := uint64(1)
 	for e := uint64(prime - 2); e > 0; e >>= 1 {

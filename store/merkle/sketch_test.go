@@ -11,7 +11,7 @@ import (
 
 // Sketches tell exactly the leaves that the twin tells, up to their bound, and
 // say so beyond it.
-func TestSketchesFindWhatDiffersAsTheTwinDoes(t *testing.T) {
+func TestSketchDiffMatchesModel(t *testing.T) {
 	const seed = 21
 	rng := rand.New(rand.NewPCG(seed, 0))
 	found, many := 0, 0
@@ -22,11 +22,11 @@ func TestSketchesFindWhatDiffersAsTheTwinDoes(t *testing.T) {
 		salt := rng.Uint64()
 		sa, sb := a.tree(t).Sketch(salt), b.tree(t).Sketch(salt)
 		want := a.differ(b)
-		got, ok := sa.Differ(&sb)
+		got, ok := sa.Diff(&sb)
 		if few := len(want) <= SketchLeaves; ok != few || few && !slices.Equal(got, want) {
 			t.Fatalf("seed %d, case %d: leaves %v differ (%v), want %v", seed, n, got, ok, want)
 		}
-		again, ok2 := sb.Differ(&sa)
+		again, ok2 := sb.Diff(&sa)
 		if ok2 != ok || !slices.Equal(again, got) {
 			t.Fatalf("seed %d, case %d: asked the other way: %v (%v), want %v", seed, n, again, ok2, got)
 		}
@@ -50,7 +50,7 @@ func TestSketchesFindEveryLeaf(t *testing.T) {
 			want = append(want, leaf+n)
 		}
 		s := w.tree(t).Sketch(uint64(leaf))
-		if got, ok := s.Differ(&empty); !ok || !slices.Equal(got, want) {
+		if got, ok := s.Diff(&empty); !ok || !slices.Equal(got, want) {
 			t.Fatalf("leaves %v (%v), want %v", got, ok, want)
 		}
 	}
@@ -58,7 +58,7 @@ func TestSketchesFindEveryLeaf(t *testing.T) {
 
 // A sketch that comes from outside may be anything: what is made of it is in
 // bounds.
-func TestAnySketchIsTaken(t *testing.T) {
+func TestDiffHandlesArbitrarySketches(t *testing.T) {
 	rng := rand.New(rand.NewPCG(22, 0))
 	mine := random(rng, 200).tree(t).Sketch(1)
 	var last Sketch
@@ -67,12 +67,12 @@ func TestAnySketchIsTaken(t *testing.T) {
 	}
 	for _, o := range []Sketch{{}, {1}, {2*SketchLeaves - 1: 1}, last} {
 		for _, s := range []Sketch{{}, mine} {
-			if leaves, ok := s.Differ(&o); ok && len(leaves) > SketchLeaves {
+			if leaves, ok := s.Diff(&o); ok && len(leaves) > SketchLeaves {
 				t.Errorf("%v: %v", o, leaves)
 			}
 		}
 	}
-	if _, ok := mine.Differ(&last); ok {
+	if _, ok := mine.Diff(&last); ok {
 		t.Error("nonsense was taken for a few leaves")
 	}
 }
@@ -100,7 +100,7 @@ func BenchmarkSketch(b *testing.B) {
 	}
 }
 
-func BenchmarkDiffer(b *testing.B) {
+func BenchmarkSketchDiff(b *testing.B) {
 	rng := rand.New(rand.NewPCG(14, 0))
 	w := random(rng, 200)
 	mine := w.tree(b).Sketch(7)
@@ -109,7 +109,7 @@ func BenchmarkDiffer(b *testing.B) {
 	}
 	theirs := w.tree(b).Sketch(7)
 	for b.Loop() {
-		if leaves, ok := mine.Differ(&theirs); !ok || len(leaves) != SketchLeaves {
+		if leaves, ok := mine.Diff(&theirs); !ok || len(leaves) != SketchLeaves {
 			b.Fatal(leaves)
 		}
 	}

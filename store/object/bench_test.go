@@ -59,7 +59,7 @@ func BenchmarkReply(b *testing.B) {
 	o := ordinary()
 	b.ReportAllocs()
 	for b.Loop() {
-		o.Reply(o.Vector, o.Siblings[0].Dot)
+		o.ReplyContext(o.Vector, o.Siblings[0].Dot)
 	}
 }
 

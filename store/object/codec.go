@@ -10,11 +10,11 @@ import (
 	"starling/store/version"
 )
 
-// formatVersion is the first byte of every encoded object. It is raised by a
-// change that an older reader must not ignore.
+// formatVersion is the first byte of every encoded object. Increment it for any format change that
+// older readers cannot safely ignore.
 const formatVersion = 2
 
-// Field numbers. They are part of the format and never change their meaning.
+// Protobuf field numbers. They are part of the stored format and must never be reused.
 const (
 	objectVector   protowire.Number = 1
 	objectSibling  protowire.Number = 2
@@ -29,20 +29,21 @@ const (
 	siblingModified    protowire.Number = 7
 	siblingExpires     protowire.Number = 8
 	siblingValue       protowire.Number = 9
-	siblingRun         protowire.Number = 10
+	siblingAttempt     protowire.Number = 10
 
 	metaName  protowire.Number = 1
 	metaValue protowire.Number = 2
 
 	replacedOp       protowire.Number = 1
 	replacedModified protowire.Number = 2
-	replacedAgain    protowire.Number = 3
+	replacedRetried  protowire.Number = 3
 )
 
-// tagBytes is the size of a tag: every field number is below 16.
+// tagBytes is the encoded size of a field tag. All field numbers are below 16, so one byte is
+// enough.
 const tagBytes = 1
 
-// Size is the length of the encoding in bytes.
+// Size returns the length of the object's encoding in bytes.
 func (o Object) Size() int {
 	n := 1
 	if len(o.Vector) > 0 {
@@ -57,26 +58,26 @@ func (o Object) Size() int {
 	return n
 }
 
-// Append appends the encoding of o: the format byte, then protobuf fields in
-// the order of their numbers, zero values left out. Equal content has equal
-// bytes.
+// Append appends the encoding of o to dst: the format byte, followed by protobuf fields in
+// ascending order with zero values omitted. The encoding is canonical, so identical objects produce
+// identical bytes.
 func (o Object) Append(dst []byte) []byte {
 	dst = append(dst, formatVersion)
 	if len(o.Vector) > 0 {
-		dst = appendHead(dst, objectVector, version.SizeVector(o.Vector))
+		dst = appendHeader(dst, objectVector, version.SizeVector(o.Vector))
 		dst = version.AppendVector(dst, o.Vector)
 	}
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		dst = s.append(appendHead(dst, objectSibling, s.size()))
+		dst = s.append(appendHeader(dst, objectSibling, s.size()))
 	}
 	for _, r := range o.Replaced {
-		dst = r.append(appendHead(dst, objectReplaced, r.size()))
+		dst = r.append(appendHeader(dst, objectReplaced, r.size()))
 	}
 	return dst
 }
 
-// size is the length of what append appends.
+// size returns the length of the sibling's encoding in bytes.
 func (s *Sibling) size() int {
 	n := tagBytes + protowire.SizeFixed64() + sizeInt(s.Dot.Seq)
 	if !s.Op.IsZero() {
@@ -95,8 +96,8 @@ func (s *Sibling) size() int {
 	if s.ExpiresMS != 0 {
 		n += sizeInt(uint64(s.ExpiresMS))
 	}
-	if s.Run != RunOnly {
-		n += sizeInt(uint64(s.Run))
+	if s.Attempt != AttemptOnly {
+		n += sizeInt(uint64(s.Attempt))
 	}
 	return n + sizeNonEmpty(len(s.Value))
 }
@@ -106,16 +107,16 @@ func (s *Sibling) append(dst []byte) []byte {
 	dst = protowire.AppendFixed64(dst, uint64(s.Dot.Actor))
 	dst = appendInt(dst, siblingSeq, s.Dot.Seq)
 	if !s.Op.IsZero() {
-		dst = append(appendHead(dst, siblingOp, len(s.Op)), s.Op[:]...)
+		dst = append(appendHeader(dst, siblingOp, len(s.Op)), s.Op[:]...)
 	}
 	if s.Tombstone {
 		dst = appendInt(dst, siblingTombstone, 1)
 	}
 	if s.ContentType != "" {
-		dst = append(appendHead(dst, siblingContentType, len(s.ContentType)), s.ContentType...)
+		dst = append(appendHeader(dst, siblingContentType, len(s.ContentType)), s.ContentType...)
 	}
 	for _, f := range s.Meta {
-		dst = f.append(appendHead(dst, siblingMeta, f.size()))
+		dst = f.append(appendHeader(dst, siblingMeta, f.size()))
 	}
 	if s.ModifiedMS != 0 {
 		dst = appendInt(dst, siblingModified, uint64(s.ModifiedMS))
@@ -124,10 +125,10 @@ func (s *Sibling) append(dst []byte) []byte {
 		dst = appendInt(dst, siblingExpires, uint64(s.ExpiresMS))
 	}
 	if len(s.Value) > 0 {
-		dst = append(appendHead(dst, siblingValue, len(s.Value)), s.Value...)
+		dst = append(appendHeader(dst, siblingValue, len(s.Value)), s.Value...)
 	}
-	if s.Run != RunOnly {
-		dst = appendInt(dst, siblingRun, uint64(s.Run))
+	if s.Attempt != AttemptOnly {
+		dst = appendInt(dst, siblingAttempt, uint64(s.Attempt))
 	}
 	return dst
 }
@@ -137,19 +138,19 @@ func (r Replaced) size() int {
 	if r.ModifiedMS != 0 {
 		n += sizeInt(uint64(r.ModifiedMS))
 	}
-	if r.Again {
+	if r.Retried {
 		n += sizeInt(1)
 	}
 	return n
 }
 
 func (r Replaced) append(dst []byte) []byte {
-	dst = append(appendHead(dst, replacedOp, len(r.Op)), r.Op[:]...)
+	dst = append(appendHeader(dst, replacedOp, len(r.Op)), r.Op[:]...)
 	if r.ModifiedMS != 0 {
 		dst = appendInt(dst, replacedModified, uint64(r.ModifiedMS))
 	}
-	if r.Again {
-		dst = appendInt(dst, replacedAgain, 1)
+	if r.Retried {
+		dst = appendInt(dst, replacedRetried, 1)
 	}
 	return dst
 }
@@ -158,16 +159,16 @@ func (f Field) size() int { return sizeNonEmpty(len(f.Name)) + sizeNonEmpty(len(
 
 func (f Field) append(dst []byte) []byte {
 	if f.Name != "" {
-		dst = append(appendHead(dst, metaName, len(f.Name)), f.Name...)
+		dst = append(appendHeader(dst, metaName, len(f.Name)), f.Name...)
 	}
 	if f.Value != "" {
-		dst = append(appendHead(dst, metaValue, len(f.Value)), f.Value...)
+		dst = append(appendHeader(dst, metaValue, len(f.Value)), f.Value...)
 	}
 	return dst
 }
 
-// appendHead appends the tag and length of a field of n bytes.
-func appendHead(dst []byte, num protowire.Number, n int) []byte {
+// appendHeader appends the tag and length prefix of an n-byte field.
+func appendHeader(dst []byte, num protowire.Number, n int) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, num, protowire.BytesType), uint64(n))
 }
 
@@ -186,28 +187,26 @@ func sizeNonEmpty(n int) int {
 	return sizeBytes(n)
 }
 
-// Bounds of the decoder.
+// Limits enforced by [Decode].
 const (
-	// MaxSiblings is the most siblings of an object that can be read.
+	// MaxSiblings is the maximum number of siblings in an object that can be decoded.
 	MaxSiblings = 65536
-	// MaxFields is the most metadata fields of one sibling.
+	// MaxFields is the maximum number of metadata fields in one sibling.
 	MaxFields = 1024
 )
 
-// ErrMalformed is wrapped by every error of [Decode].
+// ErrMalformed is wrapped by every error that [Decode] returns.
 var ErrMalformed = errors.New("object: malformed encoding")
 
-// Decode is the inverse of [Object.Append]. It refuses whatever Append would
-// not have written, except fields with numbers that it does not know: it
-// skips those, so encoding the result again loses them. The values of the
-// siblings share memory with b. Decode allocates a small multiple of len(b)
-// at most.
+// Decode is the inverse of [Object.Append]. It rejects any input that Append would not produce,
+// except that it skips fields with unknown numbers. Those fields are lost if the result is encoded
+// again. The siblings' values alias b. Decode allocates at most a small multiple of len(b).
 func Decode(b []byte) (Object, error) {
 	if len(b) == 0 {
-		return Object{}, malformed("empty")
+		return Object{}, malformed("input is empty")
 	}
 	if b[0] != formatVersion {
-		return Object{}, malformed("format %d, want %d: it was written by another version of Starling", b[0], formatVersion)
+		return Object{}, malformed("format %d, want %d: the object was written by a different version of Starling", b[0], formatVersion)
 	}
 	b = b[1:]
 	var o Object
@@ -245,18 +244,19 @@ func decodeVector(b []byte) (version.Vector, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 	case len(rest) > 0:
-		return nil, malformed("%d bytes after the vector", len(rest))
+		return nil, malformed("%d trailing bytes after the version vector", len(rest))
 	case len(v) == 0:
-		return nil, malformed("empty vector written out")
+		return nil, malformed("empty version vector must be omitted")
 	}
 	return v, nil
 }
 
-// minSiblingBytes is the size of a sibling that holds nothing but its dot.
+// minSiblingBytes is the encoded size of a sibling that has only a dot.
 const minSiblingBytes = tagBytes + 8 + tagBytes + 1
 
-// countSiblings is how many siblings stand at the start of b. It bounds what
-// is allocated for them by their share of b.
+// countSiblings returns the number of consecutive sibling fields at the start of b. It ignores
+// fields that are too short to be valid, so the slice allocated from this count is proportional to
+// the input size.
 func countSiblings(b []byte) int {
 	n := 0
 	for len(b) > 0 && n < MaxSiblings {
@@ -274,7 +274,7 @@ func countSiblings(b []byte) int {
 	return n
 }
 
-// decodeSibling adds the sibling in b to o.
+// decodeSibling decodes the sibling in b and appends it to o.Siblings.
 func (o *Object) decodeSibling(b []byte) error {
 	s, err := decodeSibling(b)
 	if err != nil {
@@ -297,24 +297,24 @@ func decodeSibling(b []byte) (Sibling, error) {
 	var s Sibling
 	var f field
 	var err error
-	actor := false
+	hasActor := false
 	for len(b) > 0 {
 		if f, b, err = siblingFields.next(f.num, b); err != nil {
 			return Sibling{}, err
 		}
 		switch f.num {
 		case siblingActor:
-			s.Dot.Actor, actor = version.Actor(f.int), true
+			s.Dot.Actor, hasActor = version.Actor(f.int), true
 		case siblingSeq:
 			s.Dot.Seq = f.int
 		case siblingOp:
 			if len(f.bytes) != len(s.Op) {
-				return Sibling{}, malformed("operation ID of %d bytes", len(f.bytes))
+				return Sibling{}, malformed("operation ID has invalid length %d", len(f.bytes))
 			}
 			s.Op = OpID(f.bytes)
 		case siblingTombstone:
 			if s.Tombstone = f.int == 1; !s.Tombstone {
-				return Sibling{}, malformed("tombstone mark %d", f.int)
+				return Sibling{}, malformed("invalid tombstone flag %d", f.int)
 			}
 		case siblingContentType:
 			s.ContentType = string(f.bytes)
@@ -328,20 +328,20 @@ func decodeSibling(b []byte) (Sibling, error) {
 			s.ExpiresMS = int64(f.int)
 		case siblingValue:
 			s.Value = slices.Clip(f.bytes)
-		case siblingRun:
-			if f.int > uint64(RunAgain) {
-				return Sibling{}, malformed("run %d", f.int)
+		case siblingAttempt:
+			if f.int > uint64(AttemptRetry) {
+				return Sibling{}, malformed("invalid attempt type %d", f.int)
 			}
-			s.Run = Run(f.int)
+			s.Attempt = Attempt(f.int)
 		}
 	}
-	if !actor || s.Dot.Seq == 0 {
-		return Sibling{}, malformed("sibling without a dot")
+	if !hasActor || s.Dot.Seq == 0 {
+		return Sibling{}, malformed("sibling has no dot")
 	}
 	return s, nil
 }
 
-// decodeReplaced adds the replaced put in b to o.
+// decodeReplaced decodes the entry in b and appends it to o.Replaced.
 func (o *Object) decodeReplaced(b []byte) error {
 	var r Replaced
 	var f field
@@ -353,22 +353,22 @@ func (o *Object) decodeReplaced(b []byte) error {
 		switch f.num {
 		case replacedOp:
 			if len(f.bytes) != len(r.Op) {
-				return malformed("operation ID of %d bytes", len(f.bytes))
+				return malformed("operation ID has invalid length %d", len(f.bytes))
 			}
 			r.Op = OpID(f.bytes)
 		case replacedModified:
 			r.ModifiedMS = int64(f.int)
-		case replacedAgain:
-			if r.Again = f.int == 1; !r.Again {
-				return malformed("mark %d of a repetition", f.int)
+		case replacedRetried:
+			if r.Retried = f.int == 1; !r.Retried {
+				return malformed("invalid retry flag %d", f.int)
 			}
 		}
 	}
 	n := len(o.Replaced)
 	switch {
 	case r.Op.IsZero():
-		return malformed("replaced put without an operation ID")
-	case n == maxReplacedFirst+maxReplacedAgain:
+		return malformed("replaced put has no operation ID")
+	case n == maxReplacedFirst+maxReplacedRetries:
 		return malformed("more than %d replaced puts", n)
 	case n > 0 && byNewest(o.Replaced[n-1], r) >= 0:
 		return malformed("replaced put out of order")
@@ -377,7 +377,7 @@ func (o *Object) decodeReplaced(b []byte) error {
 	return nil
 }
 
-// decodeMeta adds the metadata field in b to s.
+// decodeMeta decodes the metadata field in b and appends it to s.Meta.
 func (s *Sibling) decodeMeta(b []byte) error {
 	var item Field
 	var f field

@@ -28,7 +28,7 @@ func samples() []object.Entry {
 	everything := object.Sibling{
 		Dot:         dot(0x0123456789abcdef, 300),
 		Op:          object.OpID{0: 0xaa, 15: 0xbb},
-		Run:         object.RunAgain,
+		Attempt:     object.AttemptRetry,
 		ContentType: "text/plain",
 		Meta:        []object.Field{{}, {Name: "colour", Value: "red"}, {Name: "empty"}},
 		Value:       []byte("hello"),
@@ -44,7 +44,7 @@ func samples() []object.Entry {
 		{Ref: object.Ref{Bucket: "photos", Key: "a/b\x00c"}, Object: object.Object{
 			Vector:   version.Vector{dot(1, 3), dot(1, 7), dot(0x0123456789abcdef, 300)},
 			Siblings: []object.Sibling{everything},
-			Replaced: []object.Replaced{{Op: object.OpID{1}, ModifiedMS: 1_700_000_000_122, Again: true}, {Op: object.OpID{2}}},
+			Replaced: []object.Replaced{{Op: object.OpID{1}, ModifiedMS: 1_700_000_000_122, Retried: true}, {Op: object.OpID{2}}},
 		}},
 		{Ref: object.Ref{Bucket: "b", Key: "tombstone and extremes"}, Object: object.Object{
 			Vector: version.Vector{dot(0, 2), dot(math.MaxUint64, math.MaxUint64)},
@@ -93,7 +93,7 @@ func TestEncodingRoundTrip(t *testing.T) {
 }
 
 // What is appended to a decoded value must not run into the bytes behind it.
-func TestDecodedValueCannotGrowIntoItsNeighbour(t *testing.T) {
+func TestAppendToDecodedValueDoesNotOverwriteInput(t *testing.T) {
 	b := samples()[3].Object.Append(nil)
 	before := bytes.Clone(b)
 	o, err := object.Decode(b)
@@ -106,7 +106,7 @@ func TestDecodedValueCannotGrowIntoItsNeighbour(t *testing.T) {
 	}
 }
 
-func TestHashIsXXH64OfTheNamedParts(t *testing.T) {
+func TestHashMatchesDocumentedFormat(t *testing.T) {
 	for _, e := range samples()[1:] {
 		b := version.AppendVector([]byte(e.Ref.Bucket+"\x00"+e.Ref.Key+"\x00"), e.Object.Vector)
 		for _, s := range e.Object.Siblings {
@@ -121,7 +121,7 @@ func TestHashIsXXH64OfTheNamedParts(t *testing.T) {
 	}
 }
 
-func TestHashTellsObjectsApart(t *testing.T) {
+func TestHashDistinguishesObjects(t *testing.T) {
 	seen := map[uint64]string{}
 	add := func(name string, h uint64) {
 		t.Helper()
@@ -179,7 +179,7 @@ func manyReplaced(n byte) (b []byte) {
 	return b
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsMalformedInput(t *testing.T) {
 	if _, err := object.Decode(join(encodedVector, blob(2, encodedDot), blob(2, encodedLater))); err != nil {
 		t.Fatalf("the test encodes wrongly: %v", err)
 	}
@@ -266,7 +266,7 @@ func TestDecodeSkipsUnknownFields(t *testing.T) {
 
 // What a decoder allocates is a small multiple of what it was given, whatever
 // that declares.
-func TestDecodeAllocatesByItsInput(t *testing.T) {
+func TestDecodeAllocationIsProportionalToInput(t *testing.T) {
 	const size = 1 << 20
 	var siblings bytes.Buffer
 	for i := uint64(1); siblings.Len() < size; i++ {

@@ -1,90 +1,84 @@
-// Package object is the sibling set of one key: what a put, a merge and a
-// read do to it, its fingerprint, and its encoding. It is pure: no goroutine,
-// clock, randomness or I/O.
+// Package object implements the sibling set of one key: puts, merges, reads, hashing and encoding.
+// It uses no goroutines, clocks, randomness or I/O.
 //
-// It follows dotted version vectors (see package version) in the form in
-// which a whole object, one vector and its siblings, is what replicas keep
-// and exchange. Conflicts and their resolution by the reader are those of
-// section 4.4 of the Dynamo paper (DeCandia and others, SOSP 2007).
+// It uses dotted version vectors (see package version), in the variant where replicas store and
+// exchange whole objects that consist of one vector and its siblings. Conflicts are resolved by the
+// reader, as in section 4.4 of the Dynamo paper (DeCandia et al., SOSP 2007).
 //
-// # The argument in one table
+// # Why replicas converge
 //
-// For one dot an object is in one of three states, which only ever rise:
+// For each dot, an object is in one of three states, and the state only increases:
 //
 //	0  unknown     the vector does not cover the dot
 //	1  alive       the dot is a sibling
-//	2  superseded  the vector covers the dot, and it is no sibling
+//	2  superseded  the vector covers the dot, but it is not a sibling
 //
-// [Merge] takes the higher state of each dot. That is the maximum of a chain,
-// hence idempotent, commutative and associative, for any two objects
-// whatever. [Object.Update] raises states too: its own new dot to 1, and to 2
-// only dots that the writer's context covers. So a value is superseded only
-// by a write whose client had seen it, or had seen a value that superseded
-// it; and every replica that hears of both ends in the same state.
+// [Merge] takes the higher state of each dot. The maximum under a total order is idempotent,
+// commutative and associative, so Merge has these properties for any two objects. [Object.Update]
+// also only raises states: it raises the new dot to 1, and raises to 2 only the dots that the
+// writer's context covers. A value is therefore superseded only by a write whose client had seen
+// that value or one that superseded it, and all replicas that receive both writes reach the same
+// state.
 //
 // # Requirements
 //
-//   - A dot is minted by an actor that has seen all its own earlier writes to
-//     this key, in the object that is updated. One that may have forgotten
-//     some (a crash without a sync, a restored copy, corruption) must never
-//     mint again: the new entry of the vector would cover the forgotten
-//     writes, and the next merge would destroy them at the replicas that
-//     still hold them. TestForgetfulActorDestroysNothing shows both sides.
-//   - What a writer is said to have seen comes from an object's vector, from
-//     [Object.Reply], or from a token made of one of them. A vector made up by a
-//     client may cover writes to come.
-//   - Objects are not changed after they were handed out, and the bytes given
-//     to [Decode] are not changed while the object is in use.
+//   - An actor may assign a dot only if the object being updated reflects all of that actor's
+//     earlier writes to the key. An actor that may have lost writes (through a crash without a
+//     sync, a restored data directory or corruption) must never assign a dot again. Its new vector
+//     entry would cover the lost writes, and the next merge would delete them from the replicas
+//     that still have them. TestLostWritesRequireNewActor demonstrates both outcomes.
+//   - A writer's context must come from an object's vector, from [Object.ReplyContext], or from a
+//     token that encodes one of them. A vector made up by a client could cover future writes.
+//   - An object must not be modified once it is shared, and the bytes passed to [Decode] must not
+//     be modified while the object is in use.
 //
 // # Invariants
 //
-//  1. Siblings are sorted by dot, unique, and covered by the vector. None is of a
-//     put that is named in Replaced.
-//  2. Merge is the least upper bound of its arguments; it has no limits and
-//     drops nothing that either argument does not know to be superseded.
-//  3. Update supersedes the siblings that the writer has seen and, only where a
-//     limit would be broken, those that nobody can read any more. Beyond what was
-//     known before, the result knows what the writer has seen, the new dot, and the
-//     actor's earlier ones. On an error nothing has changed.
-//  4. A put that has seen this object leaves one sibling. Two puts that have seen
-//     the same leave two.
-//  5. Reply covers what the writer had seen, the new dot, other stampings of the
-//     same put, and superseded dots. It covers no sibling that the writer has not
-//     seen.
-//  6. Equal objects ([Object.Equal]) have equal hashes, on every platform, whatever
-//     order the writes came in. The content of a sibling is not hashed, for its
-//     dot names it. So an object stays equal when DropExpired puts tombstones in
-//     place of its values, once all have expired, and a merge of both has the tombstones.
-//  7. Append writes equal bytes for equal objects with the same values, and Size is
-//     their number. Decode accepts no other bytes, but for fields that it does not
-//     know.
+//  1. Siblings are sorted by dot, unique, and covered by the vector. No sibling belongs to a put
+//     that is listed in Replaced.
+//  2. Merge returns the least upper bound of its arguments. It enforces no limits, and drops a
+//     value only if one of the arguments records it as superseded.
+//  3. Update supersedes the siblings that the writer has seen. If the result would exceed a limit,
+//     it also supersedes tombstones and expired values. The new vector covers the old vector, the
+//     writer's context, the new dot and the actor's earlier dots. On error, nothing changes.
+//  4. A put whose context covers the whole object leaves one sibling. Two puts with that same
+//     context leave two.
+//  5. ReplyContext covers the writer's context, the new dot, other dots of the same put, and
+//     superseded dots. It never covers a sibling that the writer has not seen.
+//  6. Equal objects ([Object.Equal]) have equal hashes on every platform, regardless of the order
+//     of the writes. A sibling's content is not hashed, because its dot identifies it. An object
+//     therefore stays equal when DropExpired replaces its expired values with tombstones, and
+//     merging the two forms yields the tombstones.
+//  7. Append produces the same bytes for equal objects with the same values, and Size returns their
+//     length. Decode accepts no other bytes, apart from unknown fields.
 //
-// # One put under two dots
+// # Retried puts
 //
-// A coordinator whose first owner does not answer gives the put to the next, and a
-// client repeats it through another node. Each run may be stamped, so that one put
-// has two dots under one [OpID].
+// A coordinator resends a put to the next owner if the first does not respond, and a client may
+// retry it through another node. Each attempt may be assigned a dot, so one put can have two dots
+// with the same [OpID].
 //
-//   - While both are siblings, both stay: a merge that dropped one would not be
-//     associative once a third write supersedes only the other. A read shows one,
-//     and its context covers both.
-//   - A third write may supersede the one that its writer saw, at replicas that have
-//     not heard of the other. The vector cannot name a dot that nobody has seen,
-//     so the object names the put ([Replaced]): when the other dot turns up, it is
-//     dropped, and a repetition is answered as done.
+//   - While both dots are siblings, both are kept. A merge that dropped one would not be
+//     associative once a third write superseded only the other. A read returns one of them, with a
+//     context that covers both.
+//   - A third write may supersede the dot that its client saw, on replicas that have not yet
+//     received the other dot. The vector cannot cover a dot that is still unknown, so the object
+//     records the put's OpID instead ([Replaced]). When the other dot arrives, it is dropped, and a
+//     retry of the put is reported as successful.
 //
-// What is remembered is bounded (update.go), the newest first, and only puts that
-// say that they may have a twin ([Run]) are. So a twin comes back only if it stays away
-// while that many repeated puts to the same key are replaced, as a sibling that can be
-// read and resolved. An idle key remembers its last ones for good, some 30 bytes each.
+// The Replaced list is bounded (see update.go), keeps the newest entries, and records only puts
+// that may have another attempt ([Attempt]). A duplicate can therefore reappear only if it is
+// delayed until enough retried puts to the same key have been superseded to evict its entry. It
+// then appears as an ordinary sibling that clients can read and resolve. An idle key keeps its last
+// entries indefinitely, at about 30 bytes each.
 //
 // # Format
 //
-// One format byte, then protobuf fields: the vector (1), the siblings (2,
-// repeated), each with its dot, operation, run, tombstone mark, content type,
-// metadata, times and value, and the replaced puts (3, repeated). A reader skips
-// fields whose numbers it does not know, and encoding the object again leaves them
-// out, while the hash does not notice. A field may be added under this format byte
-// only if losing it is harmless; anything else raises the format byte, and readers
-// refuse it until they know it.
+// An object is encoded as one format byte followed by protobuf fields: the vector (1), the siblings
+// (2, repeated) and the replaced puts (3, repeated). Each sibling has a dot, operation ID, attempt
+// type, tombstone flag, content type, metadata, timestamps and value.
+//
+// A reader skips unknown fields and omits them when it re-encodes the object, and the hash does not
+// reflect the loss. A field may therefore be added without changing the format byte only if losing
+// it is harmless. Any other change must increment the format byte, which older readers reject.
 package object

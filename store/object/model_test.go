@@ -196,7 +196,7 @@ func (r *run) newRequest(c *client) request {
 // is all.
 func (r *run) put(i, who int, q *request) error {
 	c, rep := &r.clients[who], &r.replicas[i]
-	if d, known := rep.object.Knows(q.op); known {
+	if d, known := rep.object.FindOp(q.op); known {
 		r.note(func() string { return fmt.Sprintf("put %v again at %d, which knows %v", q.value, i, d) })
 		return nil
 	}
@@ -212,14 +212,14 @@ func (r *run) put(i, who int, q *request) error {
 		r.puts[f] = q.events
 	}
 
-	o, err := rep.object.Update(s.context, object.Sibling{Dot: d, Op: q.op, Run: object.RunAgain, Value: q.value}, object.Limits{})
+	o, err := rep.object.Update(s.context, object.Sibling{Dot: d, Op: q.op, Attempt: object.AttemptRetry, Value: q.value}, object.Limits{})
 	if err != nil {
 		return err
 	}
 	rep.object, rep.heard = o, rep.heard|one(e)
 	others := r.model.alive(rep.heard, r.puts).minus(q.events)
 	answer := seen{
-		context: o.Reply(s.context, d),
+		context: o.ReplyContext(s.context, d),
 		model:   s.model | r.model.known(rep.heard).minus(others),
 		strict:  s.strict | one(e),
 	}

@@ -10,29 +10,29 @@ import (
 	"starling/store/version"
 )
 
-// Ref names one object: its key and the partition that the key falls into.
+// Ref identifies an object by its partition, bucket and key.
 type Ref struct {
 	Partition   uint32
 	Bucket, Key string
 }
 
-// OpID names one put across all its retries. The zero OpID names none and
-// equals no other.
+// OpID identifies a put across all of its retries. The zero OpID means that the put has no ID, and
+// never matches another put.
 type OpID [16]byte
 
-// IsZero reports whether id names no put.
+// IsZero reports whether id is the zero OpID.
 func (id OpID) IsZero() bool { return id == OpID{} }
 
-// Run says what is known of a put's other runs when one is stamped. A put that
-// is given to another replica, by its coordinator or its client, because nobody
-// knows what became of it may be stamped at both, under two dots.
-type Run uint8
+// Attempt records whether a put may have been sent more than once. If the outcome of a put is
+// unknown, the coordinator or client resends it to another replica, and both replicas may assign it
+// a dot.
+type Attempt uint8
 
-// The runs of a put.
+// The values of [Attempt].
 const (
-	RunOnly  Run = iota // it has no other
-	RunFirst            // it may be followed by others
-	RunAgain            // it may be a repetition
+	AttemptOnly  Attempt = iota // the put is never retried
+	AttemptFirst                // the first attempt, which may be retried
+	AttemptRetry                // possibly a retry of an earlier attempt
 )
 
 // Field is one item of user metadata.
@@ -40,34 +40,34 @@ type Field struct{ Name, Value string }
 
 // Sibling is one value of a key that no other value has superseded.
 type Sibling struct {
-	// Dot names the write; no other write of the key has it.
+	// Dot uniquely identifies the write among all writes to the key.
 	Dot version.Dot
-	// Op names the put that the write came from, zero when unknown.
+	// Op identifies the put that created the sibling. It is zero if unknown.
 	Op OpID
-	// Run is what is known of other runs of that put; see [Replaced].
-	Run Run
-	// Tombstone marks a delete, or where the sibling has an expiry, a value that has
-	// expired and was dropped.
+	// Attempt records whether that put may have other attempts. See [Replaced].
+	Attempt Attempt
+	// Tombstone marks a delete or, if ExpiresMS is set, an expired value whose content was dropped.
 	Tombstone bool
-	// ContentType and Meta are kept for the client. Meta is sorted by name
-	// and has at most [MaxFields] items.
+	// ContentType and Meta are stored on behalf of the client. Meta is sorted by name and has at
+	// most [MaxFields] items.
 	ContentType string
 	Meta        []Field
-	// Value must not be changed: an object that was decoded shares it with
-	// the bytes it was decoded from.
+	// Value must not be modified, because in a decoded object it aliases the input buffer.
 	Value []byte
-	// ModifiedMS is the coordinator's time of the write, Unix milliseconds.
+	// ModifiedMS is the time of the write on the coordinator's clock, in Unix milliseconds.
 	ModifiedMS int64
-	// ExpiresMS is when the value stops being read, Unix milliseconds; 0 is never.
+	// ExpiresMS is the time at which the value expires, in Unix milliseconds, or 0 if it never
+	// expires.
 	ExpiresMS int64
 }
 
-// Expired reports whether the sibling is past its time at nowMS, Unix milliseconds.
+// Expired reports whether the sibling has expired at nowMS, in Unix milliseconds.
 func (s Sibling) Expired(nowMS int64) bool { return s.ExpiresMS != 0 && s.ExpiresMS <= nowMS }
 
-// EndsMS is from when on nobody reads the sibling, Unix milliseconds: the time of a
-// delete, the expiry of a value, be it dropped or not; [math.MaxInt64] is never.
-func (s *Sibling) EndsMS() int64 {
+// DeadAtMS returns the time from which the sibling is invisible to reads, in Unix milliseconds.
+// This is the expiry time if there is one, the deletion time for a tombstone, and [math.MaxInt64]
+// otherwise.
+func (s *Sibling) DeadAtMS() int64 {
 	switch {
 	case s.ExpiresMS != 0:
 		return s.ExpiresMS
@@ -77,8 +77,9 @@ func (s *Sibling) EndsMS() int64 {
 	return math.MaxInt64
 }
 
-// content counts the bytes that are dropped with a value: it, and what describes it.
-func (s *Sibling) content() int {
+// contentSize returns the combined size in bytes of the value, content type and metadata, which is
+// the space saved by dropping the value.
+func (s *Sibling) contentSize() int {
 	n := len(s.Value) + len(s.ContentType)
 	for _, f := range s.Meta {
 		n += f.size()
@@ -86,100 +87,101 @@ func (s *Sibling) content() int {
 	return n
 }
 
-// Object is all that a replica knows of one key: the dots that it has seen,
-// and the values among them that nothing has superseded. Siblings are sorted
-// by dot, have no dot twice, and Vector covers each of their dots. The zero
-// Object is that of a key never heard of. An Object, with all that it holds,
-// is never changed once it has been handed out.
+// Object is a replica's complete state for one key: the dots that it has seen, and the values that
+// have not been superseded. Siblings are sorted by dot, have distinct dots, and are all covered by
+// Vector. The zero Object represents a key that was never written. An Object and everything that it
+// references are immutable once shared.
 type Object struct {
 	Vector   version.Vector
 	Siblings []Sibling
-	// Replaced names puts whose values were superseded and might turn up once
-	// more under another dot. No sibling is of one of them.
+	// Replaced lists superseded puts that might arrive again under a different dot. No sibling
+	// belongs to one of these puts.
 	Replaced []Replaced
 }
 
-// Entry is an object with its name.
+// Entry pairs an object with its Ref.
 type Entry struct {
 	Ref    Ref
 	Object Object
 }
 
-// Hint is an object that a store keeps for another node, which was not there
-// to take it.
+// Hint is an object that a store holds on behalf of another node that was unavailable when it was
+// written.
 type Hint struct {
-	Target [16]byte // the other node's store UUID
+	Target [16]byte // store UUID of the intended recipient
 	Ref    Ref
 	Object Object
 }
 
-// HintTotals counts the hints that a store keeps for one other node.
+// HintTotals is the number and total size of the hints that a store holds for one target node.
 type HintTotals struct {
 	Target       [16]byte
 	Hints, Bytes int64
 }
 
-// Written is the outcome of a write at one replica. The write is visible at
-// once.
-type Written struct {
+// WriteResult is the result of a write on one replica. The write is visible immediately, but may
+// not be durable yet.
+type WriteResult struct {
 	// Object is the replica's object after the write.
 	Object Object
-	// Base, unless absent, is what a put has replaced, without its values. With it another
-	// replica may merge Object without reading its own.
+	// Base, if not absent, is the object that the put replaced, without its values. It can allow
+	// another replica to merge Object without first reading its own object.
 	Base Object
-	// Dot is the version of a put, zero for a merge.
+	// Dot is the dot assigned to a put. It is zero for a merge.
 	Dot version.Dot
-	// Changed tells whether the write told the replica anything new.
+	// Changed is true if the write modified the replica's object.
 	Changed bool
-	// Wait returns when the write is as durable as the store makes it. It is
-	// never nil and may be called once.
+	// Wait blocks until the write has reached the store's configured durability. It is never nil
+	// and may be called at most once.
 	Wait func() error
-	// Then, unless nil, may be used instead of Wait, and spares a goroutine. It calls its argument
-	// with what Wait would return, perhaps at once. That function must not wait for anything.
-	Then func(func(error))
+	// OnDurable, if non-nil, is an alternative to Wait that does not tie up a goroutine. It calls
+	// the given function, possibly immediately, with the error that Wait would return. The function
+	// must not block.
+	OnDurable func(func(error))
 }
 
-// Absent reports whether nothing was ever heard of the key. An object that
-// holds tombstones alone is not absent.
+// Absent reports whether o has no record of any write. An object that contains only tombstones is
+// not absent.
 func (o Object) Absent() bool { return len(o.Vector) == 0 && len(o.Siblings) == 0 }
 
-// The actors in the vector of a register, whose entries are ballots; see package register. They
-// spell their names in ASCII.
+// A register (a key of a linearizable bucket) stores its Paxos ballots as vector entries under
+// these two reserved actors. See package register. The values are "accepted" and "promised" in
+// ASCII.
 const (
-	Accepted version.Actor = 0x6163636570746564
-	Promised version.Actor = 0x70726f6d69736564
+	AcceptedActor version.Actor = 0x6163636570746564
+	PromisedActor version.Actor = 0x70726f6d69736564
 )
 
-// IsRegister reports whether o is a key of a linearizable bucket, as a replica keeps it.
+// IsRegister reports whether o is a replica's state for a key of a linearizable bucket.
 func (o Object) IsRegister() bool {
-	return len(o.Vector) > 0 && o.Vector[len(o.Vector)-1].Actor == Promised
+	return len(o.Vector) > 0 && o.Vector[len(o.Vector)-1].Actor == PromisedActor
 }
 
-// EndsMS is from when on nobody reads anything of o, Unix milliseconds and not before
-// 1970: the end of the sibling that lasts longest.
-func (o Object) EndsMS() int64 {
+// DeadAtMS returns the time from which no sibling of o is visible to reads, in Unix milliseconds.
+// It is the latest [Sibling.DeadAtMS], and is never negative.
+func (o Object) DeadAtMS() int64 {
 	last := int64(0)
 	for i := range o.Siblings {
-		last = max(last, o.Siblings[i].EndsMS())
+		last = max(last, o.Siblings[i].DeadAtMS())
 	}
 	return last
 }
 
-// find returns where the sibling d is or would be.
+// find returns the index at which the sibling with dot d is stored or would be inserted, and
+// whether it exists.
 func (o Object) find(d version.Dot) (int, bool) {
 	return slices.BinarySearchFunc(o.Siblings, d, func(s Sibling, d version.Dot) int { return s.Dot.Compare(d) })
 }
 
-// Equal reports whether o and p have the same vector, the same dots, and know the
-// same puts to be replaced. Two objects of one key that are equal hold the same
-// values, but for expired ones that either has dropped.
+// Equal reports whether o and p have the same vector, sibling dots and replaced puts. Equal objects
+// of the same key hold the same values, except for expired values that one of them has dropped.
 func (o Object) Equal(p Object) bool {
 	return o.Vector.Equal(p.Vector) && slices.Equal(o.Replaced, p.Replaced) &&
 		slices.EqualFunc(o.Siblings, p.Siblings, func(s, t Sibling) bool { return s.Dot == t.Dot })
 }
 
-// Supersedes reports whether o knows every sibling of p to be superseded, so that none is left
-// when the two are merged.
+// Supersedes reports whether o records every sibling of p as superseded, so that none of them would
+// survive a merge.
 func (o Object) Supersedes(p Object) bool {
 	for i := range p.Siblings {
 		d := p.Siblings[i].Dot
@@ -190,8 +192,8 @@ func (o Object) Supersedes(p Object) bool {
 	return true
 }
 
-// Bare is o without the values and what describes them.
-func (o Object) Bare() Object {
+// WithoutValues returns a copy of o without the siblings' values, content types and metadata.
+func (o Object) WithoutValues() Object {
 	siblings := slices.Clone(o.Siblings)
 	for i := range siblings {
 		s := &siblings[i]
@@ -201,41 +203,42 @@ func (o Object) Bare() Object {
 	return o
 }
 
-// dropLeast is how many bytes of content make an expired value worth dropping. The
-// object is written anew for it, and what stays of a value and its key takes as much.
-const dropLeast = 128
+// minDropBytes is the smallest content size at which dropping an expired value is worthwhile.
+// Dropping rewrites the object, and the remaining tombstone and key take about this much space.
+const minDropBytes = 128
 
-// DropsMS is when o ends, if a value in it is large enough to be dropped then;
-// [math.MaxInt64] if none is, or if one never expires. A register changes only by agreement.
-func (o Object) DropsMS() int64 {
+// DropAtMS returns the time at which the expired values of o should be dropped, in Unix
+// milliseconds. It returns [math.MaxInt64] if no value is large enough to be worth dropping, if a
+// value never expires, or if o is a register, which may only change through consensus.
+func (o Object) DropAtMS() int64 {
 	for i := range o.Siblings {
-		if s := &o.Siblings[i]; !s.Tombstone && s.content() >= dropLeast && !o.IsRegister() {
-			return o.EndsMS()
+		if s := &o.Siblings[i]; !s.Tombstone && s.contentSize() >= minDropBytes && !o.IsRegister() {
+			return o.DeadAtMS()
 		}
 	}
 	return math.MaxInt64
 }
 
-// DropExpired is o with tombstones in place of its values if all had ended before a
-// time, Unix milliseconds; else it is o: where the bucket merges values, one that has
-// expired is read on with those that live. The tombstones keep the dots and all else
-// that a put or a merge goes by, so the result is equal to o.
+// DropExpired replaces the values of o with tombstones if all siblings were dead before beforeMS,
+// in Unix milliseconds. Otherwise it returns o unchanged, because a bucket that merges values still
+// reads an expired value together with the live ones. The tombstones keep the dots and all other
+// fields that puts and merges depend on, so the result is Equal to o.
 func (o Object) DropExpired(beforeMS int64) Object {
-	if o.EndsMS() >= beforeMS || o.IsRegister() {
+	if o.DeadAtMS() >= beforeMS || o.IsRegister() {
 		return o
 	}
 	o.Siblings = slices.Clone(o.Siblings)
 	for i := range o.Siblings {
 		if s := &o.Siblings[i]; s.ExpiresMS != 0 {
-			*s = Sibling{Dot: s.Dot, Op: s.Op, Run: s.Run, Tombstone: true, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
+			*s = Sibling{Dot: s.Dot, Op: s.Op, Attempt: s.Attempt, Tombstone: true, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
 		}
 	}
 	return o
 }
 
-// Knows reports whether o has the put op, as a value or as one that was replaced,
-// and the dot of the value. The zero op is unknown.
-func (o Object) Knows(op OpID) (d version.Dot, known bool) {
+// FindOp reports whether the put op has been applied to o, either as a sibling or as a replaced
+// put. If it is a sibling, FindOp also returns its dot. The zero OpID is never found.
+func (o Object) FindOp(op OpID) (d version.Dot, known bool) {
 	if op.IsZero() {
 		return version.Dot{}, false
 	}
@@ -244,24 +247,24 @@ func (o Object) Knows(op OpID) (d version.Dot, known bool) {
 			return o.Siblings[i].Dot, true
 		}
 	}
-	return version.Dot{}, o.replaced(op)
+	return version.Dot{}, o.isReplaced(op)
 }
 
-// Live is what a reader sees at nowMS, Unix milliseconds: the siblings that
-// are neither tombstones nor expired, in the order of their dots. Of several
-// stampings of one put it shows the one with the smallest dot.
+// Live returns the siblings that are visible at nowMS, in Unix milliseconds, sorted by dot. It
+// omits tombstones and expired values. If a retried put has several dots, only the smallest is
+// returned.
 func (o Object) Live(nowMS int64) []Sibling {
-	shown := func(i int) bool {
+	isVisible := func(i int) bool {
 		s := &o.Siblings[i]
-		return !s.Tombstone && !s.Expired(nowMS) && !restamps(o.Siblings[:i], s, nowMS)
+		return !s.Tombstone && !s.Expired(nowMS) && !isDuplicate(o.Siblings[:i], s, nowMS)
 	}
 	for i := range o.Siblings {
-		if shown(i) {
+		if isVisible(i) {
 			continue
 		}
 		out := slices.Clone(o.Siblings[:i])
 		for j := i + 1; j < len(o.Siblings); j++ {
-			if shown(j) {
+			if isVisible(j) {
 				out = append(out, o.Siblings[j])
 			}
 		}
@@ -270,9 +273,8 @@ func (o Object) Live(nowMS int64) []Sibling {
 	return o.Siblings
 }
 
-// restamps reports whether s is another stamping of a put that shows a value
-// among the earlier siblings.
-func restamps(earlier []Sibling, s *Sibling, nowMS int64) bool {
+// isDuplicate reports whether one of the earlier siblings is a live value from the same put as s.
+func isDuplicate(earlier []Sibling, s *Sibling, nowMS int64) bool {
 	if s.Op.IsZero() {
 		return false
 	}
@@ -284,18 +286,20 @@ func restamps(earlier []Sibling, s *Sibling, nowMS int64) bool {
 	return false
 }
 
-// field is one decoded field: int for a number, bytes for anything with a length.
+// field is one decoded protobuf field. int holds a numeric value, and bytes holds a
+// length-delimited value.
 type field struct {
 	num   protowire.Number
 	int   uint64
 	bytes []byte
 }
 
-// message lists the known fields of one kind of message.
+// message describes the known fields of one protobuf message type.
 type message struct {
-	types    []protowire.Type   // by field number
-	repeated []protowire.Number // the fields that may occur again
-	zero     protowire.Number   // the one field that is written out when it is zero; 0: none
+	types    []protowire.Type   // wire types, indexed by field number
+	repeated []protowire.Number // fields that may occur more than once
+	// the field that is encoded even when its value is zero, or 0 if there is none
+	zero protowire.Number
 }
 
 const unused protowire.Type = -1
@@ -317,43 +321,43 @@ var (
 			siblingModified:    protowire.VarintType,
 			siblingExpires:     protowire.VarintType,
 			siblingValue:       protowire.BytesType,
-			siblingRun:         protowire.VarintType,
+			siblingAttempt:     protowire.VarintType,
 		},
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,
 	}
 	metaFields     = message{types: []protowire.Type{unused, metaName: protowire.BytesType, metaValue: protowire.BytesType}}
-	replacedFields = message{types: []protowire.Type{unused, replacedOp: protowire.BytesType, replacedModified: protowire.VarintType, replacedAgain: protowire.VarintType}}
+	replacedFields = message{types: []protowire.Type{unused, replacedOp: protowire.BytesType, replacedModified: protowire.VarintType, replacedRetried: protowire.VarintType}}
 )
 
-// next decodes the field at the start of b, which follows one with the number
-// last, and returns the rest of b.
+// next decodes the field at the start of b and returns the remaining bytes. last is the number of
+// the previous field.
 func (m *message) next(last protowire.Number, b []byte) (f field, rest []byte, err error) {
 	num, typ, n := protowire.ConsumeTag(b)
 	if n < 0 || n != protowire.SizeTag(num) {
-		return f, nil, malformed("bad tag")
+		return f, nil, malformed("invalid field tag")
 	}
 	f.num, rest = num, b[n:]
 	known := int(num) < len(m.types)
 	switch {
 	case num < last:
-		return f, nil, malformed("field %d after field %d", num, last)
+		return f, nil, malformed("field %d is out of order after field %d", num, last)
 	case known && m.types[num] != typ:
-		return f, nil, malformed("field %d of wire type %d", num, typ)
+		return f, nil, malformed("field %d has unexpected wire type %d", num, typ)
 	case known && num == last && !slices.Contains(m.repeated, num):
-		return f, nil, malformed("field %d twice", num)
+		return f, nil, malformed("duplicate field %d", num)
 	}
 	rest, err = f.consume(typ, rest)
 	if err != nil {
 		return f, nil, err
 	}
 	if known && num != m.zero && f.int == 0 && len(f.bytes) == 0 && !slices.Contains(m.repeated, num) {
-		return f, nil, malformed("zero value of field %d written out", num)
+		return f, nil, malformed("field %d is zero and must be omitted", num)
 	}
 	return f, rest, nil
 }
 
-// consume decodes the value of a field and returns what follows it.
+// consume decodes a field's value from b and returns the remaining bytes.
 func (f *field) consume(typ protowire.Type, b []byte) (rest []byte, err error) {
 	n := -1
 	switch typ {
@@ -373,16 +377,15 @@ func (f *field) consume(typ protowire.Type, b []byte) (rest []byte, err error) {
 		}
 	}
 	if n < 0 {
-		return nil, malformed("bad value of field %d", f.num)
+		return nil, malformed("field %d has an invalid value", f.num)
 	}
 	return b[n:], nil
 }
 
-// Hash is the fingerprint that replicas compare: XXH64 (seed 0) of bucket, a
-// zero byte, key, a zero byte, the encoded vector, the dots of the siblings, and
-// the operations that were replaced. A dot names its content, so values are not
-// hashed. It is 0 for
-// the absent object alone. The hash is a wire format.
+// Hash returns the fingerprint that replicas compare. It is the XXH64 (seed 0) of the bucket, a
+// zero byte, the key, a zero byte, the encoded vector, the siblings' dots and the IDs of the
+// replaced puts. Values are not hashed, because a dot identifies its value. The hash is 0 only for
+// an absent object. It is part of the wire format.
 func (o Object) Hash(bucket, key string) uint64 {
 	if o.Absent() {
 		return 0
@@ -391,7 +394,7 @@ func (o Object) Hash(bucket, key string) uint64 {
 	d.Reset()
 	var stack [128]byte
 	buf := append(append(stack[:0], bucket...), 0)
-	_, _ = d.Write(buf) // a Digest takes every write
+	_, _ = d.Write(buf) // writes to a Digest never fail
 	_, _ = d.WriteString(key)
 	buf = version.AppendVector(append(buf[:0], 0), o.Vector)
 	for i := range o.Siblings {
@@ -407,19 +410,19 @@ func (o Object) Hash(bucket, key string) uint64 {
 	return 1
 }
 
-// Digest is what replicas compare of one key before they exchange its object.
+// Digest summarizes one key, so that replicas can compare it without transferring the object.
 type Digest struct {
 	Ref Ref
-	// Hash is [Object.Hash]; Vector is the object's.
+	// Hash is the result of [Object.Hash], and Vector is the object's version vector.
 	Hash   uint64
 	Vector version.Vector
 }
 
-// Operation is what a store keeps of an operation on a key.
+// Operation is the record that a store keeps for one operation on a key.
 type Operation struct {
 	Ref Ref
-	// Tag names the operation among those on the key.
+	// Tag identifies the operation among all operations on the key.
 	Tag uint64
-	// Record is for those who had it kept.
+	// Record is supplied by the caller and is opaque to the store.
 	Record []byte
 }

@@ -162,17 +162,17 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 		}
 		dropped, both := a.DropExpired(ms), object.Merge(a, b)
 		switch {
-		case both.EndsMS() < ms && !identical(object.Merge(dropped, b.DropExpired(ms)).DropExpired(ms), both.DropExpired(ms)):
+		case both.DeadAtMS() < ms && !identical(object.Merge(dropped, b.DropExpired(ms)).DropExpired(ms), both.DropExpired(ms)):
 			return fmt.Errorf("before %d, of %v and %v: it matters who drops first", ms, dotsOf(a), dotsOf(b))
 		case !identical(object.Merge(dropped, a), dropped):
 			return fmt.Errorf("before %d: a value of %v is back", ms, dotsOf(a))
 		case !dropped.Equal(a) || dropped.Hash("b", "k") != a.Hash("b", "k"):
 			return fmt.Errorf("before %d: %v is another object without them", ms, dotsOf(a))
 		}
-		lives := func(s object.Sibling) bool { return s.EndsMS() >= ms }
+		lives := func(s object.Sibling) bool { return s.DeadAtMS() >= ms }
 		ended := !slices.ContainsFunc(a.Siblings, lives)
 		for i, s := range dropped.Siblings {
-			if gone := a.Siblings[i].Tombstone || ended; s.Tombstone != gone || gone && len(s.Value) > 0 || s.EndsMS() != a.Siblings[i].EndsMS() {
+			if gone := a.Siblings[i].Tombstone || ended; s.Tombstone != gone || gone && len(s.Value) > 0 || s.DeadAtMS() != a.Siblings[i].DeadAtMS() {
 				return fmt.Errorf("before %d: %+v became %+v", ms, a.Siblings[i], s)
 			}
 		}
@@ -181,7 +181,7 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 }
 
 // The same laws for what replicas come to hold where puts are stamped twice.
-func TestMergeLawsOfWhatReplicasHold(t *testing.T) {
+func TestMergeLawsWithRetriedPuts(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		r, err := playSeed(seed)
 		if err != nil {
@@ -236,7 +236,7 @@ func stateOf(o object.Object, d version.Dot) int {
 
 // A put raises states only, supersedes exactly what the context covers, and
 // never makes the object claim an exception that it did not know.
-func TestUpdateRaisesOnlyWhatTheContextCovers(t *testing.T) {
+func TestUpdateSupersedesOnlyCoveredDots(t *testing.T) {
 	forSeeds(t, 4**runsFlag, func(seed uint64) error {
 		r := rand.New(rand.NewPCG(seed, 0))
 		o, other := randomObject(r), randomObject(r)

@@ -50,13 +50,13 @@ type writer struct {
 
 func (w *writer) put(t *testing.T, o object.Object, d version.Dot) object.Object {
 	o = put(t, o, w.reply, valued(d, w.name))
-	w.reply = o.Reply(w.reply, d)
+	w.reply = o.ReplyContext(w.reply, d)
 	return o
 }
 
 // Plain version vectors with one entry a replica either lose one writer's
 // value here or add a sibling in every round.
-func TestTwoInterleavedWritersNeverExplode(t *testing.T) {
+func TestInterleavedWritersCauseNoSiblingExplosion(t *testing.T) {
 	const rounds = 1000
 
 	t.Run("one replica", func(t *testing.T) {
@@ -124,7 +124,7 @@ func interleave(t *testing.T, rounds uint64, check func(round uint64, o object.O
 // A replica that lost writes of its own actor, wiped, restored from an old
 // copy, or stopped uncleanly, must mint by a fresh actor. Each case is run in
 // both ways: what the fresh actor keeps, the old one destroys.
-func TestForgetfulActorDestroysNothing(t *testing.T) {
+func TestLostWritesRequireNewActor(t *testing.T) {
 	const forgetful, other, fresh = 1, 2, 3
 	// The forgetful replica acknowledged three writes of clients that had
 	// read nothing, and the other replica has them.
@@ -201,14 +201,14 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 	})
 
 	t.Run("the reply to one covers the other", func(t *testing.T) {
-		reply := both.Reply(nil, dot(2, 1))
+		reply := both.ReplyContext(nil, dot(2, 1))
 		expect(t, "next put of the same client", put(t, both, reply, valued(dot(1, 2), "next")), "next")
 	})
 
 	t.Run("other puts stay siblings", func(t *testing.T) {
 		z := put(t, both, nil, stamp(dot(1, 2), object.OpID{2}))
 		expect(t, "another operation", z, "value", "value")
-		reply := z.Reply(nil, dot(1, 2))
+		reply := z.ReplyContext(nil, dot(1, 2))
 		if reply.Covers(dot(1, 1)) || reply.Covers(dot(2, 1)) {
 			t.Errorf("the reply %v covers another put", reply)
 		}
@@ -217,7 +217,7 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 			anonymous = put(t, anonymous, nil, stamp(dot(1, n), object.OpID{}))
 		}
 		expect(t, "two puts without an operation", anonymous, "value", "value")
-		if reply := anonymous.Reply(nil, dot(1, 2)); reply.Covers(dot(1, 1)) {
+		if reply := anonymous.ReplyContext(nil, dot(1, 2)); reply.Covers(dot(1, 1)) {
 			t.Errorf("the reply %v covers another put", reply)
 		}
 	})
@@ -247,11 +247,11 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 // Two clients that have read nothing put through one actor. Were the answer
 // the object's vector, the second client's next put would supersede the first
 // one's value, which it never saw.
-func TestContextlessReplyCoversOnlyItsOwn(t *testing.T) {
+func TestBlindWriteContextExcludesOtherSiblings(t *testing.T) {
 	o := put(t, object.Object{}, nil, valued(dot(1, 1), "first"))
-	first := o.Reply(nil, dot(1, 1))
+	first := o.ReplyContext(nil, dot(1, 1))
 	o = put(t, o, nil, valued(dot(1, 2), "second"))
-	second := o.Reply(nil, dot(1, 2))
+	second := o.ReplyContext(nil, dot(1, 2))
 
 	if second.Covers(dot(1, 1)) || !second.Covers(dot(1, 2)) {
 		t.Errorf("the second client has seen %v", second)

@@ -10,99 +10,102 @@ import (
 	"starling/store/version"
 )
 
-// Errors of [Object.Update]. They are wrapped with the numbers that led to them.
+// Errors returned by [Object.Update]. They are wrapped with the offending values.
 var (
-	// ErrTooManySiblings: resolve the siblings by a put with the context of a read.
+	// ErrTooManySiblings means that a put would exceed the sibling limit. To resolve the siblings,
+	// read the key and write it with the returned context.
 	ErrTooManySiblings = errors.New("object: too many siblings")
-	// ErrTooLarge: the object, its vector or the metadata of the put is over a bound.
+	// ErrTooLarge means that the object, its vector or the put's metadata would exceed a size
+	// limit.
 	ErrTooLarge = errors.New("object: too large")
-	// ErrDotReused: the dot of a put is not new, so the actor has forgotten
-	// writes of its own and must be replaced.
-	ErrDotReused = errors.New("object: dot is not new")
+	// ErrDotReused means that a put's dot has been used before. The actor has lost some of its own
+	// writes and must be replaced.
+	ErrDotReused = errors.New("object: dot was already used")
 )
 
-// Limits bound what a put may bring an object to. Zero is no bound. A merge
-// has no limits: it never refuses or drops what another replica acknowledged.
+// Limits restricts how large a put may make an object. Zero means unlimited. Limits do not apply to
+// merges, which must never reject or drop a write that another replica has acknowledged.
 type Limits struct {
-	// Siblings counts what can be read.
+	// Siblings is the maximum number of live siblings.
 	Siblings int
-	// Bytes is the size of the encoding of the whole object.
+	// Bytes is the maximum encoded size of the whole object.
 	Bytes int
 }
 
-// Update is o after a put of s by a client that has seen so much of the key. The
-// siblings that seen covers are superseded.
-// s.Dot is freshly minted by an actor that knows all its own writes to this key;
-// if it is not new, the error is [ErrDotReused]. The caller sees to it that o does
-// not know the put already ([Object.Knows]).
+// Update returns the result of writing s to o on behalf of a client whose context is seen. It
+// supersedes the siblings that seen covers.
 //
-// Tombstones and values that have expired by the time of s are superseded too
-// where a limit would be broken. Nobody can read them, and what they replaced
-// stays replaced.
+// s.Dot must be newly assigned by an actor that has all of its own earlier writes to this key. If
+// the dot is already covered, Update returns [ErrDotReused]. The caller must first check that the
+// put has not already been applied ([Object.FindOp]).
 //
-// A put that breaks a limit is refused with [ErrTooManySiblings] or
-// [ErrTooLarge], unless it leaves the object no worse than it was: what
-// merges have brought over a limit can still be resolved.
+// If the result would exceed a limit, Update also supersedes tombstones and values that have
+// expired by s.ModifiedMS. This is safe because they cannot be read, and the values that they
+// superseded stay superseded.
+//
+// If the result still exceeds a limit, Update returns [ErrTooManySiblings] or [ErrTooLarge], unless
+// the result is no larger than o. This exception lets clients resolve an object that merges have
+// pushed over a limit.
 func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error) {
 	v := version.Merge(o.Vector, seen)
 	if s.Dot.Seq == 0 || v.Covers(s.Dot) {
 		return Object{}, fmt.Errorf("%w: %s", ErrDotReused, s.Dot)
 	}
 	if len(s.Meta) > MaxFields {
-		return Object{}, fmt.Errorf("%w: %d metadata fields, at most %d", ErrTooLarge, len(s.Meta), MaxFields)
+		return Object{}, fmt.Errorf("%w: %d metadata fields exceed the limit of %d", ErrTooLarge, len(s.Meta), MaxFields)
 	}
 	s.Meta = sortedMeta(s.Meta)
-	p := o.updated(v.With(s.Dot), s, func(t *Sibling) bool { return seen.Covers(t.Dot) })
-	err := o.allows(p, l, s.ModifiedMS)
+	p := o.withSibling(v.With(s.Dot), s, func(t *Sibling) bool { return seen.Covers(t.Dot) })
+	err := o.checkLimits(p, l, s.ModifiedMS)
 	if err == nil {
 		return p, nil
 	}
-	p = o.updated(p.Vector, s, func(t *Sibling) bool { return seen.Covers(t.Dot) || t.Tombstone || t.Expired(s.ModifiedMS) })
-	return p, o.allows(p, l, s.ModifiedMS)
+	p = o.withSibling(p.Vector, s, func(t *Sibling) bool { return seen.Covers(t.Dot) || t.Tombstone || t.Expired(s.ModifiedMS) })
+	return p, o.checkLimits(p, l, s.ModifiedMS)
 }
 
-// updated is o under a new vector, with s and without the siblings that it
-// supersedes.
-func (o Object) updated(v version.Vector, s Sibling, supersedes func(*Sibling) bool) Object {
+// withSibling returns a copy of o that has vector v, includes s, and omits the siblings for which
+// supersedes returns true.
+func (o Object) withSibling(v version.Vector, s Sibling, supersedes func(*Sibling) bool) Object {
 	p := Object{Vector: v, Siblings: make([]Sibling, 0, len(o.Siblings)+1), Replaced: slices.Clip(o.Replaced)}
-	var lost []Sibling
+	var superseded []Sibling
 	for i := range o.Siblings {
 		if t := &o.Siblings[i]; !supersedes(t) {
 			p.Siblings = append(p.Siblings, *t)
-		} else if t.Run != RunOnly {
-			lost = append(lost, *t)
+		} else if t.Attempt != AttemptOnly {
+			superseded = append(superseded, *t)
 		}
 	}
-	if len(lost) > 0 {
+	if len(superseded) > 0 {
 		p.Replaced = slices.Clone(p.Replaced)
-		p.settle(lost)
+		p.recordSuperseded(superseded)
 	}
 	at, _ := p.find(s.Dot)
 	p.Siblings = slices.Insert(p.Siblings, at, s)
 	return p
 }
 
-// allows checks the limits of a put that turns o into p.
-func (o Object) allows(p Object, l Limits, nowMS int64) error {
+// checkLimits returns an error if a put that changes o to p violates the limits.
+func (o Object) checkLimits(p Object, l Limits, nowMS int64) error {
 	if n := len(p.Vector); n > version.MaxEntries && n > len(o.Vector) {
-		return fmt.Errorf("%w: the key's version vector would have %d entries, at most %d; read the key, and put with the context of the answer",
+		return fmt.Errorf("%w: the key's version vector would have %d entries (limit %d); read the key and write it with the returned context",
 			ErrTooLarge, n, version.MaxEntries)
 	}
 	if l.Siblings > 0 && len(p.Siblings) > l.Siblings {
 		if n := len(p.Live(nowMS)); n > l.Siblings && n > len(o.Live(nowMS)) {
-			return fmt.Errorf("%w: %d, at most %d", ErrTooManySiblings, n, l.Siblings)
+			return fmt.Errorf("%w: the key would have %d (limit %d)", ErrTooManySiblings, n, l.Siblings)
 		}
 	}
 	if l.Bytes <= 0 {
 		return nil
 	}
 	if n := p.Size(); n > l.Bytes && n > o.Size() {
-		return fmt.Errorf("%w: %d bytes with all siblings, at most %d", ErrTooLarge, n, l.Bytes)
+		return fmt.Errorf("%w: %d bytes including all siblings (limit %d)", ErrTooLarge, n, l.Bytes)
 	}
 	return nil
 }
 
-// sortedMeta is meta sorted by name; fields of one name keep their order.
+// sortedMeta returns meta sorted by name. Fields with the same name keep their order.
 func sortedMeta(meta []Field) []Field {
 	byName := func(a, b Field) int { return cmp.Compare(a.Name, b.Name) }
 	if slices.IsSortedFunc(meta, byName) {
@@ -113,11 +116,10 @@ func sortedMeta(meta []Field) []Field {
 	return meta
 }
 
-// Reply is what the writer of dot d, who had seen so much of the key, has seen
-// now: that, the write itself with other stampings of it, and all that o knows to be
-// superseded. The other siblings of o are exceptions, for the writer has not
-// seen their values.
-func (o Object) Reply(seen version.Vector, d version.Dot) version.Vector {
+// ReplyContext returns the context to send to the client that wrote dot d with the context seen. It
+// covers seen, d, any other dots of the same put, and all dots that are superseded in o. It
+// excludes the other siblings of o, because the client has not seen their values.
+func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector {
 	var op OpID
 	if i, ok := o.find(d); ok {
 		op = o.Siblings[i].Op
@@ -132,29 +134,29 @@ func (o Object) Reply(seen version.Vector, d version.Dot) version.Vector {
 	return version.Merge(seen, o.Vector.Without(unseen...))
 }
 
-// Merge is all that a or b knows. It keeps a sibling that both have, or whose
-// dot the other has not seen; a sibling that the other has seen and no longer
-// has was superseded there. It is idempotent, commutative and associative, the
-// last as long as no list of replaced puts is full.
+// Merge returns the combined state of a and b. It keeps a sibling if both objects have it or if the
+// other object's vector does not cover it. A sibling that the other object covers but no longer has
+// was superseded there. Merge is idempotent and commutative, and is associative as long as no
+// Replaced list is full.
 func Merge(a, b Object) Object {
 	m := Object{Vector: version.Merge(a.Vector, b.Vector)}
 	m.Siblings = make([]Sibling, 0, max(len(a.Siblings), len(b.Siblings)))
-	var lost []Sibling
-	take := func(s Sibling, other version.Vector) {
+	var superseded []Sibling
+	keepIfUnseen := func(s Sibling, other version.Vector) {
 		if !other.Covers(s.Dot) {
 			m.Siblings = append(m.Siblings, s)
-		} else if s.Run != RunOnly {
-			lost = append(lost, s)
+		} else if s.Attempt != AttemptOnly {
+			superseded = append(superseded, s)
 		}
 	}
 	as, bs := a.Siblings, b.Siblings
 	for len(as) > 0 || len(bs) > 0 {
-		switch order(as, bs) {
+		switch compareHeads(as, bs) {
 		case -1:
-			take(as[0], b.Vector)
+			keepIfUnseen(as[0], b.Vector)
 			as = as[1:]
 		case +1:
-			take(bs[0], a.Vector)
+			keepIfUnseen(bs[0], a.Vector)
 			bs = bs[1:]
 		default:
 			m.Siblings = append(m.Siblings, pick(as[0], bs[0]))
@@ -164,15 +166,15 @@ func Merge(a, b Object) Object {
 	if len(a.Replaced)+len(b.Replaced) > 0 {
 		m.Replaced = slices.Concat(a.Replaced, b.Replaced)
 	}
-	m.settle(lost)
+	m.recordSuperseded(superseded)
 	if len(m.Siblings) == 0 {
 		m.Siblings = nil
 	}
 	return m
 }
 
-// order tells which list has the sibling with the smaller dot in front.
-func order(as, bs []Sibling) int {
+// compareHeads compares the first dots of two sibling lists. An empty list sorts last.
+func compareHeads(as, bs []Sibling) int {
 	switch {
 	case len(as) == 0:
 		return +1
@@ -182,10 +184,10 @@ func order(as, bs []Sibling) int {
 	return as[0].Dot.Compare(bs[0].Dot)
 }
 
-// pick chooses between two siblings with one dot. They are the same write, so
-// their content must be the same, unless it has expired and one is without it: then
-// it stays dropped. Should it ever differ else, every replica takes the one whose
-// encoding comes later in byte order.
+// pick chooses between two siblings with the same dot. They come from the same write, so their
+// content should be identical, unless the value has expired and one replica has dropped it. In that
+// case the tombstone wins. If they differ in any other way, every replica picks the sibling whose
+// encoding sorts last.
 func pick(s, t Sibling) Sibling {
 	if s.Tombstone != t.Tombstone {
 		if s.Tombstone {
@@ -200,22 +202,22 @@ func pick(s, t Sibling) Sibling {
 }
 
 func same(s, t *Sibling) bool {
-	return s.Dot == t.Dot && s.Op == t.Op && s.Run == t.Run && s.Tombstone == t.Tombstone &&
+	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
 		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.ContentType == t.ContentType &&
 		slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 }
 
-// Forget is o without the entries of its vector that are, with their exceptions,
-// just as dead has them. An entry that knows more, or less, stays, and so do all of
-// them if a sibling would be left that the vector does not cover: both have changed
-// since it was found out what is dead. What o knows of replaced puts stays too.
+// PruneVector returns o without the vector entries that exactly match an entry in dead, including
+// its exceptions. An entry that covers more or less has changed since dead was computed, and is
+// kept. If pruning would leave a sibling uncovered, o has also changed and is returned as is. The
+// Replaced list is not affected.
 //
-// The caller has the proof that no value which such an entry covers is left anywhere.
-func (o Object) Forget(dead version.Vector) Object {
+// The caller must have established that no replica holds a value that an entry in dead covers.
+func (o Object) PruneVector(dead version.Vector) Object {
 	kept := make(version.Vector, 0, len(o.Vector))
 	for v := o.Vector; len(v) > 0; {
-		entry := v.Of(v[0].Actor)
-		if !entry.Equal(dead.Of(v[0].Actor)) {
+		entry := v.ForActor(v[0].Actor)
+		if !entry.Equal(dead.ForActor(v[0].Actor)) {
 			kept = append(kept, entry...)
 		}
 		v = v[len(entry):]
@@ -228,59 +230,60 @@ func (o Object) Forget(dead version.Vector) Object {
 	return o
 }
 
-// Replaced names a put whose value was superseded. Another run of the put may
-// have been stamped at a replica that was out of reach, under a dot that the
-// vector knows nothing of: when it turns up it must not bring the value back.
+// Replaced identifies a put whose value was superseded. An unreachable replica may have accepted
+// another attempt of the same put under a dot that the vector does not cover. This record prevents
+// that attempt from resurrecting the value when it arrives.
 type Replaced struct {
 	Op OpID
-	// ModifiedMS is the time of the value that was superseded, Unix milliseconds.
+	// ModifiedMS is the write time of the superseded value, in Unix milliseconds.
 	ModifiedMS int64
-	// Again: the run that was superseded may have been a repetition.
-	Again bool
+	// Retried is true if the superseded attempt may have been a retry.
+	Retried bool
 }
 
-// Bounds of what an object remembers, the newest first. A run that may be a
-// repetition is rare, and its twin may stay away for as long as a node is down.
-// A first run is remembered for the moment in which its repetition is on its way
-// to the replicas; many puts have no other.
+// Limits on the Replaced list, which keeps the newest entries. Retries are rare, and their
+// duplicates can be delayed for as long as a node is down, so many are kept. First attempts are
+// common and often have no duplicate, so they are kept only for the short time in which a retry may
+// be in flight.
 const (
-	maxReplacedAgain = 64
-	maxReplacedFirst = 2
+	maxReplacedRetries = 64
+	maxReplacedFirst   = 2
 )
 
-// byNewest orders puts by their time, the newest first.
+// byNewest orders replaced puts from newest to oldest.
 func byNewest(r, s Replaced) int {
 	return cmp.Or(cmp.Compare(s.ModifiedMS, r.ModifiedMS), bytes.Compare(r.Op[:], s.Op[:]))
 }
 
-// replaced reports whether o knows that a put was replaced.
-func (o Object) replaced(op OpID) bool {
+// isReplaced reports whether op is in o.Replaced.
+func (o Object) isReplaced(op OpID) bool {
 	return slices.ContainsFunc(o.Replaced, func(r Replaced) bool { return r.Op == op })
 }
 
-// settle takes note of the puts of siblings that o has just lost, and drops
-// what other runs of replaced puts have left. Both lists are o's own.
-func (o *Object) settle(lost []Sibling) {
-	for i := range lost {
-		if s := &lost[i]; s.Run != RunOnly && !s.Op.IsZero() {
-			o.Replaced = append(o.Replaced, Replaced{s.Op, s.ModifiedMS, s.Run == RunAgain})
+// recordSuperseded adds the puts of the newly superseded siblings to o.Replaced, and removes any
+// siblings from other attempts of replaced puts. It modifies o.Siblings and o.Replaced in place, so
+// they must not be shared.
+func (o *Object) recordSuperseded(superseded []Sibling) {
+	for i := range superseded {
+		if s := &superseded[i]; s.Attempt != AttemptOnly && !s.Op.IsZero() {
+			o.Replaced = append(o.Replaced, Replaced{s.Op, s.ModifiedMS, s.Attempt == AttemptRetry})
 		}
 	}
 	if len(o.Replaced) == 0 {
 		return
 	}
-	o.Siblings = slices.DeleteFunc(o.Siblings, func(s Sibling) bool { return !s.Op.IsZero() && o.replaced(s.Op) })
-	o.Replaced = newest(o.Replaced)
+	o.Siblings = slices.DeleteFunc(o.Siblings, func(s Sibling) bool { return !s.Op.IsZero() && o.isReplaced(s.Op) })
+	o.Replaced = trimReplaced(o.Replaced)
 }
 
-// newest sorts a list in place, makes one of the entries of one put, and leaves as
-// many as the bounds allow.
-func newest(list []Replaced) []Replaced {
+// trimReplaced sorts list in place, merges entries with the same OpID, and drops the oldest entries
+// that exceed the limits.
+func trimReplaced(list []Replaced) []Replaced {
 	slices.SortFunc(list, func(r, s Replaced) int { return cmp.Or(bytes.Compare(r.Op[:], s.Op[:]), byNewest(r, s)) })
 	n := 0
 	for _, r := range list {
 		if n > 0 && list[n-1].Op == r.Op {
-			list[n-1].Again = list[n-1].Again || r.Again
+			list[n-1].Retried = list[n-1].Retried || r.Retried
 			continue
 		}
 		list[n] = r
@@ -288,11 +291,11 @@ func newest(list []Replaced) []Replaced {
 	}
 	list = list[:n]
 	slices.SortFunc(list, byNewest)
-	again, first := 0, 0
+	retries, first := 0, 0
 	return slices.DeleteFunc(list, func(r Replaced) bool {
-		if r.Again {
-			again++
-			return again > maxReplacedAgain
+		if r.Retried {
+			retries++
+			return retries > maxReplacedRetries
 		}
 		first++
 		return first > maxReplacedFirst

@@ -26,7 +26,7 @@ func TestPutsUnderOneContextAreSiblings(t *testing.T) {
 	expect(t, "put with a stale context", put(t, o, c, valued(dot(1, 4), "late")), "left", "right", "late")
 }
 
-func TestPutTakesOverWhatTheClientSaw(t *testing.T) {
+func TestPutMergesClientContext(t *testing.T) {
 	// The client read at a replica that this one has not heard from.
 	c := version.Vector{dot(7, 3)}
 	o := put(t, object.Object{}, c, valued(dot(1, 1), "new"))
@@ -34,7 +34,7 @@ func TestPutTakesOverWhatTheClientSaw(t *testing.T) {
 	expect(t, "the old value comes late", object.Merge(o, late), "new")
 }
 
-func TestUpdateRefusesAnOldDot(t *testing.T) {
+func TestUpdateRejectsReusedDot(t *testing.T) {
 	o := put(t, object.Object{}, nil, valued(dot(1, 5), "old"))
 	for _, d := range []version.Dot{dot(1, 5), dot(1, 4), dot(1, 0), {}} {
 		_, err := o.Update(nil, valued(d, "new"), object.Limits{})
@@ -87,7 +87,7 @@ func TestSiblingLimit(t *testing.T) {
 
 // A key that is written with a short time to live, or deleted again and again, by
 // clients that have read nothing.
-func TestWhatNobodyReadsCountsForNoSibling(t *testing.T) {
+func TestSiblingLimitIgnoresTombstonesAndExpiredValues(t *testing.T) {
 	limits := object.Limits{Siblings: 3, Bytes: 1000}
 	var o object.Object
 	for n := uint64(1); n <= 300; n++ {
@@ -171,7 +171,7 @@ func TestUpdateSortsMetadata(t *testing.T) {
 func TestReplyToASupersededWriteCoversNoSibling(t *testing.T) {
 	o := put(t, object.Object{}, nil, valued(dot(1, 1), "mine"))
 	o = put(t, o, o.Vector, valued(dot(2, 1), "theirs"))
-	reply := o.Reply(nil, dot(1, 1))
+	reply := o.ReplyContext(nil, dot(1, 1))
 	if !reply.Covers(dot(1, 1)) || reply.Covers(dot(2, 1)) {
 		t.Errorf("reply %v", reply)
 	}

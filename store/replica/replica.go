@@ -111,7 +111,7 @@ func (r *Replica) Changes() uint64 { return r.changes.Load() }
 
 // Gone reports whether the stored bucket name belongs to a dropped bucket, according to this node's
 // registry.
-func (r *Replica) Gone(stored string) bool { return r.Buckets().Gone(stored) }
+func (r *Replica) Gone(stored string) bool { return r.Buckets().IsDropped(stored) }
 
 // CheckBucket returns [ErrGone] if the stored bucket name belongs to a dropped bucket.
 func (r *Replica) CheckBucket(stored string) error {
@@ -124,7 +124,7 @@ func (r *Replica) CheckBucket(stored string) error {
 // Leaving reports whether this node is leaving the cluster in the current view.
 func (r *Replica) Leaving() bool {
 	v := r.View()
-	return v != nil && v.Draining(r.self)
+	return v != nil && v.IsDraining(r.self)
 }
 
 // Placement returns the placement of a partition in the current view. It returns [ErrNoView] if
@@ -134,7 +134,7 @@ func (r *Replica) Placement(partition uint32) (ring.Placement, error) {
 	if v == nil {
 		return ring.Placement{}, ErrNoView
 	}
-	pl, ok := v.At(partition)
+	pl, ok := v.LookupPlacement(partition)
 	if !ok {
 		return pl, fmt.Errorf("%w: partition %d does not exist", store.ErrInvalid, partition)
 	}
@@ -143,7 +143,7 @@ func (r *Replica) Placement(partition uint32) (ring.Placement, error) {
 
 // PlacementHash returns the placement hash of a partition in the current view.
 func (r *Replica) PlacementHash(partition uint32) uint64 {
-	return r.View().Placement(int(partition)).Stamp
+	return r.View().Placement(int(partition)).Hash
 }
 
 // Check returns the placement of a key after validating the sender's placement hash. It returns
@@ -155,7 +155,7 @@ func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, e
 		return pl, err
 	case ring.Partition(ref.Bucket, ref.Key, r.View().Ring().Config().Partitions) != int(ref.Partition):
 		return ring.Placement{}, fmt.Errorf("%w: key does not belong to partition %d", store.ErrInvalid, ref.Partition)
-	case pl.Stamp != placementHash:
+	case pl.Hash != placementHash:
 		return pl, StaleRing(ref.Partition)
 	}
 	return pl, r.CheckBucket(ref.Bucket)
@@ -166,7 +166,7 @@ func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, e
 // cluster maps with this node and retry.
 func (r *Replica) checkWrite(ref object.Ref, placementHash uint64) (ring.Placement, error) {
 	pl, err := r.Check(ref, placementHash)
-	if err == nil && r.Buckets().Closed(ref.Bucket) {
+	if err == nil && r.Buckets().IsClosed(ref.Bucket) {
 		err = fmt.Errorf("%w: dropped bucket %q is being removed from the cluster map", ErrStaleRing, ref.Bucket)
 	}
 	return pl, err
@@ -192,21 +192,21 @@ func (r *Replica) WithPlacement(ref object.Ref, placementHash uint64, do func() 
 // Merge merges o into the local replica. The caller must have obtained placementHash before reading
 // o. Merge returns [ErrStaleRing] if the hash is no longer current, and [ErrGone] if the bucket has
 // been dropped. The caller is responsible for waiting until the result is durable.
-func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (object.Written, error) {
-	return r.write(ref, placementHash, r.self, func() (object.Written, error) { return r.Store.Merge(ref, o) })
+func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (object.WriteResult, error) {
+	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) { return r.Store.Merge(ref, o) })
 }
 
 // MergeOver is like [Replica.Merge] for an object that replaced base on another replica.
-func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object.Object) (object.Written, error) {
-	return r.write(ref, placementHash, r.self, func() (object.Written, error) { return r.Store.MergeOver(ref, o, base) })
+func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object.Object) (object.WriteResult, error) {
+	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) { return r.Store.MergeOver(ref, o, base) })
 }
 
 // Update atomically replaces the local object with the result of calling update on it. It returns
 // the same errors as [Replica.Merge], and any error from the store or from update.
-func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, update store.Maker) (object.Written, error) {
-	return r.write(ref, placementHash, r.self, func() (object.Written, error) {
+func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, update store.Maker) (object.WriteResult, error) {
+	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
-			return object.Written{}, err
+			return object.WriteResult{}, err
 		}
 		return r.Store.Update(ref, op, update)
 	})
@@ -215,15 +215,15 @@ func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, u
 // MergeHint merges o into the hint that this node stores for target, which must be a replica of the
 // partition. It returns the same errors as [Replica.Merge]. It also returns [ErrLeaving] if this
 // node is leaving and is not itself a replica of the partition.
-func (r *Replica) MergeHint(target ring.NodeID, ref object.Ref, placementHash uint64, o object.Object) (object.Written, error) {
-	return r.write(ref, placementHash, target, func() (object.Written, error) { return r.Store.MergeHint(target, ref, o) })
+func (r *Replica) MergeHint(target ring.NodeID, ref object.Ref, placementHash uint64, o object.Object) (object.WriteResult, error) {
+	return r.write(ref, placementHash, target, func() (object.WriteResult, error) { return r.Store.MergeHint(target, ref, o) })
 }
 
 // PutHint applies a put to the hint that this node stores for target.
-func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint64, c version.Vector, s object.Sibling) (object.Written, error) {
-	return r.write(ref, placementHash, target, func() (object.Written, error) {
+func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint64, c version.Vector, s object.Sibling) (object.WriteResult, error) {
+	return r.write(ref, placementHash, target, func() (object.WriteResult, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
-			return object.Written{}, err
+			return object.WriteResult{}, err
 		}
 		return r.Store.PutHint(target, ref, c, s)
 	})
@@ -231,17 +231,17 @@ func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint
 
 // write validates the placement and calls the write function under the gate. target is this node
 // for a local write, or the intended replica for a hint.
-func (r *Replica) write(ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.Written, error)) (object.Written, error) {
+func (r *Replica) write(ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.WriteResult, error)) (object.WriteResult, error) {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	pl, err := r.checkWrite(ref, placementHash)
 	switch {
 	case err != nil:
-		return object.Written{}, err
-	case !pl.Keeps(target):
-		return object.Written{}, StaleRing(ref.Partition)
-	case target != r.self && !pl.Keeps(r.self) && r.Leaving():
-		return object.Written{}, ErrLeaving
+		return object.WriteResult{}, err
+	case !pl.IsWriter(target):
+		return object.WriteResult{}, StaleRing(ref.Partition)
+	case target != r.self && !pl.IsWriter(r.self) && r.Leaving():
+		return object.WriteResult{}, ErrLeaving
 	}
 	return write()
 }
@@ -301,7 +301,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 	if err != nil {
 		return err
 	}
-	if pl.Stamp != placementHash || pl.Keeps(r.self) {
+	if pl.Hash != placementHash || pl.IsWriter(r.self) {
 		return StaleRing(partition)
 	}
 	r.drops.Add(1) // must happen before the first row is deleted

@@ -55,19 +55,19 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 		r := New(nodeID(i), dropping(t, func() error { ran = true; return failure }))
 		r.SetView(v)
 		if slices.Contains(pl.Owners, nodeID(i)) {
-			if err := r.DropPartition(0, pl.Stamp); !errors.Is(err, ErrStaleRing) || ran {
+			if err := r.DropPartition(0, pl.Hash); !errors.Is(err, ErrStaleRing) || ran {
 				t.Fatalf("the copy of an owner: %v", err)
 			}
 			continue
 		}
-		if err := r.DropPartition(0, pl.Stamp+1); !errors.Is(err, ErrStaleRing) || ran {
+		if err := r.DropPartition(0, pl.Hash+1); !errors.Is(err, ErrStaleRing) || ran {
 			t.Fatalf("under another stamp: %v", err)
 		}
-		if err := r.DropPartition(partitions, pl.Stamp); !errors.Is(err, store.ErrInvalid) || ran {
+		if err := r.DropPartition(partitions, pl.Hash); !errors.Is(err, store.ErrInvalid) || ran {
 			t.Fatalf("of no partition: %v", err)
 		}
 		failure = errors.New("disk on fire")
-		if err := r.DropPartition(0, pl.Stamp); !errors.Is(err, failure) || !ran {
+		if err := r.DropPartition(0, pl.Hash); !errors.Is(err, failure) || !ran {
 			t.Fatalf("got %v, ran %v", err, ran)
 		}
 		ran = false
@@ -90,7 +90,7 @@ func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 			dropped := false
 			r := New(id, dropping(t, func() error { dropped = true; return nil }))
 			r.SetView(v)
-			if err := r.DropPartition(0, pl.Stamp); !errors.Is(err, ErrStaleRing) || dropped {
+			if err := r.DropPartition(0, pl.Hash); !errors.Is(err, ErrStaleRing) || dropped {
 				t.Errorf("%s: %v, dropped %v", name, err, dropped)
 			}
 		}
@@ -108,7 +108,7 @@ func TestSetViewWaitsForDrop(t *testing.T) {
 	r.SetView(v)
 	var others sync.WaitGroup
 	others.Go(func() {
-		if err := r.DropPartition(0, v.Placement(0).Stamp); err != nil {
+		if err := r.DropPartition(0, v.Placement(0).Hash); err != nil {
 			t.Error(err)
 		}
 	})
@@ -129,11 +129,11 @@ func TestRejectsKeyInWrongPartition(t *testing.T) {
 	r := New(nodeID(0), nil)
 	r.SetView(v)
 	p := uint32(ring.Partition("b", "k", partitions))
-	if _, err := r.Check(object.Ref{Partition: p, Bucket: "b", Key: "k"}, v.Placement(int(p)).Stamp); err != nil {
+	if _, err := r.Check(object.Ref{Partition: p, Bucket: "b", Key: "k"}, v.Placement(int(p)).Hash); err != nil {
 		t.Fatal(err)
 	}
 	other := (p + 1) % partitions
-	_, err := r.Check(object.Ref{Partition: other, Bucket: "b", Key: "k"}, v.Placement(int(other)).Stamp)
+	_, err := r.Check(object.Ref{Partition: other, Bucket: "b", Key: "k"}, v.Placement(int(other)).Hash)
 	if !errors.Is(err, store.ErrInvalid) {
 		t.Fatalf("got %v", err)
 	}
@@ -169,7 +169,7 @@ func TestReadsOmitDroppedBuckets(t *testing.T) {
 	}
 }
 
-var promise = object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: 1}}}
+var promise = object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: 1}}}
 
 func TestRegisterIsDurableBeforeItIsReturned(t *testing.T) {
 	ref := object.Ref{Bucket: "b", Key: "k"}

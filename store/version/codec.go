@@ -6,22 +6,20 @@ import (
 	"fmt"
 )
 
-// MaxDecoded is the most dots of a vector that [DecodeVector] accepts. It
-// is above [MaxEntries] because a merge never refuses or drops: two vectors
-// that are both within the bound of a put can merge to one that is not, and
-// such an object must still be readable.
+// MaxDecoded is the maximum number of dots that [DecodeVector] accepts. It is larger than
+// [MaxEntries] because merges have no limit: two vectors within MaxEntries can merge into a larger
+// one, and the resulting object must remain readable.
 const MaxDecoded = 64 * MaxEntries
 
-// minDotBytes is the shortest encoding of a dot: the actor and one byte.
+// minDotBytes is the minimum encoded size of a dot: an 8-byte actor and a 1-byte sequence number.
 const minDotBytes = 8 + 1
 
-// ErrMalformed is wrapped by every error of a decoder in this package.
+// ErrMalformed is wrapped by every error that [DecodeVector] and [DecodeDot] return.
 var ErrMalformed = errors.New("version: malformed encoding")
 
-// AppendVector appends the canonical encoding of v: the number of its dots as
-// an unsigned varint, then for each the actor in 8 bytes, big end first, and
-// the sequence as an unsigned varint. It is the same for equal vectors, and
-// different for different ones.
+// AppendVector appends the canonical encoding of v to dst: the number of dots as a uvarint,
+// followed by each dot as an 8-byte big-endian actor and a uvarint sequence number. Two vectors
+// have the same encoding if and only if they are equal.
 func AppendVector(dst []byte, v Vector) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(v)))
 	for _, d := range v {
@@ -30,13 +28,13 @@ func AppendVector(dst []byte, v Vector) []byte {
 	return dst
 }
 
-// AppendDot appends the encoding of one dot, as it stands in a vector.
+// AppendDot appends the encoding of d to dst, in the format that [AppendVector] uses for each dot.
 func AppendDot(dst []byte, d Dot) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(d.Actor))
 	return binary.AppendUvarint(dst, d.Seq)
 }
 
-// SizeVector is the length of the encoding of v, in bytes.
+// SizeVector returns the length of the encoding of v in bytes.
 func SizeVector(v Vector) int {
 	n := sizeUvarint(uint64(len(v)))
 	for _, d := range v {
@@ -54,16 +52,16 @@ func sizeUvarint(x uint64) int {
 	return n
 }
 
-// DecodeVector decodes a vector at the start of b and returns what follows
-// it; an empty one is nil. It accepts nothing but the canonical encoding of a
-// valid vector of up to [MaxDecoded] dots, and allocates no more than b can fill.
+// DecodeVector decodes the vector at the start of b and returns the remaining bytes. An empty
+// vector decodes to nil. It accepts only the canonical encoding of a valid vector with at most
+// [MaxDecoded] dots, and its allocation is bounded by the length of b.
 func DecodeVector(b []byte) (v Vector, rest []byte, err error) {
 	n, b, err := uvarint(b)
 	switch {
 	case err != nil:
 		return nil, nil, err
 	case n > MaxDecoded:
-		return nil, nil, fmt.Errorf("%w: %d dots, at most %d", ErrMalformed, n, MaxDecoded)
+		return nil, nil, fmt.Errorf("%w: %d dots exceed the limit of %d", ErrMalformed, n, MaxDecoded)
 	case n > uint64(len(b)/minDotBytes):
 		return nil, nil, fmt.Errorf("%w: %d dots do not fit into %d bytes", ErrMalformed, n, len(b))
 	case n == 0:
@@ -78,13 +76,14 @@ func DecodeVector(b []byte) (v Vector, rest []byte, err error) {
 			return nil, nil, fmt.Errorf("%w: dot %s out of order", ErrMalformed, v[i])
 		}
 	}
-	// An exception next to its actor's entry would make the entry say nothing:
-	// {A:6, A:7} is fine, for 7 was seen, so every sorted list is a vector.
+	// No further validation is needed, because every sorted list of dots is a valid vector. Even an
+	// exception directly below its actor's last dot is meaningful: {A:6, A:7} covers A:7 but not
+	// A:6.
 	return v, b, nil
 }
 
-// DecodeDot decodes one dot at the start of b and returns what follows it.
-// The sequence of the dot is at least 1.
+// DecodeDot decodes the dot at the start of b and returns the remaining bytes. It rejects a
+// sequence number of 0.
 func DecodeDot(b []byte) (d Dot, rest []byte, err error) {
 	if len(b) < minDotBytes {
 		return Dot{}, nil, fmt.Errorf("%w: a dot does not fit into %d bytes", ErrMalformed, len(b))
@@ -94,16 +93,16 @@ func DecodeDot(b []byte) (d Dot, rest []byte, err error) {
 		return Dot{}, nil, err
 	}
 	if seq == 0 {
-		return Dot{}, nil, fmt.Errorf("%w: sequence 0", ErrMalformed)
+		return Dot{}, nil, fmt.Errorf("%w: sequence number is 0", ErrMalformed)
 	}
 	return Dot{Actor: Actor(binary.BigEndian.Uint64(b)), Seq: seq}, rest, nil
 }
 
-// uvarint decodes a varint that has no needless bytes.
+// uvarint decodes an unsigned varint, rejecting encodings that are longer than necessary.
 func uvarint(b []byte) (x uint64, rest []byte, err error) {
 	x, n := binary.Uvarint(b)
 	if n <= 0 || n > 1 && b[n-1] == 0 {
-		return 0, nil, fmt.Errorf("%w: bad varint", ErrMalformed)
+		return 0, nil, fmt.Errorf("%w: invalid varint", ErrMalformed)
 	}
 	return x, b[n:], nil
 }

@@ -90,7 +90,7 @@ func dots(n uint64, list ...Dot) []byte {
 	return b
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsMalformedInput(t *testing.T) {
 	vectors := map[string][]byte{
 		"nothing":           nil,
 		"count too high":    dots(2, Dot{1, 1}),

@@ -1,57 +1,55 @@
-// Package version is Starling's causality: the dots that name writes, the
-// version vectors that say which of them a replica or a client has seen, and the
-// sealed tokens in which clients carry theirs. It is pure: no goroutine, clock,
-// randomness or I/O.
+// Package version implements causality tracking. A dot identifies a write, a version vector records
+// which dots a replica or client has seen, and a signed token carries a client's vector between
+// requests. The package uses no goroutines, clocks, randomness or I/O.
 //
-// It follows dotted version vectors (Preguiça, Baquero, Almeida, Fonte and
-// Gonçalves, "Dotted Version Vectors: Efficient Causality Tracking for
-// Distributed Key-Value Stores", 2010; Almeida and others, "Scalable and
-// Accurate Causality Tracking for Eventually Consistent Stores", DAIS 2014)
-// and section 4.4 of the Dynamo paper (DeCandia and others, SOSP 2007), whose
-// vectors had one entry a node and no dots. Exceptions are those of Malkhi and
-// Terry, "Concise Version Vectors in WinFS" (DISC 2005).
+// It is based on dotted version vectors (Preguiça, Baquero, Almeida, Fonte and Gonçalves, "Dotted
+// Version Vectors: Efficient Causality Tracking for Distributed Key-Value Stores", 2010; Almeida et
+// al., "Scalable and Accurate Causality Tracking for Eventually Consistent Stores", DAIS 2014) and
+// on section 4.4 of the Dynamo paper (DeCandia et al., SOSP 2007), whose vectors had one entry per
+// node and no dots. Exceptions follow Malkhi and Terry, "Concise Version Vectors in WinFS" (DISC
+// 2005).
 //
 // # Requirements
 //
-// An actor never forgets. Whoever mints the dot A:7 must have seen every earlier
-// dot of A for that key, for [Vector.With] takes them as seen. A store that may
-// have lost a write must take a new actor before it mints again; package object
-// shows what is lost otherwise. Sequences rise but need not be dense: one counter
-// may serve all keys of a store, and an entry may end at a number that no write
-// has. They are multiples of [SeqStep], or [Vector.Gaps] reports writes that do not exist.
+// An actor must never lose its own writes. The store that assigns the dot A:7 must have seen every
+// earlier dot of A for that key, because [Vector.With] marks them all as seen. A store that may
+// have lost a write must switch to a new actor before it assigns another dot. Package object
+// describes the data loss that would otherwise occur.
+//
+// Sequence numbers must increase, but need not be consecutive. One counter may serve all keys of a
+// store, and a vector entry may end at a number that no write has. Sequence numbers must be
+// multiples of [SeqStep], or [Vector.Gaps] will report writes that do not exist.
 //
 // # Invariants
 //
-//  1. A [Vector] is sorted, has no dot twice and no sequence of zero, and equal
-//     sets of dots are equal vectors. Values built by this package or accepted
-//     by its decoders are such; callers that write literals owe the same.
-//  2. Nothing is changed in place. What a function returns may share memory
-//     with its arguments.
-//  3. [Merge] is the union of the dots that are covered, no more and no less:
-//     idempotent, commutative, associative.
-//  4. A token never says that a client saw more than it saw. One of a vector that
-//     is too large says less, which costs a sibling that could have gone and never
-//     a value.
-//  5. An encoding is canonical: equal values have equal bytes on every
-//     platform, and a decoder accepts no other bytes. The decoders never
-//     panic and allocate no more than their input can fill.
-//  6. [Sealer.Open] gives back what [Sealer.Seal] was given for the same secret, bucket and
-//     key, and otherwise an error: a token cannot be forged, altered or
-//     carried over to another key by someone without the secret. It does not
-//     hide its content.
+//  1. A [Vector] is sorted and has no duplicate dots and no zero sequence numbers. Equal sets of
+//     dots have equal vectors. This holds for all vectors that this package builds or decodes, and
+//     callers that write vector literals must ensure it too.
+//  2. No function modifies its arguments. A result may share memory with the arguments.
+//  3. [Merge] returns exactly the union of the covered dots, so it is idempotent, commutative and
+//     associative.
+//  4. A token never covers a write that the client has not seen. If a vector is too large for a
+//     token, the token covers fewer writes. That may leave an extra sibling, but never loses a
+//     value.
+//  5. Encodings are canonical: equal values have equal bytes on every platform, and the decoders
+//     accept no other bytes. The decoders never panic, and their allocations are bounded by the
+//     size of their input.
+//  6. [Sealer.Open] returns the vector that was passed to [Sealer.Seal] if the secret, bucket and
+//     key match, and an error otherwise. Without the secret, a token cannot be forged, altered or
+//     reused for another key. Tokens are not encrypted.
 //
-// # Why there are exceptions
+// # Why vectors have exceptions
 //
-// A client's: two clients that have seen nothing put through the actor A and get
-// the dots A:1 and A:2, two siblings. The answer of a put bears a context, so that
-// its client can write again without reading. A plain A:2 would tell that the
-// second client has seen the first one's value, and its next put would supersede a
-// value that nobody ever read. So it gets "A:2 except A:1".
+// Clients need exceptions. Suppose that two clients write a key without a context through actor A,
+// creating the siblings A:1 and A:2. The response to a put includes a context, so that the client
+// can write again without reading. A plain A:2 would imply that the second client had seen the
+// first client's value, and its next put would supersede a value that was never read. The second
+// client therefore receives "A:2 except A:1".
 //
-// A replica's: that next put may reach a replica which has heard of neither. It
-// has to note that A:2 is superseded and must not claim A:1, or its next merge
-// would destroy that value where it lives. Were A:2 left out instead, it would
-// come back beside the write that replaced it. So replicas keep exceptions too. Most
-// close when the missing write arrives; one for a number that no write of the key
-// has stays, which is why a vector has a bound and not a length.
+// Replicas need them too. That client's next put may reach a replica that has neither write. The
+// replica must record that A:2 is superseded, or A:2 would later reappear next to the write that
+// replaced it. But it must not cover A:1, or its next merge would delete that value from the other
+// replicas. Most exceptions disappear when the missing write arrives. An exception for a sequence
+// number that no write to the key has remains forever, so a vector's length is limited but not
+// fixed.
 package version

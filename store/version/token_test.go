@@ -59,7 +59,7 @@ func TestLongestTokenOpens(t *testing.T) {
 }
 
 // A vector that does not fit is sealed as one that has seen less, never more.
-func TestOversizedVectorSealsLess(t *testing.T) {
+func TestSealTruncatesOversizedVector(t *testing.T) {
 	exceptions := Vector{{1, 9}}
 	for i := range uint64(MaxEntries) {
 		exceptions = append(exceptions, Dot{2, 3 + 2*i})
@@ -83,7 +83,7 @@ func TestOversizedVectorSealsLess(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsInvalidTokens(t *testing.T) {
 	c := Vector{{1, 2}, {1, 3}, {2, 4}}
 	token := sealer.Seal("bucket", "key", c)
 	raw, err := tokenEncoding.DecodeString(token)
@@ -128,7 +128,7 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 // Every single altered character is noticed.
-func TestAlteredTokenIsRefused(t *testing.T) {
+func TestAlteredTokenIsRejected(t *testing.T) {
 	token := sealer.Seal("b", "k", Vector{{1, 2}, {1, 3}, {2, 400}})
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	for i := range token {
@@ -146,7 +146,7 @@ func TestAlteredTokenIsRefused(t *testing.T) {
 
 // Were key and body joined without a length, whoever gets a token for a key
 // of his choice would have one for a shorter key with a body of his choice.
-func TestKeyCannotRunIntoBody(t *testing.T) {
+func TestMACSeparatesKeyFromBody(t *testing.T) {
 	body := AppendVector(nil, Vector{{1, 3}})
 	for cut := range len(body) {
 		mac := NewSealer(testSecret).mac("b", "k", append([]byte{tokenVersion}, body...))
@@ -158,7 +158,7 @@ func TestKeyCannotRunIntoBody(t *testing.T) {
 	}
 }
 
-func TestErrorsHoldNothingOfTheToken(t *testing.T) {
+func TestErrorsDoNotLeakToken(t *testing.T) {
 	token := sealer.Seal("b", "k", Vector{{1, 3}})
 	for _, in := range []string{token, token[:30], "?" + token} {
 		_, err := sealer.Open("b", "other", in)

@@ -7,33 +7,30 @@ import (
 	"slices"
 )
 
-// MaxEntries is the most dots, exceptions included, that a put may bring a
-// vector to, and the most that a context token carries. A key collects one for
-// every actor that ever wrote it: one for each replica, and one more after each
-// restart that had to give up its actor.
+// MaxEntries is the maximum number of dots, including exceptions, that a put may grow a vector to
+// and that a context token can carry. A key's vector gains one entry for every actor that writes
+// the key: one per replica, plus one for each restart that forced a replica to retire its actor.
 const MaxEntries = 2048
 
-// Actor names one tenancy of one partition in one store: 64 random bits that
-// are never used again once the tenancy has ended.
+// Actor identifies the source of a sequence of dots: one store during one continuous period of
+// holding one partition. It is 64 random bits, and is never reused after that period ends.
 type Actor uint64
 
-// String is the actor as 16 hexadecimal digits.
+// String returns the actor as 16 hexadecimal digits.
 func (a Actor) String() string { return fmt.Sprintf("%016x", uint64(a)) }
 
-// Dot names one write: the Seq-th event of an actor, counting from 1. The
-// zero Dot names no write.
+// Dot identifies a write by its actor and a sequence number, which is at least 1. The zero Dot does
+// not identify any write.
 type Dot struct {
 	Actor Actor
 	Seq   uint64
 }
 
-// SeqStep is the distance between the sequences of an actor's writes. Stores
-// mint only its multiples, which lets a vector record a gap at the end of an
-// actor's entry; see [Vector.Gaps].
+// SeqStep is the increment between an actor's sequence numbers. Stores assign only multiples of
+// SeqStep, which lets a vector record a gap at the end of an actor's entry. See [Vector.Gaps].
 const SeqStep = 2
 
-// Compare orders dots by actor, then by sequence. The order says nothing
-// about which write came first.
+// Compare orders dots by actor and then by sequence number. This is not a causal order.
 func (d Dot) Compare(o Dot) int {
 	if c := cmp.Compare(d.Actor, o.Actor); c != 0 {
 		return c
@@ -41,27 +38,26 @@ func (d Dot) Compare(o Dot) int {
 	return cmp.Compare(d.Seq, o.Seq)
 }
 
-// String is the actor and the sequence joined by a colon.
+// String formats the dot as "actor:sequence".
 func (d Dot) String() string { return fmt.Sprintf("%s:%d", d.Actor, d.Seq) }
 
-// Vector is a version vector with exceptions: a set of dots, exactly. It is
-// sorted and has no dot twice. For each actor the last dot says that this write
-// and all earlier ones were seen; the dots before it, if any, are the exceptions
-// among these. So {A:3, A:7, B:2} has seen the writes of A up to 7 but for the
-// third, and two of B. Equal sets have equal vectors. No sequence is 0, and the
-// nil Vector has seen nothing.
+// Vector is a version vector with exceptions. It represents the exact set of writes to a key that a
+// replica or client has seen.
 //
-// It is what a replica knows of a key, and what a client has seen of one. A
-// Vector is never changed once it has been handed out: every method returns
-// either its receiver or a new one.
+// The dots are sorted and distinct. An actor's last dot means that this write and all of the
+// actor's earlier writes have been seen, except for the actor's other listed dots, which are the
+// exceptions. For example, {A:3, A:7, B:2} covers A's writes up to 7 except A:3, and B's writes up
+// to 2. Equal sets have equal vectors, no sequence number is 0, and the nil Vector is the empty
+// set.
+//
+// A Vector is immutable once shared. Methods never modify their receiver.
 type Vector []Dot
 
-// top reports whether v[i] ends its actor's part of v. Any other dot there is an
-// exception.
-func (v Vector) top(i int) bool { return i+1 == len(v) || v[i+1].Actor != v[i].Actor }
+// isMax reports whether v[i] is the last dot of its actor. The actor's other dots are exceptions.
+func (v Vector) isMax(i int) bool { return i+1 == len(v) || v[i+1].Actor != v[i].Actor }
 
-// after is how many dots of v come before the next actor's.
-func (v Vector) after(a Actor) int {
+// endOf returns the index just past the last dot whose actor is a or lower.
+func (v Vector) endOf(a Actor) int {
 	i, found := slices.BinarySearchFunc(v, Dot{a, math.MaxUint64}, Dot.Compare)
 	if found {
 		i++
@@ -69,40 +65,40 @@ func (v Vector) after(a Actor) int {
 	return i
 }
 
-// Max is the highest sequence of a that v covers, 0 when there is none.
+// Max returns the highest sequence number of actor a that v covers, or 0 if there is none.
 func (v Vector) Max(a Actor) uint64 {
-	if i := v.after(a); i > 0 && v[i-1].Actor == a {
+	if i := v.endOf(a); i > 0 && v[i-1].Actor == a {
 		return v[i-1].Seq
 	}
 	return 0
 }
 
-// Of is the part of v that is about one actor.
-func (v Vector) Of(a Actor) Vector {
+// ForActor returns the dots of v that belong to actor a, including its exceptions.
+func (v Vector) ForActor(a Actor) Vector {
 	start, _ := slices.BinarySearchFunc(v, Dot{Actor: a}, Dot.Compare)
-	end := v.after(a)
+	end := v.endOf(a)
 	return v[start:end:end]
 }
 
-// Covers reports whether v has seen d. No vector covers a dot whose sequence
-// is 0.
+// Covers reports whether d is in the set that v represents. A dot with sequence number 0 is never
+// covered.
 func (v Vector) Covers(d Dot) bool {
 	i, found := slices.BinarySearchFunc(v, d, Dot.Compare)
-	return d.Seq != 0 && i < len(v) && v[i].Actor == d.Actor && (!found || v.top(i))
+	return d.Seq != 0 && i < len(v) && v[i].Actor == d.Actor && (!found || v.isMax(i))
 }
 
-// Descends reports whether v covers all that o covers. Every vector descends
-// itself and the empty one.
+// Descends reports whether v covers every dot that o covers. Every vector descends from itself and
+// from the empty vector.
 func (v Vector) Descends(o Vector) bool {
 	i := 0
 	for j, d := range o {
-		if !o.top(j) {
+		if !o.isMax(j) {
 			continue
 		}
 		for i < len(v) && v[i].Actor < d.Actor {
 			i++
 		}
-		for ; i < len(v) && v[i].Actor == d.Actor && !v.top(i); i++ {
+		for ; i < len(v) && v[i].Actor == d.Actor && !v.isMax(i); i++ {
 			if o.Covers(v[i]) {
 				return false
 			}
@@ -117,9 +113,9 @@ func (v Vector) Descends(o Vector) bool {
 // Equal reports whether v and o cover the same dots.
 func (v Vector) Equal(o Vector) bool { return slices.Equal(v, o) }
 
-// With is v after the write d, by an actor that knows all its earlier writes: it
-// covers d, and what lies between the actor's entry and d. Exceptions below that
-// entry stay, but for d itself.
+// With returns a vector that also covers d and all sequence numbers between the actor's previous
+// maximum and d. This assumes that the actor has seen all of its own earlier writes. Existing
+// exceptions other than d are kept.
 func (v Vector) With(d Dot) Vector {
 	if d.Seq == 0 || v.Covers(d) {
 		return v
@@ -137,8 +133,9 @@ func (v Vector) With(d Dot) Vector {
 	return append(append(out, d), v[i:]...)
 }
 
-// Merge covers exactly what a or b covers. It is idempotent, commutative and
-// associative, and returns an argument unchanged where that is the answer.
+// Merge returns a vector that covers exactly the dots that a or b covers. It is idempotent,
+// commutative and associative. If one argument already covers the other, Merge returns that
+// argument.
 func Merge(a, b Vector) Vector {
 	switch {
 	case a.Descends(b):
@@ -150,18 +147,19 @@ func Merge(a, b Vector) Vector {
 	for i, j := 0, 0; i < len(a) || j < len(b); {
 		var d Dot
 		var seen bool
-		switch c := order(a[i:], b[j:]); {
+		switch c := compareHeads(a[i:], b[j:]); {
 		case c < 0:
-			d, seen = a[i], a.top(i) || b.Covers(a[i])
+			d, seen = a[i], a.isMax(i) || b.Covers(a[i])
 			i++
 		case c > 0:
-			d, seen = b[j], b.top(j) || a.Covers(b[j])
+			d, seen = b[j], b.isMax(j) || a.Covers(b[j])
 			j++
 		default:
-			d, seen = a[i], a.top(i) || b.top(j)
+			d, seen = a[i], a.isMax(i) || b.isMax(j)
 			i, j = i+1, j+1
 		}
-		// What was seen stands for itself only as the last of its actor.
+		// Exceptions are always listed. A covered dot is listed only if it is the last dot of its
+		// actor.
 		more := i < len(a) && a[i].Actor == d.Actor || j < len(b) && b[j].Actor == d.Actor
 		if !seen || !more {
 			out = append(out, d)
@@ -170,8 +168,8 @@ func Merge(a, b Vector) Vector {
 	return out
 }
 
-// order tells which list has the smaller dot in front.
-func order(a, b []Dot) int {
+// compareHeads compares the first dots of two lists. An empty list sorts last.
+func compareHeads(a, b []Dot) int {
 	switch {
 	case len(a) == 0:
 		return +1
@@ -181,8 +179,8 @@ func order(a, b []Dot) int {
 	return a[0].Compare(b[0])
 }
 
-// Without covers what v covers but for the dots in unseen, which may be in any
-// order and may hold dots that v does not cover.
+// Without returns a vector that covers the same dots as v, except for the dots in unseen. unseen
+// may be in any order and may include dots that v does not cover.
 func (v Vector) Without(unseen ...Dot) Vector {
 	except := make(Vector, 0, len(unseen))
 	for _, d := range unseen {
@@ -200,11 +198,11 @@ func (v Vector) Without(unseen ...Dot) Vector {
 		for len(except) > 0 && except[0].Compare(d) < 0 {
 			out, except = append(out, except[0]), except[1:]
 		}
-		if !v.top(i) {
+		if !v.isMax(i) {
 			out = append(out, d)
 			continue
 		}
-		if len(except) > 0 && except[0] == d { // it ends lower
+		if len(except) > 0 && except[0] == d { // removing the actor's last dot lowers its maximum
 			except = except[1:]
 			d.Seq--
 			for n := len(out); n > 0 && out[n-1] == d; n-- {
@@ -219,16 +217,16 @@ func (v Vector) Without(unseen ...Dot) Vector {
 	return out
 }
 
-// Gaps returns, in order, the writes that v knows to exist but does not cover.
-// These are the dots that [Vector.Without] took out and no merge has put back.
+// Gaps returns, in order, the writes that v shows to exist but does not cover. These are the dots
+// that [Vector.Without] removed and that no merge has restored.
 //
-// A gap inside an actor's entry is an exception. A gap at the end leaves the entry
-// one below the missing write, at a sequence that is never minted. So with
-// [SeqStep] 2, the gaps of {A:4, A:8, B:5} are A:4 and B:6.
+// A gap below an actor's maximum is an exception. A gap at the end leaves the maximum one below the
+// missing write, at a sequence number that is never assigned. For example, with a [SeqStep] of 2,
+// the gaps of {A:4, A:8, B:5} are A:4 and B:6.
 func (v Vector) Gaps() (gaps []Dot) {
 	for i, d := range v {
 		switch {
-		case !v.top(i):
+		case !v.isMax(i):
 			gaps = append(gaps, d)
 		case d.Seq%SeqStep != 0:
 			gaps = append(gaps, Dot{d.Actor, d.Seq + 1})
@@ -245,15 +243,15 @@ func (v Vector) WithGapsFilled() Vector {
 	return v
 }
 
-// Satisfies reports whether an object with the vector v may answer a read by a
-// client whose context is session. Every vector satisfies an empty session.
+// Satisfies reports whether an object with vector v may be returned to a client whose context is
+// session. Every vector satisfies an empty session.
 //
-// Covering the session is not enough. The context of a put covers the values that
-// its replica knew to be superseded, but has gaps for the siblings that superseded
-// them. The writer's next put can carry that context to a replica that lacks those
-// siblings, and that replica then holds neither a value nor its replacement. So v
-// must not have gaps either. A gap that the session has too is harmless: that write
-// existed before the client last saw its values, and did not supersede them.
+// Covering the session is not enough. The context returned by a put covers the values that were
+// superseded on its replica, but has gaps for the siblings that superseded them. The client's next
+// put can carry that context to a replica that lacks those siblings, leaving that replica with
+// neither the old value nor its replacement. v must therefore have no gaps either. A gap that the
+// session also has is harmless: that write existed before the client last saw its values, and did
+// not supersede them.
 func (v Vector) Satisfies(session Vector) bool {
 	if len(session) == 0 {
 		return true
@@ -268,16 +266,16 @@ func (v Vector) Satisfies(session Vector) bool {
 	})
 }
 
-// narrowed is v, or a vector that covers less of it when v is too large for a
-// token. To have seen less is always safe: at worst a sibling stays.
-func (v Vector) narrowed() Vector {
+// truncated returns v if it fits in a token, and otherwise a vector that covers a subset of v.
+// Covering fewer dots is always safe: at worst, a put leaves an extra sibling.
+func (v Vector) truncated() Vector {
 	if len(v) <= MaxEntries {
 		return v
 	}
-	var out Vector // up to the first exception of each actor
-	for i := 0; i < len(v) && len(out) < MaxEntries; i = v.after(v[i].Actor) {
+	var out Vector // covers each actor's dots below its first exception
+	for i := 0; i < len(v) && len(out) < MaxEntries; i = v.endOf(v[i].Actor) {
 		d := v[i]
-		if !v.top(i) {
+		if !v.isMax(i) {
 			d.Seq--
 		}
 		if d.Seq > 0 {

@@ -87,7 +87,7 @@ func forSeeds(t *testing.T, check func(t *testing.T, r *rand.Rand)) {
 	}
 }
 
-func TestVectorIsItsSetOfDots(t *testing.T) {
+func TestVectorMatchesSetModel(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		a, b := randomVector(r), randomVector(r)
 		before := slices.Clone(a)
@@ -121,7 +121,7 @@ func TestVectorIsItsSetOfDots(t *testing.T) {
 }
 
 // Every set of dots has one vector, so equal sets have equal encodings and hashes.
-func TestASetHasOneVector(t *testing.T) {
+func TestVectorIsCanonical(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		a := randomVector(r)
 		var all, parts Vector
@@ -137,8 +137,8 @@ func TestASetHasOneVector(t *testing.T) {
 			t.Errorf("%v is %v when made of all dots, and %v when made of its own", a, again, parts)
 		}
 		for actor := Actor(0); actor <= worldActors+1; actor++ {
-			if of := twinOf(a.Of(actor).Covers); !of.equal(twinOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
-				t.Errorf("of %v the part of %v is %v", a, actor, a.Of(actor))
+			if of := twinOf(a.ForActor(actor).Covers); !of.equal(twinOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
+				t.Errorf("of %v the part of %v is %v", a, actor, a.ForActor(actor))
 			}
 		}
 	})
@@ -160,7 +160,7 @@ func uncovered(v Vector) (dots []Dot) {
 	return dots
 }
 
-func TestWithoutCoversAllButTheUnseen(t *testing.T) {
+func TestWithoutRemovesOnlyGivenDots(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		v := randomVector(r)
 		unseen := twinOf(func(Dot) bool { return r.IntN(3) == 0 })

@@ -370,7 +370,7 @@ func TestARestoredDirectoryIsRefused(t *testing.T) {
 			t.Errorf("the start of a restored directory: %v\n%s", err, out)
 		}
 		told := c.logOf(node)[before:]
-		for _, part := range []string{"lost time", "another copy has been in use", "start the node with an empty data directory"} {
+		for _, part := range []string{"stale data directory", "another copy has been in use", "start the node with an empty data directory"} {
 			if !strings.Contains(told, part) {
 				t.Errorf("the log lacks %q:\n%s", part, tailOf(told))
 			}

@@ -222,5 +222,5 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	if err := os.Rename(old, filepath.Join(c.home, "n2", "data")); err != nil {
 		t.Fatal(err)
 	}
-	c.wantRefusedVerb("cannot come back", "start", "2")
+	c.wantRefusedVerb("cannot rejoin", "start", "2")
 }

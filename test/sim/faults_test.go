@@ -390,7 +390,7 @@ func (r *run) rollBack(i int, age time.Duration) {
 		}
 		return r.known(i)
 	})
-	if time.Sleep(time.Second); m.ended() && errors.Is(m.err, gossip.ErrLostTime) {
+	if time.Sleep(time.Second); m.ended() && errors.Is(m.err, gossip.ErrStaleDataDir) {
 		r.replace(i)
 	}
 	r.sites[i].hidden.Store(false)

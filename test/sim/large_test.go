@@ -86,7 +86,7 @@ func (c *Cluster) startGrown(n, partitions int) {
 	v, err := m.View()
 	must(err)
 	for i, r := range m.Members {
-		m.Members[i].Settled = r.Settled.With(v.PendingFor(r.ID)...)
+		m.Members[i].InSync = r.InSync.With(v.PendingFor(r.ID)...)
 	}
 	for i, s := range stores {
 		must(errors.Join(s.SaveMeta("cluster-map", m.Append(nil)), s.Close()))

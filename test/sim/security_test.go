@@ -289,15 +289,15 @@ func TestARevokedNodeIsOut(t *testing.T) {
 func TestStrangersOnTheNodePort(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *closed) {
 		ctx, stranger, port := t.Context(), c.net.host("127.0.2.1"), net.JoinHostPort(ip(1), "4701")
-		as := func(source *certs.Source, id ring.NodeID) gossip.Wire {
+		as := func(source *certs.Source, id ring.NodeID) gossip.RPCExchanger {
 			transport := must(rpc.New(rpc.Options{
 				Node: id, Certs: source, Dial: stranger.dial, Logger: slog.New(slog.DiscardHandler), Resolve: func(ring.NodeID) (string, bool) { return "", false },
 				Admit: func(*certs.Peer, [16]byte) error { return nil }, OnAuthFailure: func(net.Addr, *certs.Peer, error) {},
 			}))
 			t.Cleanup(transport.Close)
-			return gossip.Wire{Transport: transport}
+			return gossip.RPCExchanger{Transport: transport}
 		}
-		refused := func(w gossip.Wire, m state.Map, words string) {
+		refused := func(w gossip.RPCExchanger, m state.Map, words string) {
 			t.Helper()
 			if _, err := w.Exchange(ctx, port, m); !strings.Contains(fmt.Sprint(err), words) {
 				t.Errorf("got %v, want %q", err, words)
@@ -328,7 +328,7 @@ func TestStrangersOnTheNodePort(t *testing.T) {
 		refused(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
 		c.wantAudited("cannot speak as the member n2")
 		victim.Name, victim.Version = "n9", victim.Version+1
-		refused(newcomer, m.With(victim), "names are fixed")
+		refused(newcomer, m.With(victim), "names cannot change")
 
 		must(c.admin(2).RevokeCertificate(ctx, certs.Fingerprint(n9.Certificate())))
 		c.wantAudited("was revoked") // on the connection that was open

@@ -130,7 +130,7 @@ func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (
 	err := load.Each(ctx, n, t.connections, func(context.Context, int) (err error) {
 		ref := object.Ref{Bucket: "b", Key: strconv.Itoa(rand.IntN(t.keys))}
 		ref.Partition = uint32(ring.Partition(ref.Bucket, ref.Key, partitions))
-		written := make([]object.Written, len(stores))
+		written := make([]object.WriteResult, len(stores))
 		written[0], err = stores[0].Update(ref, object.OpID{}, replace)
 		for i := 1; i < len(stores) && err == nil; i++ {
 			written[i], err = stores[i].Merge(ref, written[0].Object)

@@ -44,7 +44,7 @@ func (j *judge) isolation() bool {
 // quorums finds keys that cannot be read or written as usual.
 func (j *judge) quorums() {
 	writable := len(names(j.nodes, (*node).writable))
-	if writable == len(j.nodes) && len(j.Map.Lost()) <= j.View.CountLogLosses(ring.MajorityLost) { // doubts reports those
+	if writable == len(j.nodes) && len(j.Map.LostPartitions()) <= j.View.CountLogLosses(ring.MajorityLost) { // doubts reports those
 		return
 	}
 	all := j.View.Ring().Config().Partitions
@@ -91,7 +91,7 @@ func (j *judge) doubts() {
 			means("Too few owners are intact to restore these writes, so reads of these keys fail.").
 			do("To continue with the data that is left, in which keys may have older values or none:", "starling cluster accept-loss")
 	}
-	if n := len(j.View.Doubts()); n > 0 && len(j.Map.Buckets.Linearizable()) > 0 {
+	if n := len(j.View.PartitionsInDoubt()); n > 0 && len(j.Map.Buckets.Linearizable()) > 0 {
 		j.find(keysInDoubt, "", "%s of the keys in linearizable buckets may have lost their latest write with their owners.", percent(n, j.View.Ring().Config().Partitions)).
 			means("They can be neither read nor written. Other buckets are served.").
 			do("Once nothing moves, and their users know that older values may come back:", "starling cluster accept-loss")

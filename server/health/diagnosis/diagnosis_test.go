@@ -50,7 +50,7 @@ func newWorld(t *testing.T) *world {
 	}
 	view := w.view()
 	for i := range w.m.Members {
-		w.m.Members[i].Settled = state.Bits{}.With(view.PendingFor(id(i + 1))...)
+		w.m.Members[i].InSync = state.Bits{}.With(view.PendingFor(id(i + 1))...)
 	}
 	w.pass(3*time.Second, nil)
 	return w
@@ -184,7 +184,7 @@ var situations = []struct {
 	}},
 	{"filled from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
 		w.m.Buckets = bucket.Registry{{Name: "locks", Properties: bucket.Properties{Mode: datatype.Linearizable}}}
-		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{Doubted: state.FullBits(4), DoubtedAt: 1} })
+		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{InDoubt: state.FullBits(4), InDoubtAt: 1} })
 	}},
 	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {
 		for _, n := range w.nodes[2:] {
@@ -217,7 +217,7 @@ var situations = []struct {
 	{"a joiner and an owner dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; DataMoving", func(w *world, n *machine) {
 		joining(w, n)
 		for _, i := range []int{1, 2, 4, 5} {
-			w.edit(i, func(m *state.Member) { m.Settled = m.Settled.With(w.view().PendingFor(id(3))...) })
+			w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(id(3))...) })
 		}
 		n.away, w.nodes[4].away = Refused, Refused
 	}},
@@ -296,7 +296,7 @@ var situations = []struct {
 	{"few nodes", soon, "FewCopies", func(w *world, _ *machine) {
 		w.m.Settings.Replicas = 7
 		for i := 1; i <= 5; i++ {
-			w.edit(i, func(m *state.Member) { m.Settled = m.Settled.With(w.view().PendingFor(m.ID)...) })
+			w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(m.ID)...) })
 		}
 	}},
 }
@@ -307,7 +307,7 @@ func stopped(w *world, n *machine) {
 }
 
 func joining(w *world, _ *machine) {
-	w.edit(3, func(m *state.Member) { m.State, m.Settled = state.Joining, nil })
+	w.edit(3, func(m *state.Member) { m.State, m.InSync = state.Joining, nil })
 }
 
 // The golden file has every text that an operator can be shown.
@@ -403,7 +403,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	if events := fmt.Sprint(tracker.Events(w.now, w.now)); strings.Count(events, "Somebody") != eventsPerKind || !strings.Contains(events, "n3 is down") {
 		t.Errorf("the events: %s", events)
 	}
-	w.edit(3, func(m *state.Member) { m.State, m.Settled = state.Removed, nil })
+	w.edit(3, func(m *state.Member) { m.State, m.InSync = state.Removed, nil })
 	w.pass(61*time.Minute, nil)
 	if tracker.peers[id(3)] != nil || tracker.history.series["n3"] != nil || len(tracker.samples) > 2 || len(tracker.actions) > MaxActions {
 		t.Errorf("%d peers, %d series, %d samples, %d actions", len(tracker.peers), len(tracker.history.series), len(tracker.samples), len(tracker.actions))
@@ -412,7 +412,7 @@ func TestMemoryIsBounded(t *testing.T) {
 
 // loseLog changes a member's record as the loss of its log does.
 func loseLog(m *state.Member) {
-	if m.Settled != nil {
-		m.Settled, m.Losses = nil, state.Losses{Behind: m.Settled, BehindAt: 1}
+	if m.InSync != nil {
+		m.InSync, m.Losses = nil, state.Losses{Behind: m.InSync, BehindAt: 1}
 	}
 }

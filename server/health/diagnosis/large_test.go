@@ -21,7 +21,7 @@ func newCrowd(t testing.TB, members int) *crowd {
 	c := &crowd{start: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
 	c.Map.Settings = state.Settings{Cluster: [16]byte{1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion}
 	for i := range members {
-		c.Map.Members = append(c.Map.Members, state.Member{ID: ring.NodeID{1, byte(i >> 8), byte(i)}, Name: name(i), Weight: 100, State: state.Active, Settled: state.FullBits(16)})
+		c.Map.Members = append(c.Map.Members, state.Member{ID: ring.NodeID{1, byte(i >> 8), byte(i)}, Name: name(i), Weight: 100, State: state.Active, InSync: state.FullBits(16)})
 	}
 	var err error
 	if c.View, err = c.Map.View(); err != nil {

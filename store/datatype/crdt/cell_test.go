@@ -214,7 +214,7 @@ func TestEditsInSequenceMatchASingleServer(t *testing.T) {
 		if want := w.at(r.nowMS); r.String() != want {
 			t.Fatalf("step %d: %v, want %s", step, r, want)
 		}
-		if w.kind == None && r.EndsMS() > r.nowMS+1000 {
+		if w.kind == None && r.DeadAtMS() > r.nowMS+1000 {
 			t.Fatalf("step %d: an absent key would not be purged: %+v", step, r.Object)
 		}
 		e := randomEdit(rng, r.nowMS)

@@ -170,7 +170,7 @@ func (p *Proposer) mayPrecede(w write) bool {
 	switch versions := p.If.Match.Versions; {
 	case len(p.sent) > 0 && p.sent[0].Ballot < w.version:
 		return true
-	case p.Value.Run != object.RunAgain:
+	case p.Value.Attempt != object.AttemptRetry:
 		return false
 	case len(versions) > 0 && slices.Min(versions) >= w.version:
 		return false
@@ -181,7 +181,7 @@ func (p *Proposer) mayPrecede(w write) bool {
 
 // apply carries out a write, or refuses it.
 func (p *Proposer) apply(next *Proposal, nowMS int64) {
-	s, again := &next.state, p.Value.Run == object.RunAgain
+	s, again := &next.state, p.Value.Attempt == object.AttemptRetry
 	if !p.If.Holds(s.current().version) {
 		next.Outcome.Refused = true
 		if again { // the first try must not succeed later, should the condition hold again
@@ -201,7 +201,7 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	if !s.value.Tombstone && !value.Tombstone && bytes.Equal(s.value.Value, value.Value) {
 		w.fence = s.current().fence
 	}
-	value.Op, value.Run, value.ModifiedMS = object.OpID{}, object.RunOnly, nowMS
+	value.Op, value.Attempt, value.ModifiedMS = object.OpID{}, object.AttemptOnly, nowMS
 	if value.Expired(nowMS) {
 		value = object.Sibling{Tombstone: true}
 	}

@@ -28,7 +28,7 @@ func del(op int, c Condition) Change {
 }
 
 func again(c Change, age time.Duration) Change {
-	c.Value.Run, c.Age = object.RunAgain, age
+	c.Value.Attempt, c.Age = object.AttemptRetry, age
 	return c
 }
 
@@ -196,7 +196,7 @@ func (n *network) ask(i int, q Request) Reply {
 		n.proposals[b] = value
 	}
 	n.acceptors[i] = object.Merge(before, merged)
-	w := object.Written{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])}
+	w := object.WriteResult{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])}
 	return q.Reply(w)
 }
 

@@ -40,7 +40,7 @@ type Ballots struct{ Promised, Accepted Ballot }
 
 // BallotsOf reads the vector of a register.
 func BallotsOf(v version.Vector) Ballots {
-	return Ballots{Promised: Ballot(v.Max(object.Promised)), Accepted: Ballot(v.Max(object.Accepted))}
+	return Ballots{Promised: Ballot(v.Max(object.PromisedActor)), Accepted: Ballot(v.Max(object.AcceptedActor))}
 }
 
 // Backs reports whether the replica holds the proposal of b and has promised nothing higher.
@@ -68,7 +68,7 @@ type Reply struct {
 }
 
 // Reply is the answer of a replica that has done the merge. It may be given once w is on disk.
-func (q Request) Reply(w object.Written) Reply {
+func (q Request) Reply(w object.WriteResult) Reply {
 	r := Reply{Ballots: BallotsOf(w.Object.Vector), Changed: w.Changed}
 	if q.Fetch && r.Accepted > q.Have {
 		r.Object = w.Object
@@ -94,7 +94,7 @@ func Prepare(b Ballot, own object.Object) *Round {
 }
 
 func promiseOf(b Ballot) object.Object {
-	return object.Object{Vector: version.Vector{{Actor: object.Promised, Seq: uint64(b)}}}
+	return object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: uint64(b)}}}
 }
 
 // Accept asks for votes for a proposal.

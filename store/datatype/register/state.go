@@ -57,7 +57,7 @@ func (s *state) shown() object.Object {
 }
 
 // Dot names a version in contexts and documents.
-func (b Ballot) Dot() version.Dot { return version.Dot{Actor: object.Accepted, Seq: uint64(b)} }
+func (b Ballot) Dot() version.Dot { return version.Dot{Actor: object.AcceptedActor, Seq: uint64(b)} }
 
 // Shown is the value in a stored register, as in [Outcome.Value]. It may have expired, and
 // nothing says that it was chosen. An object that came without its values is returned as it is.
@@ -101,7 +101,7 @@ func (s *state) object(b Ballot) object.Object {
 	}
 	sibling := s.value
 	sibling.Dot, sibling.Value = b.Dot(), append(buf, s.value.Value...)
-	return object.Object{Vector: version.Vector{b.Dot(), {Actor: object.Promised, Seq: uint64(b)}}, Siblings: []object.Sibling{sibling}}
+	return object.Object{Vector: version.Vector{b.Dot(), {Actor: object.PromisedActor, Seq: uint64(b)}}, Siblings: []object.Sibling{sibling}}
 }
 
 // stateOf is the inverse of [state.object]. The value shares its memory with o.

@@ -42,8 +42,8 @@ func (n *node) memberIDs() (ids []ring.NodeID) {
 }
 
 func (n *node) announceFilling() {
-	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Filling.List(), n.view.ToFill(n.id)) {
-		n.change(n.id, func(r *state.Member) { r.AnnounceFilling(n.view) })
+	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Bootstrapping.List(), n.view.PartitionsToBootstrap(n.id)) {
+		n.change(n.id, func(r *state.Member) { r.AnnounceBootstrap(n.view) })
 	}
 }
 
@@ -54,7 +54,7 @@ func (n *node) deliverHints() {
 		}
 		h.sentIn = n.boot
 		pl, sent, to := n.view.Placement(int(h.key.ref.Partition)), h.row, []ring.NodeID{h.target}
-		if !pl.Keeps(h.target) {
+		if !pl.IsWriter(h.target) {
 			to = pl.AppendWriters(nil)
 		}
 		all(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
@@ -71,11 +71,11 @@ func (n *node) tend(pl ring.Placement, done func(bool)) {
 	switch p := pl.Partition; {
 	case n.owns(p) && n.w.oneIn(partitions):
 		n.pull(pl.Owners[n.w.rng.IntN(len(pl.Owners))], pl, done)
-	case n.view.Turn(n.id, p) && n.view.Filling(n.id, p):
+	case n.view.CanMarkInSync(n.id, p) && n.view.IsBootstrapping(n.id, p):
 		n.settle(pl, done)
 	case slices.Contains(pl.Outgoing, n.id):
 		n.release(pl, done)
-	case !pl.Keeps(n.id) && pl.Extra() == 0 && len(n.copyOf(p)) > 0:
+	case !pl.IsWriter(n.id) && pl.ExtraAcks() == 0 && len(n.copyOf(p)) > 0:
 		view := n.view
 		n.handOver(pl, func(ok bool) {
 			if ok && n.view == view {
@@ -109,7 +109,7 @@ func (n *node) confirm(ids []ring.NodeID, pl ring.Placement, done func(bool)) {
 
 func (n *node) settle(pl ring.Placement, done func(bool)) {
 	var rivals []ring.NodeID
-	if n.view.Short(pl.Partition) {
+	if n.view.IsUnderReplicated(pl.Partition) {
 		rivals = pl.Pending
 	}
 	n.confirm(rivals, pl, func(ok bool) {
@@ -117,7 +117,7 @@ func (n *node) settle(pl ring.Placement, done func(bool)) {
 			if ok && pulled >= ring.Majority(len(pl.Owners)) && n.goesBy(pl) {
 				n.w.Notef("%v settles partition %d", n, pl.Partition)
 				n.w.Count("partitions moved", 1)
-				n.change(n.id, func(r *state.Member) { r.Settle(n.view, pl.Partition) })
+				n.change(n.id, func(r *state.Member) { r.MarkInSync(n.view, pl.Partition) })
 			}
 			done(ok)
 		})
@@ -132,7 +132,7 @@ func (n *node) release(pl ring.Placement, done func(bool)) {
 		done(ok)
 	}
 	n.confirm(pl.Owners, pl, func(ok bool) {
-		if ok && n.view.Short(pl.Partition) {
+		if ok && n.view.IsUnderReplicated(pl.Partition) {
 			n.handOver(pl, finish)
 		} else {
 			finish(ok)
@@ -142,7 +142,7 @@ func (n *node) release(pl ring.Placement, done func(bool)) {
 
 func (n *node) unsettle(p int) {
 	n.w.Notef("%v gives up partition %d", n, p)
-	n.change(n.id, func(r *state.Member) { r.Settled = r.Settled.Without(p) })
+	n.change(n.id, func(r *state.Member) { r.InSync = r.InSync.Without(p) })
 }
 
 // handOver gives every owner what it lacks. It reads its own copy after theirs, or it could undo a purge.
@@ -163,11 +163,11 @@ func (n *node) handOver(pl ring.Placement, done func(bool)) {
 
 // depart ends a leaving node that has nothing left, and tells one member that stays.
 func (n *node) depart() {
-	if !n.view.Draining(n.id) || n.hasHints() {
+	if !n.view.IsDraining(n.id) || n.hasHints() {
 		return
 	}
 	for p := range partitions {
-		if n.view.Placement(p).Keeps(n.id) || len(n.copyOf(p)) > 0 {
+		if n.view.Placement(p).IsWriter(n.id) || len(n.copyOf(p)) > 0 {
 			return
 		}
 	}
@@ -183,13 +183,13 @@ const longVector = 4
 
 // due reports whether all of an object has been dead for long enough.
 func (n *node) due(o object.Object) bool {
-	return o.EndsMS() < n.nowMS()-scenario.TombstoneAge.Milliseconds()
+	return o.DeadAtMS() < n.nowMS()-scenario.TombstoneAge.Milliseconds()
 }
 
 func hash(k *key, o object.Object) uint64 { return o.Hash(k.ref.Bucket, k.ref.Key) }
 
 func (n *node) purgeView() purge.View {
-	return purge.View{Epoch: n.view.Epoch(), Members: n.memberIDs(), Place: n.view.At}
+	return purge.View{Epoch: n.view.Epoch(), Members: n.memberIDs(), Place: n.view.LookupPlacement}
 }
 
 // purge leads a round about all that the node owns, whoever else does so too.
@@ -259,7 +259,7 @@ func durably[T any](handle func(*node, purge.Request) T, q purge.Request) func(*
 // agrees reports whether the node places a partition as a request does.
 func (n *node) agrees(q purge.Request, p uint32) bool {
 	return n.view.Epoch() >= q.Epoch && slices.ContainsFunc(q.Partitions, func(part purge.Partition) bool {
-		return part.Number == p && part.Layout == n.view.Placement(int(p)).Layout()
+		return part.Number == p && part.Layout == n.view.Placement(int(p)).LayoutHash()
 	})
 }
 
@@ -300,7 +300,7 @@ func (n *node) forget(q purge.Request) (done int) {
 		case !n.agrees(q, k.ref.Partition):
 			continue
 		case owner && asked.Action == purge.Prune:
-			n.write(row, row.Forget(asked.Vector))
+			n.write(row, row.PruneVector(asked.Vector))
 		case row.Absent(), owner && hash(k, *row) == asked.Hash, !owner && asked.Vector.Descends(row.Vector):
 			n.write(row, object.Object{})
 		default:

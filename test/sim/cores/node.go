@@ -170,7 +170,7 @@ func (n *node) owns(p int) bool { return slices.Contains(n.view.Placement(p).Own
 
 // goesBy reports whether a placement is the one in force here.
 func (n *node) goesBy(pl ring.Placement) bool {
-	return n.view.Placement(pl.Partition).Stamp == pl.Stamp
+	return n.view.Placement(pl.Partition).Hash == pl.Hash
 }
 
 // adopt saves a map and routes by it.
@@ -235,7 +235,7 @@ type entry struct {
 // push has a member merge objects durably: into its copies, or its hints for another target.
 func (n *node) push(id, target ring.NodeID, pl ring.Placement, entries []entry, done func(bool)) {
 	placed(n, id, pl, func(peer *node, reply func(struct{}, bool)) {
-		if peer.full > 0 || target != id && peer.view.Draining(id) && !pl.Keeps(id) {
+		if peer.full > 0 || target != id && peer.view.IsDraining(id) && !pl.IsWriter(id) {
 			reply(struct{}{}, false)
 			return
 		}

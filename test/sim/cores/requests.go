@@ -94,15 +94,15 @@ func required(level oracle.Level, pl ring.Placement) int {
 }
 
 func (n *node) fallbacks(pl ring.Placement) []ring.NodeID {
-	return slices.DeleteFunc(slices.Collect(n.view.Fallbacks(pl.Partition)), pl.Keeps)
+	return slices.DeleteFunc(slices.Collect(n.view.Fallbacks(pl.Partition)), pl.IsWriter)
 }
 
 // mint makes a write into an object, under a dot of this node.
 func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, version.Dot) {
-	s := object.Sibling{Run: object.RunFirst, Tombstone: c.Kind == oracle.Delete, ModifiedMS: n.nowMS()}
+	s := object.Sibling{Attempt: object.AttemptFirst, Tombstone: c.Kind == oracle.Delete, ModifiedMS: n.nowMS()}
 	binary.BigEndian.PutUint64(s.Op[:], uint64(c.ID))
 	row := n.rowFor(target, k)
-	if dot, known := row.Knows(s.Op); known {
+	if dot, known := row.FindOp(s.Op); known {
 		return *row, dot
 	}
 	actor := &n.actors[k.ref.Partition]
@@ -117,7 +117,7 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 		s.Value = valueOf(c)
 	}
 	if c.Repeated {
-		s.Run = object.RunAgain
+		s.Attempt = object.AttemptRetry
 	}
 	if c.TTL > 0 {
 		s.ExpiresMS = s.ModifiedMS + c.TTL.Milliseconds()
@@ -131,9 +131,9 @@ func valueOf(c *oracle.Call) []byte { return strconv.AppendInt(nil, int64(c.ID),
 func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	self := slices.Index(pl.Owners, n.id)
-	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.Extra(), W: required(c.Level, pl),
+	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.ExtraAcks(), W: required(c.Level, pl),
 		Hints: true, Sloppy: c.Level != oracle.Strict, Self: max(self, 0), Fallback: self < 0}
-	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.Keeps(n.id) || n.view.Draining(n.id)) {
+	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.IsWriter(n.id) || n.view.IsDraining(n.id)) {
 		reply(answer{outcome: oracle.Refused, text: "refused"})
 		return
 	}
@@ -185,7 +185,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 	}
 	core := quorum.NewGet(quorum.GetConfig{Owners: len(pl.Owners), Order: n.w.rng.Perm(len(nodes)), R: required(c.Level, pl), Session: n.w.contexts[c.Context]})
 	read := func(peer *node, reply func(object.Object, bool)) {
-		if pl.Keeps(peer.id) {
+		if pl.IsWriter(peer.id) {
 			reply(k.rows[peer.number], true)
 		} else {
 			reply(peer.hinted(k), true)

@@ -85,7 +85,7 @@ func (w *world) found() {
 	}
 	view := must(m.View())
 	for _, r := range m.Members {
-		r.Settled = r.Settled.With(view.PendingFor(r.ID)...)
+		r.InSync = r.InSync.With(view.PendingFor(r.ID)...)
 		m = m.With(r)
 	}
 	for _, n := range w.members() {
@@ -128,14 +128,14 @@ func (w *world) unhealed() string {
 		switch {
 		case n.cluster.Hash() != members[0].cluster.Hash():
 			return fmt.Sprintf("%v and %v have different maps", members[0], n)
-		case n.view.Draining(n.id) || len(n.view.Ring().Members()) != len(members):
+		case n.view.IsDraining(n.id) || len(n.view.Ring().Members()) != len(members):
 			return fmt.Sprintf("%v knows a member that should be gone", n)
 		case n.hasHints():
 			return fmt.Sprintf("%v has hints", n)
 		}
 		for p, keys := range w.keys {
 			pl := n.view.Placement(p)
-			if pl.Extra() > 0 {
+			if pl.ExtraAcks() > 0 {
 				return fmt.Sprintf("partition %d moves", p)
 			}
 			for _, k := range keys {

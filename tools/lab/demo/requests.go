@@ -181,7 +181,7 @@ func (c *call) actor(id, node string) string {
 // versionName formats a dot so that an actor's writes count 1, 2, 3. The ballots of a
 // linearizable key keep their numbers.
 func (c *call) versionName(actor, node string, seq uint64) string {
-	if actor != object.Accepted.String() && actor != object.Promised.String() {
+	if actor != object.AcceptedActor.String() && actor != object.PromisedActor.String() {
 		seq /= version.SeqStep
 	}
 	return fmt.Sprint(c.actor(actor, node), ":", seq)

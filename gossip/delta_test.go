@@ -35,7 +35,7 @@ func grown(t *testing.T, net *network, n, partitions int) (nodes []*node) {
 		t.Fatal(err)
 	}
 	for i, r := range m.Members {
-		m.Members[i].Settled = r.Settled.With(v.PendingFor(r.ID)...)
+		m.Members[i].InSync = r.InSync.With(v.PendingFor(r.ID)...)
 	}
 	shared := newSnapshot(m)
 	for _, d := range nodes {
@@ -53,7 +53,7 @@ func (d *node) mustRenew() {
 }
 
 // An abridged exchange ends as one of whole maps would, whatever happens on the way.
-func TestAbridgedExchange(t *testing.T) {
+func TestDeltaExchange(t *testing.T) {
 	for _, tc := range []struct {
 		name             string
 		differ, askOnly  bool
@@ -71,15 +71,15 @@ func TestAbridgedExchange(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := grown(t, newNetwork(t), smallMap+1, 16)
+				nodes := grown(t, newNetwork(t), maxSmallMapRecords+1, 16)
 				a, b := nodes[0], nodes[1]
 				if tc.differ {
 					a.mustRenew()
 					b.mustRenew()
 				}
 				offers, wholeMap := 0, 0
-				c := courier{
-					whole: exchangeFunc(func(_ context.Context, _ string, m state.Map) (state.Map, error) {
+				c := deltaExchanger{
+					full: exchangeFunc(func(_ context.Context, _ string, m state.Map) (state.Map, error) {
 						wholeMap++
 						return b.g.Merge(m)
 					}),
@@ -87,14 +87,14 @@ func TestAbridgedExchange(t *testing.T) {
 						if offers++; tc.refusal != nil {
 							return Reply{}, tc.refusal
 						}
-						r, err := b.g.answer(ctx, o, mergeOf(b.g))
+						r, err := b.g.serveOffer(ctx, o, mergeOf(b.g))
 						if offers <= tc.changes {
-							err = errors.Join(err, b.g.Advance(nodes[1+offers].self.ID, state.Leaving))
+							err = errors.Join(err, b.g.AdvanceState(nodes[1+offers].self.ID, state.Leaving))
 						}
 						return r, err
 					},
 				}
-				theirs, err := c.exchange(t.Context(), "", a.g.Map().Outlined(), tc.askOnly)
+				theirs, err := c.exchange(t.Context(), "", a.g.Map().Summarize(), tc.askOnly)
 				if err != nil || theirs.Hash() != b.g.MapHash() {
 					t.Fatalf("the answer is not the peer's map: %v", err)
 				}
@@ -110,23 +110,23 @@ func TestAbridgedExchange(t *testing.T) {
 }
 
 func TestFetchOverTheWire(t *testing.T) {
-	d := grown(t, &network{hosts: map[string]*host{}}, smallMap+1, 16)[0]
-	known := d.g.Map().Outlined()
+	d := grown(t, &network{hosts: map[string]*host{}}, maxSmallMapRecords+1, 16)[0]
+	known := d.g.Map().Summarize()
 	d.mustRenew()
 	caller, _, addr := rpctest.Pair(t, d.g.HandleOffer(mergeOf(d.g)))
-	if got, err := (Wire{caller}).Fetch(t.Context(), addr, known); err != nil || got.Hash() != d.g.MapHash() {
+	if got, err := (RPCExchanger{caller}).Fetch(t.Context(), addr, known); err != nil || got.Hash() != d.g.MapHash() {
 		t.Errorf("the answer is not the peer's map: %v", err)
 	}
 	caller.SetCluster([16]byte{0xc2})
-	if _, err := (Wire{caller}).Fetch(t.Context(), addr, known); !errors.Is(err, state.ErrForeignCluster) {
+	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), addr, known); !errors.Is(err, state.ErrForeignCluster) {
 		t.Errorf("a node of another cluster: %v", err)
 	}
 }
 
 // A cluster that announces no hashes spreads changes, takes in members and refuses older copies all the same.
-func TestRumours(t *testing.T) {
+func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const n = smallMap + 4
+		const n = maxSmallMapRecords + 4
 		net := newNetwork(t)
 		nodes := grown(t, net, n, 1024)
 		for _, d := range nodes {
@@ -159,10 +159,10 @@ func TestRumours(t *testing.T) {
 
 		last.crash()
 		last.start()
-		waittest.Eventually(t, "the restart is vouched for", last.g.isVouched, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "the restart is vouched for", last.g.isConfirmed, waittest.Within(2*time.Second))
 		last.crash()
 		last.disk = older
 		last.start()
-		waittest.Eventually(t, "the older copy stops", func() bool { return errors.Is(last.g.stopped(), ErrLostTime) }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "the older copy stops", func() bool { return errors.Is(last.g.stopped(), ErrStaleDataDir) }, waittest.Within(2*time.Second))
 	})
 }

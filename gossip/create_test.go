@@ -86,7 +86,7 @@ func (w *nursery) answer(addr string) (state.Map, error) {
 	case m.committed:
 		return state.Map{}, errNotNew
 	default:
-		return Newcomer(state.Member{ID: m.id, Weight: 100}), nil
+		return NewcomerMap(state.Member{ID: m.id, Weight: 100}), nil
 	}
 }
 
@@ -112,7 +112,7 @@ func (w *nursery) start(addr string) {
 			m.committed = yes
 		}
 		got, err := Join(ctx, JoinOptions{Addrs: w.list, Fetch: w, ID: id, Name: id.String(), RPC: addr,
-			Found: func(ctx context.Context, alone func(context.Context) error) (state.Map, error) {
+			CreateCluster: func(ctx context.Context, alone func(context.Context) error) (state.Map, error) {
 				commit(true)
 				if err := alone(ctx); err != nil {
 					commit(false)
@@ -205,8 +205,8 @@ func TestOneJoinListMakesOneCluster(t *testing.T) {
 	}
 }
 
-// TestNobodyFoundsACluster: wherever an address might be that of a member.
-func TestNobodyFoundsACluster(t *testing.T) {
+// TestNoClusterIsCreatedIfMemberMayExist: wherever an address might be that of a member.
+func TestNoClusterIsCreatedIfMemberMayExist(t *testing.T) {
 	for what, change := range map[string]func(*nursery){
 		"one does not run":             func(w *nursery) { delete(w.machines, w.list[2]) },
 		"nobody is on its own list":    func(w *nursery) { w.list = []string{"10.0.0.8:4701", "10.0.0.9:4701"} },
@@ -240,15 +240,15 @@ func TestNobodyFoundsACluster(t *testing.T) {
 	}
 }
 
-// TestSharedNames: all nodes behind a name are asked, and nobody founds a cluster on the ground of such a name.
-func TestSharedNames(t *testing.T) {
+// TestJoinHostNameWithMultipleAddresses: all nodes behind a name are asked, and nobody founds a cluster on the ground of such a name.
+func TestJoinHostNameWithMultipleAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newNursery(t, 1, 3)
 		for _, addr := range w.list {
 			w.machines[addr].up = true
 		}
 		o := JoinOptions{Addrs: []string{"starling:4701"}, Fetch: w, ID: w.machines[w.list[0]].id, Name: "n", RPC: w.list[0],
-			Found: func(context.Context, func(context.Context) error) (state.Map, error) {
+			CreateCluster: func(context.Context, func(context.Context) error) (state.Map, error) {
 				t.Error("founds a cluster")
 				return state.Map{}, errNotNew
 			}}

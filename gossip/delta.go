@@ -1,0 +1,149 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+
+	"starling/gossip/state"
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+// maxSmallMapRecords is the largest number of member records for which nodes exchange full maps and
+// broadcast their map hashes. For small clusters this is fast and cheap, but the cost of each
+// change grows with the cube of the cluster size.
+const maxSmallMapRecords = 16
+
+// isLarge reports whether m is large enough to use the protocol described under "Large clusters" in
+// the package documentation.
+func isLarge(m state.Map) bool { return len(m.Members) > maxSmallMapRecords }
+
+// maxOffers is the maximum number of round trips in a delta exchange. An exchange takes one if the
+// maps are equal, two if they differ, and one more each time the peer's map changes in between.
+const maxOffers = 4
+
+// Offer is the request in a delta exchange.
+type Offer struct {
+	Map state.Delta
+	// FetchOnly tells the peer not to merge Map, and to use it only to decide what to omit from the
+	// reply.
+	FetchOnly bool
+}
+
+// Reply is the response to an [Offer]. It carries the peer's map.
+type Reply struct {
+	Map state.Delta
+	// NeedMore is true if the offer omitted a part that the peer does not have. In that case the
+	// peer merged nothing, and Map contains only the peer's summary, from which the caller builds
+	// the next offer.
+	NeedMore bool
+}
+
+// OfferFunc sends an offer to the node at an RPC address. [RPCExchanger.Offer] is the standard
+// implementation. It must be safe for concurrent use.
+type OfferFunc func(ctx context.Context, rpcAddr string, o Offer) (Reply, error)
+
+// deltaExchanger exchanges maps, using deltas where possible to save bandwidth. Each side always
+// reconstructs the other's complete map, so callers do not depend on which form was sent.
+type deltaExchanger struct {
+	full  Exchanger
+	offer OfferFunc // may be nil
+}
+
+// exchange returns the map of the node at addr. Unless fetchOnly is set, that node merges mine
+// first.
+func (c deltaExchanger) exchange(ctx context.Context, addr string, mine *state.Summarized, fetchOnly bool) (state.Map, error) {
+	if c.offer != nil && isLarge(mine.Map) {
+		if theirs, ok, err := c.exchangeDeltas(ctx, addr, mine, fetchOnly); ok || err != nil {
+			return theirs, err
+		}
+	}
+	if fetchOnly {
+		return c.full.Exchange(ctx, addr, state.Map{Settings: mine.Map.Settings})
+	}
+	return c.full.Exchange(ctx, addr, mine.Map)
+}
+
+// exchangeDeltas performs an exchange using offers. It returns ok == false and no error if the
+// caller must fall back to sending the full map.
+func (c deltaExchanger) exchangeDeltas(ctx context.Context, addr string, mine *state.Summarized, fetchOnly bool) (theirs state.Map, ok bool, err error) {
+	o := Offer{Map: mine.HashOnly(), FetchOnly: fetchOnly}
+	if fetchOnly {
+		o.Map.Summary, o.Map.Rest.Settings = mine.Summary, mine.Map.Settings
+	}
+	for range maxOffers {
+		r, err := c.offer(ctx, addr, o)
+		switch {
+		case errors.Is(err, rpc.ErrMethod): // the peer's release does not support offers
+			return state.Map{}, false, nil
+		case err != nil:
+			return state.Map{}, false, err
+		case !r.NeedMore:
+			theirs, ok = mine.Expand(r.Map)
+			return theirs, ok, nil
+		}
+		o.Map = mine.DeltaFor(r.Map.Summary)
+	}
+	return state.Map{}, false, nil
+}
+
+// serveOffer is the receiving side of [deltaExchanger.exchangeDeltas].
+func (g *Gossip) serveOffer(ctx context.Context, o Offer, merge MergeFunc) (Reply, error) {
+	theirs := state.Map{Settings: o.Map.Rest.Settings}
+	if !o.FetchOnly {
+		mine, ok := g.current.Load().summarized, false
+		if theirs, ok = mine.Expand(o.Map); !ok {
+			return Reply{Map: state.Delta{Summary: mine.Summary}, NeedMore: true}, nil
+		}
+		if o.Map.Hash == mine.Hash {
+			// a hash-only offer has no summary, and the local map may change before the reply is
+			// built
+			o.Map.Summary = mine.Summary
+		}
+	}
+	if _, err := merge(ctx, theirs); err != nil {
+		return Reply{}, err
+	}
+	merged := g.current.Load().summarized
+	if merged.Hash == o.Map.Hash {
+		return Reply{Map: merged.HashOnly()}, nil
+	}
+	return Reply{Map: merged.DeltaFor(o.Map.Summary)}, nil
+}
+
+// HandleOffer returns the RPC handler for delta exchanges. See [HandleExchange] for full exchanges.
+func (g *Gossip) HandleOffer(merge MergeFunc) rpc.Handler {
+	return offerMethod.Handle(func(ctx context.Context, o Offer) (Reply, error) { return g.serveOffer(ctx, o, merge) })
+}
+
+// Offer implements [OfferFunc] over RPC.
+func (w RPCExchanger) Offer(ctx context.Context, addr string, o Offer) (Reply, error) {
+	r, err := offerMethod.CallAt(ctx, w.Transport, addr, ring.NodeID{}, o)
+	return r, markForeignCluster(err)
+}
+
+// Fetch returns the map of the node at addr without changing that node's map. If known is a large
+// map, the parts that both maps share are not transferred.
+func (w RPCExchanger) Fetch(ctx context.Context, addr string, known *state.Summarized) (state.Map, error) {
+	return deltaExchanger{w, w.Offer}.exchange(ctx, addr, known, true)
+}
+
+var offerMethod = rpc.NewMethod(50, "offer", rpc.Bulk, rpc.Message(codeOffer), rpc.Message(codeReply))
+
+func codeOffer(c *rpc.Codec, o *Offer) {
+	codeDelta(c, &o.Map)
+	c.Flag(6, &o.FetchOnly)
+}
+
+func codeReply(c *rpc.Codec, r *Reply) {
+	codeDelta(c, &r.Map)
+	c.Flag(6, &r.NeedMore)
+}
+
+func codeDelta(c *rpc.Codec, a *state.Delta) {
+	codeMap(c, &a.Rest)
+	c.Fixed(2, &a.Hash)
+	rpc.Packed(c, 3, &a.Summary.Members, state.MaxRecords)
+	c.Fixed(4, &a.Summary.Buckets)
+	rpc.Varints(c, 5, &a.SavedEpochs, state.MaxRecords)
+}

@@ -1,0 +1,113 @@
+package state
+
+import (
+	"github.com/cespare/xxhash/v2"
+)
+
+// Summary lists the hashes of a map's parts, so that a peer can tell which parts differ.
+type Summary struct {
+	// Members holds a hash of each member record, in map order. The hashes exclude
+	// Member.SavedEpoch, because every purge raises it in all records at once.
+	Members []uint64
+	Buckets uint64
+}
+
+// Delta is a map without the parts that the receiver already has. Each omitted record takes about
+// ten bytes.
+type Delta struct {
+	// Hash is the hash of the complete map. If it matches the receiver's map, the other fields are
+	// not needed.
+	Hash    uint64
+	Summary Summary
+	// SavedEpochs holds Member.SavedEpoch for each record.
+	SavedEpochs []uint64
+	// Rest holds the settings and all parts that were not omitted.
+	Rest Map
+}
+
+// Summarized is a map with its precomputed hash and summary. It is created by [Map.Summarize] and
+// must not be modified.
+type Summarized struct {
+	Map     Map
+	Hash    uint64
+	Summary Summary
+}
+
+// Summarize computes the hash of the map and of each of its parts.
+func (m Map) Summarize() *Summarized {
+	scratch := m.Buckets.Append(nil)
+	summary := Summary{Members: make([]uint64, len(m.Members)), Buckets: xxhash.Sum64(scratch)}
+	for i, r := range m.Members {
+		r.SavedEpoch = 0
+		scratch = r.append(scratch[:0])
+		summary.Members[i] = xxhash.Sum64(scratch)
+	}
+	return &Summarized{Map: m, Hash: m.Hash(), Summary: summary}
+}
+
+// HashOnly returns a delta that contains only the map's hash. It suffices for a receiver that has
+// the same map.
+func (o *Summarized) HashOnly() Delta { return Delta{Hash: o.Hash} }
+
+// DeltaFor returns a delta that omits the parts listed in the receiver's summary.
+func (o *Summarized) DeltaFor(theirs Summary) Delta {
+	a := Delta{Hash: o.Hash, Summary: o.Summary, SavedEpochs: make([]uint64, len(o.Map.Members)), Rest: o.Map}
+	a.Rest.Members = nil
+	known := theirs.positions()
+	for i, r := range o.Map.Members {
+		a.SavedEpochs[i] = r.SavedEpoch
+		if _, ok := known[o.Summary.Members[i]]; !ok {
+			a.Rest.Members = append(a.Rest.Members, r)
+		}
+	}
+	if theirs.Buckets == o.Summary.Buckets {
+		a.Rest.Buckets = nil
+	}
+	return a
+}
+
+// Expand reconstructs the sender's exact map from a delta. It returns false if o lacks a part that
+// the delta omits. If a.Rest is valid, the result passes the same checks as a map from [Decode].
+// The result shares memory with o and a.
+func (o *Summarized) Expand(a Delta) (Map, bool) {
+	if a.Hash == o.Hash {
+		return o.Map, true
+	}
+	if len(a.SavedEpochs) == 0 || len(a.SavedEpochs) != len(a.Summary.Members) {
+		return Map{}, false
+	}
+	m := a.Rest
+	if a.Summary.Buckets == o.Summary.Buckets {
+		m.Buckets = o.Map.Buckets
+	}
+	m.Members = make([]Member, 0, len(a.SavedEpochs))
+	own, sent := o.Summary.positions(), a.Rest.Summarize().Summary.positions()
+	for i, hash := range a.Summary.Members {
+		var r Member
+		if at, ok := own[hash]; ok {
+			r = o.Map.Members[at]
+		} else if at, ok := sent[hash]; ok {
+			r = a.Rest.Members[at]
+		} else {
+			return Map{}, false
+		}
+		if i > 0 && m.Members[i-1].ID.Compare(r.ID) >= 0 {
+			return Map{}, false
+		}
+		r.SavedEpoch = a.SavedEpochs[i]
+		m.Members = append(m.Members, r.normalized())
+	}
+	if m.checkLimits() != nil || m.Hash() != a.Hash {
+		return Map{}, false
+	}
+	return m, true
+}
+
+// positions returns a map from each record's hash to its index.
+func (o Summary) positions() map[uint64]int {
+	at := make(map[uint64]int, len(o.Members))
+	for i, hash := range o.Members {
+		at[hash] = i
+	}
+	return at
+}
