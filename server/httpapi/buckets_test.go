@@ -301,14 +301,14 @@ func TestARequestOverADrop(t *testing.T) {
 		t.Errorf("the put was %+v, then %+v", first, second)
 	}
 	f.kv.onGet = func(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
-		if req.Bucket == "b~1" {
+		if req.Bucket == "b~1" || req.Bucket == "b~2" { // The bucket is dropped twice in a row.
 			b.drop("b")
 			return coordinator.GetResult{}, gone
 		}
 		return coordinator.GetResult{Required: 2, Received: 2}, nil
 	}
 	f.do("GET", "/v1/buckets/b/keys/k", "").want(404)
-	if got := f.kv.lastGet().Bucket; got != "b~2" {
+	if got := f.kv.lastGet().Bucket; got != "b~3" {
 		t.Errorf("bucket %q was read at last", got)
 	}
 	// Once: this node does not learn what the bucket is called now.

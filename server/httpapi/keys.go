@@ -228,7 +228,8 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 			}
 			done <- w
 		}()
-		if w.res, w.err = work(ctx); s.moved(q, w.err) {
+		w.res, w.err = work(ctx)
+		for s.moved(q, w.err) { // Concurrent declarations can start several incarnations in a row.
 			w.res, w.err = work(ctx)
 		}
 		w.panicked = false

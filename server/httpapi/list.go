@@ -154,7 +154,7 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 		})
 	}
 	page, err := list()
-	if s.moved(q.keyRequest, err) {
+	for s.moved(q.keyRequest, err) {
 		page, err = list()
 	}
 	if err != nil {

@@ -96,7 +96,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 			t.Errorf("%s left a trace: %s", all[used], e)
 		}
 		// Declared anew, at the node that was away, and asked of another.
-		c.do(200, "PUT", away, "/v1/buckets/b", `{"consistency":"all","ttl":"1h"}`)
+		c.do(200, "PUT", away, "/v1/buckets/b?confirm=b", `{"consistency":"all","ttl":"1h"}`)
 		a = c.do(200, "GET", live[0], "/v1/buckets/b", "")
 		var b struct {
 			Declared    bool

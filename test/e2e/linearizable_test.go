@@ -64,7 +64,7 @@ func onlyAnEmptyBucketBecomesLinearizable(t *testing.T, c *cluster) {
 	c.do(400, "PUT", 2, "/v1/buckets/b", `{"conflicts":"linearizable","w":1}`)
 	c.do(200, "PUT", 2, "/v1/buckets/b", linearizable)
 	c.do(204, "PUT", 1, key, "v", "If-None-Match", "*")
-	c.do(200, "PUT", 3, "/v1/buckets/b", `{"conflicts":"linearizable","max_value_bytes":1000}`)
+	c.do(200, "PUT", 3, "/v1/buckets/b?confirm=b", `{"conflicts":"linearizable","max_value_bytes":1000}`)
 	c.do(409, "PUT", 3, "/v1/buckets/b", `{"conflicts":"lww"}`)
 	c.do(200, "GET", 4, key, "")
 }
