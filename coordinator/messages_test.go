@@ -322,7 +322,7 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("copy of nothing", inspect, tag(1, protowire.BytesType, 0), "field 1 has an explicit zero value")
 	refuses("bad vector", inspect, held(text(1, "\x01")), "field 1")
 	refuses("empty version vector must be omitted", inspect, held(text(1, "\x00")), "field 1 has an explicit zero value")
-	refuses("trailing bytes after the version vector", inspect, held(text(1, string(append(version.AppendVector(nil, testVector), 0)))), "1 trailing bytes after the version vector")
+	refuses("bytes after the vector", inspect, held(text(1, string(append(version.AppendVector(nil, testVector), 0)))), "1 bytes after the vector")
 	refuses("too many siblings", inspect, held(bytes.Repeat(text(3, string(dot)), object.MaxSiblings+1)), "more than 65536 times")
 	refuses("sibling has no dot", inspect, sibling(tag(2, protowire.VarintType, 1)), "without a dot")
 	refuses("empty sibling", inspect, held(tag(3, protowire.BytesType, 0)), "without a dot")

@@ -21,7 +21,7 @@ func TestPropertiesValidate(t *testing.T) {
 		{Properties{Level: "three"}, ""},
 		{Properties{Level: "quorum"}, ""},
 		{Properties{Mode: datatype.Mode(9)}, "conflicts mode(9)"},
-		{Properties{Level: "any"}, `consistency "any": one,`},
+		{Properties{Level: "any"}, `consistency "any": must be one,`},
 		{Properties{R: MaxReplicas + 1}, "r 256, w 0: each must be at most 255"},
 		{Properties{W: MaxReplicas + 1}, "r 0, w 256: each must be at most 255"},
 		{Properties{TTL: MinTTL - 1}, "ttl 999.999999ms: must be from 1s to"},
