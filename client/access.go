@@ -17,9 +17,10 @@ import (
 	"time"
 )
 
-// LoadTLS configures TLS from a directory such as "starling cert client" writes. ca.crt holds
-// the CAs to trust. If there are tls.crt and tls.key, the client authenticates with them; they
-// are read again for each new connection, so they can be renewed while it runs.
+// LoadTLS builds a TLS configuration from a directory in the layout that "starling cert client"
+// writes. The file ca.crt holds the trusted CAs. If tls.crt and tls.key exist, the client
+// authenticates with them. They are reloaded for each new connection, so they can be renewed
+// without a restart.
 func LoadTLS(dir string) (*tls.Config, error) {
 	caFile, certFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "tls.crt")
 	cas, err := os.ReadFile(caFile)
@@ -28,7 +29,7 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: x509.NewCertPool()}
 	if !config.RootCAs.AppendCertsFromPEM(cas) {
-		return nil, fmt.Errorf("client: %s holds no certificate in PEM format", caFile)
+		return nil, fmt.Errorf("client: %s contains no PEM certificate", caFile)
 	}
 	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
 		return config, nil
@@ -42,17 +43,18 @@ func LoadTLS(dir string) (*tls.Config, error) {
 		return err
 	}
 	if err := load(); err != nil {
-		return nil, fmt.Errorf("client: the certificate in %s: %w", dir, err)
+		return nil, fmt.Errorf("client: load certificate from %s: %w", dir, err)
 	}
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		_ = load() // halfway through a renewal the two files do not match, and the last pair serves
+		// The two files do not match halfway through a renewal. Keep using the last valid pair.
+		_ = load()
 		return last.Load(), nil
 	}
 	return config, nil
 }
 
-// SetToken has the client authenticate with another token from now on, without interrupting
-// any call. The endpoints must be https.
+// SetToken replaces the token that the client authenticates with. Calls in progress are not
+// interrupted. The endpoints must use https.
 func (c *Client) SetToken(token string) {
 	header := "Bearer " + token
 	c.authorization.Store(&header)
@@ -66,31 +68,33 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	return c.http.Do(req)
 }
 
-// Right is something that a user may be allowed to do.
+// Right is a permission that can be granted to a user.
 type Right string
 
-// The rights. The first four are granted on keys, and none of them implies another.
+// The rights that can be granted. The first four apply to keys, and none of them implies another.
 const (
 	RightRead   Right = "read"
 	RightWrite  Right = "write"
 	RightDelete Right = "delete"
 	RightList   Right = "list"
-	// RightOperate covers status, metrics, hints and repair, but no key or value.
+	// RightOperate gives access to status, metrics, hints and repair, but not to keys or values.
 	RightOperate Right = "operate"
-	// RightAdmin covers everything.
+	// RightAdmin allows every operation.
 	RightAdmin Right = "admin"
 )
 
 // Grant gives a user one right.
 type Grant struct {
 	Right Right `json:"right"`
-	// Bucket is a name, or the beginning of names followed by *. It is empty for operate and admin.
+	// Bucket is a bucket name, or a name prefix followed by "*". It is empty for RightOperate and
+	// RightAdmin.
 	Bucket string `json:"bucket,omitempty"`
 	// Prefix limits the right to the keys that begin with it.
 	Prefix string `json:"prefix,omitempty"`
 }
 
-// Scope is BUCKET or BUCKET/PREFIX, and empty for a right that is not about keys.
+// Scope returns the grant's scope as BUCKET or BUCKET/PREFIX. It returns "" for a right that does
+// not apply to keys.
 func (g Grant) Scope() string {
 	if g.Prefix == "" {
 		return g.Bucket
@@ -98,7 +102,7 @@ func (g Grant) Scope() string {
 	return g.Bucket + "/" + g.Prefix
 }
 
-// String is the right and its scope, as the command line takes them.
+// String formats the right and its scope in the syntax of the command line.
 func (g Grant) String() string {
 	if g.Bucket == "" {
 		return string(g.Right)
@@ -106,60 +110,65 @@ func (g Grant) String() string {
 	return string(g.Right) + " " + g.Scope()
 }
 
-// ParseGrant is the inverse of [Grant.String]. It checks nothing.
+// ParseGrant is the inverse of [Grant.String]. It does not validate its input.
 func ParseGrant(s string) Grant {
 	right, scope, _ := strings.Cut(s, " ")
 	bucket, prefix, _ := strings.Cut(scope, "/")
 	return Grant{Right(right), bucket, prefix}
 }
 
-// Spread says how far a change of users, tokens, revocations or gossip keys has got.
-type Spread struct {
-	// Pending names the members that have not confirmed it. Each learns of it within seconds of
-	// reaching another. All other members obey it already.
+// Propagation reports which members have yet to receive a change to users, tokens, revocations or
+// gossip keys.
+type Propagation struct {
+	// Pending names the members that have not confirmed the change. Each of them receives it within
+	// seconds of reaching another member. All other members already enforce it.
 	Pending []string `json:"pending,omitempty"`
 }
 
-// FirstAdmin is the user that every cluster begins with. It has no password and no token.
+// FirstAdmin is the name of the user that exists in every new cluster. It initially has no password
+// and no token.
 const FirstAdmin = "admin"
 
-// User is a person or a program that the cluster knows.
+// User is an account for a person or a program.
 type User struct {
 	Name        string  `json:"name"`
 	HasPassword bool    `json:"has_password"`
 	Grants      []Grant `json:"grants"`
-	Spread
+	Propagation
 }
 
 // Token describes a bearer token.
 type Token struct {
-	// ID names the token in lists, revocations and the audit log. It is no secret.
+	// ID identifies the token in listings, revocations and the audit log. It is not secret.
 	ID      string `json:"id"`
 	User    string `json:"user"`
 	Note    string `json:"note,omitempty"`
 	Created Time   `json:"created"`
 	Expires Time   `json:"expires"`
-	// Secret is the token itself. It is set only in the answer that creates it: the cluster keeps a hash.
+	// Secret is the bearer token itself. It is set only in the result of [Client.CreateToken],
+	// because the cluster stores only its hash.
 	Secret string `json:"token,omitempty"`
-	Spread
+	Propagation
 }
 
-// Session says who a node takes the caller for.
+// Session describes the caller's identity and permissions, as determined by one node.
 type Session struct {
-	// Security is the node's level: off, accept, prefer or require.
+	// Security is the node's security level: "off", "accept", "prefer" or "require".
 	Security string `json:"security"`
-	// User is empty for a caller without credentials, which only the level require refuses.
+	// User is empty if the caller sent no credentials. Such callers are rejected only at the level
+	// "require".
 	User string `json:"user,omitempty"`
-	// Method is token, password, certificate or session.
+	// Method is the authentication method: "token", "password", "certificate" or "session".
 	Method string  `json:"method,omitempty"`
 	Grants []Grant `json:"grants"`
-	// Expires is when the token or the session does.
+	// Expires is the expiry time of the token or session.
 	Expires Time `json:"expires,omitzero"`
-	// AgeSeconds is how long ago the node last compared its users and revocations with a majority of the members.
+	// AgeSeconds is the time since the node last synchronized its users and revocations with a
+	// majority of the members.
 	AgeSeconds int64 `json:"age_seconds"`
 }
 
-// Revocation bars every certificate of one key.
+// Revocation records that all certificates for one public key are revoked.
 type Revocation struct {
 	// Fingerprint is the SHA-256 of the public key, 64 hex digits.
 	Fingerprint string `json:"fingerprint"`
@@ -170,17 +179,18 @@ type Revocation struct {
 type GossipKey struct {
 	ID      string `json:"id"`
 	Created Time   `json:"created"`
-	// Primary marks the key that encrypts. The others are only accepted.
+	// Primary is set for the key that encrypts outgoing messages. The other keys are used only to
+	// decrypt.
 	Primary bool `json:"primary"`
 }
 
 // Keyring lists the gossip keys, the primary first.
 type Keyring struct {
 	Keys []GossipKey `json:"keys"`
-	Spread
+	Propagation
 }
 
-// UsersDocument lists users by name.
+// UsersDocument lists users, sorted by name.
 type UsersDocument struct {
 	Users []User `json:"users"`
 }
@@ -195,97 +205,104 @@ type RevocationsDocument struct {
 	Revocations []Revocation `json:"revocations"`
 }
 
-// Session asks who the client is taken for, and what it may do.
+// Session returns the identity and permissions of the client's credentials.
 func (c *Client) Session(ctx context.Context) (*Session, error) {
-	return ask[Session](ctx, c, accessCall("session", http.MethodGet, nil, "session"))
+	return callJSON[Session](ctx, c, newAccessCall("session", http.MethodGet, nil, "session"))
 }
 
-// Users lists all users. Like the other calls about users, tokens and certificates, it needs [RightAdmin].
+// Users lists all users. Like the other methods that manage users, tokens and certificates, it
+// requires [RightAdmin].
 func (c *Client) Users(ctx context.Context) (*UsersDocument, error) {
-	return ask[UsersDocument](ctx, c, accessCall("users", http.MethodGet, nil, "users"))
+	return callJSON[UsersDocument](ctx, c, newAccessCall("users", http.MethodGet, nil, "users"))
 }
 
-// CreateUser adds a user without rights or credentials. One that exists stays as it is.
+// CreateUser adds a user with no rights or credentials. If the user already exists, it is left
+// unchanged.
 func (c *Client) CreateUser(ctx context.Context, name string) (*User, error) {
-	return ask[User](ctx, c, accessCall("create-user", http.MethodPut, nil, "users", name))
+	return callJSON[User](ctx, c, newAccessCall("create-user", http.MethodPut, nil, "users", name))
 }
 
-// RemoveUser ends a user with its grants, password, tokens, sessions and certificates. None of
-// them returns if the name is used again.
-func (c *Client) RemoveUser(ctx context.Context, name string) (*Spread, error) {
-	return ask[Spread](ctx, c, accessCall("remove-user", http.MethodDelete, nil, "users", name).confirm(name))
+// RemoveUser deletes a user and revokes the user's grants, password, tokens, sessions and
+// certificates. They stay revoked if a user of the same name is created later.
+func (c *Client) RemoveUser(ctx context.Context, name string) (*Propagation, error) {
+	return callJSON[Propagation](ctx, c, newAccessCall("remove-user", http.MethodDelete, nil, "users", name).confirm(name))
 }
 
-// SetPassword sets a password of 12 to 256 bytes, and ends the sessions of the old one. Users
-// who authenticate with their password may change it themselves.
+// SetPassword sets a user's password, which must be 12 to 256 bytes long, and ends the sessions
+// that were opened with the old password. Users who authenticate with a password may change their
+// own.
 func (c *Client) SetPassword(ctx context.Context, user, password string) (*User, error) {
-	return ask[User](ctx, c, accessCall("set-password", http.MethodPut, map[string]any{"password": password}, "users", user, "password"))
+	return callJSON[User](ctx, c, newAccessCall("set-password", http.MethodPut, map[string]any{"password": password}, "users", user, "password"))
 }
 
-// RemovePassword ends a user's password and its sessions.
+// RemovePassword removes a user's password and ends the sessions that were opened with it.
 func (c *Client) RemovePassword(ctx context.Context, user string) (*User, error) {
-	return ask[User](ctx, c, accessCall("remove-password", http.MethodDelete, nil, "users", user, "password").confirm(user))
+	return callJSON[User](ctx, c, newAccessCall("remove-password", http.MethodDelete, nil, "users", user, "password").confirm(user))
 }
 
-// Grant gives a user rights: all of them, or after an error none.
+// Grant gives rights to a user. It applies either all of the grants or none.
 func (c *Client) Grant(ctx context.Context, user string, grants ...Grant) (*User, error) {
-	return ask[User](ctx, c, accessCall("grant", http.MethodPost, map[string]any{"grants": grants}, "users", user, "grant"))
+	return callJSON[User](ctx, c, newAccessCall("grant", http.MethodPost, map[string]any{"grants": grants}, "users", user, "grant"))
 }
 
-// Revoke takes grants back, exactly as they were given. It wins against a concurrent [Client.Grant].
+// Revoke removes grants from a user. Each must exactly match a grant that was given. A revocation
+// takes precedence over a concurrent [Client.Grant].
 func (c *Client) Revoke(ctx context.Context, user string, grants ...Grant) (*User, error) {
-	return ask[User](ctx, c, accessCall("revoke", http.MethodPost, map[string]any{"grants": grants}, "users", user, "revoke"))
+	return callJSON[User](ctx, c, newAccessCall("revoke", http.MethodPost, map[string]any{"grants": grants}, "users", user, "revoke"))
 }
 
 // Tokens lists the tokens that are not revoked, including those that expired within the last week.
 func (c *Client) Tokens(ctx context.Context) (*TokensDocument, error) {
-	return ask[TokensDocument](ctx, c, accessCall("tokens", http.MethodGet, nil, "tokens"))
+	return callJSON[TokensDocument](ctx, c, newAccessCall("tokens", http.MethodGet, nil, "tokens"))
 }
 
-// CreateToken makes a token with a user's rights, for a second up to ten years. If an answer is
-// lost, the retry makes another token; nobody knows the first, and it expires like any other.
+// CreateToken creates a token that has the user's rights. The lifetime must be between one second
+// and ten years. If a response is lost, the retry creates a second token. The secret of the first
+// is never revealed, and that token expires normally.
 func (c *Client) CreateToken(ctx context.Context, user string, lifetime time.Duration, note string) (*Token, error) {
 	body := map[string]any{"user": user, "seconds": int64(lifetime / time.Second), "note": note}
-	return ask[Token](ctx, c, accessCall("create-token", http.MethodPost, body, "tokens"))
+	return callJSON[Token](ctx, c, newAccessCall("create-token", http.MethodPost, body, "tokens"))
 }
 
-// RevokeToken ends a token and its sessions. It takes the [Token.ID], or the token itself, of
-// which only the ID is sent.
-func (c *Client) RevokeToken(ctx context.Context, id string) (*Spread, error) {
+// RevokeToken revokes a token and ends the sessions that were opened with it. The argument is
+// either the [Token.ID] or the token itself. In both cases only the ID is sent.
+func (c *Client) RevokeToken(ctx context.Context, id string) (*Propagation, error) {
 	if rest, ok := strings.CutPrefix(id, TokenPrefix); ok {
 		id, _, _ = strings.Cut(rest, "_")
 	}
-	return ask[Spread](ctx, c, accessCall("revoke-token", http.MethodDelete, nil, "tokens", id).confirm(id))
+	return callJSON[Propagation](ctx, c, newAccessCall("revoke-token", http.MethodDelete, nil, "tokens", id).confirm(id))
 }
 
-// TokenPrefix begins every token, so that scanners can find one that has leaked.
+// TokenPrefix is the prefix of every token. It lets secret scanners detect leaked tokens.
 const TokenPrefix = "starling_"
 
 // Revocations lists the revoked certificates.
 func (c *Client) Revocations(ctx context.Context) (*RevocationsDocument, error) {
-	return ask[RevocationsDocument](ctx, c, accessCall("revocations", http.MethodGet, nil, "revocations"))
+	return callJSON[RevocationsDocument](ctx, c, newAccessCall("revocations", http.MethodGet, nil, "revocations"))
 }
 
-// RevokeCertificate bars a client's or a node's certificate for good; see [Revocation].
-func (c *Client) RevokeCertificate(ctx context.Context, fingerprint string) (*Spread, error) {
-	return ask[Spread](ctx, c, accessCall("revoke-certificate", http.MethodPut, nil, "revocations", fingerprint).confirm(fingerprint))
+// RevokeCertificate permanently revokes a client or node certificate. See [Revocation] for the
+// format of the fingerprint.
+func (c *Client) RevokeCertificate(ctx context.Context, fingerprint string) (*Propagation, error) {
+	return callJSON[Propagation](ctx, c, newAccessCall("revoke-certificate", http.MethodPut, nil, "revocations", fingerprint).confirm(fingerprint))
 }
 
 // GossipKeys describes the keys that encrypt gossip.
 func (c *Client) GossipKeys(ctx context.Context) (*Keyring, error) {
-	return ask[Keyring](ctx, c, accessCall("gossip-keys", http.MethodGet, nil, "cluster", "keys"))
+	return callJSON[Keyring](ctx, c, newAccessCall("gossip-keys", http.MethodGet, nil, "cluster", "keys"))
 }
 
-// RotateGossipKey replaces all gossip keys with a new one while the cluster serves.
+// RotateGossipKey replaces all gossip keys with a new key. The cluster keeps serving requests
+// during the rotation.
 func (c *Client) RotateGossipKey(ctx context.Context) (*Keyring, error) {
-	return ask[Keyring](ctx, c, accessCall("rotate-gossip-key", http.MethodPost, nil, "cluster", "keys"))
+	return callJSON[Keyring](ctx, c, newAccessCall("rotate-gossip-key", http.MethodPost, nil, "cluster", "keys"))
 }
 
-// accessTimeout is how long a node may take to tell the others of a change.
+// accessTimeout is how long a node may take to propagate an access change to the other members.
 const accessTimeout = 8 * time.Second
 
-// accessCall is a request for the path below /v1 that has these segments.
-func accessCall(op, method string, body map[string]any, segments ...string) *call {
+// newAccessCall builds a request for the path made of "/v1" and the given segments.
+func newAccessCall(op, method string, body map[string]any, segments ...string) *call {
 	k := &call{op: op, method: method, path: "/v1", rawPath: "/v1"}
 	for _, s := range segments {
 		k.path, k.rawPath = k.path+"/"+s, k.rawPath+"/"+url.PathEscape(s)
@@ -294,7 +311,7 @@ func accessCall(op, method string, body map[string]any, segments ...string) *cal
 		k.write, k.timeout = true, accessTimeout
 	}
 	if body != nil {
-		k.body, _ = json.Marshal(body) // strings and numbers cannot fail
+		k.body, _ = json.Marshal(body) // Marshaling strings and numbers cannot fail.
 	}
 	return k
 }

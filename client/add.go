@@ -10,43 +10,44 @@ import (
 )
 
 const (
-	// countedOnceFor is how long a cluster knows an increment for certain when it
-	// comes again, from when the first attempt began.
-	countedOnceFor = 30 * time.Minute
-	// maxAddTimeout is the longest deadline that a server takes for an increment.
+	// dedupWindow is how long after the start of its first attempt the cluster is guaranteed to
+	// recognize a retried increment.
+	dedupWindow = 30 * time.Minute
+	// maxAddTimeout is the longest timeout that a server accepts for an increment.
 	maxAddTimeout = 10 * time.Second
 )
 
-// AddOptions refine a [Client.Add]. Nil and the zero value are quorum writes.
+// AddOptions configures [Client.Add]. Nil or the zero value selects a quorum write.
 type AddOptions struct {
-	// Consistency of the write; R and PR do not apply.
+	// Consistency is the consistency of the write. R and PR are ignored.
 	Consistency Consistency
-	// Timeout is the deadline given to the server, 10 s at most.
-	// 0: Options.AttemptTimeout, or 10 s if that is longer.
+	// Timeout is the server-side timeout, at most 10 s. Zero selects Options.AttemptTimeout, capped
+	// at 10 s.
 	Timeout time.Duration
-	// TTL, when not 0, is how long the counter lives from now on.
+	// TTL, if not zero, makes the counter expire this long after the increment.
 	TTL time.Duration
-	// IdempotencyKey names this increment. Two with the same key and delta are
-	// one, if the second has ended within 30 minutes of when the first began. Empty:
-	// drawn at random, one for all attempts of this call.
+	// IdempotencyKey identifies the increment. Two increments with the same key and delta are
+	// counted once, provided that the second ends within 30 minutes of the start of the first. If
+	// it is empty, the client generates a random key and uses it for all attempts of this call.
 	IdempotencyKey string
 }
 
-// Counted is what an increment answered.
-type Counted struct {
-	Written
-	// Value is what the counter is where the increment was taken: others may have
-	// been made elsewhere that are not in it yet.
+// AddResult is the result of a successful [Client.Add].
+type AddResult struct {
+	WriteResult
+	// Value is the value of the counter on the node that applied the increment. It may not yet
+	// include increments that were applied on other nodes.
 	Value int64
 }
 
-// Add adds to a counter, in a bucket with conflicts "counter": all increments
-// count, from wherever they come, each once. A counter that is not there begins
-// at 0. An attempt is repeated only where the cluster still knows the increment
-// for certain: none begins that could end later than 30 minutes after the first began,
-// whatever the context allows. After an error for which [MaybeApplied] holds
-// nobody knows whether it counts.
-func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *AddOptions) (*Counted, error) {
+// Add adds delta to a counter in a bucket whose conflict mode is "counter". Every increment is
+// counted exactly once, whichever node receives it. A counter that does not exist starts at 0.
+//
+// Add retries only while the cluster is guaranteed to recognize the increment as a duplicate.
+// Regardless of the deadline of ctx, it starts no attempt that could end more than 30 minutes after
+// the first attempt started. If [MaybeApplied] is true for the returned error, it is unknown
+// whether the increment was counted.
+func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *AddOptions) (*AddResult, error) {
 	if o == nil {
 		o = &AddOptions{}
 	}
@@ -54,15 +55,15 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 	if err != nil {
 		return nil, err
 	}
-	timeout, until := c.addBounds(o.Timeout)
-	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, timeout, o.TTL); err != nil {
+	timeout, until := c.addTimeouts(o.Timeout)
+	if err := k.setParams(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, timeout, o.TTL); err != nil {
 		return nil, err
 	}
-	k.path, k.rawPath, k.until = k.path+"/add", k.rawPath+"/add", until
+	k.path, k.rawPath, k.retryUntil = k.path+"/add", k.rawPath+"/add", until
 	k.body = strconv.AppendInt([]byte(`{"delta":`), delta, 10)
 	k.body = append(k.body, '}')
 	k.header.Set("Content-Type", "application/json")
-	k.idempotent(o.IdempotencyKey)
+	k.setIdempotencyKey(o.IdempotencyKey)
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
@@ -71,16 +72,16 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 		Value *int64 `json:"value"`
 	}
 	if err := json.Unmarshal(a.body, &doc); err != nil || doc.Value == nil {
-		return nil, &Error{Op: k.op, Bucket: bucket, Key: key, Attempts: 1, MaybeApplied: true, Err: fmt.Errorf("%w: no count in it", errBadAnswer)}
+		return nil, &Error{Op: k.op, Bucket: bucket, Key: key, Attempts: 1, MaybeApplied: true, Err: fmt.Errorf("%w: counter value is missing", errMalformedResponse)}
 	}
-	return &Counted{Written: *a.written(), Value: *doc.Value}, nil
+	return &AddResult{WriteResult: *a.writeResult(), Value: *doc.Value}, nil
 }
 
-// addBounds are the deadline given to the server with each attempt, and the time
-// until which one may begin, so that even the last ends in time.
-func (c *Client) addBounds(asked time.Duration) (timeout, until time.Duration) {
-	if timeout = asked; timeout == 0 {
+// addTimeouts returns the server-side timeout for each attempt of an increment, and the latest time
+// at which an attempt may start so that it still ends within dedupWindow.
+func (c *Client) addTimeouts(requested time.Duration) (timeout, retryUntil time.Duration) {
+	if timeout = requested; timeout == 0 {
 		timeout = min(c.opts.AttemptTimeout, maxAddTimeout)
 	}
-	return timeout, c.now() + countedOnceFor - timeout
+	return timeout, c.now() + dedupWindow - timeout
 }

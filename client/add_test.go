@@ -29,7 +29,7 @@ func TestAdd(t *testing.T) {
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
 	n, err := c.Add(t.Context(), "b", "a/b", -9223372036854775808, &AddOptions{
 		Consistency: Consistency{Level: All, R: 9, W: 2, PR: 9, PW: 1, Strict: true}, TTL: time.Hour, IdempotencyKey: "click 7"})
-	want := &Counted{Written: Written{Context: "seen", Replicas: "acked=2 hinted=0 required=2"}, Value: 9223372036854775807}
+	want := &AddResult{WriteResult: WriteResult{Context: "seen", Replicas: "acked=2 hinted=0 required=2"}, Value: 9223372036854775807}
 	if err != nil || !reflect.DeepEqual(n, want) {
 		t.Fatalf("%+v, %v, want %+v", n, err, want)
 	}
@@ -58,7 +58,7 @@ func second[T any](_ T, err error) error { return err }
 
 // The attempts of one Add are one increment, and none begins that may end after
 // the cluster has forgotten the first.
-func TestAddIsRepeatedInTime(t *testing.T) {
+func TestAddRetriesWithinDedupWindow(t *testing.T) {
 	for _, tt := range []struct {
 		attempt, timeout, last time.Duration
 	}{

@@ -17,44 +17,43 @@ import (
 )
 
 const (
-	longestBackoff = 2 * time.Second
-	// maxProblemBytes bounds the body of an error answer.
+	maxBackoff = 2 * time.Second
+	// maxProblemBytes limits the body size of an error response.
 	maxProblemBytes = 64 << 10
-	// deadlineSlack is how much longer than the server's own deadline an
-	// attempt waits for the answer that says what became of the request.
+	// deadlineSlack is how long an attempt waits beyond the server-side timeout, so that the server
+	// has time to report the outcome of the request.
 	deadlineSlack = 500 * time.Millisecond
 )
 
-// answer is a whole response.
-type answer struct {
-	status int
-	header http.Header
-	body   []byte
-	closes bool // its connection has ended
+// response is an HTTP response whose body has been read in full.
+type response struct {
+	status     int
+	header     http.Header
+	body       []byte
+	connClosed bool // The server closed the connection after this response.
 }
 
-// outcome is what one attempt came to: an answer that ends the call, or an
-// error.
+// outcome is the result of one attempt: either a response that completes the call, or an error.
 type outcome struct {
-	answer *answer
-	err    error
-	// maybe is set when a write may have taken effect.
-	maybe bool
-	// again is set when another attempt may fare better.
-	again bool
-	// pause is the least time before that attempt, wherever it goes.
-	pause time.Duration
-	// quick is set when the fault may be the endpoint's alone: with another
-	// endpoint at hand there is nothing to wait for.
-	quick bool
-	// silent is set when no answer came.
-	silent bool
+	resp *response
+	err  error
+	// maybeApplied is set if a write may have taken effect.
+	maybeApplied bool
+	// retryable is set if another attempt may succeed.
+	retryable bool
+	// minDelay is the minimum delay before the next attempt, on any endpoint.
+	minDelay time.Duration
+	// failover is set if the failure may be specific to this endpoint. If another endpoint is
+	// available, the retry goes there without a delay.
+	failover bool
+	// noResponse is set if no response was received.
+	noResponse bool
 }
 
-// do sends a request until an attempt ends it, within the bounds of the
-// context, the time and the number of attempts.
-func (c *Client) do(ctx context.Context, k *call) (*answer, error) {
-	if c.life.Err() != nil {
+// do sends a request and retries it until an attempt gives a final result, ctx ends, the call times
+// out, or the attempts are used up.
+func (c *Client) do(ctx context.Context, k *call) (*response, error) {
+	if c.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
 	if err := k.checkHeader(); err != nil {
@@ -65,49 +64,50 @@ func (c *Client) do(ctx context.Context, k *call) (*answer, error) {
 		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, k.timeout+deadlineSlack))
 		defer cancel()
 	}
-	c.refresh()
+	c.maybeRefreshRing()
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
-	hash, turn := keyHash(k.bucket, k.key), c.turn.Add(1)-1
+	hash, rotation := keyHash(k.bucket, k.key), c.rotation.Add(1)-1
 	var tried []*endpoint
-	heard := false // an answer says more than the silence of other nodes
+	// An error response is more informative than a later connection failure, so it is kept.
+	gotResponse := false
 	for {
-		// A put prefers the first owner, so that one replica mints a key's
-		// dots and its vector stays short; reads spread over all owners.
-		e, _ := c.routesOf(k).pick(hash, turn, !k.write, tried, c.now())
+		// Writes prefer the first owner, so that a single replica assigns the key's dots and the
+		// version vector stays short. Reads are spread over all owners.
+		e, _ := c.routesFor(k).pick(hash, rotation, !k.write, tried, c.now())
 		start := c.now()
 		out := c.attempt(ctx, k, e)
-		if out.maybe && k.began == 0 {
+		if out.maybeApplied && k.began == 0 {
 			k.began = start
 		}
 		fail.Attempts++
-		// A refusal settles the earlier attempts too.
-		fail.MaybeApplied = (fail.MaybeApplied || out.maybe) && !errors.Is(out.err, ErrConditionFailed)
+		// A failed condition proves that the earlier attempts were not applied either.
+		fail.MaybeApplied = (fail.MaybeApplied || out.maybeApplied) && !errors.Is(out.err, ErrConditionFailed)
 		if out.err == nil {
-			return out.answer, nil
+			return out.resp, nil
 		}
 		if errors.Is(out.err, ErrNotFound) {
 			return nil, out.err
 		}
-		if !out.silent || !heard {
+		if !out.noResponse || !gotResponse {
 			fail.Err = out.err
 		}
-		heard = heard || !out.silent
+		gotResponse = gotResponse || !out.noResponse
 		tried = append(tried, e)
-		if !out.again || fail.Attempts >= c.opts.Attempts || !c.pause(ctx, k, turn, tried, out) || c.late(k) {
+		if !out.retryable || fail.Attempts >= c.opts.Attempts || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
 			break
 		}
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(fail.Err, cause) {
-		fail.Err = fmt.Errorf("%w; last: %w", cause, fail.Err)
+		fail.Err = fmt.Errorf("%w; last error: %w", cause, fail.Err)
 	}
 	return nil, fail
 }
 
-// late reports whether the time is over in which attempts may begin.
-func (c *Client) late(k *call) bool { return k.until != 0 && c.now() > k.until }
+// pastRetryDeadline reports whether it is too late to start another attempt of k.
+func (c *Client) pastRetryDeadline(k *call) bool { return k.retryUntil != 0 && c.now() > k.retryUntil }
 
-// routesOf is where a call can go.
-func (c *Client) routesOf(k *call) *routes {
+// routesFor returns the endpoints that k may be sent to.
+func (c *Client) routesFor(k *call) *routes {
 	r := c.routes.Load()
 	switch {
 	case k.only != nil:
@@ -119,27 +119,27 @@ func (c *Client) routesOf(k *call) *routes {
 	}
 }
 
-// pause waits before the next attempt. It reports false when the context ends
-// first, and at once when it would end before the pause does.
-func (c *Client) pause(ctx context.Context, k *call, turn uint64, tried []*endpoint, out outcome) bool {
+// waitToRetry waits for the backoff delay before the next attempt. It returns false if ctx ends
+// first, and returns false immediately if the deadline of ctx would expire during the delay.
+func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, tried []*endpoint, out outcome) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	longest := min(c.opts.Backoff<<min(len(tried)-1, 10), longestBackoff)
+	longest := min(c.opts.Backoff<<min(len(tried)-1, 10), maxBackoff)
 	wait := longest/2 + rand.N(longest/2+1)
-	if out.quick {
-		if _, fresh := c.routesOf(k).pick(keyHash(k.bucket, k.key), turn, false, tried, c.now()); fresh {
+	if out.failover {
+		if _, fresh := c.routesFor(k).pick(keyHash(k.bucket, k.key), rotation, false, tried, c.now()); fresh {
 			return true
 		}
 	}
-	wait = max(wait, out.pause)
+	wait = max(wait, out.minDelay)
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= wait {
 		return false
 	}
 	return sleep(ctx, wait)
 }
 
-// sleep waits, and reports false if ctx ends first.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -151,85 +151,87 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// attempt sends a request once to one endpoint and judges what came of it.
+// attempt sends a request once to one endpoint and classifies the result.
 func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	limit := c.opts.AttemptTimeout
 	if k.timeout > 0 {
 		limit = k.timeout + deadlineSlack
 	}
-	within, cancel := context.WithTimeout(ctx, limit)
+	attemptCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var sent atomic.Bool
 	sent.Store(!c.traced)
 	if k.write && c.traced {
-		within = httptrace.WithClientTrace(within, &httptrace.ClientTrace{
+		attemptCtx = httptrace.WithClientTrace(attemptCtx, &httptrace.ClientTrace{
 			GotConn: func(httptrace.GotConnInfo) { sent.Store(true) },
 		})
 	}
-	a, err := c.send(within, k, e)
+	a, err := c.send(attemptCtx, k, e)
 	switch {
 	case errors.Is(err, ErrTooLarge):
-		// The node is well and did what was asked; another answers the same.
-		return outcome{err: err, maybe: k.write}
+		// The node is healthy and executed the request. Any other node would send an equally large
+		// response.
+		return outcome{err: err, maybeApplied: k.write}
 	case err != nil:
-		return c.broken(ctx, k, e, err, sent.Load())
+		return c.classifyTransportError(ctx, k, e, err, sent.Load())
 	}
-	return c.judge(k, e, a)
+	return c.classifyResponse(k, e, a)
 }
 
-// broken judges an attempt without an answer.
-func (c *Client) broken(ctx context.Context, k *call, e *endpoint, err error, sent bool) outcome {
+// classifyTransportError returns the outcome of an attempt that received no response.
+func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoint, err error, sent bool) outcome {
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "dial" && !c.traced {
 		sent = false
 	}
-	out := outcome{maybe: k.write && sent, silent: true}
+	out := outcome{maybeApplied: k.write && sent, noResponse: true}
 	if ctx.Err() != nil {
-		// The caller gave up: that says nothing of the node.
+		// The caller's context ended, which is not the node's fault.
 		out.err = err
 		return out
 	}
-	aside := e.failed(c.now())
-	c.opts.Logger.Debug("node set aside", "node", e.url.Host, "for", aside, "err", err)
-	c.suspect()
+	suspension := e.recordFailure(c.now())
+	c.opts.Logger.Debug("node unreachable; avoiding it temporarily", "node", e.url.Host, "for", suspension, "err", err)
+	c.refreshRingSoon()
 	out.err = fmt.Errorf("%w: %w", ErrUnreachable, err)
-	out.again, out.quick = true, true
+	out.retryable, out.failover = true, true
 	return out
 }
 
-// judge tells an answer that ends the call from one that asks for another
-// attempt.
-func (c *Client) judge(k *call, e *endpoint, a *answer) outcome {
-	e.answered()
+// classifyResponse returns the outcome of an attempt that received a response, including whether to
+// retry.
+func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
+	e.recordResponse()
 	if a.status < 400 && a.status != http.StatusNotModified {
-		return outcome{answer: a}
+		return outcome{resp: a}
 	}
 	p := a.problem(time.Now())
-	if token, ok := a.header[headerContext]; a.status == http.StatusNotFound && (ok || p.Type == problemAbsent) {
+	if token, ok := a.header[headerContext]; a.status == http.StatusNotFound && (ok || p.Type == problemKeyNotFound) {
 		return outcome{err: &NotFoundError{Bucket: k.bucket, Key: k.key, Context: strings.Join(token, "")}}
 	}
-	out := outcome{err: p, maybe: k.write && *p.MaybeApplied}
+	out := outcome{err: p, maybeApplied: k.write && *p.MaybeApplied}
 	switch a.status {
 	case http.StatusUnauthorized:
-		// The connection may be older than the certificate that the client has now.
-		if a.closes && c.opts.TLS != nil && c.authorization.Load() == nil && !k.redialled {
+		// The connection may have been opened before the client's certificate was renewed.
+		if a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.redialled {
 			c.http.CloseIdleConnections()
-			k.redialled, out.again = true, true
+			k.redialled, out.retryable = true, true
 		}
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		out.again, out.pause = true, p.RetryAfter
-		// Nothing happened: another node may reach what this one does not.
-		out.quick = !*p.MaybeApplied
-		if out.quick && p.QuorumFailure == nil && p.RetryAfter > 0 {
-			// The node refused for its own sake, not for the key's.
-			e.refused(c.now(), p.RetryAfter)
+		out.retryable, out.minDelay = true, p.RetryAfter
+		// If nothing was applied, retry on another node at once. It may be able to reach replicas
+		// that this node cannot.
+		out.failover = !*p.MaybeApplied
+		if out.failover && p.QuorumFailure == nil && p.RetryAfter > 0 {
+			// The rejection is caused by the state of this node, not by the key's replicas.
+			e.suspendFor(c.now(), p.RetryAfter)
 		}
 	}
 	return out
 }
 
-// send does one exchange and reads the answer whole.
-func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*answer, error) {
+// send performs one HTTP round trip and reads the entire response.
+func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, error) {
 	u := e.url
 	u.Path, u.RawPath, u.RawQuery = k.path, k.rawPath, k.query
 	req := (&http.Request{
@@ -244,14 +246,15 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*answer, error
 			req.Body = http.NoBody
 		}
 	}
-	// net/http would send a write again by itself if it saw this header, and so hide that the
-	// first try may have been applied.
+	// net/http silently resends requests that have this header, which would hide that the first
+	// attempt may have been applied. It does not recognize the lower-case spelling.
 	if key, ok := req.Header["Idempotency-Key"]; ok {
 		delete(req.Header, "Idempotency-Key")
 		req.Header[strings.ToLower("Idempotency-Key")] = key
 	}
-	// A caller's own key may be older than this call, but for a condition some age is safer than none.
-	if k.write && (k.first || k.began != 0 && k.header.Get("If-Match")+k.header.Get("If-None-Match") != "") {
+	// A caller-supplied idempotency key may be older than this call. For a conditional write, an
+	// underestimated age is still safer than no age.
+	if k.write && (k.freshKeys || k.began != 0 && k.header.Get("If-Match")+k.header.Get("If-None-Match") != "") {
 		age := time.Duration(0)
 		if k.began != 0 {
 			age = max(c.now()-k.began, time.Millisecond)
@@ -263,14 +266,14 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*answer, error
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	a := &answer{status: resp.StatusCode, header: resp.Header, closes: resp.Close}
-	bound := c.opts.MaxAnswerBytes
+	a := &response{status: resp.StatusCode, header: resp.Header, connClosed: resp.Close}
+	limit := c.opts.MaxResponseBytes
 	if a.status >= 400 {
-		bound = maxProblemBytes
+		limit = maxProblemBytes
 	}
-	a.body, err = readBody(resp, bound)
+	a.body, err = readBody(resp, limit)
 	if err != nil && a.status >= 400 {
-		// The status says enough.
+		// The status code is enough to report the error.
 		return a, nil
 	}
 	return a, err

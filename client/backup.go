@@ -11,49 +11,52 @@ import (
 	"time"
 )
 
-// BackupState says whether a backup can be restored.
+// BackupState indicates whether a backup can be restored.
 type BackupState string
 
 // The states of a backup.
 const (
 	BackupComplete   BackupState = "complete"
-	BackupUnfinished BackupState = "unfinished" // it is running, or was interrupted
-	BackupUnreadable BackupState = "unreadable" // only its ID is known
+	BackupUnfinished BackupState = "unfinished" // The backup is still running, or was interrupted.
+	BackupUnreadable BackupState = "unreadable" // The manifest cannot be read, so only the ID is known.
 )
 
-// Backup describes one backup in a target. Manifests begin with this document, so its
-// JSON is also a disk format.
+// Backup describes one backup in a target. Every manifest starts with this struct in JSON, so its
+// encoding is also an on-disk format.
 type Backup struct {
-	// ID sorts by the time at which the backup began.
+	// ID identifies the backup. IDs sort by start time.
 	ID    string      `json:"id"`
 	State BackupState `json:"state"`
-	// Error is why its run ended early, or why it cannot be read.
+	// Error explains why the backup ended early or cannot be read.
 	Error string `json:"error,omitempty"`
-	// Cluster is the ID of the cluster, and Node the name of the member that took it.
+	// Cluster is the ID of the cluster that was backed up. Node is the name of the member that took
+	// the backup.
 	Cluster   string `json:"cluster"`
 	Node      string `json:"node"`
 	Scheduled bool   `json:"scheduled"`
 	Began     Time   `json:"began,omitzero"`
-	// Updated is when it was finished, or last heard of.
+	// Updated is the time of completion or, for an unfinished backup, of the last checkpoint.
 	Updated Time `json:"updated,omitzero"`
-	// Only are the buckets that were asked for; empty for the whole cluster.
+	// Only lists the buckets that were requested. It is empty for a backup of the whole cluster.
 	Only []string `json:"only,omitempty"`
-	// KeyID identifies the key that it is encrypted with, if any. It is no secret.
+	// KeyID identifies the encryption key, if the backup is encrypted. It is not secret.
 	KeyID string `json:"key_id,omitempty"`
-	// Missed are the members that it had to do without, MissedAtOnce of them at a time. It
-	// has every earlier write that more nodes than that held.
+	// Missed lists the members that were unavailable during part of the backup, and MissedAtOnce is
+	// the largest number that were unavailable at the same time. The backup contains every earlier
+	// write that was stored on more than MissedAtOnce nodes.
 	Missed       []string `json:"missed,omitempty"`
 	MissedAtOnce int      `json:"missed_at_once"`
-	// Keys counts those that are not deleted. StoredBytes is the size of all its parts, and
-	// NewBytes that of those which it did not inherit.
+	// Keys is the number of keys, excluding deleted keys. StoredBytes is the total size of the
+	// backup's part files. NewBytes is the size of the parts that it did not reuse from an earlier
+	// backup.
 	Keys        int64 `json:"keys"`
 	StoredBytes int64 `json:"stored_bytes"`
 	NewBytes    int64 `json:"new_bytes"`
-	// Buckets are sorted by name. Lists of backups leave them out.
+	// Buckets is sorted by name. [Client.Backups] omits it.
 	Buckets []BackupBucket `json:"buckets,omitempty"`
 }
 
-// BackupBucket is a bucket in a backup. Bytes are those of its objects, before compression.
+// BackupBucket describes one bucket in a backup. Bytes is the uncompressed size of its objects.
 type BackupBucket struct {
 	Name      string `json:"name"`
 	Conflicts string `json:"conflicts"`
@@ -61,12 +64,12 @@ type BackupBucket struct {
 	Bytes     int64  `json:"bytes"`
 }
 
-// Backups are those in one target, oldest first.
+// Backups lists the backups in one target, oldest first.
 type Backups struct {
 	Backups []Backup `json:"backups"`
 }
 
-// JobKind is what a job does with a target.
+// JobKind is the operation that a backup job performs.
 type JobKind string
 
 // The kinds of jobs.
@@ -77,36 +80,38 @@ const (
 	JobRestore JobKind = "restore"
 )
 
-// BackupRequest asks for a job. A field that does not apply to the kind must be zero.
+// BackupRequest describes a backup job to start. Fields that do not apply to Kind must be zero.
 type BackupRequest struct {
 	Kind JobKind `json:"kind"`
-	// Target is a directory of the node, or s3://BUCKET/PREFIX, within its backup_targets.
+	// Target is a directory on the node or a location of the form s3://BUCKET/PREFIX. It must lie
+	// within the node's backup_targets setting.
 	Target string `json:"target"`
-	// Backup is the ID of the one to restore (default: the latest), to verify (default: all)
-	// or to prune. For a new backup it is an interrupted one that must be in the target.
+	// Backup is the ID of the backup to restore (default: the latest), verify (default: all) or
+	// prune. For JobCreate it names an interrupted backup to resume, which must exist in the
+	// target.
 	Backup string `json:"backup,omitempty"`
-	// At restores the latest backup that was finished by then.
+	// At selects, for a restore, the latest backup that had finished by this time.
 	At Time `json:"at,omitzero"`
-	// Buckets are those to back up or restore; empty for all. NAME=NEW restores one under
-	// another name.
+	// Buckets lists the buckets to back up or restore. If it is empty, all buckets are included. An
+	// entry of the form NAME=NEW restores a bucket under a new name.
 	Buckets []string `json:"buckets,omitempty"`
-	// Full makes a backup that inherits nothing.
+	// Full creates a backup that reuses no data from earlier backups.
 	Full bool `json:"full,omitempty"`
-	// A restore writes the keys that the cluster knows nothing of; with Undelete also deleted
-	// ones, with Overwrite those that have other values. Rewind does both, and deletes the
-	// keys that the backup does not have.
+	// By default, a restore writes only keys of which the cluster has no record. Undelete also
+	// restores deleted keys. Overwrite also restores keys that now have a different value. Rewind
+	// implies both, and additionally deletes keys that are not in the backup.
 	Undelete  bool `json:"undelete,omitempty"`
 	Overwrite bool `json:"overwrite,omitempty"`
 	Rewind    bool `json:"rewind,omitempty"`
-	// A prune keeps this cluster's latest Keep backups of each set of buckets, one at least,
-	// and those that are younger than KeepSeconds. If both are 0 it keeps all.
+	// A prune keeps this cluster's latest Keep backups (at least one) of each set of buckets, plus
+	// all backups younger than KeepSeconds. If both are 0, it keeps every backup.
 	Keep        int64 `json:"keep,omitempty"`
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
-	// DryRun makes a restore or a prune report what it would do.
+	// DryRun makes a restore or prune report what it would do without changing anything.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// JobState is how far a job is.
+// JobState is the state of a backup job.
 type JobState string
 
 // The states of a job.
@@ -115,130 +120,137 @@ const (
 	JobDone        JobState = "done"
 	JobFailed      JobState = "failed"
 	JobCanceled    JobState = "canceled"
-	JobInterrupted JobState = "interrupted" // its node stopped, or does not answer
+	JobInterrupted JobState = "interrupted" // The job's node stopped or does not respond.
 )
 
-// BackupJob is a job of one node, which forgets it when it restarts.
+// BackupJob is the status of a backup job on one node. A node loses its list of jobs when it
+// restarts.
 type BackupJob struct {
 	ID      string        `json:"id"`
 	Node    string        `json:"node"`
 	Request BackupRequest `json:"request"`
 	State   JobState      `json:"state"`
-	// Error is why it failed or, while it runs, what it is waiting for.
+	// Error explains why the job failed. While the job is running, it is the error that is being
+	// retried, if any.
 	Error string `json:"error,omitempty"`
-	// Backup is the ID of the one that it creates or restores, once that is known.
+	// Backup is the ID of the backup being created or restored. It is empty until the ID is known.
 	Backup string `json:"backup,omitempty"`
-	// Done of Total steps are done.
+	// Done is the number of completed steps, out of Total.
 	Done  int `json:"done"`
 	Total int `json:"total"`
-	// Keys counts the objects that it has stored, verified or restored.
+	// Keys is the number of objects stored, verified or restored so far.
 	Keys int64 `json:"keys"`
-	// ReadBytes are of rows in the members' stores; FetchedBytes came from the target, and
-	// SentBytes went there.
+	// ReadBytes is the amount of data read from the members' stores. FetchedBytes and SentBytes are
+	// the amounts downloaded from and uploaded to the target.
 	ReadBytes    int64 `json:"read_bytes"`
 	FetchedBytes int64 `json:"fetched_bytes"`
 	SentBytes    int64 `json:"sent_bytes"`
-	// Of a restore: the keys that were as in the backup already, that kept another value,
-	// that stayed deleted, and that it deleted.
+	// For a restore, these count the keys that already matched the backup (Equal), kept a different
+	// value (Kept), remained deleted (LeftDeleted) or were deleted by the restore (Deleted).
 	Equal       int64 `json:"equal,omitempty"`
 	Kept        int64 `json:"kept,omitempty"`
 	LeftDeleted int64 `json:"left_deleted,omitempty"`
 	Deleted     int64 `json:"deleted,omitempty"`
-	// Of a prune: the IDs of the backups that it removed, and the size of the parts.
+	// For a prune, Pruned lists the IDs of the removed backups, and FreedBytes is the size of the
+	// deleted parts.
 	Pruned     []string `json:"pruned,omitempty"`
 	FreedBytes int64    `json:"freed_bytes,omitempty"`
-	// Notes are sentences for the operator, the first hundred: damaged files, buckets that
-	// were left out, members that were missed.
+	// Notes holds the first 100 messages for the operator, for example about damaged files, skipped
+	// buckets or unavailable members.
 	Notes []string `json:"notes,omitempty"`
 }
 
-// BackupJobs are the running and the latest jobs of members, oldest first.
+// BackupJobs lists the members' running and recent jobs, oldest first.
 type BackupJobs struct {
 	Jobs []BackupJob `json:"jobs"`
-	// Unreachable are the members that did not answer.
+	// Unreachable names the members that did not respond.
 	Unreachable []string `json:"unreachable,omitempty"`
 }
 
 const (
 	jobsPath = "/v1/backup-jobs"
-	// BackupTimeout is the longest that a node takes to answer about a target.
+	// BackupTimeout is the longest that a node takes to respond to a request that accesses a
+	// target.
 	BackupTimeout = 20 * time.Second
-	// jobPoll is the pause between two looks at a job, jobSilence how long its node may be
-	// out of reach, and jobAttempts how many nodes may die over one request.
-	jobPoll     = 250 * time.Millisecond
-	jobSilence  = 10 * time.Second
-	jobAttempts = 5
+	// jobPollInterval is the delay between two polls of a job's status. jobLostAfter is how long
+	// the job's node may be unreachable before the job counts as interrupted. maxJobAttempts limits
+	// how many times one request is started.
+	jobPollInterval = 250 * time.Millisecond
+	jobLostAfter    = 10 * time.Second
+	maxJobAttempts  = 5
 )
 
 // Backups lists the backups in a target.
 func (c *Client) Backups(ctx context.Context, target string) (*Backups, error) {
-	return ask[Backups](ctx, c, &call{op: "backups", method: http.MethodGet, path: "/v1/backups",
+	return callJSON[Backups](ctx, c, &call{op: "backups", method: http.MethodGet, path: "/v1/backups",
 		query: "target=" + url.QueryEscape(target), timeout: BackupTimeout})
 }
 
-// ShowBackup describes a backup with its buckets. The ID "latest" is the one that a restore
-// would take.
+// ShowBackup describes a backup, including its buckets. The ID "latest" selects the backup that a
+// restore would use by default.
 func (c *Client) ShowBackup(ctx context.Context, target, id string) (*Backup, error) {
-	return ask[Backup](ctx, c, &call{op: "backup", method: http.MethodGet, path: "/v1/backups/" + id,
+	return callJSON[Backup](ctx, c, &call{op: "backup", method: http.MethodGet, path: "/v1/backups/" + id,
 		query: "target=" + url.QueryEscape(target), timeout: BackupTimeout})
 }
 
-// StartBackupJob has a node begin a job, and does not wait for it. A node that is running the
-// same verify, prune or restore already answers with that job.
+// StartBackupJob starts a job on one node and returns without waiting for it. If that node is
+// already running an identical verify, prune or restore job, the existing job is returned.
 func (c *Client) StartBackupJob(ctx context.Context, r BackupRequest) (*BackupJob, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
 	}
-	return ask[BackupJob](ctx, c, &call{op: string(r.Kind), method: http.MethodPost, path: jobsPath, body: body, timeout: BackupTimeout})
+	return callJSON[BackupJob](ctx, c, &call{op: string(r.Kind), method: http.MethodPost, path: jobsPath, body: body, timeout: BackupTimeout})
 }
 
-// BackupJobs lists the jobs of the member with a name, or of all if it is empty.
+// BackupJobs lists the jobs of the named member, or of all members if node is empty.
 func (c *Client) BackupJobs(ctx context.Context, node string) (*BackupJobs, error) {
 	k := &call{op: "backup-jobs", method: http.MethodGet, path: jobsPath}
 	if node != "" {
 		k.query = "node=" + url.QueryEscape(node)
 	}
-	return ask[BackupJobs](ctx, c, k)
+	return callJSON[BackupJobs](ctx, c, k)
 }
 
-// CancelBackupJob tells a job to stop, wherever it runs. What it has done stays.
+// CancelBackupJob cancels a job on whichever member is running it. Completed work is not undone.
 func (c *Client) CancelBackupJob(ctx context.Context, id string) (*BackupJob, error) {
 	k := &call{op: "cancel", method: http.MethodDelete, path: jobsPath + "/" + id}
-	return ask[BackupJob](ctx, c, k.confirm(id))
+	return callJSON[BackupJob](ctx, c, k.confirm(id))
 }
 
-// AwaitBackupJob follows a job until it ends, and tells progress of it a few times a second.
-// If its node dies another is asked to go on, under a new ID, unless it is a restore that may
-// replace something. The result is the job as it was last seen, and the error nil only if it is
-// done. The job outlives ctx.
+// AwaitBackupJob waits for a job to end, and calls progress with its status a few times per second.
+// It returns the last known status. The error is nil only if the job completed successfully.
+// Canceling ctx does not cancel the job.
+//
+// If the job's node fails, AwaitBackupJob restarts the job on another node under a new ID. It does
+// not restart a restore that may replace existing data.
 func (c *Client) AwaitBackupJob(ctx context.Context, job BackupJob, progress func(BackupJob)) (BackupJob, error) {
 	for attempt := 1; ; attempt++ {
-		if err := c.follow(ctx, &job, progress); err != nil || job.State == JobDone {
+		if err := c.pollJob(ctx, &job, progress); err != nil || job.State == JobDone {
 			return job, err
 		}
-		if job.State != JobInterrupted || attempt == jobAttempts {
-			return job, fmt.Errorf("client: %s at %s: %s", job.Request.Kind, job.Node, job.Error)
+		if job.State != JobInterrupted || attempt == maxJobAttempts {
+			return job, fmt.Errorf("client: %s job on %s: %s", job.Request.Kind, job.Node, job.Error)
 		}
-		again := job.Request
+		resume := job.Request
 		if job.Backup != "" {
-			again.Backup, again.At = job.Backup, Time{}
+			resume.Backup, resume.At = job.Backup, Time{}
 		}
-		next, err := c.StartBackupJob(ctx, again)
+		next, err := c.StartBackupJob(ctx, resume)
 		if err != nil {
-			return job, fmt.Errorf("client: the job was interrupted at %s, and no node goes on with it: %w", job.Node, err)
+			return job, fmt.Errorf("client: job was interrupted on %s and could not be restarted: %w", job.Node, err)
 		}
 		job = *next
 	}
 }
 
-// follow updates a job until it no longer runs.
-func (c *Client) follow(ctx context.Context, job *BackupJob, progress func(BackupJob)) error {
-	for heard := time.Now(); job.State == JobRunning; progress(*job) {
+// pollJob polls the status of a job into *job until the job is no longer running.
+func (c *Client) pollJob(ctx context.Context, job *BackupJob, progress func(BackupJob)) error {
+	for lastSeen := time.Now(); job.State == JobRunning; progress(*job) {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(jobPoll):
+		case <-time.After(jobPollInterval):
 		}
 		list, err := c.BackupJobs(ctx, job.Node)
 		if p, ok := errors.AsType[*Problem](err); ok && !p.Retryable && p.Status < http.StatusInternalServerError {
@@ -246,16 +258,17 @@ func (c *Client) follow(ctx context.Context, job *BackupJob, progress func(Backu
 		}
 		if err == nil {
 			if i := slices.IndexFunc(list.Jobs, func(j BackupJob) bool { return j.ID == job.ID }); i >= 0 {
-				*job, heard = list.Jobs[i], time.Now()
+				*job, lastSeen = list.Jobs[i], time.Now()
 			}
 		}
-		if time.Since(heard) <= jobSilence {
+		if time.Since(lastSeen) <= jobLostAfter {
 			continue
 		}
-		job.State, job.Error = JobInterrupted, "the node does not answer, or was restarted"
-		// If it is only cut off it goes on later, and would undo what clients do once another has finished.
+		job.State, job.Error = JobInterrupted, "the node is not responding or was restarted"
+		// The node may only be partitioned away. In that case it would resume the restore later,
+		// and could overwrite client writes made after a replacement job has finished.
 		if r := job.Request; (r.Undelete || r.Overwrite || r.Rewind) && !r.DryRun {
-			return fmt.Errorf("client: %s does not tell of the job %s any more: make sure that it has ended there, and restore again", job.Node, job.ID)
+			return fmt.Errorf("client: %s no longer reports job %s: make sure that the job has ended on that node, then run the restore again", job.Node, job.ID)
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ func (survivor) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), err
 }
 
-func TestRestoreWhoseNodeFallsSilent(t *testing.T) {
+func TestRestoreWithUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := New(Options{Endpoints: []string{"n2:4700"}, DisableRing: true, HTTPClient: &http.Client{Transport: survivor{}}})
 		if err != nil {

@@ -14,10 +14,10 @@ import (
 	"unicode/utf8"
 )
 
-// MaxBatch is how many operations one [Client.Batch] takes.
+// MaxBatch is the maximum number of operations in one call to [Client.Batch].
 const MaxBatch = 1000
 
-// OpKind is what an [Op] does.
+// OpKind is the type of an [Op].
 type OpKind string
 
 // The operations of a batch.
@@ -28,65 +28,66 @@ const (
 	OpAdd    OpKind = "add"
 )
 
-// Op is one operation of a batch. Its fields are what [Client.Get], [Client.Put],
-// [Client.Delete] and [Client.Add] take; those that its kind does not take must be
-// zero.
+// Op is one operation in a batch. Its fields correspond to the arguments of [Client.Get],
+// [Client.Put], [Client.Delete] and [Client.Add]. Fields that do not apply to Kind must be zero.
 type Op struct {
 	Kind OpKind
 	Key  string
-	// Data is what a put writes; ContentType, Meta and TTL go with it. TTL is for
-	// an add too.
+	// Data is the value that a put writes. ContentType, Meta and TTL are stored with it. TTL also
+	// applies to an add.
 	Data        []byte
 	ContentType string
 	Meta        map[string]string
 	TTL         time.Duration
-	// Context is what a write supersedes, or what a get must have seen.
+	// Context is the causal context that a write supersedes, or that the result of a get must
+	// include.
 	Context string
-	// IdempotencyKey names a write. Empty: drawn at random.
+	// IdempotencyKey identifies a write. If it is empty, a random key is generated.
 	IdempotencyKey string
-	// Replace makes a put without a context replace what is there in buckets that
-	// merge values too, for which the key is read first.
+	// Replace makes a put without a context replace the current value even in a bucket that merges
+	// values. The server reads the key first to do so.
 	Replace bool
-	// Delta is what an add adds.
+	// Delta is the amount that an add adds to the counter.
 	Delta int64
 }
 
-// Result is what became of one operation.
+// Result is the result of one operation in a batch.
 type Result struct {
-	// Value is that of a get, Written that of a write; nil where Err is not.
+	// Value is the result of a get, and Written is the result of a write. Both are nil if Err is
+	// set.
 	Value   *Value
-	Written *Written
-	// Count is what an add brought the counter to.
+	Written *WriteResult
+	// Count is the value of the counter after an add.
 	Count int64
-	// Err is what the call for this key alone would have answered: a
-	// [*NotFoundError], a [*SiblingsError] or an [*Error].
+	// Err is the error that the equivalent single-key call would have returned: a [*NotFoundError],
+	// a [*SiblingsError] or an [*Error].
 	Err error
 }
 
-// BatchOptions refine a [Client.Batch]. Nil and the zero value are quorum reads
-// and writes.
+// BatchOptions configures [Client.Batch]. Nil or the zero value selects quorum reads and writes.
 type BatchOptions struct {
-	// Consistency of all operations: R and PR of gets, W and PW of writes.
+	// Consistency applies to all operations: R and PR to gets, W and PW to writes.
 	Consistency Consistency
-	// Timeout is the deadline given to the server. 0: the server's own.
+	// Timeout is the server-side timeout. Zero selects the server's default.
 	Timeout time.Duration
-	// Resolve takes the place of [Options.Resolve] for this call.
+	// Resolve overrides [Options.Resolve] for this call.
 	Resolve Resolver
-	// FirstTry says that no put or delete was sent before under the
-	// IdempotencyKey that it was given: see [PutOptions].
+	// FirstTry declares that none of the idempotency keys of the puts and deletes has been sent
+	// before. See [PutOptions] for the cost that this avoids.
 	FirstTry bool
 }
 
-// Batch carries out many operations on keys of one bucket, at most [MaxBatch],
-// in few requests, and gives their results in order. It is not atomic: each has
-// its own outcome, and they run beside each other, in no order.
+// Batch executes up to [MaxBatch] operations on one bucket in as few requests as possible, and
+// returns their results in the order of ops. A batch is not atomic. The operations run concurrently
+// in no particular order, and each succeeds or fails on its own.
 //
-// Operations that failed for now are sent again, as single ones would be, up to
-// Options.Attempts times, but a batch with increments only as [Client.Add] would
-// be. The error is about the whole: arguments that are wrong
-// ([ErrInvalid]; nothing was sent), or a request that failed as such, after
-// which writes that had no result yet may have been applied ([MaybeApplied]);
-// the results are nil then.
+// Operations that fail with a transient error are retried like single calls, for up to
+// Options.Attempts attempts. A batch that contains increments is also subject to the time limit of
+// [Client.Add].
+//
+// A non-nil error applies to the whole batch, and the results are then nil. If it wraps
+// [ErrInvalid], the arguments were invalid and nothing was sent. Otherwise a request failed, and
+// writes that had no result yet may have been applied (see [MaybeApplied]).
 func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOptions) ([]Result, error) {
 	if o == nil {
 		o = &BatchOptions{}
@@ -104,14 +105,14 @@ func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOpt
 		if err := b.send(ctx, round); err != nil {
 			return nil, err
 		}
-		if len(b.pending) > 0 && !b.rest(ctx, round) {
+		if len(b.pending) > 0 && !b.waitForNextRound(ctx, round) {
 			break
 		}
 	}
 	return b.results, nil
 }
 
-// batch is one call of Batch.
+// batch holds the state of one call to Batch.
 type batch struct {
 	c       *Client
 	bucket  string
@@ -120,12 +121,12 @@ type batch struct {
 	ops     []Op
 	docs    []OpDocument
 	results []Result
-	// maybe says of each operation whether it may have been applied.
-	maybe []bool
-	// pending are the operations without a final result, by number; full says
-	// that only the bound of an answer kept them from one.
-	pending []int
-	full    bool
+	// maybeApplied records, for each operation, whether it may have been applied.
+	maybeApplied []bool
+	// pending holds the indexes of the operations that have no final result. truncated is set if
+	// they are pending only because the last response reached its size limit.
+	pending   []int
+	truncated bool
 }
 
 func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, error) {
@@ -133,25 +134,25 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 		return nil, err
 	}
 	if len(ops) > MaxBatch {
-		return nil, fmt.Errorf("%w: a batch of %d operations; at most %d are allowed", ErrInvalid, len(ops), MaxBatch)
+		return nil, fmt.Errorf("%w: batch has %d operations; the limit is %d", ErrInvalid, len(ops), MaxBatch)
 	}
 	path := "/v1/buckets/" + bucket + "/batch"
 	b := &batch{c: c, bucket: bucket, resolve: o.Resolve, ops: ops, docs: make([]OpDocument, len(ops)),
-		results: make([]Result, len(ops)), maybe: make([]bool, len(ops)), pending: make([]int, len(ops)),
+		results: make([]Result, len(ops)), maybeApplied: make([]bool, len(ops)), pending: make([]int, len(ops)),
 		call: &call{op: "batch", method: http.MethodPost, path: path, rawPath: path, header: make(http.Header, 1)},
 	}
 	if b.resolve == nil {
 		b.resolve = c.opts.Resolve
 	}
 	b.call.header.Set("Content-Type", "application/json")
-	b.call.first = o.FirstTry || !slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" })
+	b.call.freshKeys = o.FirstTry || !slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" })
 	if slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpAdd }) {
-		timeout, until := c.addBounds(o.Timeout)
-		b.call.until = until
-		if err := b.call.params(o.Consistency, timeout, 0); err != nil {
+		timeout, until := c.addTimeouts(o.Timeout)
+		b.call.retryUntil = until
+		if err := b.call.setParams(o.Consistency, timeout, 0); err != nil {
 			return nil, err
 		}
-	} else if err := b.call.params(o.Consistency, o.Timeout, 0); err != nil {
+	} else if err := b.call.setParams(o.Consistency, o.Timeout, 0); err != nil {
 		return nil, err
 	}
 	for i := range ops {
@@ -164,23 +165,23 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	return b, nil
 }
 
-// set checks an operation.
+// set validates op and fills d with its wire form.
 func (d *OpDocument) set(bucket string, op *Op) error {
 	if err := checkNames(bucket, op.Key); err != nil {
 		return err
 	}
-	value := op.Data != nil || op.ContentType != "" || len(op.Meta) > 0 || op.Replace
-	adds := op.Kind == OpAdd
+	hasValue := op.Data != nil || op.ContentType != "" || len(op.Meta) > 0 || op.Replace
+	isAdd := op.Kind == OpAdd
 	switch {
-	case op.Kind != OpGet && op.Kind != OpPut && op.Kind != OpDelete && !adds:
-		return fmt.Errorf("%w: the kind %q", ErrInvalid, op.Kind)
-	case value && op.Kind != OpPut, op.IdempotencyKey != "" && op.Kind == OpGet,
-		op.TTL != 0 && op.Kind != OpPut && !adds, op.Delta != 0 && !adds, op.Context != "" && adds:
-		return fmt.Errorf("%w: a %s with fields of another kind", ErrInvalid, op.Kind)
+	case op.Kind != OpGet && op.Kind != OpPut && op.Kind != OpDelete && !isAdd:
+		return fmt.Errorf("%w: unknown operation kind %q", ErrInvalid, op.Kind)
+	case hasValue && op.Kind != OpPut, op.IdempotencyKey != "" && op.Kind == OpGet,
+		op.TTL != 0 && op.Kind != OpPut && !isAdd, op.Delta != 0 && !isAdd, op.Context != "" && isAdd:
+		return fmt.Errorf("%w: %s operation sets fields that do not apply to it", ErrInvalid, op.Kind)
 	case op.Replace && op.Context != "":
-		return fmt.Errorf("%w: Replace and a Context", ErrInvalid)
+		return fmt.Errorf("%w: Replace and Context cannot both be set", ErrInvalid)
 	case op.TTL < 0:
-		return fmt.Errorf("%w: a TTL must not be negative", ErrInvalid)
+		return fmt.Errorf("%w: TTL must not be negative", ErrInvalid)
 	}
 	*d = OpDocument{Op: op.Kind, Context: orNull(op.Context), ContentType: orNull(op.ContentType), Meta: op.Meta, IdempotencyKey: orNull(op.IdempotencyKey), Replace: op.Replace}
 	d.Key, d.KeyBase64 = textOrBase64([]byte(op.Key))
@@ -199,7 +200,8 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	return nil
 }
 
-// textOrBase64 gives bytes as text if they are UTF-8, else in base64.
+// textOrBase64 returns b as text if it is valid UTF-8, and base64-encoded otherwise. The other
+// result is nil.
 func textOrBase64(b []byte) (text, encoded *string) {
 	if utf8.Valid(b) {
 		s := string(b)
@@ -209,7 +211,8 @@ func textOrBase64(b []byte) (text, encoded *string) {
 	return nil, &s
 }
 
-// send asks for what is pending, and keeps of it what should be asked for again.
+// send sends the pending operations in one request. Afterwards, b.pending holds the operations to
+// retry.
 func (b *batch) send(ctx context.Context, round int) error {
 	var doc BatchDocument[OpDocument]
 	for _, i := range b.pending {
@@ -217,7 +220,7 @@ func (b *batch) send(ctx context.Context, round int) error {
 	}
 	var body bytes.Buffer
 	e := json.NewEncoder(&body)
-	e.SetEscapeHTML(false) // a value full of < would be six times as long
+	e.SetEscapeHTML(false) // Escaping would make a value full of '<' six times as long.
 	if err := e.Encode(doc); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
@@ -231,31 +234,32 @@ func (b *batch) send(ctx context.Context, round int) error {
 		}
 		return err
 	}
-	var answer ResultsDocument
-	if err := json.Unmarshal(a.body, &answer); err != nil || len(answer.Results) != len(b.pending) {
+	var results ResultsDocument
+	if err := json.Unmarshal(a.body, &results); err != nil || len(results.Results) != len(b.pending) {
 		return &Error{Op: "batch", Bucket: b.bucket, Attempts: 1, MaybeApplied: b.call.write,
-			Err: fmt.Errorf("an answer that is none to %d operations (%w)", len(b.pending), errors.Join(err, errBadAnswer))}
+			Err: fmt.Errorf("expected results for %d operations: %w", len(b.pending), errors.Join(err, errMalformedResponse))}
 	}
-	var again []int
-	b.full = true
+	var retry []int
+	b.truncated = true
 	for k, i := range b.pending {
-		if r := &answer.Results[k]; b.take(i, r, a, round) {
-			again = append(again, i)
-			b.full = b.full && r.tooLarge()
+		if r := &results.Results[k]; b.recordResult(i, r, a, round) {
+			retry = append(retry, i)
+			b.truncated = b.truncated && r.tooLarge()
 		}
 	}
-	b.full = b.full && len(again) < len(b.pending)
-	if b.call.began == 0 && slices.Contains(b.maybe, true) {
+	b.truncated = b.truncated && len(retry) < len(b.pending)
+	if b.call.began == 0 && slices.Contains(b.maybeApplied, true) {
 		b.call.began = start
 	}
-	b.pending = again
+	b.pending = retry
 	return nil
 }
 
-var errBadAnswer = errors.New("client: malformed answer")
+var errMalformedResponse = errors.New("malformed response")
 
-// take keeps the result of an operation, and reports whether to try again.
-func (b *batch) take(i int, r *ResultDocument, a *answer, round int) bool {
+// recordResult stores the result of operation i and reports whether the operation should be
+// retried.
+func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) bool {
 	op, res := &b.ops[i], &b.results[i]
 	*res = Result{}
 	switch {
@@ -263,8 +267,8 @@ func (b *batch) take(i int, r *ResultDocument, a *answer, round int) bool {
 		res.Err = &NotFoundError{Bucket: b.bucket, Key: op.Key, Context: r.Context}
 	case r.Status >= 400:
 		p := r.problem()
-		b.maybe[i] = b.maybe[i] || op.Kind != OpGet && *p.MaybeApplied
-		res.Err = &Error{Op: string(op.Kind), Bucket: b.bucket, Key: op.Key, Attempts: round, MaybeApplied: b.maybe[i], Err: p}
+		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && *p.MaybeApplied
+		res.Err = &Error{Op: string(op.Kind), Bucket: b.bucket, Key: op.Key, Attempts: round, MaybeApplied: b.maybeApplied[i], Err: p}
 		return r.Status == http.StatusTooManyRequests || r.Status == http.StatusServiceUnavailable ||
 			r.Status == http.StatusGatewayTimeout || r.tooLarge()
 	case op.Kind == OpGet:
@@ -272,9 +276,9 @@ func (b *batch) take(i int, r *ResultDocument, a *answer, round int) bool {
 			res.Value, res.Err = nil, fmt.Errorf("client: get %s/%q: %w", b.bucket, op.Key, res.Err)
 		}
 	default:
-		res.Written = &Written{Context: r.Context, ETag: r.ETag, Replicas: r.Replicas, Coordinator: r.Coordinator}
+		res.Written = &WriteResult{Context: r.Context, ETag: r.ETag, Replicas: r.Replicas, Coordinator: r.Coordinator}
 		if op.Kind == OpAdd {
-			// The increment is made whatever the answer says of the count.
+			// The increment was applied even if the count in the response cannot be parsed.
 			count, _ := r.sibling()
 			res.Count, _ = strconv.ParseInt(string(count.Data), 10, 64)
 		}
@@ -282,16 +286,17 @@ func (b *batch) take(i int, r *ResultDocument, a *answer, round int) bool {
 	return false
 }
 
-// rest waits before the next round. It reports false where there is none.
-func (b *batch) rest(ctx context.Context, round int) bool {
-	if b.full {
-		return ctx.Err() == nil // each round brings some of them
+// waitForNextRound waits for the backoff delay. It returns false if there should be no further
+// round.
+func (b *batch) waitForNextRound(ctx context.Context, round int) bool {
+	if b.truncated {
+		return ctx.Err() == nil // Every such round completes at least one operation, so the loop ends.
 	}
 	if round >= b.c.opts.Attempts {
 		return false
 	}
 	tried := make([]*endpoint, round)
-	return b.c.pause(ctx, b.call, 0, tried, outcome{}) && !b.c.late(b.call)
+	return b.c.waitToRetry(ctx, b.call, 0, tried, outcome{}) && !b.c.pastRetryDeadline(b.call)
 }
 
 func (r *ResultDocument) problem() *Problem {
@@ -300,19 +305,19 @@ func (r *ResultDocument) problem() *Problem {
 		p = &Problem{}
 	}
 	p.Status = r.Status
-	p.complete(r.Problem != nil)
+	p.inferMaybeApplied(r.Problem != nil)
 	return p
 }
 
-// tooLarge: the answer to the batch had no room for this value.
+// tooLarge reports whether the value was omitted because the batch response reached its size limit.
 func (r *ResultDocument) tooLarge() bool {
 	return r.Status == http.StatusRequestEntityTooLarge && r.problem().Type == problemBatchFull
 }
 
 const problemBatchFull = "/problems/batch-answer-too-large"
 
-// value reads a result of a get.
-func (r *ResultDocument) value(a *answer, resolve Resolver) (*Value, error) {
+// value decodes the result of a get.
+func (r *ResultDocument) value(a *response, resolve Resolver) (*Value, error) {
 	v := &Value{Context: r.Context, ETag: r.ETag, Replicas: r.Replicas, Coordinator: a.header.Get(headerCoordinator)}
 	if r.Status == http.StatusMultipleChoices {
 		if err := v.setSiblings(r.Siblings); err != nil {

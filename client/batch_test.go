@@ -114,7 +114,7 @@ func TestBatchResults(t *testing.T) {
 	if !errors.As(rs[3].Err, &p) || p.Status != 413 || !errors.As(rs[3].Err, &e) || e.Op != "put" || e.Key != "large" || e.MaybeApplied || e.Attempts != 1 {
 		t.Errorf("a large value: %v", rs[3].Err)
 	}
-	if w := rs[4].Written; w == nil || *w != (Written{Context: "written", ETag: `"w"`, Replicas: "acked=3 hinted=0 required=2", Coordinator: "n2"}) {
+	if w := rs[4].Written; w == nil || *w != (WriteResult{Context: "written", ETag: `"w"`, Replicas: "acked=3 hinted=0 required=2", Coordinator: "n2"}) {
 		t.Errorf("a put: %+v, %v", w, rs[4].Err)
 	}
 	for _, want := range []string{`{"op":"get","key":"one","context":"before"}`,
@@ -167,7 +167,7 @@ func TestBatchRetries(t *testing.T) {
 }
 
 // Values that one answer has no room for come with the next.
-func TestBatchAnswersInParts(t *testing.T) {
+func TestBatchResumesTruncatedResponse(t *testing.T) {
 	c, s := batchClient(t, nil)
 	served := 0
 	s.answer = func(op object, try int) any {
@@ -220,7 +220,7 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		fakeProblem(w, http.StatusRequestEntityTooLarge, "value-too-large", nil)
 		return true
 	}
-	if _, err := c.Batch(t.Context(), "b", put, nil); err == nil || MaybeApplied(err) || !strings.HasPrefix(err.Error(), "client: batch b: status 413") {
+	if _, err := c.Batch(t.Context(), "b", put, nil); err == nil || MaybeApplied(err) || !strings.HasPrefix(err.Error(), "client: batch b: D value-too-large (HTTP 413)") {
 		t.Errorf("a refused document: %v", err)
 	}
 	sent := len(s.requests)

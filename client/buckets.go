@@ -10,57 +10,58 @@ import (
 	"time"
 )
 
-// bucketTimeout is the longest that a node takes over a change of a bucket; see
-// the HTTP interface.
+// bucketTimeout is the longest that a node takes to create, change or drop a bucket, as specified
+// by the HTTP API.
 const bucketTimeout = 6 * time.Second
 
-// Bucket is what a cluster knows of a bucket.
+// Bucket describes a bucket and its properties.
 type Bucket struct {
 	Name string
-	// Declared: somebody gave it properties. If not they are the defaults.
+	// Declared reports whether the bucket was created explicitly. An undeclared bucket has the
+	// default properties.
 	Declared bool
-	// Incarnation is raised by each drop.
+	// Incarnation increases each time the bucket is dropped.
 	Incarnation uint64
 	Properties  BucketProperties
-	// Pending are, after a change, the names of the members that have not
-	// confirmed it: they learn of it later.
+	// Pending is set after a change. It names the members that have not confirmed the change and
+	// will receive it later.
 	Pending []string
 	// Usage is set by [Client.CountBuckets], if the caller may list all keys of the bucket.
 	Usage *BucketUsage
 }
 
-// BucketUsage is what a bucket holds. Replicas count once, deleted and expired keys not at all.
+// BucketUsage is the amount of data in a bucket. Each key is counted once, regardless of
+// replication. Deleted and expired keys are not counted.
 type BucketUsage struct {
 	Keys int64 `json:"keys"`
 	// Bytes is the size of the keys and their values, siblings included, before compression.
 	Bytes int64 `json:"bytes"`
-	// Estimated says that the numbers were extrapolated from some partitions.
+	// Estimated reports whether the numbers were extrapolated from a sample of partitions.
 	Estimated bool `json:"estimated"`
 }
 
-// BucketProperties are what a bucket differs in. The zero value of each is the
-// default.
+// BucketProperties are the settings of a bucket. The zero value of each field selects the default.
 type BucketProperties struct {
-	// Conflicts says what becomes of concurrent writes of one key: "siblings",
-	// "lww", "max", "min", "union", "json-merge", "counter", "redis" or "linearizable".
+	// Conflicts selects how concurrent writes to one key are resolved: "siblings", "lww", "max",
+	// "min", "union", "json-merge", "counter", "redis" or "linearizable".
 	Conflicts string
-	// Consistency is that of requests that name none. R and W, 1 up to the
-	// replicas of a key, win over it.
+	// Consistency is the default level for requests that do not specify one. R and W override it,
+	// and range from 1 to the replication factor.
 	Consistency Level
 	R, W        int
-	// Sloppy says whether fallback nodes may stand in for owners that are down,
-	// for requests that do not choose for themselves. Nil selects the default:
-	// false for "redis" and "linearizable", and true otherwise. In a response it
-	// is the value in force.
+	// Sloppy controls whether fallback nodes may substitute for owners that are down, unless a
+	// request specifies otherwise. Nil selects the default: false for "redis" and "linearizable",
+	// and true for other modes. In a response it holds the effective value.
 	Sloppy *bool
-	// TTL is how long a value is kept that is put without a time of its own.
+	// TTL is the default time to live for values that are written without one.
 	TTL time.Duration
-	// MaxSiblings and MaxValueBytes bound what a put may bring a key to.
+	// MaxSiblings and MaxValueBytes limit the number of siblings and the value size that a put may
+	// produce.
 	MaxSiblings   int
 	MaxValueBytes int64
 }
 
-// bucketDocument is a bucket as the HTTP interface has it.
+// bucketDocument is the JSON representation of a bucket in the HTTP API.
 type bucketDocument struct {
 	Name        string             `json:"name"`
 	Declared    bool               `json:"declared"`
@@ -70,8 +71,8 @@ type bucketDocument struct {
 	Usage       *BucketUsage       `json:"usage,omitempty"`
 }
 
-// propertiesDocument has null for what is the default of the node that serves a
-// request.
+// propertiesDocument is the JSON representation of BucketProperties. A null field selects the
+// default of the node that serves a request.
 type propertiesDocument struct {
 	Conflicts     string  `json:"conflicts,omitempty"`
 	Consistency   Level   `json:"consistency,omitempty"`
@@ -83,7 +84,7 @@ type propertiesDocument struct {
 	MaxValueBytes *int64  `json:"max_value_bytes"`
 }
 
-// UnmarshalJSON reads a bucket as the HTTP interface has it.
+// UnmarshalJSON decodes a bucket from its representation in the HTTP API.
 func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 	var doc bucketDocument
 	if err := json.Unmarshal(text, &doc); err != nil {
@@ -96,13 +97,13 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 	}}
 	if d.TTL != nil {
 		if b.Properties.TTL, err = time.ParseDuration(*d.TTL); err != nil {
-			return fmt.Errorf("client: ttl of bucket %s: %w", doc.Name, err)
+			return fmt.Errorf("client: parse ttl of bucket %s: %w", doc.Name, err)
 		}
 	}
 	return nil
 }
 
-// MarshalJSON writes a bucket as the HTTP interface has it.
+// MarshalJSON encodes a bucket in its representation in the HTTP API.
 func (b Bucket) MarshalJSON() ([]byte, error) {
 	return json.Marshal(bucketDocument{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation,
 		Properties: b.Properties.document(), Pending: b.Pending, Usage: b.Usage})
@@ -112,7 +113,7 @@ func (p *BucketProperties) document() propertiesDocument {
 	d := propertiesDocument{Conflicts: p.Conflicts, Consistency: p.Consistency, R: orNull(p.R), W: orNull(p.W), Sloppy: p.Sloppy,
 		MaxSiblings: orNull(p.MaxSiblings), MaxValueBytes: orNull(p.MaxValueBytes)}
 	if p.TTL != 0 {
-		d.TTL = orNull(DurationText(p.TTL))
+		d.TTL = orNull(FormatDuration(p.TTL))
 	}
 	return d
 }
@@ -132,9 +133,9 @@ func orZero[T any](p *T) (v T) {
 	return v
 }
 
-// DurationText is a duration without the units that are zero at its end: 1h, not
-// 1h0m0s.
-func DurationText(d time.Duration) string {
+// FormatDuration is like [time.Duration.String], but omits trailing zero units. For example, it
+// returns "1h" instead of "1h0m0s".
+func FormatDuration(d time.Duration) string {
 	text := d.String()
 	if strings.HasSuffix(text, "m0s") {
 		text = strings.TrimSuffix(text, "0s")
@@ -145,22 +146,24 @@ func DurationText(d time.Duration) string {
 	return text
 }
 
-// Buckets lists the buckets that were declared and those that were dropped once,
-// by name. Others have the defaults, whatever is in them.
+// Buckets lists the buckets that are declared or have been dropped, sorted by name. Other buckets
+// are not listed even if they hold keys. They have the default properties.
 func (c *Client) Buckets(ctx context.Context) ([]Bucket, error) {
-	doc, err := ask[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets"})
+	doc, err := callJSON[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets"})
 	if err != nil {
 		return nil, err
 	}
 	return doc.Buckets, nil
 }
 
-// countTimeout is the longest that a node takes over a page of counts by default: its max_timeout.
+// countTimeout is the longest that a node takes to count one page of buckets. It equals the default
+// of the max_timeout setting.
 const countTimeout = time.Minute
 
-// CountBuckets is like [Client.Buckets], but adds every bucket that holds keys, and sets
-// [Bucket.Usage]. Large buckets are estimated from a sample unless exact is set, which has the
-// cluster read all their values. It needs one owner of every partition.
+// CountBuckets is like [Client.Buckets], but also lists every bucket that holds keys, and sets
+// [Bucket.Usage]. The usage of large buckets is estimated from a sample unless exact is set, in
+// which case the cluster reads all their values. At least one owner of every partition must be
+// available.
 func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ error) {
 	query, timeout := url.Values{"count": {"estimate"}}, countTimeout
 	if exact {
@@ -170,7 +173,7 @@ func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ 
 		timeout = time.Until(deadline)
 	}
 	for {
-		doc, err := ask[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets", query: query.Encode(), timeout: timeout})
+		doc, err := callJSON[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets", query: query.Encode(), timeout: timeout})
 		if err != nil {
 			return nil, err
 		}
@@ -178,48 +181,50 @@ func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ 
 			return all, nil
 		}
 		if doc.Next <= query.Get("after") {
-			return nil, fmt.Errorf("%w: the page of buckets after %q continues at %q", errBadAnswer, query.Get("after"), doc.Next)
+			return nil, fmt.Errorf("%w: bucket cursor did not advance: after=%q, next=%q", errMalformedResponse, query.Get("after"), doc.Next)
 		}
 		query.Set("after", doc.Next)
 	}
 }
 
-// ShowBucket asks for the properties of a bucket, which every name has.
+// ShowBucket returns the properties of a bucket. An undeclared bucket has the default properties,
+// so any valid name succeeds.
 func (c *Client) ShowBucket(ctx context.Context, name string) (*Bucket, error) {
 	if err := checkBucket(name); err != nil {
 		return nil, err
 	}
-	return ask[Bucket](ctx, c, &call{op: "bucket", method: http.MethodGet, path: "/v1/buckets/" + name})
+	return callJSON[Bucket](ctx, c, &call{op: "bucket", method: http.MethodGet, path: "/v1/buckets/" + name})
 }
 
-// CreateBucket declares a bucket, or gives a declared one other properties, all
-// of them: what is zero is the default. That is in force at every member that is
-// not pending when it returns. How a declared bucket resolves conflicts can only
-// change between "siblings" and "lww"; else the answer is a [*Problem] of status
-// 409. What was written before stays as it is. A bucket can only become
-// "linearizable" while it is empty and every member responds.
+// CreateBucket declares a bucket, or replaces all properties of a declared bucket. Zero fields of p
+// select the defaults. When it returns, the properties are in effect on every member that is not
+// listed in [Bucket.Pending]. Existing data is not modified.
+//
+// The conflict mode of a declared bucket can change only between "siblings" and "lww". Any other
+// change fails with a [*Problem] of status 409. A bucket can become "linearizable" only while it is
+// empty and every member responds.
 func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperties) (*Bucket, error) {
 	if err := checkBucket(name); err != nil {
 		return nil, err
 	}
 	k := &call{op: "create-bucket", method: http.MethodPut, path: "/v1/buckets/" + name, write: true, timeout: bucketTimeout}
 	var err error
-	if k.body, err = json.Marshal(p.document()); err != nil { // strings and numbers cannot fail
+	if k.body, err = json.Marshal(p.document()); err != nil { // Marshaling strings and numbers cannot fail.
 		panic(err)
 	}
-	return ask[Bucket](ctx, c, k.confirm(name))
+	return callJSON[Bucket](ctx, c, k.confirm(name))
 }
 
-// DropBucket makes a bucket empty, with the defaults, for good: what was in it
-// cannot be read any more when it returns, but at members that are cut off from
-// all others. pending are the names of those that have not confirmed, being down
-// for example; they learn of it when they are back. A bucket that is empty may be
-// dropped too. A call that is repeated, because its answer was lost, drops what
-// was written since the first as well.
+// DropBucket permanently deletes all keys in a bucket and resets its properties to the defaults.
+// When it returns, the old data can no longer be read, except on members that are partitioned from
+// all others. The result names the members that have not confirmed the drop, for example because
+// they are down. They apply it when they return.
 //
-// A drop needs a majority of the owners of every partition. Without one the error
-// is a [*Problem] of status 503, and the drop never takes effect unless the
-// problem's MaybeApplied says otherwise.
+// Dropping an empty bucket is allowed. If the request is retried because a response was lost, the
+// retry also drops any data that was written after the first attempt.
+//
+// A drop requires a majority of the owners of every partition. Otherwise it fails with a [*Problem]
+// of status 503, and never takes effect unless the problem's MaybeApplied field is true.
 func (c *Client) DropBucket(ctx context.Context, name string) (pending []string, err error) {
 	if err := checkBucket(name); err != nil {
 		return nil, err

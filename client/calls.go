@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// Level is a named consistency level. The empty Level leaves the choice to the
-// server, which takes quorum.
+// Level is a named consistency level. The empty Level selects the server's default, which is
+// normally [Quorum].
 type Level string
 
-// The consistency levels: how many replicas must answer a read or acknowledge
-// a write. Any accepts a hint on any node, for writes.
+// The consistency levels determine how many replicas must respond to a read or acknowledge a write.
+// Any applies only to writes, and is satisfied by a hint on any node.
 const (
 	One    Level = "one"
 	Two    Level = "two"
@@ -27,14 +27,14 @@ const (
 	Any    Level = "any"
 )
 
-// Consistency says how many replicas a request must hear from. A number that
-// is not zero wins over Level; see Dynamo, section 4.5.
+// Consistency specifies how many replicas must respond to a request. A non-zero count overrides
+// Level. See the Dynamo paper, section 4.5.
 type Consistency struct {
 	Level Level
-	// R and W count replicas that answer a read or acknowledge a write, 1..N.
+	// R and W are the numbers of replicas that must respond to a read and acknowledge a write, from
+	// 1 to the replication factor.
 	R, W int
-	// PR and PW count the same among the key's owners alone, fallbacks left
-	// out, 1..N.
+	// PR and PW are like R and W, but count only the key's owners and not fallback nodes.
 	PR, PW int
 	// Strict forbids fallbacks (sloppy=false), and Sloppy allows them
 	// (sloppy=true). With neither, the bucket's property applies. Setting both is
@@ -42,102 +42,108 @@ type Consistency struct {
 	Strict, Sloppy bool
 }
 
-// GetOptions refine a [Client.Get]. Nil and the zero value are quorum reads.
+// GetOptions configures [Client.Get]. Nil or the zero value selects a quorum read.
 type GetOptions struct {
-	// Consistency of the read; W and PW do not apply.
+	// Consistency is the consistency of the read. W and PW are ignored.
 	Consistency Consistency
-	// Timeout is the deadline given to the server. 0: the server's own.
+	// Timeout is the server-side timeout. Zero selects the server's default.
 	Timeout time.Duration
-	// Context asks for nothing older than what it has seen. The answer is a
-	// problem with status 412 where no replica in reach has that.
+	// Context, if set, requires the result to be at least as recent as this causal context. If no
+	// reachable replica is that recent, the read fails with a [*Problem] of status 412.
 	Context string
-	// Resolve takes the place of [Options.Resolve] for this call.
+	// Resolve overrides [Options.Resolve] for this call.
 	Resolve Resolver
 }
 
-// NoContext is the context of a writer who has seen nothing of a key: the value
-// that it puts stays beside what is there.
+// NoContext is the causal context that covers no writes. A put with this context supersedes
+// nothing, so its value becomes a sibling of any existing values.
 const NoContext = "none"
 
-// PutOptions refine a [Client.Put]. Nil and the zero value are quorum writes that
-// replace what is there.
+// PutOptions configures [Client.Put]. Nil or the zero value selects a quorum write that replaces
+// the current value.
 type PutOptions struct {
-	// Consistency of the write; R and PR do not apply.
+	// Consistency is the consistency of the write. R and PR are ignored.
 	Consistency Consistency
-	// Timeout is the deadline given to the server. 0: the server's own.
+	// Timeout is the server-side timeout. Zero selects the server's default.
 	Timeout time.Duration
-	// Context is what the write supersedes: the Context of the [Value] or
-	// [Written] that it follows, or [NoContext]. Empty: all that is there, seen
-	// or not.
+	// Context identifies the values that the write supersedes. Pass the Context of an earlier
+	// [Value] or [WriteResult], or [NoContext]. If it is empty, the write replaces all existing
+	// values, whether or not the caller has read them.
 	Context string
-	// IfMatch and IfNoneMatch are conditions, for buckets with conflicts "linearizable": the key
-	// must, or must not, have this ETag, where "*" is any value. There a Context is a condition
-	// too: that nothing has changed. If one does not hold, the error is [ErrConditionFailed].
+	// IfMatch and IfNoneMatch make the write conditional in a "linearizable" bucket. The key must
+	// have, or must not have, the given ETag. "*" matches any value. In such a bucket, Context is
+	// also a condition: the key must not have changed since it was read. If a condition fails, the
+	// error is [ErrConditionFailed].
 	IfMatch, IfNoneMatch string
-	// ContentType is kept with the value. Empty: application/octet-stream.
+	// ContentType is stored with the value. The default is application/octet-stream.
 	ContentType string
-	// Meta is kept with the value. Names are header tokens without regard to
-	// case; Get answers them in lower case.
+	// Meta is metadata that is stored with the value. Names must be valid HTTP header tokens and
+	// are case-insensitive. Get returns them in lower case.
 	Meta map[string]string
-	// TTL, when not 0, is how long the value lives.
+	// TTL, if not zero, is the time to live of the value.
 	TTL time.Duration
-	// Expires, unless it is zero, is when the value expires. It cannot be combined with TTL.
+	// Expires, if not zero, is the time at which the value expires. It cannot be combined with TTL.
 	Expires time.Time
-	// IdempotencyKey names this put. Two puts with the same key, value and
-	// context are one. Empty: drawn at random, one for all attempts of this call.
-	// Where it is given and Context is empty, the put may be a repetition of one
-	// that others have replaced since: it costs a read of all owners, and a value
-	// of the last minute may stay beside it while one of them is down.
+	// IdempotencyKey identifies the put. Two puts with the same idempotency key, value and context
+	// are applied once. If it is empty, the client generates a random key and uses it for all
+	// attempts of this call.
+	//
+	// If IdempotencyKey is set and Context is empty, the server must assume that the put may be a
+	// retry of one that has since been overwritten. It then reads from all owners first. While an
+	// owner is down, a value written in the last minute may survive as a sibling.
 	IdempotencyKey string
-	// Receipt asks for [Written.Receipt].
+	// Receipt requests per-replica details in [WriteResult.Receipt].
 	Receipt bool
 }
 
-// DeleteOptions refine a [Client.Delete]. Without a Context the server deletes
-// what a read at this consistency sees.
+// DeleteOptions configures [Client.Delete]. If Context is empty, the server reads the key at the
+// given consistency and deletes the values that it finds.
 type DeleteOptions struct {
-	// Consistency of the delete; R and PR are those of the read that comes
-	// first when there is no Context, and do not apply when there is one.
+	// Consistency is the consistency of the delete. R and PR apply to the read that precedes a
+	// delete without a Context, and are ignored otherwise.
 	Consistency Consistency
-	// Timeout is the deadline given to the server. 0: the server's own.
+	// Timeout is the server-side timeout. Zero selects the server's default.
 	Timeout time.Duration
-	// Context is what the delete supersedes.
+	// Context identifies the values that the delete supersedes.
 	Context string
-	// IfMatch is a condition, as in [PutOptions].
+	// IfMatch makes the delete conditional. See [PutOptions].
 	IfMatch string
-	// IdempotencyKey names this delete. Empty: drawn at random.
+	// IdempotencyKey identifies the delete. If it is empty, a random key is generated.
 	IdempotencyKey string
 }
 
-// Bounds of names, in bytes. Nodes hold them, and the client too, so that a mistake
-// costs no round trip.
+// The maximum lengths of bucket names and keys, in bytes. Nodes enforce these limits. The client
+// checks them too, to fail without a round trip.
 const (
 	MaxBucketBytes = 64
 	MaxKeyBytes    = 1024
 )
 
-// call is one request, as it is sent on every attempt.
+// call describes one request. Every attempt is built from the same call.
 type call struct {
-	op      string
-	method  string
-	bucket  string // of the key that it is about; else empty
-	key     string
-	path    string // decoded
-	rawPath string // as it is sent
-	query   string
-	only    *endpoint // the node to ask; nil: any
-	header  http.Header
-	body    []byte
-	write   bool
-	first   bool          // its idempotency keys were never sent before
-	began   time.Duration // by [Client.now]: when the first attempt began that may have been applied; 0: none
-	timeout time.Duration // the server's deadline; 0: its own
-	until   time.Duration // by [Client.now]: no attempt begins after it; 0: no such bound
+	op        string
+	method    string
+	bucket    string // Empty unless the request is for a single key.
+	key       string
+	path      string // The unescaped path.
+	rawPath   string // The escaped path, as sent.
+	query     string
+	only      *endpoint // The node to send to, or nil for any node.
+	header    http.Header
+	body      []byte
+	write     bool
+	freshKeys bool // The request's idempotency keys have never been sent before.
+	// Start of the first attempt that may have been applied, by [Client.now], or 0.
+	began   time.Duration
+	timeout time.Duration // The server-side timeout, or 0 for the server's default.
+	// No attempt starts after this time, by [Client.now]. Zero means no limit.
+	retryUntil time.Duration
 
-	redialled bool // after its certificate was refused
+	// The client has already reconnected once after its certificate was rejected.
+	redialled bool
 }
 
-// newCall checks the names and the numbers of a request.
+// newCall validates the bucket and key, and builds a request for that key.
 func newCall(op, method, bucket, key string) (*call, error) {
 	if err := checkNames(bucket, key); err != nil {
 		return nil, err
@@ -151,33 +157,33 @@ func newCall(op, method, bucket, key string) (*call, error) {
 	}, nil
 }
 
-// checkNames refuses a bucket or a key that no node would take.
+// checkNames returns an error if the bucket name or key is invalid.
 func checkNames(bucket, key string) error {
 	if err := checkBucket(bucket); err != nil {
 		return err
 	}
 	if len(key) == 0 || len(key) > MaxKeyBytes {
-		return fmt.Errorf("%w: the key has %d bytes; 1 to %d are allowed", ErrInvalid, len(key), MaxKeyBytes)
+		return fmt.Errorf("%w: key is %d bytes long; must be 1 to %d", ErrInvalid, len(key), MaxKeyBytes)
 	}
 	return nil
 }
 
 func checkBucket(bucket string) error {
 	if len(bucket) == 0 || len(bucket) > MaxBucketBytes {
-		return fmt.Errorf("%w: the bucket's name has %d bytes; 1 to %d are allowed", ErrInvalid, len(bucket), MaxBucketBytes)
+		return fmt.Errorf("%w: bucket name is %d bytes long; must be 1 to %d", ErrInvalid, len(bucket), MaxBucketBytes)
 	}
 	for i := range len(bucket) {
-		if c := bucket[i]; !alphanumeric(c) && c != '.' && c != '_' && c != '-' {
-			return fmt.Errorf("%w: the bucket's name has %q; A-Z a-z 0-9 . _ - are allowed", ErrInvalid, c)
+		if c := bucket[i]; !isAlphanumeric(c) && c != '.' && c != '_' && c != '-' {
+			return fmt.Errorf("%w: bucket name contains %q; allowed characters are A-Z a-z 0-9 . _ -", ErrInvalid, c)
 		}
 	}
 	return nil
 }
 
-// params sets the query and the server's deadline.
-func (k *call) params(c Consistency, timeout, ttl time.Duration) error {
+// setParams validates its arguments, and sets the query string and the server-side timeout.
+func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 	if timeout < 0 || ttl < 0 {
-		return fmt.Errorf("%w: a timeout or TTL must not be negative", ErrInvalid)
+		return fmt.Errorf("%w: timeout and TTL must not be negative", ErrInvalid)
 	}
 	q := url.Values{}
 	if c.Level != "" {
@@ -188,7 +194,7 @@ func (k *call) params(c Consistency, timeout, ttl time.Duration) error {
 		value int
 	}{{"r", c.R}, {"w", c.W}, {"pr", c.PR}, {"pw", c.PW}} {
 		if n.value < 0 {
-			return fmt.Errorf("%w: %s is %d; a count of replicas is 1 or more", ErrInvalid, n.name, n.value)
+			return fmt.Errorf("%w: %s is %d; a replica count must be at least 1", ErrInvalid, n.name, n.value)
 		}
 		if n.value > 0 {
 			q.Set(n.name, strconv.Itoa(n.value))
@@ -210,60 +216,61 @@ func (k *call) params(c Consistency, timeout, ttl time.Duration) error {
 	return nil
 }
 
-// set adds a header unless it is empty.
-func (k *call) set(name, value string) {
+// setHeader sets a request header, unless value is empty.
+func (k *call) setHeader(name, value string) {
 	if value != "" {
 		k.header.Set(name, value)
 	}
 }
 
-// idempotent gives the call its idempotency key.
-func (k *call) idempotent(key string) {
+// setIdempotencyKey sets the call's idempotency key, generating one if key is empty.
+func (k *call) setIdempotencyKey(key string) {
 	if key == "" {
-		key, k.first = newIdempotencyKey(), true
+		key, k.freshKeys = newIdempotencyKey(), true
 	}
 	k.header.Set("Idempotency-Key", key)
 }
 
-// newIdempotencyKey draws 128 bits: two clients never draw the same key.
+// newIdempotencyKey returns a random 128-bit key, which makes collisions between clients
+// negligible.
 func newIdempotencyKey() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails: it ends the process instead
 	return hex.EncodeToString(b[:])
 }
 
-// checkHeader refuses what net/http would refuse later, after the request had
-// counted as an attempt whose outcome is unknown.
+// checkHeader rejects headers that net/http would reject later. By then the request would count as
+// an attempt with an unknown outcome.
 func (k *call) checkHeader() error {
 	for name, values := range k.header {
 		if !isToken(name) {
-			return fmt.Errorf("%w: %q is no header name", ErrInvalid, name)
+			return fmt.Errorf("%w: %q is not a valid header name", ErrInvalid, name)
 		}
 		for _, v := range values {
 			if strings.ContainsFunc(v, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
-				return fmt.Errorf("%w: the value of %s has a control character", ErrInvalid, name)
+				return fmt.Errorf("%w: header %s contains a control character", ErrInvalid, name)
 			}
 		}
 	}
 	return nil
 }
 
-func alphanumeric(c byte) bool {
+func isAlphanumeric(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
 }
 
 func isToken(s string) bool {
 	for i := range len(s) {
-		if !alphanumeric(s[i]) && !strings.ContainsRune("!#$%&'*+-.^_`|~", rune(s[i])) {
+		if !isAlphanumeric(s[i]) && !strings.ContainsRune("!#$%&'*+-.^_`|~", rune(s[i])) {
 			return false
 		}
 	}
 	return s != ""
 }
 
-// Get reads a key. It answers a [*NotFoundError] (errors.Is [ErrNotFound])
-// when there is no value, and a [*SiblingsError] when there are several and no
-// resolver. Every other error is an [*Error] or wraps [ErrInvalid].
+// Get reads a key. If the key has no value, it returns a [*NotFoundError], which matches
+// [ErrNotFound]. If the key has siblings and no resolver is configured, it returns a
+// [*SiblingsError]. Any other error is an [*Error] or wraps [ErrInvalid].
 func (c *Client) Get(ctx context.Context, bucket, key string, o *GetOptions) (*Value, error) {
 	k, err := newGetCall("get", bucket, key, o)
 	if err != nil {
@@ -284,11 +291,12 @@ func (c *Client) Get(ctx context.Context, bucket, key string, o *GetOptions) (*V
 	return v, nil
 }
 
-// Previous gives what lost against the newest value of a key, in a bucket with
-// conflicts "lww": the last three at most, newest first, each for ten minutes
-// after the write that won over it. There may be none, as there may be no value;
-// Context covers all of them. The errors are those of [Client.Get], without
-// [*NotFoundError] and [*SiblingsError].
+// Previous returns the values that lost to the current value of a key in an "lww" bucket, newest
+// first. The cluster keeps at most three, each for ten minutes after the winning write. The result
+// may be empty, for example if the key has no value. Its Context covers all returned values.
+//
+// Previous returns the same errors as [Client.Get], except for [*NotFoundError] and
+// [*SiblingsError].
 func (c *Client) Previous(ctx context.Context, bucket, key string, o *GetOptions) (*Previous, error) {
 	k, err := newGetCall("previous", bucket, key, o)
 	if err != nil {
@@ -317,17 +325,17 @@ func newGetCall(op, bucket, key string, o *GetOptions) (*call, error) {
 	if o == nil {
 		o = &GetOptions{}
 	}
-	if err := k.params(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, 0); err != nil {
+	if err := k.setParams(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, 0); err != nil {
 		return nil, err
 	}
 	k.header.Set("Accept", acceptSiblings)
-	k.set(headerContext, o.Context)
+	k.setHeader(headerContext, o.Context)
 	return k, nil
 }
 
-// Put writes a value. An error says through [MaybeApplied] whether the write
-// may have happened all the same.
-func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *PutOptions) (*Written, error) {
+// Put writes a value. If it fails, use [MaybeApplied] to find out whether the write may still have
+// taken effect.
+func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *PutOptions) (*WriteResult, error) {
 	if o == nil {
 		o = &PutOptions{}
 	}
@@ -335,7 +343,7 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	if err != nil {
 		return nil, err
 	}
-	if err := k.params(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, o.TTL); err != nil {
+	if err := k.setParams(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, o.TTL); err != nil {
 		return nil, err
 	}
 	if !o.Expires.IsZero() {
@@ -343,11 +351,11 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	}
 	k.body = data
 	k.header.Set("Content-Type", "application/octet-stream")
-	k.set("Content-Type", o.ContentType)
-	k.set("If-Match", o.IfMatch)
-	k.set("If-None-Match", o.IfNoneMatch)
-	k.set(headerContext, o.Context)
-	k.idempotent(o.IdempotencyKey)
+	k.setHeader("Content-Type", o.ContentType)
+	k.setHeader("If-Match", o.IfMatch)
+	k.setHeader("If-None-Match", o.IfNoneMatch)
+	k.setHeader(headerContext, o.Context)
+	k.setIdempotencyKey(o.IdempotencyKey)
 	for name, value := range o.Meta {
 		k.header.Set(headerMeta+name, value)
 	}
@@ -358,15 +366,15 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	if err != nil {
 		return nil, err
 	}
-	w := a.written()
+	w := a.writeResult()
 	if o.Receipt {
 		w.Receipt = a.receipt()
 	}
 	return w, nil
 }
 
-// Delete removes a key. Deleting what is not there is no error.
-func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOptions) (*Written, error) {
+// Delete deletes a key. Deleting a key that does not exist is not an error.
+func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOptions) (*WriteResult, error) {
 	if o == nil {
 		o = &DeleteOptions{}
 	}
@@ -378,15 +386,15 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 	if o.Context != "" {
 		consistency.R, consistency.PR = 0, 0
 	}
-	if err := k.params(consistency, o.Timeout, 0); err != nil {
+	if err := k.setParams(consistency, o.Timeout, 0); err != nil {
 		return nil, err
 	}
-	k.set(headerContext, o.Context)
-	k.set("If-Match", o.IfMatch)
-	k.idempotent(o.IdempotencyKey)
+	k.setHeader(headerContext, o.Context)
+	k.setHeader("If-Match", o.IfMatch)
+	k.setIdempotencyKey(o.IdempotencyKey)
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}
-	return a.written(), nil
+	return a.writeResult(), nil
 }

@@ -7,27 +7,27 @@ import (
 	"time"
 )
 
-// Client talks to one cluster. Make one with [New], share it between
-// goroutines, and Close it when it is no longer needed.
+// Client is a client for one cluster. Create it with [New] and close it when it is no longer
+// needed. It is safe for concurrent use.
 type Client struct {
 	opts Options
 	http *http.Client
-	// authorization is the value of that header; nil without credentials.
+	// authorization is the value of the Authorization header, or nil without credentials.
 	authorization atomic.Pointer[string]
-	// traced is set where httptrace tells reliably whether a request was
-	// given a connection.
+	// traced is set if the transport supports httptrace, which shows whether a request obtained a
+	// connection and so may have been sent.
 	traced     bool
 	start      time.Time
-	life       context.Context // ends at Close
-	end        context.CancelFunc
+	ctx        context.Context // Canceled by Close.
+	cancel     context.CancelFunc
 	configured []*endpoint
 	routes     atomic.Pointer[routes]
-	turn       atomic.Uint64
+	rotation   atomic.Uint64
 	ring       refresher
 }
 
-// New checks the options and makes a client. It sends nothing: the first call
-// starts fetching the ring in the background.
+// New validates the options and returns a client. It performs no network I/O. The first call starts
+// fetching the ring in the background.
 func New(o Options) (*Client, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -50,23 +50,23 @@ func New(o Options) (*Client, error) {
 	_, c.traced = c.http.Transport.(*http.Transport)
 	c.traced = c.traced || c.http.Transport == nil
 	c.routes.Store(&routes{all: c.configured})
-	c.life, c.end = context.WithCancel(context.Background())
+	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
 
-// Close ends the background refresh and waits for it, and lets go of idle
-// connections if the transport is the client's own. Calls under way go on;
-// later ones fail with [ErrClosed]. Closing twice is allowed.
+// Close stops the background ring refresh and waits for it to finish. It also closes idle
+// connections, unless the caller supplied Options.HTTPClient. Calls in progress continue, and later
+// calls fail with [ErrClosed]. Close may be called more than once.
 func (c *Client) Close() {
 	c.ring.mu.Lock()
 	c.ring.closed = true
 	c.ring.mu.Unlock()
-	c.end()
+	c.cancel()
 	c.ring.wg.Wait()
 	if c.opts.HTTPClient == nil {
 		c.http.CloseIdleConnections()
 	}
 }
 
-// now is the time since the client was made, by a clock that never steps.
+// now returns the monotonic time elapsed since the client was created.
 func (c *Client) now() time.Duration { return time.Since(c.start) }

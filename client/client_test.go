@@ -101,7 +101,7 @@ func TestBadArgumentsAreNotSent(t *testing.T) {
 		"1 to 1024": func() error { _, err := c.Delete(ctx, "b", strings.Repeat("k", 1025), nil); return err },
 		"r is -1":   func() error { _, err := c.Get(ctx, "b", "k", &GetOptions{Consistency: Consistency{R: -1}}); return err },
 		"negative":  func() error { _, err := c.Put(ctx, "b", "k", nil, &PutOptions{TTL: -1}); return err },
-		"no header": func() error {
+		"valid header": func() error {
 			_, err := c.Put(ctx, "b", "k", nil, &PutOptions{Meta: map[string]string{"a b": "c"}})
 			return err
 		},
@@ -117,8 +117,8 @@ func TestOptions(t *testing.T) {
 	for want, o := range map[string]Options{
 		"no endpoints":         {},
 		"scheme must be":       {Endpoints: []string{"ftp://a"}},
-		"names no host":        {Endpoints: []string{"http://:80"}},
-		"only http://":         {Endpoints: []string{"http://a/prefix"}},
+		"has no host":          {Endpoints: []string{"http://:80"}},
+		"not have a path":      {Endpoints: []string{"http://a/prefix"}},
 		"must not be negative": {Endpoints: []string{"a:1"}, Attempts: -1},
 		"Options.Timeout":      {Endpoints: []string{"a:1"}, Timeout: -1},
 	} {
@@ -230,7 +230,7 @@ func TestUpdate(t *testing.T) {
 
 // A put refused for too many siblings is begun anew: the second read sees
 // them all, and the write replaces them.
-func TestUpdateStartsOverAtTheSiblingCap(t *testing.T) {
+func TestUpdateRetriesAtSiblingLimit(t *testing.T) {
 	c, f := storeClient(t, Options{Resolve: join})
 	f.cap = 2
 	siblingsOf(t, c, "k", "a")
@@ -254,7 +254,7 @@ func TestUpdateStartsOverAtTheSiblingCap(t *testing.T) {
 	}
 }
 
-func TestAnswersAreBounded(t *testing.T) {
+func TestResponseSizeIsLimited(t *testing.T) {
 	chunked := false
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if chunked {
@@ -268,7 +268,7 @@ func TestAnswersAreBounded(t *testing.T) {
 			bound int64
 			want  error
 		}{{10, ErrTooLarge}, {11, nil}} {
-			c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, MaxAnswerBytes: tc.bound})
+			c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, MaxResponseBytes: tc.bound})
 			if v, err := c.Get(context.Background(), "b", "k", nil); !errors.Is(err, tc.want) || err == nil && len(v.Data) != 11 {
 				t.Errorf("bound %d, chunked %v: %v", tc.bound, chunked, err)
 			}

@@ -9,31 +9,31 @@ import (
 	"strings"
 )
 
-// Cluster is the cluster as one node sees it.
+// Cluster is one node's view of the cluster.
 type Cluster struct {
-	// ID is empty where the node has not joined a cluster yet, and WaitsFor then
-	// says why, for a person to read.
+	// ID is empty if the node has not joined a cluster yet. WaitsFor then holds a human-readable
+	// reason.
 	ID         string `json:"cluster_id"`
 	MapHash    string `json:"map_hash"`
 	Partitions int    `json:"partitions"`
-	// Replicas is how many a key has.
+	// Replicas is the replication factor.
 	Replicas int `json:"replicas"`
-	// Node is the name of the one that answered.
+	// Node is the name of the node that responded.
 	Node     string   `json:"node"`
 	WaitsFor string   `json:"waits_for,omitempty"`
 	Members  []Member `json:"members"`
-	// Features are those that the node which answered has, oldest first.
+	// Features lists the features that the responding node supports, oldest first.
 	Features []Feature `json:"features,omitempty"`
 }
 
-// Feature is an ability that earlier releases lack.
+// Feature is a capability that earlier releases do not support.
 type Feature struct {
 	Name string `json:"name"`
-	// Permanent reports that its first use makes it Required: from then on a release
-	// without it cannot run in the cluster.
+	// Permanent reports whether the first use of the feature makes it Required. Releases that lack
+	// a required feature can no longer run in the cluster.
 	Permanent bool `json:"permanent"`
 	Required  bool `json:"required"`
-	// Lacking names the members that must be upgraded before it can be used.
+	// Lacking names the members that must be upgraded before the feature can be used.
 	Lacking []string `json:"lacking,omitempty"`
 }
 
@@ -43,74 +43,73 @@ type Member struct {
 	ID   string `json:"id"`
 	// State is "joining", "active", "leaving" or "removed".
 	State string `json:"state"`
-	// Alive is the opinion of the asked node's failure detector.
+	// Alive reports whether the responding node's failure detector considers the member alive.
 	Alive  bool   `json:"alive"`
-	HTTP   string `json:"http"` // host:port, as are the next two
+	HTTP   string `json:"http"` // HTTP, RPC and Gossip are host:port addresses.
 	RPC    string `json:"rpc"`
 	Gossip string `json:"gossip"`
 	Zone   string `json:"zone"`
 	Weight int    `json:"weight"`
-	// Boot counts the member's starts, Version is that of its record in the
-	// cluster map: BOOT.N.
+	// Boot is the number of times that the member has started. Version is the version of its record
+	// in the cluster map, in the form BOOT.N.
 	Boot    uint64 `json:"boot"`
 	Version string `json:"version"`
-	// Settled counts the partitions that the member owns, Pending those that
-	// it is still being filled with.
-	Settled int `json:"settled"`
+	// InSync is the number of partitions that the member owns. Pending is the number that it is
+	// still bootstrapping.
+	InSync  int `json:"settled"`
 	Pending int `json:"pending"`
-	// Answered: the member said how it is. If not, Hints is 0 and the four after
-	// it are missing.
-	Answered bool `json:"answered"`
-	// Hints and HintBytes are the writes that the member keeps for others.
+	// Responded reports whether the member returned its status. If it did not, Hints is 0, and
+	// HintBytes, Draining, Transfer and Leaving are unset.
+	Responded bool `json:"answered"`
+	// Hints and HintBytes are the number and size of the hints that the member stores for other
+	// nodes.
 	Hints     int64  `json:"hints"`
 	HintBytes *int64 `json:"hint_bytes,omitempty"`
-	// Draining: the member is about to stop.
+	// Draining reports whether the member is shutting down.
 	Draining *bool `json:"draining,omitempty"`
-	// Transfer is how far the member is with what it is being filled with; nil
-	// where nothing is to be filled.
+	// Transfer is the member's bootstrap progress, or nil if it has no partitions to bootstrap.
 	Transfer *Transfer `json:"transfer,omitempty"`
-	// Leaving is what a member that leaves waits for, for a person to read;
-	// empty for others.
+	// Leaving is a human-readable description of what a leaving member is waiting for. It is empty
+	// for other members.
 	Leaving string `json:"leaving,omitempty"`
-	// Peer is how the member looks from the node that answered; nil for that
+	// Peer describes the responding node's connection to the member. It is nil for the responding
 	// node itself.
 	*Peer
 }
 
-// Transfer is how far a member is with the partitions that it is filled with.
+// Transfer is a member's progress in bootstrapping partitions.
 type Transfer struct {
-	// Pending counts the partitions that are not complete, by the member's own
-	// account.
+	// Pending is the number of partitions that the member reports as incomplete.
 	Pending int `json:"pending"`
-	// BytesDone are those received since the filling began, BytesTotal what is
-	// expected in all: an estimate, 0 where there is none yet.
+	// BytesDone is the amount received since the bootstrap started. BytesTotal is the estimated
+	// total, or 0 if there is no estimate yet.
 	BytesDone  int64 `json:"bytes_done"`
 	BytesTotal int64 `json:"bytes_total"`
 }
 
-// Peer is how a node looks from another that sends requests to it.
+// Peer describes the health of one node's connection to another node.
 type Peer struct {
-	// Usable: requests are sent to it.
+	// Usable reports whether requests are currently sent to the peer.
 	Usable bool `json:"usable"`
-	// Breaker is "closed", "half_open" or "open".
+	// Breaker is the state of the circuit breaker: "closed", "half_open" or "open".
 	Breaker string `json:"breaker"`
-	// InFlight counts the calls under way to it.
+	// InFlight is the number of calls in progress to the peer.
 	InFlight int `json:"in_flight"`
-	// ReadP95MS and WriteP95MS are its recent latencies in milliseconds; 0
-	// where they are not known.
+	// ReadP95MS and WriteP95MS are the peer's recent 95th percentile latencies in milliseconds, or
+	// 0 if unknown.
 	ReadP95MS  float64 `json:"read_p95_ms"`
 	WriteP95MS float64 `json:"write_p95_ms"`
 }
 
-// Explanation is what every node that has to do with a key holds of it.
+// Explanation shows what each replica and fallback node stores for a key.
 type Explanation struct {
 	KeyName
-	// Node is the name of the one that asked the others.
+	// Node is the name of the node that queried the others.
 	Node      string `json:"node"`
 	Partition int    `json:"partition"`
-	// Agree: every owner and pending node answered, and all hold the same.
+	// Agree reports whether all owners and pending nodes responded and store identical data.
 	Agree bool `json:"agree"`
-	// Verdict says the same and why to a person; it is not to be parsed.
+	// Verdict is a human-readable explanation of Agree. Programs must not parse it.
 	Verdict  string             `json:"verdict"`
 	Replicas []ExplainedReplica `json:"replicas"`
 }
@@ -120,41 +119,41 @@ type ExplainedReplica struct {
 	Node string `json:"node"`
 	// Role is "owner", "pending", "outgoing" or "fallback".
 	Role string `json:"role"`
-	// Hash is equal for equal copies, and empty where nothing is held.
+	// Hash is equal for identical replicas. It is empty if the node stores nothing for the key.
 	Hash string `json:"hash"`
-	// Hinted: Hash, Vector and Siblings are not of a copy of the node's own
-	// but of the first of its hints.
+	// Hinted reports whether Hash, Vector and Siblings describe the node's first hint for the key
+	// instead of its own replica.
 	Hinted bool `json:"hinted"`
-	// Vector has for each actor the last write that the copy has seen.
+	// Vector maps each actor to its latest write that the replica has seen.
 	Vector   map[string]uint64  `json:"vector"`
 	Siblings []ExplainedSibling `json:"siblings"`
-	// Promised and Accepted are ballots, EPOCH.TERM.STEP. In a linearizable bucket they take
-	// the place of Vector.
+	// Promised and Accepted are ballots in the form EPOCH.TERM.STEP. They replace Vector in a
+	// linearizable bucket.
 	Promised string `json:"promised,omitempty"`
 	Accepted string `json:"accepted,omitempty"`
-	// Hints counts the hints that the node keeps of the key, HeldFor says for
-	// whom.
+	// Hints is the number of hints that the node stores for the key. HeldFor lists their target
+	// nodes.
 	Hints   int       `json:"hints"`
 	HeldFor []HeldFor `json:"held_for"`
-	// Leaf is the key's leaf of the node's Merkle tree; nil for a fallback
-	// and for a node that did not answer.
+	// Leaf is the leaf of the node's Merkle tree that covers the key. It is nil for a fallback and
+	// for a node that did not respond.
 	Leaf *Leaf `json:"leaf,omitempty"`
-	// Error is why the node did not answer; empty if it did.
+	// Error explains why the node did not respond. It is empty if the node responded.
 	Error string `json:"error"`
 }
 
-// ExplainedSibling is one of the values that a node holds, without its bytes.
+// ExplainedSibling describes one value that a node stores, without its content.
 type ExplainedSibling struct {
 	Dot      string `json:"dot"`
 	Bytes    int    `json:"bytes"`
 	Modified Time   `json:"modified"`
 	// Expires is zero for a value without a TTL.
 	Expires Time `json:"expires,omitzero"`
-	// Deleted marks a delete.
+	// Deleted reports whether the sibling is a tombstone.
 	Deleted bool `json:"deleted"`
 }
 
-// HeldFor is a hint: the node that it is for, and the hash of what is kept.
+// HeldFor describes a hint by its target node and the hash of the hinted object.
 type HeldFor struct {
 	Node string `json:"node"`
 	Hash string `json:"hash"`
@@ -167,16 +166,16 @@ type Leaf struct {
 	Sum    string `json:"sum"`
 }
 
-// Hints are the writes that one node keeps for others.
+// Hints summarizes the writes that one node stores for delivery to other nodes.
 type Hints struct {
-	// Node is the one that keeps them.
+	// Node is the name of the node that stores the hints.
 	Node    string       `json:"node"`
 	Hints   int64        `json:"hints"`
 	Bytes   int64        `json:"bytes"`
 	Targets []HintTarget `json:"targets"`
 }
 
-// HintTarget is what a node keeps for one other.
+// HintTarget summarizes the hints that a node stores for one target node.
 type HintTarget struct {
 	Target string `json:"target"`
 	ID     string `json:"id"`
@@ -186,65 +185,63 @@ type HintTarget struct {
 	State string `json:"state"`
 	// Delivered counts the hints delivered since the node started.
 	Delivered int64 `json:"delivered"`
-	// LastError is why the last delivery failed; empty if it did not.
+	// LastError is the error of the last delivery, or empty if it succeeded.
 	LastError string `json:"last_error"`
 }
 
-// Cluster asks any node for the members.
+// Cluster returns the cluster's membership as seen by an arbitrary node.
 func (c *Client) Cluster(ctx context.Context) (*Cluster, error) {
-	return ask[Cluster](ctx, c, &call{op: "cluster", method: http.MethodGet, path: "/v1/cluster"})
+	return callJSON[Cluster](ctx, c, &call{op: "cluster", method: http.MethodGet, path: "/v1/cluster"})
 }
 
-// Ring asks any node for the placement of all partitions. Programs need it to show
-// it: the client finds the owners of a key by itself.
+// Ring returns the placement of all partitions. It is meant for display. The client routes requests
+// to the owners of a key automatically.
 func (c *Client) Ring(ctx context.Context) (*Ring, error) {
-	return ask[Ring](ctx, c, &call{op: "ring", method: http.MethodGet, path: "/v1/ring"})
+	return callJSON[Ring](ctx, c, &call{op: "ring", method: http.MethodGet, path: "/v1/ring"})
 }
 
-// Where asks which nodes hold a key, which need not exist.
+// Where returns the nodes that are responsible for a key. The key need not exist.
 func (c *Client) Where(ctx context.Context, bucket, key string) (*Placement, error) {
-	return askKey[Placement](ctx, c, "where", "/v1/ring/", bucket, key)
+	return callJSONForKey[Placement](ctx, c, "where", "/v1/ring/", bucket, key)
 }
 
-// Explain asks what every replica and fallback holds for a key, which need
-// not exist. Any node can say.
+// Explain returns what every replica and fallback node stores for a key. The key need not exist.
+// Any node can serve the request.
 func (c *Client) Explain(ctx context.Context, bucket, key string) (*Explanation, error) {
-	return askKey[Explanation](ctx, c, "explain", "/v1/explain/", bucket, key)
+	return callJSONForKey[Explanation](ctx, c, "explain", "/v1/explain/", bucket, key)
 }
 
-// askKey asks for a document about a key.
-func askKey[T any](ctx context.Context, c *Client, op, path, bucket, key string) (*T, error) {
+// callJSONForKey fetches the JSON document for a key from the route with the given path prefix.
+func callJSONForKey[T any](ctx context.Context, c *Client, op, path, bucket, key string) (*T, error) {
 	if err := checkNames(bucket, key); err != nil {
 		return nil, err
 	}
 	path += bucket + "/"
-	return ask[T](ctx, c, &call{op: op, method: http.MethodGet, bucket: bucket, key: key, path: path + key, rawPath: path + EscapeKey(key)})
+	return callJSON[T](ctx, c, &call{op: op, method: http.MethodGet, bucket: bucket, key: key, path: path + key, rawPath: path + EscapeKey(key)})
 }
 
-// Hints asks the node at an address, such as [Member.HTTP], for the writes
-// that it keeps for others.
+// Hints returns a summary of the hints stored by the node at address, such as [Member.HTTP].
 func (c *Client) Hints(ctx context.Context, address string) (*Hints, error) {
-	return askNode[Hints](ctx, c, address, &call{op: "hints", method: http.MethodGet, path: "/v1/hints"})
+	return callNodeJSON[Hints](ctx, c, address, &call{op: "hints", method: http.MethodGet, path: "/v1/hints"})
 }
 
-// ReplayHints asks the node at an address to deliver now what it keeps for
-// target, a member's name or ID; or for all, where target is empty. It answers
-// how many hints are pending there, and does not wait for them. Asking twice
-// does no harm.
+// ReplayHints makes the node at address start delivering its hints for target, which is a member's
+// name or ID. An empty target selects all members. ReplayHints returns the number of pending hints
+// without waiting for their delivery. It is idempotent.
 func (c *Client) ReplayHints(ctx context.Context, address, target string) (pending int64, err error) {
 	k := &call{op: "replay", method: http.MethodPost, path: "/v1/hints/replay"}
 	if target != "" {
 		k.query = url.Values{"target": {target}}.Encode()
 	}
-	doc, err := askNode[ReplayDocument](ctx, c, address, k)
+	doc, err := callNodeJSON[ReplayDocument](ctx, c, address, k)
 	if err != nil {
 		return 0, err
 	}
 	return doc.Pending, nil
 }
 
-// ask carries out a call whose answer is a JSON document.
-func ask[T any](ctx context.Context, c *Client, k *call) (*T, error) {
+// callJSON executes a call and decodes its JSON response.
+func callJSON[T any](ctx context.Context, c *Client, k *call) (*T, error) {
 	k.header = make(http.Header)
 	if k.body != nil {
 		k.header.Set("Content-Type", "application/json")
@@ -255,20 +252,21 @@ func ask[T any](ctx context.Context, c *Client, k *call) (*T, error) {
 	}
 	doc := new(T)
 	if err := json.Unmarshal(a.body, doc); err != nil {
-		return nil, fmt.Errorf("client: %s: not the answer of a Starling node: %w", k.op, err)
+		return nil, fmt.Errorf("client: %s: response is not from a Starling node: %w", k.op, err)
 	}
 	return doc, nil
 }
 
-// askNode is ask at the node at an address.
-func askNode[T any](ctx context.Context, c *Client, address string, k *call) (_ *T, err error) {
+// callNodeJSON is like callJSON, but sends the call to the node at address.
+func callNodeJSON[T any](ctx context.Context, c *Client, address string, k *call) (_ *T, err error) {
 	if k.only, err = c.endpoint(address); err != nil {
 		return nil, err
 	}
-	return ask[T](ctx, c, k)
+	return callJSON[T](ctx, c, k)
 }
 
-// endpoint is the one at an address, with what is known of it.
+// endpoint returns the endpoint for address. It reuses a known endpoint, to preserve its failure
+// history.
 func (c *Client) endpoint(address string) (*endpoint, error) {
 	if !strings.Contains(address, "://") {
 		address = c.configured[0].url.Scheme + "://" + strings.TrimSpace(address)

@@ -51,7 +51,7 @@ func TestClusterDocument(t *testing.T) {
 	}
 	want := &Cluster{ID: "c1", MapHash: "ab", Partitions: 8, Replicas: 2, Node: "n1", Members: []Member{
 		{Name: "n1", ID: "01", State: "active", Alive: true, HTTP: "h:1", RPC: "h:2", Gossip: "h:3", Zone: "z", Weight: 100, Boot: 3, Version: "3.1",
-			Settled: 5, Pending: 1, Answered: true, Hints: 7, HintBytes: new(int64(700)), Draining: new(true)},
+			InSync: 5, Pending: 1, Responded: true, Hints: 7, HintBytes: new(int64(700)), Draining: new(true)},
 		{Name: "n2", ID: "02", State: "joining", Peer: &Peer{Usable: true, Breaker: "half_open", InFlight: 4, ReadP95MS: 1.5, WriteP95MS: 2}},
 	}}
 	if !reflect.DeepEqual(got, want) {
@@ -113,7 +113,7 @@ func TestHintsOfANode(t *testing.T) {
 	delete(other.answers, "POST /v1/hints/replay")
 	var p *Problem
 	if _, err := c.ReplayHints(ctx, address, "n7"); !errors.As(err, &p) || p.Type != "/problems/no-such-node" || MaybeApplied(err) ||
-		!strings.HasPrefix(err.Error(), "client: replay: status 404: T no-such-node") {
+		!strings.HasPrefix(err.Error(), "client: replay: D no-such-node (HTTP 404)") {
 		t.Errorf("an unknown target: %v", err)
 	}
 	if _, err := c.Hints(ctx, "ftp://x"); !errors.Is(err, ErrInvalid) {
@@ -123,7 +123,7 @@ func TestHintsOfANode(t *testing.T) {
 
 // An answer about the cluster that cannot be had from one node is had from
 // another.
-func TestClusterFromAnotherNode(t *testing.T) {
+func TestClusterFailsOver(t *testing.T) {
 	s := &script{play: []any{errDial, plain503, func() *http.Response { return reply(200, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
 	got, err := c.Cluster(context.Background())

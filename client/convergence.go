@@ -7,49 +7,49 @@ import (
 	"strconv"
 )
 
-// Convergence is what is proven of the equality of the replicas.
+// Convergence reports how recently the replicas were proven to hold identical data.
 type Convergence struct {
-	// Node is the name of the one that asked the others.
+	// Node is the name of the node that queried the others.
 	Node string `json:"node"`
-	// Converged: every member answered, every pair holds, and there are no
-	// hints and nothing to be filled.
+	// Converged reports whether every member responded, the proof of every pair still holds, no
+	// hints are stored, and no partition is bootstrapping.
 	Converged bool `json:"converged"`
-	// OldestProofSeconds is the age of the oldest proof; nil where a pair was
-	// never proven equal.
+	// OldestProofSeconds is the age of the oldest proof, or nil if some pair has never been proven
+	// equal.
 	OldestProofSeconds *float64 `json:"oldest_proof_seconds"`
 	Partitions         int      `json:"partitions"`
-	// PairsTotal counts the pairs of owners of all partitions, Stale those
-	// that do not hold, Unproven those of them that were never proven equal.
+	// PairsTotal is the number of owner pairs across all partitions. Stale is the number of pairs
+	// without a valid proof, and Unproven is the subset of those that have never been proven equal.
 	PairsTotal int               `json:"pairs_total"`
 	Stale      int               `json:"stale"`
 	Unproven   int               `json:"unproven"`
 	Pairs      []ConvergencePair `json:"pairs,omitzero"`
-	// Unreachable are the members that did not answer.
+	// Unreachable names the members that did not respond.
 	Unreachable []string `json:"unreachable"`
-	// Filling counts the partitions that members are being filled with.
-	Filling int `json:"filling"`
-	// Hints are those that the members keep.
+	// Bootstrapping is the number of partitions that members are bootstrapping.
+	Bootstrapping int `json:"filling"`
+	// Hints is the total number of hints that the members store.
 	Hints int64 `json:"hints"`
-	// Tombstones counts the copies of deleted keys that are not purged: a key
-	// with three owners is three.
+	// Tombstones is the number of tombstones that have not been purged, summed over all replicas. A
+	// deleted key with three owners counts three times.
 	Tombstones int64 `json:"tombstones"`
-	// PurgeBlockers are what keeps tombstones from being purged.
+	// PurgeBlockers lists the reasons why tombstones cannot be purged.
 	PurgeBlockers []PurgeBlocker `json:"purge_blockers"`
 	// VerifiedSecondsAgo is the age of the oldest last complete scrub among the members that
 	// responded, or nil if one of them has never completed a scrub. Converged does not depend on it.
 	VerifiedSecondsAgo *float64 `json:"verified_seconds_ago"`
 }
 
-// ConvergencePair is what is proven of two owners of a partition.
+// ConvergencePair reports when two owners of a partition were last proven equal.
 type ConvergencePair struct {
 	Partition int `json:"partition"`
-	// A and B are the names of the owners, A before B.
+	// A and B are the names of the two owners, in sorted order.
 	A string `json:"a"`
 	B string `json:"b"`
-	// ProvenSecondsAgo is nil where the two were never found equal.
+	// ProvenSecondsAgo is the age of the proof, or nil if the owners have never been proven equal.
 	ProvenSecondsAgo *float64 `json:"proven_seconds_ago"`
-	// Holds: neither owner knows of anything that has happened since and could
-	// have made them differ.
+	// Holds reports whether the proof is still valid: neither owner has recorded a later event that
+	// could have made them diverge.
 	Holds bool `json:"holds"`
 }
 
@@ -59,73 +59,72 @@ type PurgeBlocker struct {
 	Reason string `json:"reason"`
 }
 
-// RepairOptions say which pairs of owners are meant. Nil and the zero value
-// are all.
+// RepairOptions selects the owner pairs to repair. Nil or the zero value selects all pairs.
 type RepairOptions struct {
-	// Partition, unless nil, is the only one that is meant, 0 or more.
+	// Partition, if not nil, restricts the repair to one partition. It must not be negative.
 	Partition *int
-	// Bucket, unless empty, is the one that is meant. Its keys are in all
-	// partitions, so all are compared.
+	// Bucket, if not empty, names the bucket to repair. A bucket's keys are spread over all
+	// partitions, so all partitions are still compared.
 	Bucket string
-	// Node, unless empty, is the name or ID of the member whose pairs are
-	// meant.
+	// Node, if not empty, restricts the repair to the pairs that include the member with this name
+	// or ID.
 	Node string
 }
 
-// RepairStatus is how far the last repair of every member is, with the sums.
+// RepairStatus is the progress of every member's latest repair, together with the totals.
 type RepairStatus struct {
-	// Node is the name of the one that asked the others.
+	// Node is the name of the node that queried the others.
 	Node string `json:"node"`
-	// Running: the repair of a member runs.
+	// Running reports whether any member is running a repair.
 	Running bool `json:"running"`
 	RepairCount
 	Members []MemberRepair `json:"members"`
-	// Unreachable are the members that did not answer.
+	// Unreachable names the members that did not respond.
 	Unreachable []string `json:"unreachable"`
 }
 
-// RepairCount is how far a repair is.
+// RepairCount holds the progress counters of a repair.
 type RepairCount struct {
 	PairsDone  int `json:"pairs_done"`
 	PairsTotal int `json:"pairs_total"`
-	// KeysShipped and BytesShipped are of objects that replicas lacked.
+	// KeysShipped and BytesShipped measure the objects that were sent to replicas that lacked them.
 	KeysShipped  uint64 `json:"keys_shipped"`
 	BytesShipped uint64 `json:"bytes_shipped"`
 }
 
-// MemberRepair is the last repair of one member.
+// MemberRepair describes the latest repair of one member.
 type MemberRepair struct {
 	Node string `json:"node"`
-	// ID tells the repairs of a member apart since its start; 0: there was none.
+	// ID distinguishes the repairs that the member has run since it started. It is 0 if there has
+	// been none.
 	ID      uint64 `json:"id"`
 	Running bool   `json:"running"`
-	// Started is zero where there was none.
+	// Started is zero if the member has not run a repair.
 	Started Time `json:"started,omitzero"`
 	RepairCount
-	// Unreachable are the members whose pairs could not be compared.
+	// Unreachable names the members whose pairs could not be compared.
 	Unreachable []string `json:"unreachable"`
 }
 
-// Pairs says which pairs of owners a [Convergence] lists.
+// Pairs selects the owner pairs that a [Convergence] lists.
 type Pairs string
 
-// What a [Convergence] may list. All pairs are as many as partitions times three, with
-// three replicas.
+// The selections of pairs. With three replicas, AllPairs lists three pairs per partition.
 const (
 	AllPairs   Pairs = ""
-	StalePairs Pairs = "stale=true" // those that do not hold
+	StalePairs Pairs = "stale=true" // Only the pairs without a valid proof.
 	NoPairs    Pairs = "pairs=false"
 )
 
-// Convergence asks when every pair of owners was last proven equal, and what
-// stands in the way. Any node can say; it asks all others.
+// Convergence reports when each pair of owners was last proven equal, and what prevents
+// convergence. The node that receives the request queries all other members.
 func (c *Client) Convergence(ctx context.Context, listed Pairs) (*Convergence, error) {
-	return ask[Convergence](ctx, c, &call{op: "convergence", method: http.MethodGet, path: "/v1/convergence", query: string(listed)})
+	return callJSON[Convergence](ctx, c, &call{op: "convergence", method: http.MethodGet, path: "/v1/convergence", query: string(listed)})
 }
 
-// Repair has the members compare pairs of owners now, which they do unaided
-// too. It answers how they begin, and does not wait for them. A node that is
-// still at an earlier repair refuses with a [*Problem] of status 409.
+// Repair makes the members compare and repair their replicas now, instead of waiting for background
+// anti-entropy. It returns the initial status without waiting for completion. If the node is still
+// running an earlier repair, the error is a [*Problem] of status 409.
 func (c *Client) Repair(ctx context.Context, o *RepairOptions) (*RepairStatus, error) {
 	query := url.Values{}
 	if o != nil {
@@ -142,10 +141,10 @@ func (c *Client) Repair(ctx context.Context, o *RepairOptions) (*RepairStatus, e
 			query.Set("node", o.Node)
 		}
 	}
-	return ask[RepairStatus](ctx, c, &call{op: "repair", method: http.MethodPost, path: "/v1/repair", query: query.Encode()})
+	return callJSON[RepairStatus](ctx, c, &call{op: "repair", method: http.MethodPost, path: "/v1/repair", query: query.Encode()})
 }
 
-// RepairStatus asks how far the last repair of every member is.
+// RepairStatus returns the progress of every member's latest repair.
 func (c *Client) RepairStatus(ctx context.Context) (*RepairStatus, error) {
-	return ask[RepairStatus](ctx, c, &call{op: "repair-status", method: http.MethodGet, path: "/v1/repair"})
+	return callJSON[RepairStatus](ctx, c, &call{op: "repair-status", method: http.MethodGet, path: "/v1/repair"})
 }

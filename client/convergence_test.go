@@ -23,7 +23,7 @@ func TestConvergence(t *testing.T) {
 	want := &Convergence{
 		Node: "n1", OldestProofSeconds: &age, Partitions: 8, PairsTotal: 24, Stale: 2, Unproven: 1,
 		Pairs:       []ConvergencePair{{Partition: 3, A: "n1", B: "n4", ProvenSecondsAgo: &age, Holds: true}, {Partition: 4, A: "n1", B: "n4"}},
-		Unreachable: []string{"n4"}, Filling: 5, Hints: 6, Tombstones: 9, PurgeBlockers: []PurgeBlocker{{"n4", "peer unreachable"}},
+		Unreachable: []string{"n4"}, Bootstrapping: 5, Hints: 6, Tombstones: 9, PurgeBlockers: []PurgeBlocker{{"n4", "peer unreachable"}},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
@@ -63,13 +63,13 @@ func TestRepair(t *testing.T) {
 	delete(d.answers, "POST /v1/repair")
 	var p *Problem
 	if _, err := c.Repair(ctx, &RepairOptions{Node: "n7"}); !errors.As(err, &p) || p.Type != "/problems/no-such-node" || MaybeApplied(err) ||
-		!strings.HasPrefix(err.Error(), "client: repair: status 404: T no-such-node") {
+		!strings.HasPrefix(err.Error(), "client: repair: D no-such-node (HTTP 404)") {
 		t.Errorf("an unknown node: %v", err)
 	}
 }
 
 // A repair that one node cannot begin is begun by another.
-func TestRepairAtAnotherNode(t *testing.T) {
+func TestRepairFailsOver(t *testing.T) {
 	s := &script{play: []any{errDial, plain503, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
 	if got, err := c.Repair(context.Background(), nil); err != nil || got.Node != "n3" || len(s.sent) != 3 {

@@ -1,69 +1,66 @@
-// Package client talks to a Starling cluster over its HTTP interface.
+// Package client is the Go client for the HTTP API of a Starling cluster.
 //
-// It imports the standard library alone, so that a program that stores its
-// carts in Starling does not inherit the store's dependencies.
+// It depends only on the standard library, so applications do not inherit the dependencies of the
+// server.
 //
 // # Values, contexts and siblings
 //
-// A put without a context replaces what is there, seen or not. Between two writes
-// with contexts that did not know of each other Starling never decides: it keeps
-// both, as siblings, until somebody who has seen both writes a value that
-// supersedes them. What a writer has seen travels as an opaque context: every
-// [Value] bears one, and a put given that context supersedes exactly what the
-// reader saw. (Dynamo, section 4.4, with dotted version vectors in the place of
-// plain ones.)
+// Every [Value] carries an opaque causal context that identifies the writes that the read has seen.
+// A put with that context supersedes exactly those writes. A put without a context replaces all
+// existing values, whether or not the caller has read them.
 //
-// [Client.Update] carries the context for its caller: it reads, lets
-// [Options.Resolve] merge siblings, calls a function that makes the new value
-// of the old one, and writes the result with the context of the read.
+// If two writes with contexts are concurrent, Starling does not choose between them. It keeps both
+// as siblings, until a client that has read both writes a value that supersedes them. This follows
+// the Dynamo paper, section 4.4, but uses dotted version vectors instead of plain version vectors.
+//
+// [Client.Update] manages the context for the caller. It reads the key, merges any siblings with
+// [Options.Resolve], calls a function to compute the new value, and writes the result with the
+// context of the read.
 //
 // # Buckets and keys
 //
-// [Client.CreateBucket] declares what a bucket makes of concurrent writes instead;
-// [Client.Buckets], [Client.ShowBucket] and [Client.DropBucket] go with it.
-// [Client.Add] is for buckets that count, [Client.Previous] for those in which the
-// last write wins. [Client.Keys] ranges over the keys of a bucket in byte order,
-// page by page, and [Client.Batch] carries out many operations in one request.
+// [Client.CreateBucket] declares a bucket, and can select a different way to resolve concurrent
+// writes. [Client.Buckets], [Client.ShowBucket] and [Client.DropBucket] list, inspect and drop
+// buckets. [Client.Add] increments a key in a counter bucket, and [Client.Previous] returns the
+// losing values in a last-write-wins bucket. [Client.Keys] iterates over the keys of a bucket in
+// byte order. [Client.Batch] executes many operations in one request.
 //
-// # The cluster
+// # Cluster administration
 //
-// [Client.Cluster], [Client.Ring], [Client.Where], [Client.Explain],
-// [Client.Convergence], [Client.Repair], [Client.Scrub] and their status methods are for programs
-// that watch over a cluster: any node answers. [Client.Node], [Client.Ready],
-// [Client.Reach], [Client.Hints], [Client.ReplayHints], [Client.Pace] and
-// [Client.SetPace] ask the one that is named, and so does [Client.Fetch], for all
-// that has no method of its own. [Client.Plan], [Client.SafeToStop],
-// [Client.Leave], [Client.Remove] and [Client.Replace] change the members.
+// [Client.Cluster], [Client.Ring], [Client.Where], [Client.Explain], [Client.Convergence],
+// [Client.Repair], [Client.Scrub] and the related status methods monitor and maintain the cluster.
+// Any node can serve them. [Client.Node], [Client.Ready], [Client.Reach], [Client.Hints],
+// [Client.ReplayHints], [Client.Pace] and [Client.SetPace] address a specific node, as does
+// [Client.Fetch], which reads routes that have no dedicated method. [Client.Plan],
+// [Client.SafeToStop], [Client.Leave], [Client.Remove] and [Client.Replace] plan and make
+// membership changes.
 //
-// The types of this package are the documents of the HTTP interface: a node marshals
-// them, so each field is described once, here.
+// The server marshals the types of this package directly, so their comments also document the JSON
+// of the HTTP API.
 //
-// # What the client promises
+// # Guarantees
 //
-//  1. One Put is one put, and one Add one increment, however often it is sent: all
-//     its attempts carry one idempotency key, drawn once from crypto/rand.
-//  2. An attempt is repeated only where that is safe: nothing was sent, the
-//     server said that it refused, or it makes no difference: the request
-//     bears an idempotency key, or is a change of the members, each of which
-//     names its member and is made once.
-//     Where nothing was sent or the server says that nothing happened, another
-//     endpoint is asked at once; else, and when all have been asked, it waits,
-//     for as long as a Retry-After says. An increment is repeated for some seconds
-//     only: a cluster does not know it for ever. An endpoint that does not answer or
-//     asks for a pause is passed by for a while.
-//  3. An error of a write says whether the write may have been applied
-//     ([Error.MaybeApplied]). It says no only if that holds for every attempt.
-//  4. A call ends: by its context, by [Options.Timeout] where the context has
-//     no deadline, and after [Options.Attempts].
-//  5. A key arrives at the server byte for byte: slashes, percent signs, dots
-//     and NUL included.
-//  6. No answer is read past a bound ([Options.MaxAnswerBytes]).
-//  7. Routing is a hint, never a condition: with a ring that is old, wrong or
-//     missing, requests go to other nodes, and any node serves any key.
+//   - A Put or Add is applied once, however often it is sent. All of its attempts carry the same
+//     idempotency key, which is generated with crypto/rand.
+//   - A request is retried only when that is safe: it was never sent, the server rejected it, or it
+//     is idempotent. Requests with an idempotency key are idempotent, and so are membership
+//     changes, which name their member and take effect once. Increments are retried only for a
+//     limited time, because the cluster does not remember them forever.
+//   - If a request was never sent, or the server reports that it had no effect, the client retries
+//     on another endpoint immediately. Otherwise, or once all endpoints have been tried, it backs
+//     off and honors Retry-After. An endpoint that does not respond or that requests a delay is
+//     avoided for a while.
+//   - The error of a failed write reports whether the write may have been applied
+//     ([Error.MaybeApplied]). The flag is false only if no attempt can have been applied.
+//   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
+//     deadline, or after [Options.Attempts] attempts.
+//   - Keys reach the server byte for byte, including slashes, percent signs, dots and NUL.
+//   - The client never reads more than [Options.MaxResponseBytes] of a response.
+//   - Routing is only an optimization. Any node can serve any key, so requests still succeed if the
+//     client's ring is stale, wrong or missing.
 //
 // # Requirements
 //
-// Close a client that is no longer needed: its background ring refresh ends
-// and is awaited there. A Client is safe for use by many goroutines; Options
-// must not be changed after New.
+// Close a client when it is no longer needed, to stop its background ring refresh. A Client is safe
+// for concurrent use. Do not modify Options after calling New.
 package client

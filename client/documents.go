@@ -2,64 +2,63 @@ package client
 
 import "time"
 
-// The types of this file are documents of the HTTP interface as they are sent. A
-// program needs them only where it serves that interface, as a node does, or speaks
-// it by itself: the methods of [Client] take and give more convenient ones.
+// This file defines the wire format of the HTTP API. Only programs that implement the API or call
+// it directly need these types. The methods of [Client] use more convenient ones.
 
-// Time is a time in a document: RFC 3339, in UTC, always with milliseconds.
+// Time is a timestamp that is encoded in RFC 3339 format, in UTC, always with milliseconds.
 type Time struct{ time.Time }
 
 const timeFormat = "2006-01-02T15:04:05.000Z"
 
-// String is the time as documents and headers have it.
+// String formats t as it appears in JSON documents and HTTP headers.
 func (t Time) String() string { return t.UTC().Format(timeFormat) }
 
 // MarshalJSON implements [encoding/json.Marshaler].
 func (t Time) MarshalJSON() ([]byte, error) { return []byte(`"` + t.String() + `"`), nil }
 
-// KeyName names a key.
+// KeyName identifies a key in a JSON document.
 type KeyName struct {
 	Bucket string `json:"bucket"`
 	Key    string `json:"key"`
-	// KeyEncoding is "base64" where the key is not UTF-8, and else empty.
+	// KeyEncoding is "base64" if the key is not valid UTF-8, and empty otherwise.
 	KeyEncoding string `json:"key_encoding,omitempty"`
 }
 
-// SiblingDocument is a stored value: one of a 300, or in the answer to a batch or
-// in a list of keys.
+// SiblingDocument is one stored value in a 300 response, a batch response or a key listing.
 type SiblingDocument struct {
-	// Dot identifies the write. Opaque.
+	// Dot is an opaque identifier of the write.
 	Dot         string `json:"dot"`
 	ContentType string `json:"content_type"`
 	Modified    Time   `json:"modified"`
 	// ExpiresAt is zero for a value without a TTL.
 	ExpiresAt Time              `json:"expires_at,omitzero"`
 	Meta      map[string]string `json:"meta,omitempty"`
-	// Encoding of Value is "utf-8", or "base64" where the bytes are not UTF-8.
+	// Encoding is the encoding of Value: "utf-8", or "base64" if the value is not valid UTF-8.
 	Encoding string `json:"encoding"`
 	Value    string `json:"value"`
 }
 
-// SiblingsDocument is the body of a 300: a key with two or more values.
+// SiblingsDocument is the body of a 300 response, which is sent for a key with two or more
+// siblings.
 type SiblingsDocument struct {
-	// Context supersedes all of them.
+	// Context covers all siblings. A write with this context supersedes them.
 	Context  string            `json:"context"`
 	Siblings []SiblingDocument `json:"siblings"`
 }
 
-// PreviousDocument is what lost against the newest value of a key, newest first.
+// PreviousDocument lists the values that lost to the current value of a key, newest first.
 type PreviousDocument struct {
 	Context  string            `json:"context"`
 	Previous []SiblingDocument `json:"previous"`
 }
 
-// CountDocument is the answer to an increment.
+// CountDocument is the response to an increment.
 type CountDocument struct {
 	KeyName
-	// Value is what the counter is where the increment was taken.
+	// Value is the value of the counter on the node that applied the increment.
 	Value int64  `json:"value"`
 	Dot   string `json:"dot"`
-	// Acked, Hinted and Required count replicas.
+	// Acked, Hinted and Required are the numbers of acknowledged, hinted and required replicas.
 	Acked       int    `json:"acked"`
 	Hinted      int    `json:"hinted"`
 	Required    int    `json:"required"`
@@ -70,17 +69,18 @@ type CountDocument struct {
 type KeysDocument struct {
 	Bucket string        `json:"bucket"`
 	Keys   []KeyDocument `json:"keys"`
-	// Next is what to ask for with after; in NextBase64 where it is not UTF-8.
+	// Next is the cursor to pass as the "after" parameter for the next page. NextBase64 replaces it
+	// if the cursor is not valid UTF-8.
 	Next       string `json:"next,omitempty"`
 	NextBase64 string `json:"next_base64,omitempty"`
-	// Complete: there are no more keys, and no Next.
+	// Complete reports whether this is the last page, in which case Next is empty.
 	Complete bool `json:"complete"`
 }
 
-// KeyDocument is a key of a page: with its value, or its siblings where it has
-// several, if these were asked for.
+// KeyDocument is one entry of a key listing. If values were requested, it includes the key's value
+// or siblings.
 type KeyDocument struct {
-	// Key is the key; KeyBase64 where that is not UTF-8.
+	// Key holds the key if it is valid UTF-8. Otherwise KeyBase64 holds it.
 	Key       string `json:"key,omitempty"`
 	KeyBase64 string `json:"key_base64,omitempty"`
 	Context   string `json:"context,omitempty"`
@@ -88,15 +88,14 @@ type KeyDocument struct {
 	Siblings []SiblingDocument `json:"siblings,omitempty"`
 }
 
-// BatchDocument is the body of a batch, of 1 up to [MaxBatch] operations. T is
-// [OpDocument], or what defers the decoding of one.
+// BatchDocument is the body of a batch request, with 1 to [MaxBatch] operations. T is [OpDocument],
+// or a raw type that defers decoding.
 type BatchDocument[T any] struct {
 	Operations []T `json:"operations"`
 }
 
-// OpDocument is one operation of a batch. What is nil is not given; which fields
-// an operation takes depends on Op. Of Key and KeyBase64, and of Value and
-// ValueBase64, one is given: the latter for bytes that are not UTF-8.
+// OpDocument is one operation of a batch request. Op determines which fields apply, and nil fields
+// are omitted. KeyBase64 and ValueBase64 replace Key and Value for data that is not valid UTF-8.
 type OpDocument struct {
 	Op             OpKind            `json:"op"`
 	Key            *string           `json:"key,omitempty"`
@@ -105,38 +104,38 @@ type OpDocument struct {
 	ValueBase64    *string           `json:"value_base64,omitempty"`
 	ContentType    *string           `json:"content_type,omitempty"`
 	Meta           map[string]string `json:"meta,omitempty"`
-	TTL            *string           `json:"ttl,omitempty"` // as Go writes durations: 1h30m
+	TTL            *string           `json:"ttl,omitempty"` // In Go duration syntax, such as "1h30m".
 	Context        *string           `json:"context,omitempty"`
 	IdempotencyKey *string           `json:"idempotency_key,omitempty"`
 	Replace        bool              `json:"replace,omitempty"`
 	Delta          *int64            `json:"delta,omitempty"`
 }
 
-// ResultsDocument is the answer to a batch: the results in the order of the
+// ResultsDocument is the response to a batch request. The results are in the order of the
 // operations.
 type ResultsDocument struct {
 	Results []ResultDocument `json:"results"`
 }
 
-// ResultDocument is what became of one operation: what the headers and the body of
-// the answer to it alone would say.
+// ResultDocument is the result of one operation in a batch. It holds the information that the
+// headers and body of a single-key response would carry.
 type ResultDocument struct {
 	Status   int    `json:"status"`
 	Context  string `json:"context,omitempty"`
 	ETag     string `json:"etag,omitempty"`
 	Replicas string `json:"replicas,omitempty"`
-	// Coordinator did a write.
+	// Coordinator is the node that coordinated a write.
 	Coordinator string `json:"coordinator,omitempty"`
-	// SiblingDocument is the value of a 200, Siblings are those of a 300.
+	// SiblingDocument holds the value for status 200, and Siblings holds the values for status 300.
 	*SiblingDocument
 	Siblings []SiblingDocument `json:"siblings,omitempty"`
 	Problem  *Problem          `json:"problem,omitempty"`
 }
 
-// BucketsDocument lists buckets by name.
+// BucketsDocument lists buckets, sorted by name.
 type BucketsDocument struct {
 	Buckets []Bucket `json:"buckets"`
-	// Next is the name after which the next page begins, and empty on the last.
+	// Next is the bucket name after which the next page starts. It is empty on the last page.
 	Next string `json:"next,omitempty"`
 }
 
@@ -146,7 +145,8 @@ type DroppedDocument struct {
 	Pending []string `json:"pending"`
 }
 
-// ReplayDocument counts the hints whose delivery was asked for.
+// ReplayDocument is the response to a hint replay request. Pending is the number of hints still to
+// be delivered.
 type ReplayDocument struct {
 	Pending int64 `json:"pending"`
 }

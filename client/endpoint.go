@@ -7,61 +7,62 @@ import (
 	"time"
 )
 
-// How long a node that did not answer is left alone: the first time, and at
-// most after repeated failures.
+// An endpoint that does not respond is avoided for minSuspension. The period doubles with each
+// further failure, up to maxSuspension.
 const (
-	asideFirst   = 500 * time.Millisecond
-	asideLongest = 15 * time.Second
+	minSuspension = 500 * time.Millisecond
+	maxSuspension = 15 * time.Second
 )
 
-// endpoint is one node's HTTP address and what was last seen of it. Times are
-// durations since the client's start, so that a stepped wall clock is no
-// matter.
+// endpoint is a node's HTTP address together with its recent failure history. Times are durations
+// since the client was created, so wall clock steps do not affect them.
 type endpoint struct {
-	url      url.URL
-	failures atomic.Int32
-	until    atomic.Int64
+	url            url.URL
+	failures       atomic.Int32
+	suspendedUntil atomic.Int64
 }
 
-// aside reports whether the endpoint is to be left alone at the time now.
-func (e *endpoint) aside(now time.Duration) bool { return int64(now) < e.until.Load() }
+// isSuspended reports whether the endpoint should be avoided at time now.
+func (e *endpoint) isSuspended(now time.Duration) bool { return int64(now) < e.suspendedUntil.Load() }
 
-// failed sets the endpoint aside, longer each time.
-func (e *endpoint) failed(now time.Duration) time.Duration {
+// recordFailure suspends the endpoint, for longer after each consecutive failure, and returns the
+// length of the suspension.
+func (e *endpoint) recordFailure(now time.Duration) time.Duration {
 	n := e.failures.Add(1)
-	pause := min(asideFirst<<min(n-1, 10), asideLongest)
-	e.until.Store(int64(now + pause))
+	pause := min(minSuspension<<min(n-1, 10), maxSuspension)
+	e.suspendedUntil.Store(int64(now + pause))
 	return pause
 }
 
-// refused sets aside an endpoint that answered and asked for a pause.
-func (e *endpoint) refused(now, pause time.Duration) {
-	e.until.Store(int64(now + min(pause, asideLongest)))
+// suspendFor suspends an endpoint that responded with a Retry-After delay.
+func (e *endpoint) suspendFor(now, pause time.Duration) {
+	e.suspendedUntil.Store(int64(now + min(pause, maxSuspension)))
 }
 
-// answered ends what failed began.
-func (e *endpoint) answered() {
+// recordResponse resets the failure count and ends a suspension that was caused by failures.
+func (e *endpoint) recordResponse() {
 	if e.failures.Load() != 0 {
 		e.failures.Store(0)
-		e.until.Store(math.MinInt64)
+		e.suspendedUntil.Store(math.MinInt64)
 	}
 }
 
-// routes is where requests can go: an immutable snapshot, replaced as a whole
-// when a ring arrives.
+// routes is an immutable snapshot of the endpoints that requests can be sent to. It is replaced
+// whenever a new ring is fetched.
 type routes struct {
-	// all are the configured endpoints, then the ring's other live members.
+	// all holds the configured endpoints, followed by the other live members of the ring.
 	all []*endpoint
-	// members are the ring's, by index; nil for those that are not alive or
-	// have no usable address.
+	// members is indexed like Ring.Members. An entry is nil if the member is down or has no usable
+	// address.
 	members []*endpoint
-	// owners has the members' indexes for each partition; nil without a ring.
+	// owners holds, for each partition, the indexes of its owners in members. It is nil until a
+	// ring has been fetched.
 	owners [][]uint16
-	// shift makes a partition of a hash. It is 64 for a single partition.
+	// shift converts a key hash to a partition number. It is 64 if there is only one partition.
 	shift uint
 }
 
-// ownersOf gives the indexes of the members that own a hash.
+// ownersOf returns the indexes of the members that own the given key hash.
 func (r *routes) ownersOf(hash uint64) []uint16 {
 	if len(r.owners) == 0 {
 		return nil
@@ -69,21 +70,21 @@ func (r *routes) ownersOf(hash uint64) []uint16 {
 	return r.owners[hash>>r.shift]
 }
 
-// pick chooses where an attempt goes: a live owner of the key, else any
-// endpoint; one not yet tried in this call before one that was, and one that
-// is set aside only if there is no other. turn rotates the choice among
-// equals: owners keep their order when it is 0. fresh tells whether the
-// choice is neither tried nor set aside.
-func (r *routes) pick(hash uint64, turn uint64, rotateOwners bool, tried []*endpoint, now time.Duration) (e *endpoint, fresh bool) {
+// pick chooses the endpoint for an attempt. It prefers live owners of the key to other endpoints,
+// and untried endpoints to those in tried. A suspended endpoint is chosen only as a last resort.
+//
+// rotation spreads requests over equally good candidates. If it is 0, the owners are tried in ring
+// order. fresh reports whether the chosen endpoint is neither tried nor suspended.
+func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*endpoint, now time.Duration) (e *endpoint, fresh bool) {
 	owners := r.ownersOf(hash)
 	candidate := func(i int) *endpoint {
 		if i < len(owners) {
 			if rotateOwners {
-				i = int((uint64(i) + turn) % uint64(len(owners)))
+				i = int((uint64(i) + rotation) % uint64(len(owners)))
 			}
 			return r.members[owners[i]]
 		}
-		return r.all[(uint64(i-len(owners))+turn)%uint64(len(r.all))]
+		return r.all[(uint64(i-len(owners))+rotation)%uint64(len(r.all))]
 	}
 	var untried, available, last *endpoint
 	for i := range len(owners) + len(r.all) {
@@ -91,13 +92,13 @@ func (r *routes) pick(hash uint64, turn uint64, rotateOwners bool, tried []*endp
 		if e == nil {
 			continue
 		}
-		seen, aside := contains(tried, e), e.aside(now)
+		seen, suspended := contains(tried, e), e.isSuspended(now)
 		switch {
-		case !seen && !aside:
+		case !seen && !suspended:
 			return e, true
 		case !seen && untried == nil:
 			untried = e
-		case !aside && available == nil:
+		case !suspended && available == nil:
 			available = e
 		}
 		if last == nil {

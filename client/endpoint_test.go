@@ -13,7 +13,7 @@ import (
 )
 
 // A node that hangs costs one attempt's time, and the next calls pass it by.
-func TestAHangingNodeIsSetAside(t *testing.T) {
+func TestHangingNodeIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hosts []string
 		start := time.Now()
@@ -47,7 +47,7 @@ func TestAHangingNodeIsSetAside(t *testing.T) {
 		if got := strings.Join(hosts, " "); got != "well:1 well:1 well:1 well:1" {
 			t.Errorf("while it is set aside: %s", got)
 		}
-		time.Sleep(asideFirst)
+		time.Sleep(minSuspension)
 		hosts = nil
 		for range 2 {
 			get()
@@ -59,7 +59,7 @@ func TestAHangingNodeIsSetAside(t *testing.T) {
 }
 
 // A node without a quorum is not to blame: the next calls ask it as before.
-func TestANodeWithoutAQuorumIsNotSetAside(t *testing.T) {
+func TestQuorumFailureDoesNotSuspendNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{play: []any{func() *http.Response { return problemReply(503, `,"required":2`, "Retry-After", "7") }, ok}}
 		c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
@@ -81,7 +81,7 @@ func TestANodeWithoutAQuorumIsNotSetAside(t *testing.T) {
 }
 
 // A dead endpoint costs one call an attempt, not every call.
-func TestADeadEndpointIsRemembered(t *testing.T) {
+func TestDeadEndpointIsSkippedByLaterCalls(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -107,13 +107,13 @@ func TestADeadEndpointIsRemembered(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// It is tried again after asideFirst, so that much time explains one more.
-	if most := 1 + int(time.Since(start)/asideFirst); dials < 1 || dials > most {
+	// It is tried again after minSuspension, so that much time explains one more.
+	if most := 1 + int(time.Since(start)/minSuspension); dials < 1 || dials > most {
 		t.Errorf("%d dials of a dead endpoint in 20 calls", dials)
 	}
 }
 
-func TestABusyNodeIsLeftAlone(t *testing.T) {
+func TestBusyNodeIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{play: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "7") }, ok}}
 		c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
@@ -139,23 +139,23 @@ func TestABusyNodeIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestEndpointIsSetAsideLongerEachTime(t *testing.T) {
+func TestSuspensionGrowsWithEachFailure(t *testing.T) {
 	e := &endpoint{}
 	for _, want := range []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 15 * time.Second, 15 * time.Second} {
-		if got := e.failed(time.Hour); got != want || !e.aside(time.Hour+want-1) || e.aside(time.Hour+want) {
+		if got := e.recordFailure(time.Hour); got != want || !e.isSuspended(time.Hour+want-1) || e.isSuspended(time.Hour+want) {
 			t.Errorf("set aside for %v, want %v", got, want)
 		}
 	}
 	for range 100 {
-		if got := e.failed(0); got != asideLongest {
+		if got := e.recordFailure(0); got != maxSuspension {
 			t.Fatalf("set aside for %v", got)
 		}
 	}
-	e.answered()
-	if e.aside(0) {
+	e.recordResponse()
+	if e.isSuspended(0) {
 		t.Error("still set aside after an answer")
 	}
-	if got := e.failed(0); got != asideFirst {
+	if got := e.recordFailure(0); got != minSuspension {
 		t.Errorf("set aside for %v after an answer", got)
 	}
 }

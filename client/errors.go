@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,28 +11,28 @@ import (
 	"time"
 )
 
-// Sentinels of this package, for errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
-	// ErrNotFound: the key has no value. The error is a [*NotFoundError].
+	// ErrNotFound indicates that the key has no value. The concrete error is a [*NotFoundError].
 	ErrNotFound = errors.New("client: not found")
-	// ErrConditionFailed: the condition of a write did not hold, and no attempt of it was
-	// applied. The [*Problem] has the ETag of what is there.
-	ErrConditionFailed = errors.New("client: the condition does not hold")
-	// ErrUnreachable: no attempt got an answer from its endpoint.
-	ErrUnreachable = errors.New("client: endpoint unreachable")
-	// ErrInvalid: the arguments of the call are wrong; nothing was sent.
+	// ErrConditionFailed indicates that the condition of a write was not met and that no attempt
+	// was applied. The [*Problem] holds the current ETag.
+	ErrConditionFailed = errors.New("client: write condition failed")
+	// ErrUnreachable indicates that no attempt received a response.
+	ErrUnreachable = errors.New("endpoint unreachable")
+	// ErrInvalid indicates that the arguments of the call are invalid. Nothing was sent.
 	ErrInvalid = errors.New("client: invalid argument")
-	// ErrTooLarge: the answer is larger than Options.MaxAnswerBytes.
-	ErrTooLarge = errors.New("client: answer too large")
-	// ErrClosed: the client was closed.
+	// ErrTooLarge indicates that the response exceeds Options.MaxResponseBytes.
+	ErrTooLarge = errors.New("response too large")
+	// ErrClosed indicates that the client has been closed.
 	ErrClosed = errors.New("client: closed")
 )
 
-// NotFoundError is the absence of a key.
+// NotFoundError is returned when a key has no value.
 type NotFoundError struct {
 	Bucket, Key string
-	// Context is what the read has seen, a deletion for example; give it to
-	// the put that writes the key anew. Empty where the key never was.
+	// Context is the causal context of the read, which may cover a deletion. Pass it to the put
+	// that recreates the key. It is empty if the key never existed.
 	Context string
 }
 
@@ -40,25 +41,24 @@ func (e *NotFoundError) Error() string {
 	return fmt.Sprintf("client: %s/%q not found", e.Bucket, e.Key)
 }
 
-// Is makes errors.Is(err, ErrNotFound) hold.
+// Is reports whether target is [ErrNotFound].
 func (e *NotFoundError) Is(target error) bool { return target == ErrNotFound }
 
-// Error is the failure of a call that was sent at least once.
+// Error describes a call that failed after at least one attempt.
 type Error struct {
-	// Op names the call, for example "get", "safe-to-stop" or "create-bucket"; that
-	// of an operation of a batch is its kind.
+	// Op names the call, for example "get", "safe-to-stop" or "create-bucket". For an operation
+	// within a batch, it is the operation's kind.
 	Op string
-	// Bucket and Key are empty for a call that is about no key, Key alone for a
-	// batch as a whole.
+	// Bucket and Key are empty if the call does not address a key. If a whole batch failed, only
+	// Bucket is set.
 	Bucket, Key string
-	// Attempts is how often the request was sent.
+	// Attempts is the number of attempts that were made.
 	Attempts int
-	// MaybeApplied is set when an attempt of a write, or of a change of the
-	// members or of a bucket, may have taken effect.
-	// When it is not set, nothing has happened.
+	// MaybeApplied is true if any attempt of a write, membership change or bucket change may have
+	// taken effect. If it is false, the call had no effect.
 	MaybeApplied bool
-	// Err is the last answer: a [*Problem], or [ErrTooLarge]. Where no attempt got
-	// one it wraps [ErrUnreachable] or the context's error.
+	// Err describes the last response, and is a [*Problem] or [ErrTooLarge]. If no attempt received
+	// a response, it wraps [ErrUnreachable] or the context's error.
 	Err error
 }
 
@@ -76,16 +76,16 @@ func (e *Error) Error() string {
 		fmt.Fprintf(&b, " after %d attempts", e.Attempts)
 	}
 	fmt.Fprintf(&b, ": %v", e.Err)
-	p, answered := errors.AsType[*Problem](e.Err)
-	saysNotApplied := answered && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
+	p, isProblem := errors.AsType[*Problem](e.Err)
+	saysNotApplied := isProblem && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
 	switch {
 	case e.MaybeApplied && e.Bucket == "":
-		b.WriteString(" (the change may have been made; asking again does no harm)")
+		b.WriteString(" (the change may have been applied; it is safe to retry)")
 	case e.MaybeApplied && saysNotApplied: // The node's text describes only the last attempt.
 		b.WriteString(" (but an earlier attempt may have been applied)")
 	case e.MaybeApplied:
 		b.WriteString(" (the write may have been applied)")
-	case saysNotApplied: // the node has said so
+	case saysNotApplied: // The node's text already states this.
 	case e.Op == "put" || e.Op == "delete":
 		b.WriteString(" (nothing was written)")
 	case e.Op == "add":
@@ -94,125 +94,118 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap gives Err.
+// Unwrap returns e.Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// MaybeApplied tells of an error from Put, Delete, Add or Update whether the write
-// may have happened all the same.
+// MaybeApplied reports whether the write may have taken effect even though Put, Delete, Add or
+// Update returned err.
 func MaybeApplied(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.MaybeApplied
 }
 
-// Problem is an error that the server answered (RFC 9457).
+// Problem is an error response from the server, in the format of RFC 9457.
 type Problem struct {
-	// Type is the stable name, for example "/problems/quorum".
+	// Type is a stable identifier of the kind of problem, for example "/problems/quorum".
 	Type   string `json:"type"`
 	Title  string `json:"title"`
 	Status int    `json:"status"`
 	Detail string `json:"detail"`
-	// Retryable: the same request, unchanged, may succeed later.
+	// Retryable reports whether the same request may succeed later.
 	Retryable bool `json:"retryable"`
-	// Parameter or Header is what a 400 is about.
+	// For status 400, Parameter or Header names the invalid query parameter or header.
 	Parameter string `json:"parameter,omitempty"`
 	Header    string `json:"header,omitempty"`
-	// MaybeApplied is what the server said of a write. In an error of this package
-	// it is never nil: where the server said nothing and the status leaves the
-	// outcome open (500, 502, 504), it is true.
+	// MaybeApplied reports whether a failed write may have taken effect. It is never nil in errors
+	// returned by this package. If the server omitted it and the status leaves the outcome unknown
+	// (500, 502 or 504), it is true.
 	MaybeApplied *bool `json:"maybe_applied,omitempty"`
-	// QuorumFailure is nil for other problems.
+	// QuorumFailure is set only if the request failed to reach a quorum.
 	*QuorumFailure
-	// LostPartitions and AtRiskPartitions are those that a refused change of
-	// the members would leave without a complete copy, or with fewer than a
-	// quorum: the first thousand, where there are more.
+	// LostPartitions and AtRiskPartitions are set when a membership change is rejected. They list
+	// the partitions that would be left with no in-sync replica, and with fewer than a quorum. Each
+	// list is truncated to 1,000 entries.
 	LostPartitions   []int `json:"lost_partitions,omitempty"`
 	AtRiskPartitions []int `json:"at_risk_partitions,omitempty"`
-	// ETag and Fence are those of the value that failed a condition, if there is one.
+	// ETag and Fence describe the current value, if there is one, when a write condition fails.
 	ETag  string `json:"etag,omitempty"`
 	Fence uint64 `json:"fence,omitempty,string"`
-	// RetryAfter is how long the server asked to wait; 0 if it did not.
+	// RetryAfter is the delay requested by the Retry-After header, or 0 if there was none.
 	RetryAfter time.Duration `json:"-"`
 }
 
-// QuorumFailure is what a failed quorum heard.
+// QuorumFailure holds the details of a request that did not reach a quorum.
 type QuorumFailure struct {
-	// Required and Received count replicas.
+	// Required and Received are the numbers of required and successful replica responses.
 	Required int `json:"required"`
 	Received int `json:"received"`
-	// Replicas are those that failed.
+	// Replicas lists the replicas that failed.
 	Replicas []ReplicaError `json:"replicas"`
 }
 
-// ReplicaError is why one replica did not count.
+// ReplicaError explains why one replica did not count toward the quorum.
 type ReplicaError struct {
 	Node  string `json:"node"`
 	Error string `json:"error"`
 }
 
-// Error implements error.
+// Error returns the problem's detail, or its title if there is no detail, followed by the HTTP
+// status.
 func (p *Problem) Error() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "status %d", p.Status)
-	title := p.Title
-	if title == "" {
-		title = http.StatusText(p.Status)
-	}
-	for _, s := range []string{title, p.Detail} {
-		if s != "" {
-			b.WriteString(": " + s)
-		}
-	}
+	text := cmp.Or(p.Detail, p.Title, http.StatusText(p.Status), "request failed")
 	if p.QuorumFailure != nil {
-		fmt.Fprintf(&b, " (%d of %d required replicas)", p.Received, p.Required)
+		return fmt.Sprintf("%s (HTTP %d, %d of %d required replicas)", text, p.Status, p.Received, p.Required)
 	}
-	return b.String()
+	return fmt.Sprintf("%s (HTTP %d)", text, p.Status)
 }
 
-// Is makes errors.Is(err, ErrConditionFailed) hold for that problem.
+// Is reports whether target is [ErrConditionFailed] and p describes a failed write condition.
 func (p *Problem) Is(target error) bool {
 	return target == ErrConditionFailed && p.Type == "/problems/condition-failed"
 }
 
-// ProblemPrecondition is the type of the answer to a change of the members that
-// the state of the cluster forbids. Nothing has changed.
+// ProblemPrecondition is the [Problem.Type] of a membership change that was rejected because of the
+// state of the cluster. Nothing was changed.
 const ProblemPrecondition = "/problems/precondition"
 
-// problemAbsent is the type of a 404 that is about the key and not, as that of
-// a server that is no Starling node, about the path.
-const problemAbsent = "/problems/key-not-found"
+// problemKeyNotFound is the problem type for a missing key. It distinguishes that case from a 404
+// for an unknown path, which a server other than Starling might send.
+const problemKeyNotFound = "/problems/key-not-found"
 
-// problem reads an error answer, of a Starling node or of whatever stands
-// before it. now dates a Retry-After that is a date.
-func (a *answer) problem(now time.Time) *Problem {
+// problem parses an error response from a Starling node or from a proxy in front of it. now is used
+// to convert a Retry-After date into a delay.
+func (a *response) problem(now time.Time) *Problem {
 	p := &Problem{}
-	said := strings.HasPrefix(a.header.Get("Content-Type"), "application/problem+json") && json.Unmarshal(a.body, p) == nil
-	if !said {
+	fromNode := strings.HasPrefix(a.header.Get("Content-Type"), "application/problem+json") && json.Unmarshal(a.body, p) == nil
+	if !fromNode {
 		p = &Problem{}
 	}
-	p.Status, p.RetryAfter = a.status, retryAfter(a.header.Get("Retry-After"), now)
-	p.complete(said)
+	p.Status, p.RetryAfter = a.status, parseRetryAfter(a.header.Get("Retry-After"), now)
+	p.inferMaybeApplied(fromNode)
 	return p
 }
 
-// complete decides what the server left open; said: the problem is a node's own.
-func (p *Problem) complete(said bool) {
+// inferMaybeApplied sets p.MaybeApplied from the status if the server omitted it. fromNode reports
+// whether the response was a problem document from a Starling node.
+func (p *Problem) inferMaybeApplied(fromNode bool) {
 	if p.MaybeApplied != nil {
 		return
 	}
 	maybe := false
 	switch p.Status {
 	case http.StatusServiceUnavailable:
-		// A node's own 503 says so where the outcome is open; any other
-		// server's says nothing of the node behind it.
-		maybe = !said
+		// A node sets maybe_applied on a 503 whenever the outcome is unknown. A 503 from a proxy
+		// reveals nothing about what the node behind it did.
+		maybe = !fromNode
 	case http.StatusInternalServerError, http.StatusBadGateway, http.StatusGatewayTimeout:
 		maybe = true
 	}
 	p.MaybeApplied = &maybe
 }
 
-// retryAfter reads seconds or an HTTP date; 0 for neither and for the past.
-func retryAfter(s string, now time.Time) time.Duration {
+// parseRetryAfter parses a Retry-After header in seconds or as an HTTP date. It returns 0 for a
+// malformed value or a date in the past.
+func parseRetryAfter(s string, now time.Time) time.Duration {
 	if n, err := strconv.Atoi(s); err == nil && n > 0 {
 		return time.Duration(min(n, 3600)) * time.Second
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAnErrorSaysOnceThatNothingWasWritten(t *testing.T) {
+func TestErrorStatesOutcomeOnce(t *testing.T) {
 	for _, op := range []string{"put", "delete", "add"} {
 		for _, detail := range []string{"The key is busy.", "The key has a value. Nothing was written.", "It is full, so nothing was written."} {
 			e := &Error{Op: op, Bucket: "b", Key: "k", Err: &Problem{Status: 409, Title: "No", Detail: detail}}

@@ -7,74 +7,76 @@ import (
 	"strings"
 )
 
-// Health is one node's judgement of the whole cluster, made from the reports of all
-// members that it can reach.
+// Health is one node's assessment of the whole cluster, based on the reports of all members that it
+// can reach.
 type Health struct {
-	// Node is the name of the one that judged, and At when, by its clock. Every time
-	// in the document is by that clock.
+	// Node is the name of the node that made the assessment, and At is when it did. All times in a
+	// Health use that node's clock.
 	Node string `json:"node"`
 	At   Time   `json:"at"`
-	// Healthy reports that there is no finding worse than a [Note].
+	// Healthy reports whether no finding is more severe than a [Note].
 	Healthy bool `json:"healthy"`
-	// Findings are ordered worst first.
+	// Findings is sorted by severity, most severe first.
 	Findings []Finding `json:"findings"`
-	// Nodes are the members that are not removed, by name.
+	// Nodes lists the members that have not been removed, sorted by name.
 	Nodes []NodeHealth `json:"nodes"`
 }
 
-// Up reports whether a member of this name is up.
-func (h *Health) Up(name string) bool {
+// IsUp reports whether the named member is up.
+func (h *Health) IsUp(name string) bool {
 	return slices.ContainsFunc(h.Nodes, func(n NodeHealth) bool { return n.Name == name && n.Up })
 }
 
-// Severity says how urgent a [Finding] is.
+// Severity is the urgency of a [Finding].
 type Severity string
 
 // The severities, worst first.
 const (
-	// Critical findings are felt by clients now.
+	// Critical is for a fault that is affecting clients now.
 	Critical Severity = "critical"
-	// Warning is for a fault that the cluster works around, or that is about to happen.
+	// Warning is for a fault that the cluster is tolerating, or that is imminent.
 	Warning Severity = "warning"
-	// Planned is for work that somebody began and that is not over: a restart, a join, a leave.
+	// Planned is for an operator-initiated change in progress, such as a restart, join or leave.
 	Planned Severity = "planned"
-	// Note is for advice. A cluster with nothing but notes is healthy.
+	// Note is for advice. A cluster that has only notes is healthy.
 	Note Severity = "note"
 )
 
-// Finding is one thing that is wrong with a cluster, or worth knowing. Name and Subject
-// identify it for as long as it lasts. Its texts are whole sentences for people, and are
-// not to be parsed.
+// Finding is a problem or noteworthy condition in a cluster. Name and Subject identify it for as
+// long as it lasts. Its text fields are human-readable sentences that programs must not parse.
 type Finding struct {
-	// Name is its kind, such as "DiskFull", and the name of its alert.
+	// Name is the kind of finding, such as "DiskFull". The corresponding alert has the same name.
 	Name     string   `json:"name"`
 	Severity Severity `json:"severity"`
-	// Subject is the node that it is about; two names and a comma for the link between
-	// two nodes; empty for the cluster as a whole.
+	// Subject is the name of the affected node, or two comma-separated names for the link between
+	// two nodes. It is empty if the finding concerns the whole cluster.
 	Subject string `json:"subject"`
-	// Since is when any member first noticed it.
+	// Since is the time at which a member first detected the condition.
 	Since Time `json:"since"`
-	// Summary says what is wrong, Impact what that means for clients.
+	// Summary describes the problem, and Impact describes its effect on clients.
 	Summary string `json:"summary"`
 	Impact  string `json:"impact"`
-	// Steps say what to do, in order.
+	// Steps lists the recommended actions, in order.
 	Steps []Step `json:"steps"`
-	// Runbook is a path in the source tree; empty where the steps say it all.
+	// Runbook is the path of the runbook in the source tree. It is empty if Steps is sufficient.
 	Runbook string `json:"runbook,omitempty"`
 }
 
-// Fault reports whether the finding is a warning or critical.
-func (f Finding) Fault() bool { return f.Severity == Critical || f.Severity == Warning }
+// IsFault reports whether the finding's severity is [Warning] or [Critical].
+func (f Finding) IsFault() bool { return f.Severity == Critical || f.Severity == Warning }
 
-// About reports whether a node is the finding's subject, or one end of it.
-func (f Finding) About(node string) bool { return slices.Contains(strings.Split(f.Subject, ","), node) }
+// Concerns reports whether node is the finding's subject, or one end of the link that is its
+// subject.
+func (f Finding) Concerns(node string) bool {
+	return slices.Contains(strings.Split(f.Subject, ","), node)
+}
 
-// Same reports whether o is the same finding at another time, and as severe.
-func (f Finding) Same(o Finding) bool {
+// Matches reports whether f and o have the same name, subject and severity.
+func (f Finding) Matches(o Finding) bool {
 	return f.Name == o.Name && f.Subject == o.Subject && f.Severity == o.Severity
 }
 
-// Step is one piece of advice, with the shell command that carries it out, if there is one.
+// Step is one recommended action, with the shell command that performs it, if there is one.
 type Step struct {
 	Text    string `json:"text"`
 	Command string `json:"command,omitempty"`
@@ -83,23 +85,23 @@ type Step struct {
 // NodeHealth is one member's part of a [Health].
 type NodeHealth struct {
 	Name string `json:"name"`
-	// HTTP is the host:port of its API and its console.
+	// HTTP is the host:port of the member's API and web console.
 	HTTP string `json:"http"`
-	// Up reports that some member reaches it.
+	// Up reports whether at least one member can reach this member.
 	Up bool `json:"up"`
-	// Vitals is nil if the node that judged has no recent report of it.
+	// Vitals is nil if the assessing node has no recent report from this member.
 	Vitals *Vitals `json:"vitals,omitempty"`
 }
 
-// Vitals are what a member reports of its process and its machine.
+// Vitals holds the statistics that a member reports about its process and machine.
 type Vitals struct {
 	Version       string  `json:"version"`
 	UptimeSeconds float64 `json:"uptime_seconds"`
-	// ClockOffsetSeconds is how far its clock is ahead of the median of all members.
+	// ClockOffsetSeconds is how far the member's clock is ahead of the median clock of all members.
 	ClockOffsetSeconds float64 `json:"clock_offset_seconds"`
-	// DiskUsedBytes is the size of its store. DiskFreeBytes and DiskTotalBytes are those
-	// of the file system, -1 if unknown. With less than DiskFloorBytes free, the node
-	// refuses new values.
+	// DiskUsedBytes is the size of the member's store. DiskFreeBytes and DiskTotalBytes describe
+	// the file system, and are -1 if unknown. The node rejects new values while less than
+	// DiskFloorBytes is free.
 	DiskUsedBytes  int64 `json:"disk_used_bytes"`
 	DiskFreeBytes  int64 `json:"disk_free_bytes"`
 	DiskTotalBytes int64 `json:"disk_total_bytes"`
@@ -108,22 +110,22 @@ type Vitals struct {
 	VerifiedSecondsAgo *float64 `json:"verified_seconds_ago,omitempty"`
 }
 
-// History is the client traffic of the last hour, as the nodes keep it in memory.
+// History is a time series of the last hour's client traffic, which the nodes keep in memory.
 type History struct {
-	// Start is when the first step began, by the clock of the node that was asked.
+	// Start is the start of the first step, by the responding node's clock.
 	Start       Time    `json:"start"`
 	StepSeconds float64 `json:"step_seconds"`
-	// Cluster is the traffic of all Nodes together.
+	// Cluster is the combined traffic of all nodes.
 	Cluster Traffic `json:"cluster"`
-	// Nodes has the requests that clients sent to each member, by name.
+	// Nodes maps each member's name to the traffic that clients sent to it.
 	Nodes map[string]Traffic `json:"nodes"`
 }
 
-// Traffic has a value for each step of a [History], oldest first. A value is nil where
-// nothing is known, and a latency also where there was no request.
+// Traffic holds one value for each step of a [History], oldest first. A value is nil if there is no
+// data for the step. A latency is also nil if the step had no requests.
 type Traffic struct {
-	// Reads, Writes and Errors are requests per second. Errors are those of the reads and
-	// writes that were answered with a status of 500 or more.
+	// Reads, Writes and Errors are in requests per second. Errors counts the reads and writes that
+	// failed with a status of 500 or higher.
 	Reads  []*float64 `json:"reads"`
 	Writes []*float64 `json:"writes"`
 	Errors []*float64 `json:"errors"`
@@ -132,46 +134,46 @@ type Traffic struct {
 	P99MS []*float64 `json:"p99_ms"`
 }
 
-// Events are the latest things that happened in a cluster, newest first.
+// Events lists the most recent cluster events, newest first.
 type Events struct {
 	Events []Event `json:"events"`
 }
 
-// Event is one thing that happened.
+// Event is one entry in the cluster's event log.
 type Event struct {
-	// At is by the clock of the node that was asked.
+	// At is the time of the event, by the responding node's clock.
 	At   Time      `json:"at"`
 	Kind EventKind `json:"kind"`
-	// Text is one sentence for people.
+	// Text is a human-readable sentence that describes the event.
 	Text string `json:"text"`
 }
 
-// EventKind says what an [Event] is about.
+// EventKind is the category of an [Event].
 type EventKind string
 
 // The kinds of events.
 const (
-	// EventMember: a member joined, started, stopped, left or was removed.
+	// EventMember records that a member joined, started, stopped, left or was removed.
 	EventMember EventKind = "member"
-	// EventFault: a warning or a critical finding began.
+	// EventFault records the start of a warning or critical finding.
 	EventFault EventKind = "fault"
-	// EventRepair: such a finding ended, or copies were repaired.
+	// EventRepair records that such a finding ended, or that replicas were repaired.
 	EventRepair EventKind = "repair"
-	// EventOperator: somebody changed something through the API.
+	// EventOperator records a change that an operator made through the API.
 	EventOperator EventKind = "operator"
 )
 
-// Health asks any node what is wrong with the cluster.
+// Health returns an assessment of the cluster's health from an arbitrary node.
 func (c *Client) Health(ctx context.Context) (*Health, error) {
-	return ask[Health](ctx, c, &call{op: "health", method: http.MethodGet, path: "/v1/health"})
+	return callJSON[Health](ctx, c, &call{op: "health", method: http.MethodGet, path: "/v1/health"})
 }
 
-// History asks any node for the traffic of the last hour.
+// History returns the client traffic of the last hour.
 func (c *Client) History(ctx context.Context) (*History, error) {
-	return ask[History](ctx, c, &call{op: "history", method: http.MethodGet, path: "/v1/history"})
+	return callJSON[History](ctx, c, &call{op: "history", method: http.MethodGet, path: "/v1/history"})
 }
 
-// Events asks any node what has happened lately.
+// Events returns the most recent cluster events.
 func (c *Client) Events(ctx context.Context) (*Events, error) {
-	return ask[Events](ctx, c, &call{op: "events", method: http.MethodGet, path: "/v1/events"})
+	return callJSON[Events](ctx, c, &call{op: "events", method: http.MethodGet, path: "/v1/events"})
 }

@@ -11,44 +11,43 @@ import (
 	"time"
 )
 
-// Bounds of the keys of one request: without values the most that a server
-// gives, with values few, so that an attempt is short.
+// Page sizes for key listings. Without values, the client requests the server's maximum. With
+// values, it requests fewer keys to keep each attempt short.
 const (
-	keysPage       = 1000
-	keysValuesPage = 100
+	keysPageSize           = 1000
+	keysWithValuesPageSize = 100
 )
 
-// KeysOptions refine a [Client.Keys]. Nil and the zero value list all keys at
-// quorum.
+// KeysOptions configures [Client.Keys]. Nil or the zero value lists all keys at quorum consistency.
 type KeysOptions struct {
-	// Level and R say how many owners of each part of the bucket are read. Those
-	// that stand in for others are never asked.
+	// Level and R set how many owners of each partition are read. Fallback nodes are never queried.
 	Level Level
 	R     int
-	// Timeout is the deadline given to the server for each page. 0: its own.
+	// Timeout is the server-side timeout for each page. Zero selects the server's default.
 	Timeout time.Duration
-	// Prefix is what the keys begin with, After a key that they come behind in
-	// byte order. Each has 1024 bytes at most.
+	// Prefix restricts the listing to keys that start with it. After restricts it to keys that sort
+	// after it in byte order. Each is limited to 1024 bytes.
 	Prefix, After string
-	// Limit, unless 0, is the most keys.
+	// Limit is the maximum number of keys to return. Zero means no limit.
 	Limit int
-	// Values asks for [Key.Value].
+	// Values requests that [Key.Value] be set.
 	Values bool
 }
 
-// Key is a key of a bucket.
+// Key is one entry of a key listing.
 type Key struct {
 	Name string
-	// Value is nil unless it was asked for. Siblings are not resolved: several
-	// are in its Siblings, and its Data is empty then.
+	// Value is nil unless [KeysOptions.Values] is set. Siblings are not resolved: if there are
+	// several, Value.Siblings holds them and Value.Data is empty.
 	Value *Value
 }
 
-// Keys ranges over the keys of a bucket in byte order. It asks for page after
-// page while it goes on, so a key that is written or deleted meanwhile may be in
-// the range or not; one that stays is in it once. The first error ends it: an
-// [*Error], or one that wraps [ErrInvalid]. Another range may go on behind the
-// last key.
+// Keys returns an iterator over the keys of a bucket in byte order. It fetches pages as the
+// iteration proceeds, so keys that are written or deleted concurrently may or may not appear. A key
+// that exists throughout appears exactly once.
+//
+// Iteration stops at the first error, which is an [*Error] or wraps [ErrInvalid]. To resume, call
+// Keys again with [KeysOptions.After] set to the last key.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		want := KeysOptions{}
@@ -56,7 +55,7 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 			want = *o
 		}
 		for left := want.Limit; ; {
-			page, err := c.keysPage(ctx, bucket, &want, left)
+			page, err := c.fetchKeysPage(ctx, bucket, &want, left)
 			if err != nil {
 				yield(Key{}, err)
 				return
@@ -64,7 +63,7 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 			for i := range page.Keys {
 				key, err := page.Keys[i].key(want.Values)
 				if err != nil {
-					yield(Key{}, fmt.Errorf("client: keys of %s: %w", bucket, err))
+					yield(Key{}, fmt.Errorf("client: list keys of %s: %w", bucket, err))
 					return
 				}
 				if !yield(key, nil) {
@@ -78,12 +77,12 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 	}
 }
 
-// keysPage asks for the next page, of left keys at most unless the limit is 0,
-// and moves After to its end.
-func (c *Client) keysPage(ctx context.Context, bucket string, o *KeysOptions, left int) (*KeysDocument, error) {
-	limit := keysPage
+// fetchKeysPage fetches the next page and advances o.After to its end. If o.Limit is set, it
+// fetches at most left keys.
+func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOptions, left int) (*KeysDocument, error) {
+	limit := keysPageSize
 	if o.Values {
-		limit = keysValuesPage
+		limit = keysWithValuesPageSize
 	}
 	if o.Limit > 0 {
 		limit = min(limit, left)
@@ -92,16 +91,16 @@ func (c *Client) keysPage(ctx context.Context, bucket string, o *KeysOptions, le
 	if err != nil {
 		return nil, err
 	}
-	page, err := ask[KeysDocument](ctx, c, k)
+	page, err := callJSON[KeysDocument](ctx, c, k)
 	if err != nil || page.Complete {
 		return page, err
 	}
-	next, err := eitherText(page.Next, page.NextBase64)
+	next, err := decodeTextOrBase64(page.Next, page.NextBase64)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("client: keys of %s: next: %w", bucket, err)
+		return nil, fmt.Errorf("client: list keys of %s: decode cursor: %w", bucket, err)
 	case next <= o.After:
-		return nil, fmt.Errorf("client: keys of %s: a page behind %q goes on at %q", bucket, o.After, next)
+		return nil, fmt.Errorf("client: list keys of %s: cursor did not advance: after=%q, next=%q", bucket, o.After, next)
 	}
 	o.After = next
 	return page, nil
@@ -112,12 +111,12 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 		return nil, err
 	}
 	if o.Limit < 0 || len(o.Prefix) > MaxKeyBytes || len(o.After) > MaxKeyBytes {
-		return nil, fmt.Errorf("%w: a limit of %d, a prefix of %d bytes, after one of %d: not negative, and %d bytes at most",
+		return nil, fmt.Errorf("%w: Limit is %d, Prefix is %d bytes and After is %d bytes; Limit must not be negative, and Prefix and After must not exceed %d bytes",
 			ErrInvalid, o.Limit, len(o.Prefix), len(o.After), MaxKeyBytes)
 	}
 	path := "/v1/buckets/" + bucket + "/keys"
 	k := &call{op: "keys", method: http.MethodGet, path: path, rawPath: path}
-	if err := k.params(Consistency{Level: o.Level, R: o.R}, o.Timeout, 0); err != nil {
+	if err := k.setParams(Consistency{Level: o.Level, R: o.R}, o.Timeout, 0); err != nil {
 		return nil, err
 	}
 	q := url.Values{"limit": {strconv.Itoa(limit)}}
@@ -138,7 +137,7 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 }
 
 func (d *KeyDocument) key(values bool) (k Key, err error) {
-	if k.Name, err = eitherText(d.Key, d.KeyBase64); err != nil || !values {
+	if k.Name, err = decodeTextOrBase64(d.Key, d.KeyBase64); err != nil || !values {
 		return k, err
 	}
 	k.Value = &Value{Context: d.Context}
@@ -154,8 +153,8 @@ func (d *KeyDocument) key(values bool) (k Key, err error) {
 	return k, nil
 }
 
-// eitherText is a text, or what is in base64 where there is none.
-func eitherText(text, encoded string) (string, error) {
+// decodeTextOrBase64 decodes encoded from base64 if it is set, and returns text otherwise.
+func decodeTextOrBase64(text, encoded string) (string, error) {
 	if encoded == "" {
 		return text, nil
 	}

@@ -131,7 +131,7 @@ func TestKeysWithValues(t *testing.T) {
 
 // A page that fails for now is asked for again, and nothing comes twice; what
 // fails for good ends the range.
-func TestKeysThroughFailures(t *testing.T) {
+func TestKeysRetriesFailedPages(t *testing.T) {
 	f := &fakeKeys{page: 3}
 	for i := range 10 {
 		f.names = append(f.names, fmt.Sprint("key-", i))
@@ -169,7 +169,7 @@ func TestKeysThroughFailures(t *testing.T) {
 	}
 }
 
-func TestKeysThatGoRound(t *testing.T) {
+func TestKeysRejectsStuckCursor(t *testing.T) {
 	f := &fakeKeys{fail: func(w http.ResponseWriter, _ int) bool {
 		_, _ = w.Write([]byte(`{"keys":[],"next":"a","complete":false}`))
 		return true
@@ -185,7 +185,7 @@ func TestKeysThatGoRound(t *testing.T) {
 	}
 }
 
-func TestKeysOfWrongArguments(t *testing.T) {
+func TestKeysRejectsInvalidArguments(t *testing.T) {
 	c := keysClient(t, &fakeKeys{})
 	for name, o := range map[string]*KeysOptions{
 		"limit": {Limit: -1}, "prefix": {Prefix: string(make([]byte, 1025))}, "after": {After: string(make([]byte, 1025))}, "r": {R: -1}, "timeout": {Timeout: -1},

@@ -12,40 +12,44 @@ import (
 	"time"
 )
 
-// Errors of leases, for errors.Is.
+// Sentinel errors for leases, for use with errors.Is.
 var (
-	// ErrLocked says that somebody else holds the lease.
-	ErrLocked = errors.New("client: the lease is held")
-	// ErrLeaseLost says that a lease was broken, or could not be renewed in time.
-	ErrLeaseLost = errors.New("client: the lease is lost")
-	// ErrNoLease says that a key holds something else, or that its bucket is not linearizable.
-	ErrNoLease = errors.New("client: the key is not a lease")
+	// ErrLocked indicates that another client holds the lease.
+	ErrLocked = errors.New("client: lease is held")
+	// ErrLeaseLost indicates that a lease was broken or could not be renewed in time.
+	ErrLeaseLost = errors.New("client: lease lost")
+	// ErrNoLease indicates that the key holds a value that is not a lease, or that its bucket is
+	// not linearizable.
+	ErrNoLease = errors.New("client: key is not a lease")
 )
 
 // DefaultLeaseTTL is the default of [LockOptions.TTL].
 const DefaultLeaseTTL = 20 * time.Second
 
-// LockOptions refine [Client.Lock]. Nil means the defaults.
+// LockOptions configures [Client.Lock]. Nil selects the defaults.
 type LockOptions struct {
-	// Owner tells others who holds the lease. It need not be unique. Default: HOST:PID.
+	// Owner is a label that identifies the holder to other clients. It need not be unique. The
+	// default is HOST:PID.
 	Owner string
-	// TTL is how long others must wait after the holder has vanished, at least a second. The lease
-	// is renewed after a quarter of it, and given up for lost after three quarters. The rest is
-	// for the holder to stop, and for the nodes' clocks to differ.
+	// TTL is how long other clients must wait after the holder disappears. It must be at least one
+	// second. The holder renews the lease after a quarter of the TTL, and considers it lost after
+	// three quarters without a renewal. The last quarter gives the holder time to stop and allows
+	// for clock skew between nodes.
 	TTL time.Duration
-	// NoWait has Lock fail instead of waiting: with [ErrLocked] if the lease is held.
+	// NoWait makes Lock fail instead of waiting. The error is [ErrLocked] if the lease is held.
 	NoWait bool
 }
 
-// Holder describes a lease that is held.
+// Holder describes the current holder of a lease.
 type Holder struct {
 	Owner string `json:"owner"`
 	Fence uint64 `json:"fence,string"`
-	// Expires is by the clock of a node.
+	// Expires is the expiry time of the lease, by a node's clock.
 	Expires Time `json:"expires"`
 }
 
-// leaseDocument is the value of a lease's key. The ID tells two holders with one name apart.
+// leaseDocument is the value stored under a lease's key. ID distinguishes holders that have the
+// same Owner.
 type leaseDocument struct {
 	Owner string `json:"owner"`
 	ID    string `json:"id"`
@@ -53,8 +57,9 @@ type leaseDocument struct {
 
 // Lease is a lock that is renewed in the background until [Lease.Unlock]. It is safe for concurrent use.
 type Lease struct {
-	// Fence is higher than that of every earlier holder. A holder can be paused and go on after
-	// its lease has ended, so what it protects must refuse lower numbers than it has seen.
+	// Fence is a fencing token that is higher than the token of every earlier holder. A holder can
+	// be paused and resume after its lease has expired, so the protected resource must reject
+	// tokens lower than the highest that it has seen.
 	Fence uint64
 
 	c           *Client
@@ -62,53 +67,57 @@ type Lease struct {
 	value       []byte
 	ttl         time.Duration
 	ctx         context.Context
-	end         context.CancelCauseFunc
-	kept        chan struct{} // closed when the renewals have ended, which own what follows
-	etag        string
-	written     time.Time // before the last write that succeeded was sent
+	cancel      context.CancelCauseFunc
+	// Closed when renewLoop exits. Until then, renewLoop owns the fields below.
+	renewDone chan struct{}
+	etag      string
+	written   time.Time // The time just before the last successful write was sent.
 }
 
-// Lock takes the lease on a key of a linearizable bucket. It waits, through failures of the cluster
-// too, until ctx ends; waiters are served in no order. Once it has returned, ctx no longer matters.
-// After an error the lease may have been taken all the same, and then expires unused.
+// Lock acquires the lease on a key in a linearizable bucket. It keeps retrying, even while the
+// cluster is unavailable, until it succeeds or ctx ends. Waiters are not served in any particular
+// order. After Lock returns, ctx has no effect on the lease.
+//
+// If Lock returns an error, the lease may still have been acquired. It then expires unused.
 func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (*Lease, error) {
 	o = cmp.Or(o, &LockOptions{})
-	l := &Lease{c: c, bucket: bucket, key: key, ttl: cmp.Or(o.TTL, DefaultLeaseTTL), kept: make(chan struct{})}
+	l := &Lease{c: c, bucket: bucket, key: key, ttl: cmp.Or(o.TTL, DefaultLeaseTTL), renewDone: make(chan struct{})}
 	if l.ttl < time.Second {
-		return nil, fmt.Errorf("%w: the TTL of a lease is %v; it must be at least 1s", ErrInvalid, l.ttl)
+		return nil, fmt.Errorf("%w: lease TTL is %v; must be at least 1s", ErrInvalid, l.ttl)
 	}
-	host, _ := os.Hostname() // it is only a label
+	host, _ := os.Hostname() // The host name is only a label, so an error is harmless.
 	l.value, _ = json.Marshal(leaseDocument{cmp.Or(o.Owner, fmt.Sprint(host, ":", os.Getpid())), newIdempotencyKey()})
 	for err := l.acquire(ctx); err != nil; err = l.acquire(ctx) {
-		if o.NoWait || !errors.Is(err, ErrLocked) && !transient(err) {
+		if o.NoWait || !errors.Is(err, ErrLocked) && !isTransient(err) {
 			return nil, err
 		}
-		if !l.pause(ctx) {
-			return nil, fmt.Errorf("%w; last: %w", context.Cause(ctx), err)
+		if !l.waitToRetry(ctx) {
+			return nil, fmt.Errorf("%w; last error: %w", context.Cause(ctx), err)
 		}
 	}
-	l.ctx, l.end = context.WithCancelCause(c.life)
-	go l.keep()
+	l.ctx, l.cancel = context.WithCancelCause(c.ctx)
+	go l.renewLoop()
 	return l, nil
 }
 
-// transient reports whether a call that failed may succeed later.
-func transient(err error) bool {
+// isTransient reports whether a call that failed with err may succeed if it is retried.
+func isTransient(err error) bool {
 	if p, ok := errors.AsType[*Problem](err); ok {
 		return p.Retryable || p.Status >= 500 || *p.MaybeApplied
 	}
 	return errors.As(err, new(*Error))
 }
 
-func (l *Lease) pause(ctx context.Context) bool {
+func (l *Lease) waitToRetry(ctx context.Context) bool {
 	return sleep(ctx, rand.N(min(l.ttl/8, time.Second)))
 }
 
-// timeout leaves time to turn to other nodes when one hangs.
+// timeout returns the timeout of one request. It is short enough to leave time for other nodes if
+// one hangs.
 func (l *Lease) timeout() time.Duration { return min(l.ttl/8, 2*time.Second) }
 
-// trusted is for how long after a write the holder counts on its lease.
-func (l *Lease) trusted() time.Duration { return l.ttl / 4 * 3 }
+// validity returns how long after a write the holder may rely on its lease.
+func (l *Lease) validity() time.Duration { return l.ttl / 4 * 3 }
 
 func (l *Lease) acquire(ctx context.Context) error {
 	var o PutOptions
@@ -117,7 +126,7 @@ func (l *Lease) acquire(ctx context.Context) error {
 		o.IfNoneMatch = "*"
 	case err != nil:
 		return err
-	case bytes.Equal(v.Data, l.value): // an earlier try has won after all
+	case bytes.Equal(v.Data, l.value): // An earlier attempt succeeded, although its response was lost.
 		o.IfMatch = v.ETag
 	default:
 		h, err := holderOf(v)
@@ -126,7 +135,7 @@ func (l *Lease) acquire(ctx context.Context) error {
 		}
 		return fmt.Errorf("%w by %s", ErrLocked, h.Owner)
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.trusted())
+	ctx, cancel := context.WithTimeout(ctx, l.validity())
 	defer cancel()
 	w, err := l.write(ctx, o)
 	if errors.Is(err, ErrConditionFailed) {
@@ -138,7 +147,7 @@ func (l *Lease) acquire(ctx context.Context) error {
 	return err
 }
 
-func (l *Lease) write(ctx context.Context, o PutOptions) (*Written, error) {
+func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 	o.TTL, o.Timeout, o.ContentType = l.ttl, l.timeout(), "application/json"
 	began := time.Now()
 	w, err := l.c.Put(ctx, l.bucket, l.key, l.value, &o)
@@ -148,35 +157,36 @@ func (l *Lease) write(ctx context.Context, o PutOptions) (*Written, error) {
 	return w, err
 }
 
-func (l *Lease) keep() {
-	defer close(l.kept)
+func (l *Lease) renewLoop() {
+	defer close(l.renewDone)
 	for sleep(l.ctx, time.Until(l.written.Add(l.ttl/4))) {
 		l.renew()
 	}
 }
 
-// renew extends the lease, or ends it.
+// renew extends the lease. If that fails, it cancels the lease's context with ErrLeaseLost.
 func (l *Lease) renew() {
-	ctx, cancel := context.WithDeadline(l.ctx, l.written.Add(l.trusted()))
+	ctx, cancel := context.WithDeadline(l.ctx, l.written.Add(l.validity()))
 	defer cancel()
 	for {
-		err := whileFenced(l.Fence, l.etag, func(etag string) (*Written, error) { return l.write(ctx, PutOptions{IfMatch: etag}) })
+		err := writeIfFenceMatches(l.Fence, l.etag, func(etag string) (*WriteResult, error) { return l.write(ctx, PutOptions{IfMatch: etag}) })
 		switch {
 		case err == nil:
 		case errors.Is(err, ErrLeaseLost):
-			l.end(err)
-		case transient(err) && l.pause(ctx):
+			l.cancel(err)
+		case isTransient(err) && l.waitToRetry(ctx):
 			continue
 		default:
-			l.end(fmt.Errorf("%w: %w", ErrLeaseLost, err))
+			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
 		}
 		return
 	}
 }
 
-// whileFenced makes a conditional write to the lease with a fencing number. The tag may be out of
-// date, because renewals change it, even those that were never answered.
-func whileFenced(fence uint64, etag string, write func(etag string) (*Written, error)) error {
+// writeIfFenceMatches performs a conditional write on the lease that has the given fencing token.
+// etag may be stale, because every renewal changes it, including renewals whose response was lost.
+// The write is therefore retried with the current ETag as long as the fencing token matches.
+func writeIfFenceMatches(fence uint64, etag string, write func(etag string) (*WriteResult, error)) error {
 	for {
 		_, err := write(etag)
 		p, ok := errors.AsType[*Problem](err)
@@ -184,38 +194,42 @@ func whileFenced(fence uint64, etag string, write func(etag string) (*Written, e
 		case !ok || !p.Is(ErrConditionFailed):
 			return err
 		case p.Fence != fence:
-			return fmt.Errorf("%w: it has expired or was broken", ErrLeaseLost)
+			return fmt.Errorf("%w: it expired or was broken", ErrLeaseLost)
 		}
 		etag = p.ETag
 	}
 }
 
-// Context ends when the lease is lost, with [ErrLeaseLost] as its cause, when it is unlocked, and
-// when the client is closed.
+// Context returns a context that is canceled when the lease is lost, the lease is unlocked, or the
+// client is closed. If the lease was lost, the cause is [ErrLeaseLost].
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Unlock gives the lease up. The error is [ErrLeaseLost] if it was not held any more. After any
-// other, the lease ends when its TTL is over.
+// Unlock releases the lease. It returns [ErrLeaseLost] if the lease was no longer held. After any
+// other error, the lease expires at the end of its TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
-	l.end(nil)
-	<-l.kept
+	l.cancel(nil)
+	<-l.renewDone
 	return l.c.deleteLease(ctx, l.bucket, l.key, l.Fence, l.etag)
 }
 
-// BreakLease ends the lease with this fencing number; the error is [ErrLeaseLost] if that has ended
-// already. Its holder notices only at its next renewal, and another may have the lease before.
+// BreakLease forcibly ends the lease that has the given fencing token. It returns [ErrLeaseLost] if
+// that lease has already ended. The holder notices only at its next renewal, and another client may
+// acquire the lease before then.
 func (c *Client) BreakLease(ctx context.Context, bucket, key string, fence uint64) error {
 	if fence == 0 {
-		return fmt.Errorf("%w: no lease has the fencing number 0", ErrInvalid)
+		return fmt.Errorf("%w: fencing token must not be 0", ErrInvalid)
 	}
-	return c.deleteLease(ctx, bucket, key, fence, `"0"`) // which no value has, so the answer tells the tag
+	return c.deleteLease(ctx, bucket, key, fence, `"0"`) // No value has this ETag, so the error response reveals the current one.
 }
 
 func (c *Client) deleteLease(ctx context.Context, bucket, key string, fence uint64, etag string) error {
-	return whileFenced(fence, etag, func(etag string) (*Written, error) { return c.Delete(ctx, bucket, key, &DeleteOptions{IfMatch: etag}) })
+	return writeIfFenceMatches(fence, etag, func(etag string) (*WriteResult, error) {
+		return c.Delete(ctx, bucket, key, &DeleteOptions{IfMatch: etag})
+	})
 }
 
-// Holder tells who holds a lease, or who is the leader. The error is [ErrNotFound] if nobody does.
+// Holder returns the current holder of a lease, which for [Client.Elect] is the leader. It returns
+// [ErrNotFound] if the lease is not held.
 func (c *Client) Holder(ctx context.Context, bucket, key string) (*Holder, error) {
 	v, err := c.Get(ctx, bucket, key, nil)
 	if err != nil {
@@ -226,18 +240,21 @@ func (c *Client) Holder(ctx context.Context, bucket, key string) (*Holder, error
 
 func holderOf(v *Value) (*Holder, error) {
 	if v.Fence == 0 || v.Expires.IsZero() {
-		return nil, fmt.Errorf("%w: that would have a TTL, in a bucket with conflicts=linearizable", ErrNoLease)
+		return nil, fmt.Errorf("%w: a lease must have a TTL and be in a bucket with conflicts=linearizable", ErrNoLease)
 	}
 	var doc leaseDocument
-	if json.Unmarshal(v.Data, &doc) != nil || doc.Owner == "" { // another client's, such as SET NX
+	// The lease was written by another kind of client, for example with Redis SET NX.
+	if json.Unmarshal(v.Data, &doc) != nil || doc.Owner == "" {
 		doc.Owner = fmt.Sprintf("%.64s", v.Data)
 	}
 	return &Holder{Owner: doc.Owner, Fence: v.Fence, Expires: Time{v.Expires}}, nil
 }
 
-// Elect calls lead whenever this caller is the leader, which is whoever holds the lease on a key.
-// lead must return soon after its context ends. If that is because the lease was lost, Elect stands
-// again; otherwise it steps down and returns what lead did. Its other errors are those of [Client.Lock].
+// Elect runs a leader election in which the leader is the holder of the lease on a key. It calls
+// lead each time this caller becomes the leader. lead must return promptly when its context ends.
+//
+// If the lease was lost, Elect campaigns again. Otherwise it releases the lease and returns the
+// result of lead. It also returns any error from [Client.Lock].
 func (c *Client) Elect(ctx context.Context, bucket, key string, o *LockOptions, lead func(ctx context.Context, fence uint64) error) error {
 	for {
 		l, err := c.Lock(ctx, bucket, key, o)
@@ -251,7 +268,7 @@ func (c *Client) Elect(ctx context.Context, bucket, key string, o *LockOptions, 
 }
 
 func (l *Lease) run(ctx context.Context, lead func(context.Context, uint64) error) error {
-	defer func() { _ = l.Unlock(context.WithoutCancel(ctx)) }() // or else it expires
+	defer func() { _ = l.Unlock(context.WithoutCancel(ctx)) }() // If Unlock fails, the lease expires on its own.
 	term, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.ctx, func() { cancel(context.Cause(l.ctx)) })()

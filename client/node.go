@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// Node is what a node says of itself.
+// Node holds a node's identity, build information and settings.
 type Node struct {
 	Name string `json:"node"`
 	ID   string `json:"id"`
 	// ClusterID is empty before the node has joined a cluster.
 	ClusterID string `json:"cluster_id"`
-	// Version is the release, Revision the commit if the build knows it, Go the
-	// version of the toolchain.
+	// Version is the release, Revision is the source commit if the build recorded it, and Go is the
+	// toolchain version.
 	Version  string `json:"version"`
 	Revision string `json:"revision"`
 	Go       string `json:"go"`
@@ -25,18 +25,18 @@ type Node struct {
 	Started  Time   `json:"started"`
 	// Now is the node's wall clock.
 	Now Time `json:"now"`
-	// Settings are in the order of the documentation, secrets left out.
+	// Settings lists the settings in the order of the documentation. Secrets are omitted.
 	Settings []Setting `json:"settings"`
 }
 
-// Setting is a setting in force, and where it came from.
+// Setting is the effective value of a setting and the source of that value.
 type Setting struct {
 	Name   string `json:"name"`
 	Value  string `json:"value"`
 	Source string `json:"source"`
 }
 
-// Setting is the value of a setting; empty if the node does not know it.
+// Setting returns the value of the named setting, or "" if the node has no such setting.
 func (n *Node) Setting(name string) string {
 	for _, s := range n.Settings {
 		if s.Name == name {
@@ -46,53 +46,54 @@ func (n *Node) Setting(name string) string {
 	return ""
 }
 
-// Reach is how a node reaches the other members just now.
+// Reach is the result of one node's connectivity test to the other members.
 type Reach struct {
-	// Node is the name of the one that tried.
+	// Node is the name of the node that ran the test.
 	Node  string      `json:"node"`
 	Peers []PeerReach `json:"peers"`
 }
 
-// PeerReach is how a node reaches one other.
+// PeerReach is the result of a connectivity test to one member.
 type PeerReach struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`
-	// Alive is the opinion of the asked node's failure detector.
+	// Alive reports whether the testing node's failure detector considers the member alive.
 	Alive bool `json:"alive"`
-	// UDP is a packet of failure detection, RPC a request between nodes.
-	UDP Way `json:"udp"`
-	RPC Way `json:"rpc"`
+	// UDP is the result of a failure detector ping, and RPC is the result of an inter-node request.
+	UDP PingResult `json:"udp"`
+	RPC PingResult `json:"rpc"`
 }
 
-// Way is one way to a node: the round trip where there was an answer, else the
-// error.
-type Way struct {
+// PingResult is the result of pinging a node over one transport. It holds the round-trip time on
+// success, and the error otherwise.
+type PingResult struct {
 	OK          bool    `json:"ok"`
 	RoundTripMS float64 `json:"round_trip_ms"`
 	Error       string  `json:"error"`
 }
 
-// Bounds of a pace that is set for a while: bytes per second where it does not hold
-// the transfers, and how long it lasts.
+// Limits for [Client.SetPace]. MinPace and MaxPace bound a non-zero rate, in bytes per second.
+// MaxPaceFor bounds the duration of the override.
 const (
 	MinPace    = 64 << 10
 	MaxPace    = 64 << 30
 	MaxPaceFor = 24 * time.Hour
 )
 
-// Pace is the pace at which a node transfers partitions, in bytes per second.
+// Pace is a node's rate limit for partition transfers, in bytes per second.
 type Pace struct {
 	Node string `json:"node"`
-	// BytesPerSecond is in force; 0, and Held, where transfers are held.
+	// BytesPerSecond is the effective limit. If transfers are paused, it is 0 and Held is true.
 	BytesPerSecond int64 `json:"bytes_per_second"`
 	Held           bool  `json:"held"`
-	// Setting is what they go at unless somebody has changed it for a while.
+	// Setting is the configured limit, which applies when there is no temporary override.
 	Setting int64 `json:"setting"`
-	// Until is when that change ends; zero: the setting is in force.
+	// Until is the time at which the override ends. It is zero if the configured limit is in
+	// effect.
 	Until Time `json:"until,omitzero"`
 }
 
-// Probe is the answer of a node that is live, or ready.
+// Probe is the response to a successful liveness or readiness probe.
 type Probe struct {
 	// Status is "ok" or "ready".
 	Status  string `json:"status"`
@@ -100,51 +101,51 @@ type Probe struct {
 	Version string `json:"version"`
 }
 
-// Node asks the node at an address, such as [Member.HTTP], about itself.
+// Node returns information about the node at address, such as [Member.HTTP].
 func (c *Client) Node(ctx context.Context, address string) (*Node, error) {
-	return askNode[Node](ctx, c, address, &call{op: "node", method: http.MethodGet, path: "/v1/node"})
+	return callNodeJSON[Node](ctx, c, address, &call{op: "node", method: http.MethodGet, path: "/v1/node"})
 }
 
-// Ready asks the node at an address whether it is ready for clients. One that is
-// not answers a [*Problem] of status 503.
+// Ready checks whether the node at address is ready to serve clients. If it is not, the error is a
+// [*Problem] of status 503.
 func (c *Client) Ready(ctx context.Context, address string) (*Probe, error) {
-	return askNode[Probe](ctx, c, address, &call{op: "ready", method: http.MethodGet, path: "/readyz"})
+	return callNodeJSON[Probe](ctx, c, address, &call{op: "ready", method: http.MethodGet, path: "/readyz"})
 }
 
-// Reach has the node at an address try its ways to the others, which takes it up to
+// Reach makes the node at address test its connectivity to the other members. The test takes up to
 // two seconds.
 func (c *Client) Reach(ctx context.Context, address string) (*Reach, error) {
-	return askNode[Reach](ctx, c, address, &call{op: "reach", method: http.MethodGet, path: "/v1/node/peers"})
+	return callNodeJSON[Reach](ctx, c, address, &call{op: "reach", method: http.MethodGet, path: "/v1/node/peers"})
 }
 
 const pacePath = "/v1/node/pace"
 
-// Pace asks the node at an address how fast it transfers partitions.
+// Pace returns the rate limit for partition transfers of the node at address.
 func (c *Client) Pace(ctx context.Context, address string) (*Pace, error) {
-	return askNode[Pace](ctx, c, address, &call{op: "pace", method: http.MethodGet, path: pacePath})
+	return callNodeJSON[Pace](ctx, c, address, &call{op: "pace", method: http.MethodGet, path: pacePath})
 }
 
-// SetPace has the node at an address transfer partitions at a rate, from [MinPace]
-// to [MaxPace], or hold them where it is 0. That ends by itself after span, which is
-// rounded up to seconds, [MaxPaceFor] at most, and with the node's process.
+// SetPace temporarily overrides the rate limit for partition transfers of the node at address. The
+// rate must be between [MinPace] and [MaxPace], or 0 to pause transfers. The override ends after
+// span or when the node restarts. span is rounded up to whole seconds and must not exceed
+// [MaxPaceFor].
 func (c *Client) SetPace(ctx context.Context, address string, bytesPerSecond int64, span time.Duration) (*Pace, error) {
 	if bytesPerSecond != 0 && (bytesPerSecond < MinPace || bytesPerSecond > MaxPace) || span <= 0 || span > MaxPaceFor {
-		return nil, fmt.Errorf("%w: a pace of %d bytes per second for %v: 0 or %d to %d, and for %v at most, are allowed",
+		return nil, fmt.Errorf("%w: rate limit of %d bytes per second for %v: the rate must be 0 or between %d and %d, and the duration must be positive and at most %v",
 			ErrInvalid, bytesPerSecond, span, MinPace, MaxPace, MaxPaceFor)
 	}
 	body := fmt.Appendf(nil, `{"bytes_per_second":%d,"seconds":%d}`, bytesPerSecond, (span+time.Second-1)/time.Second)
-	return askNode[Pace](ctx, c, address, &call{op: "set-pace", method: http.MethodPut, path: pacePath, body: body, write: true})
+	return callNodeJSON[Pace](ctx, c, address, &call{op: "set-pace", method: http.MethodPut, path: pacePath, body: body, write: true})
 }
 
-// ResetPace has the node at an address transfer partitions at the pace of its
-// setting again.
+// ResetPace restores the configured rate limit for partition transfers on the node at address.
 func (c *Client) ResetPace(ctx context.Context, address string) (*Pace, error) {
-	return askNode[Pace](ctx, c, address, &call{op: "reset-pace", method: http.MethodDelete, path: pacePath, write: true})
+	return callNodeJSON[Pace](ctx, c, address, &call{op: "reset-pace", method: http.MethodDelete, path: pacePath, write: true})
 }
 
-// Fetch reads what the node at an address answers to a GET, as it is: for what has
-// no method of its own, such as "/metrics" or "/debug/pprof/heap", and for documents
-// that are kept and not read. The path may have a query.
+// Fetch sends a GET request to the node at address and returns the raw response body. Use it for
+// routes that have no dedicated method, such as "/metrics" or "/debug/pprof/heap", or to save a
+// document without parsing it. path may include a query string.
 func (c *Client) Fetch(ctx context.Context, address, path string) ([]byte, error) {
 	e, err := c.endpoint(address)
 	if err != nil {

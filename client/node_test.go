@@ -11,7 +11,7 @@ import (
 )
 
 // What is about one node is asked of that node, and of no other.
-func TestQuestionsToANode(t *testing.T) {
+func TestNodeCallsGoToNamedNode(t *testing.T) {
 	const pace = `{"node":"n2","bytes_per_second":0,"held":true,"setting":67108864,"until":"2026-03-01T21:00:00.000Z"}`
 	one, other := &documents{}, &documents{answers: map[string]string{
 		"GET /v1/node": `{"node":"n2","id":"02","cluster_id":"c1","version":"v1","revision":"abc","go":"go1","os":"linux","arch":"amd64","cpus":2,
@@ -36,7 +36,7 @@ func TestQuestionsToANode(t *testing.T) {
 		{"GET /v1/node?", func() (any, error) { return c.Node(ctx, address) }, &Node{Name: "n2", ID: "02", ClusterID: "c1", Version: "v1", Revision: "abc", Go: "go1", OS: "linux", Arch: "amd64", CPUs: 2,
 			Started: at(12, 125), Now: at(13, 0), Settings: []Setting{{"zone", "z", "file"}}}},
 		{"GET /v1/node/peers?", func() (any, error) { return c.Reach(ctx, address) },
-			&Reach{Node: "n2", Peers: []PeerReach{{Name: "n1", ID: "01", Alive: true, UDP: Way{Error: "no answer"}, RPC: Way{OK: true, RoundTripMS: 0.42}}}}},
+			&Reach{Node: "n2", Peers: []PeerReach{{Name: "n1", ID: "01", Alive: true, UDP: PingResult{Error: "no answer"}, RPC: PingResult{OK: true, RoundTripMS: 0.42}}}}},
 		{"GET /readyz?", func() (any, error) { return c.Ready(ctx, address) }, &Probe{"ready", "n2", "v1"}},
 		{"GET /v1/node/pace?", func() (any, error) { return c.Pace(ctx, address) }, held},
 		{"PUT /v1/node/pace?", func() (any, error) { return c.SetPace(ctx, address, 0, time.Hour) }, held},

@@ -20,57 +20,57 @@ const (
 	DefaultAttempts       = 5
 	DefaultBackoff        = 50 * time.Millisecond
 	DefaultRingRefresh    = 30 * time.Second
-	// DefaultMaxAnswerBytes has room for a hundred siblings of 1 MiB in
-	// base64, the most that a cluster with default limits answers.
-	DefaultMaxAnswerBytes = 160 << 20
+	// DefaultMaxResponseBytes fits 100 base64-encoded siblings of 1 MiB each, which is the largest
+	// response from a cluster with default limits.
+	DefaultMaxResponseBytes = 160 << 20
 )
 
 // Options configure a [Client]. Only Endpoints is required.
 type Options struct {
-	// Endpoints are the nodes to talk to: "http://host:port", "https://host:port", or
-	// "host:port", which means https if TLS or credentials are set. One is enough to
-	// find the others through the ring; several survive the loss of one at start.
+	// Endpoints lists the addresses of nodes, as "http://host:port", "https://host:port" or
+	// "host:port". The last form uses https if TLS or credentials are set. One endpoint is enough
+	// to discover the other nodes from the ring. With several, the client can start even if one is
+	// down.
 	Endpoints []string
-	// TLS has the CAs to trust and perhaps a client certificate; see [LoadTLS]. If it is
-	// nil, https endpoints are checked against the system's CAs. HTTPClient must be nil with it.
+	// TLS holds the trusted CAs and an optional client certificate. See [LoadTLS]. If it is nil,
+	// https endpoints are verified against the system's CAs. TLS and HTTPClient cannot both be set.
 	TLS *tls.Config
-	// Token, or else User and Password, authenticate the client. They are never sent
-	// without TLS: with them, an http endpoint is an error.
+	// Token, or User and Password if Token is empty, authenticate the client. Credentials are never
+	// sent without TLS, so combining them with an http endpoint is an error.
 	Token, User, Password string
-	// HTTPClient sends the requests. Nil: one of the client's own, with a
-	// transport that keeps connections alive and does not follow redirects.
+	// HTTPClient sends the requests. If it is nil, the client creates one that keeps connections
+	// alive and does not follow redirects.
 	HTTPClient *http.Client
-	// Timeout bounds a whole call, retries and pauses included, when the
-	// caller's context has no deadline. Default 10 s.
+	// Timeout limits a whole call, including retries and backoff, if the caller's context has no
+	// deadline. The default is 10 s.
 	Timeout time.Duration
-	// AttemptTimeout bounds one attempt, so that a node that hangs does not
-	// use up the whole call. Default 3 s.
+	// AttemptTimeout limits a single attempt, so that an unresponsive node does not use up the time
+	// of the whole call. The default is 3 s.
 	AttemptTimeout time.Duration
-	// Attempts is how often one request is sent at most, 1 or more. Default 5.
+	// Attempts is the maximum number of times that a request is sent. The default is 5.
 	Attempts int
-	// Backoff is the longest pause before the second attempt. It doubles with
-	// each further attempt up to 2 s; the pause taken is random between half
-	// of it and all of it. Default 50 ms.
+	// Backoff is the maximum delay before the second attempt. It doubles with each further attempt,
+	// up to 2 s. The actual delay is chosen at random between half of the maximum and the maximum.
+	// The default is 50 ms.
 	Backoff time.Duration
-	// MaxAnswerBytes bounds the body of an answer about a key. A larger one
-	// is an error. Default 160 MiB.
-	MaxAnswerBytes int64
-	// Resolve merges siblings into the one value that Get answers and that
-	// Update hands on. Nil: siblings are a [*SiblingsError].
+	// MaxResponseBytes limits the size of a response body. A larger response fails with
+	// [ErrTooLarge]. The default is 160 MiB.
+	MaxResponseBytes int64
+	// Resolve merges siblings into the single value that Get returns and Update passes to its
+	// callback. If it is nil, reading a key with siblings fails with a [*SiblingsError].
 	Resolve Resolver
-	// DisableRing sends requests to Endpoints in turn. By default the client
-	// fetches the ring and sends a request to a node that owns the key, which
-	// saves a hop inside the cluster.
+	// DisableRing sends requests to Endpoints in round-robin order. By default, the client fetches
+	// the ring and sends each request to an owner of the key, which saves a network hop inside the
+	// cluster.
 	DisableRing bool
-	// RingRefresh is the age at which the ring is asked for again. Default
-	// 30 s.
+	// RingRefresh is the age at which the cached ring is fetched again. The default is 30 s.
 	RingRefresh time.Duration
-	// Logger hears, at debug level, of nodes set aside and of failed ring
-	// refreshes. Nil: nobody does.
+	// Logger receives debug messages about unreachable nodes and failed ring refreshes. If it is
+	// nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// withDefaults fills in what was left out and refuses what cannot work.
+// withDefaults validates the options and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
 	if len(o.Endpoints) == 0 {
 		return o, errors.New("client: no endpoints given")
@@ -95,14 +95,14 @@ func (o Options) withDefaults() (Options, error) {
 			*d.value = d.def
 		}
 	}
-	if o.Attempts < 0 || o.MaxAnswerBytes < 0 {
-		return o, errors.New("client: Options.Attempts and Options.MaxAnswerBytes must not be negative")
+	if o.Attempts < 0 || o.MaxResponseBytes < 0 {
+		return o, errors.New("client: Options.Attempts and Options.MaxResponseBytes must not be negative")
 	}
 	if o.Attempts == 0 {
 		o.Attempts = DefaultAttempts
 	}
-	if o.MaxAnswerBytes == 0 {
-		o.MaxAnswerBytes = DefaultMaxAnswerBytes
+	if o.MaxResponseBytes == 0 {
+		o.MaxResponseBytes = DefaultMaxResponseBytes
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -110,7 +110,8 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Authorization is the value of that header for the credentials; empty if there are none.
+// Authorization returns the value of the Authorization header for the credentials in o, or "" if
+// there are none.
 func (o Options) Authorization() string {
 	switch {
 	case o.Token != "":
@@ -121,7 +122,8 @@ func (o Options) Authorization() string {
 	return ""
 }
 
-// Endpoint is [ParseEndpoint] for a client with these options.
+// Endpoint is like [ParseEndpoint], but defaults to https and rejects http if o has TLS settings or
+// credentials.
 func (o Options) Endpoint(s string) (*url.URL, error) {
 	u, err := ParseEndpoint(s)
 	switch {
@@ -134,11 +136,11 @@ func (o Options) Endpoint(s string) (*url.URL, error) {
 	return u, err
 }
 
-// ParseEndpoint reads an endpoint as [Options] has them: "http://host:port",
-// "https://host" or "host:port". The result has a scheme and a host alone.
+// ParseEndpoint parses an endpoint of the form "http://host:port", "https://host" or "host:port".
+// The returned URL has only a scheme and a host.
 func ParseEndpoint(s string) (*url.URL, error) {
-	if strings.ContainsAny(s, "@?") { // and it is not repeated, for what it has may be a secret
-		return nil, errors.New("client: an endpoint has credentials or a query: only http://host:port is allowed")
+	if strings.ContainsAny(s, "@?") { // The error does not quote s, which may contain a secret.
+		return nil, errors.New("client: endpoint must not contain credentials or a query; use http://host:port")
 	}
 	text := strings.TrimSpace(s)
 	if !strings.Contains(text, "://") {
@@ -151,15 +153,15 @@ func ParseEndpoint(s string) (*url.URL, error) {
 	case u.Scheme != "http" && u.Scheme != "https":
 		return nil, fmt.Errorf("client: endpoint %q: the scheme must be http or https", s)
 	case u.Hostname() == "":
-		return nil, fmt.Errorf("client: endpoint %q names no host; wanted http://host:port", s)
+		return nil, fmt.Errorf("client: endpoint %q has no host; use http://host:port", s)
 	case u.Path != "" && u.Path != "/", u.Fragment != "":
-		return nil, fmt.Errorf("client: endpoint %q: only http://host:port is allowed", s)
+		return nil, fmt.Errorf("client: endpoint %q must not have a path or fragment; use http://host:port", s)
 	}
 	return &url.URL{Scheme: u.Scheme, Host: u.Host}, nil
 }
 
-// newTransport is the transport of a client that was given none. Connections
-// are kept and reused: a store is asked often, by few processes.
+// newTransport returns the default transport. It keeps many idle connections, because a typical
+// client is one of a few processes that each send many requests.
 func newTransport(secure *tls.Config) *http.Transport {
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
@@ -169,7 +171,7 @@ func newTransport(secure *tls.Config) *http.Transport {
 		MaxIdleConns:        1024,
 		MaxIdleConnsPerHost: 128,
 		IdleConnTimeout:     90 * time.Second,
-		// Values are opaque bytes; asking for gzip would only cost.
+		// Values are opaque bytes, so requesting gzip would only waste CPU time.
 		DisableCompression: true,
 	}
 }

@@ -4,11 +4,10 @@ import "strings"
 
 const hexDigits = "0123456789ABCDEF"
 
-// EscapeKey writes a key as one path segment that decodes to exactly its
-// bytes. Slashes are escaped, and so are the dots of "." and ".." wherever
-// they stand between slashes: otherwise a library or a proxy on the way would
-// take them for steps in a tree and resolve them. Put it into a URL by way of
-// RawPath, or by parsing the whole URL.
+// EscapeKey encodes a key as a single URL path segment that decodes to exactly the key's bytes. It
+// escapes slashes, and the dots of any "." or ".." between slashes, because libraries and proxies
+// would otherwise normalize them as directory references. To use the result, assign it to
+// URL.RawPath or parse the complete URL.
 func EscapeKey(key string) string {
 	var b strings.Builder
 	b.Grow(len(key) + 16)
@@ -19,7 +18,7 @@ func EscapeKey(key string) string {
 		dots := segment == "." || segment == ".."
 		for j := range len(segment) {
 			c := segment[j]
-			if alphanumeric(c) || c == '-' || c == '_' || c == '~' || c == '.' && !dots {
+			if isAlphanumeric(c) || c == '-' || c == '_' || c == '~' || c == '.' && !dots {
 				b.WriteByte(c)
 				continue
 			}

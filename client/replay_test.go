@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestAWriteOnABrokenConnectionIsRetriedAsSuch(t *testing.T) {
+func TestWriteOnBrokenConnectionIsMarkedAsRetry(t *testing.T) {
 	ages := make(chan string, 10)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if ages <- r.Header.Get("Idempotency-Age"); len(ages) == 2 {

@@ -146,7 +146,7 @@ func TestOutcomes(t *testing.T) {
 }
 
 // The answer of a node that is there is not hidden by others that are not.
-func TestAnAnswerWinsOverSilence(t *testing.T) {
+func TestErrorResponseIsPreferredToConnectionError(t *testing.T) {
 	for name, play := range map[string][]any{
 		"before": {plain503, errDial}, "between": {errDial, plain503, errReset}, "behind": {errDial, errReset, plain503}, "a hung node": {plain503, "hang"},
 	} {
@@ -162,7 +162,7 @@ func TestAnAnswerWinsOverSilence(t *testing.T) {
 	}
 }
 
-func TestPutsDrawTheirOwnIdempotencyKeys(t *testing.T) {
+func TestPutsGenerateDistinctIdempotencyKeys(t *testing.T) {
 	s := &script{play: []any{ok}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}})
 	for range 2 {
@@ -338,13 +338,13 @@ func TestErrorTexts(t *testing.T) {
 	s := &script{play: []any{func() *http.Response { return problemReply(503, `,"required":2,"received":1,"maybe_applied":true`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
 	_, err := c.Put(context.Background(), "b", "k", nil, nil)
-	const want = `client: put b/"k": status 503: x: y (1 of 2 required replicas) (the write may have been applied)`
+	const want = `client: put b/"k": y (HTTP 503, 1 of 2 required replicas) (the write may have been applied)`
 	if err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
 }
 
-func TestA404ThatIsNotAboutTheKey(t *testing.T) {
+func TestForeign404IsNotKeyNotFound(t *testing.T) {
 	s := &script{play: []any{func() *http.Response { return reply(404, "text/plain", "404 page not found") }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}})
 	_, err := c.Get(context.Background(), "b", "k", nil)

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// ringRetry is the pause after a refresh that failed, and the least
-	// between two refreshes however many requests ask for one.
+	// ringRetry is the delay after a failed refresh. It is also the minimum interval between
+	// refreshes that are triggered by failed requests.
 	ringRetry = time.Second
-	// ringTries is how many nodes one refresh asks.
+	// ringTries is the maximum number of nodes that one refresh tries.
 	ringTries = 3
-	// Bounds of a ring that is believed.
+	// The client rejects a ring that exceeds these limits or uses another hash.
 	maxRingBytes   = 64 << 20
 	maxPartitions  = 65536
 	maxRingMembers = 4096
@@ -28,18 +28,18 @@ const (
 	ringHash       = "xxh64"
 )
 
-// Ring is all that is needed to find the owners of a key: see docs/api.md.
+// Ring holds the information needed to find the owners of a key. See docs/api.md.
 type Ring struct {
 	// Partitions is a power of 2, up to 65536.
 	Partitions int `json:"partitions"`
-	// Replicas is how many a key has.
+	// Replicas is the replication factor.
 	Replicas int `json:"replicas"`
-	// Hash names the hash of keys, "xxh64".
+	// Hash is the name of the key hash function, "xxh64".
 	Hash    string       `json:"hash"`
 	MapHash string       `json:"map_hash"`
 	Members []RingMember `json:"members"`
-	// Owners and Pending have for each partition the indexes, in Members, of those
-	// that own it and of those that are being filled with it.
+	// Owners and Pending are indexed by partition. They hold the indexes in Members of the nodes
+	// that own the partition and of the nodes that are bootstrapping it.
 	Owners  [][]uint16 `json:"owners"`
 	Pending [][]uint16 `json:"pending"`
 }
@@ -54,61 +54,61 @@ type RingMember struct {
 	// State and Alive are as in [Member].
 	State string `json:"state"`
 	Alive bool   `json:"alive"`
-	// Owns counts the partitions that it owns.
+	// Owns is the number of partitions that the member owns.
 	Owns int `json:"owns"`
 }
 
-// Placement is where a key is: names of nodes.
+// Placement lists the names of the nodes that are responsible for a key.
 type Placement struct {
 	Partition int      `json:"partition"`
 	Owners    []string `json:"owners"`
-	// Pending are those that the key is being copied to.
+	// Pending lists the nodes that are bootstrapping the key's partition.
 	Pending []string `json:"pending"`
-	// Fallbacks stand in for owners that are down, in this order.
+	// Fallbacks lists the nodes that substitute for unavailable owners, in order of preference.
 	Fallbacks []string `json:"fallbacks"`
 }
 
-// check refuses a ring that this client would misread.
+// check returns an error if the ring is malformed or unsupported.
 func (d *Ring) check() error {
 	switch {
 	case d.Hash != ringHash:
-		return fmt.Errorf("client: the ring's hash is %q; this client knows %s", d.Hash, ringHash)
+		return fmt.Errorf("client: ring uses hash %q, but this client supports only %s", d.Hash, ringHash)
 	case d.Partitions < 1 || d.Partitions > maxPartitions || bits.OnesCount(uint(d.Partitions)) != 1:
-		return fmt.Errorf("client: a ring of %d partitions", d.Partitions)
+		return fmt.Errorf("client: ring has an invalid partition count of %d", d.Partitions)
 	case len(d.Owners) != d.Partitions:
-		return fmt.Errorf("client: a ring of %d partitions lists owners of %d", d.Partitions, len(d.Owners))
+		return fmt.Errorf("client: ring has %d partitions but lists owners for %d", d.Partitions, len(d.Owners))
 	case len(d.Members) > maxRingMembers:
-		return fmt.Errorf("client: a ring of %d members", len(d.Members))
+		return fmt.Errorf("client: ring has too many members (%d)", len(d.Members))
 	}
 	for p, owners := range d.Owners {
 		if len(owners) > maxRingOwners {
-			return fmt.Errorf("client: partition %d has %d owners", p, len(owners))
+			return fmt.Errorf("client: partition %d has too many owners (%d)", p, len(owners))
 		}
 		for _, i := range owners {
 			if int(i) >= len(d.Members) {
-				return fmt.Errorf("client: partition %d has owner %d of %d members", p, i, len(d.Members))
+				return fmt.Errorf("client: partition %d has owner index %d, but the ring has only %d members", p, i, len(d.Members))
 			}
 		}
 	}
 	return nil
 }
 
-// refresher keeps the routes up to date. At most one refresh runs at a time,
-// on a goroutine that close waits for.
+// refresher holds the state of the background ring refresh. At most one refresh runs at a time, in
+// a goroutine that Close waits for.
 type refresher struct {
-	next    atomic.Int64 // when a request starts the next refresh, since the client's start
+	next    atomic.Int64 // When the next refresh is due, by [Client.now].
 	mu      sync.Mutex
 	running bool
 	closed  bool
 	wg      sync.WaitGroup
-	// etag is of the last ring, and empty where that ring showed an owner as
-	// not alive: liveness has no part in the tag, so only a whole answer tells
-	// that the owner is back. Only the running refresh touches it.
+	// etag is the ETag of the last ring, or empty if that ring showed an owner as down. The ETag
+	// does not cover liveness, so only an unconditional request reveals that the owner has
+	// recovered. Only the running refresh accesses this field.
 	etag string
 }
 
-// refresh starts a refresh of the ring if one is due. It never waits.
-func (c *Client) refresh() {
+// maybeRefreshRing starts a background refresh of the ring if one is due. It does not block.
+func (c *Client) maybeRefreshRing() {
 	if c.opts.DisableRing || int64(c.now()) < c.ring.next.Load() {
 		return
 	}
@@ -122,7 +122,7 @@ func (c *Client) refresh() {
 		pause := c.opts.RingRefresh
 		if err := c.fetchRing(); err != nil {
 			pause = min(pause, ringRetry)
-			c.opts.Logger.Debug("ring not refreshed", "err", err)
+			c.opts.Logger.Debug("failed to refresh ring", "err", err)
 		}
 		c.ring.next.Store(int64(c.now() + pause))
 		c.ring.mu.Lock()
@@ -131,9 +131,9 @@ func (c *Client) refresh() {
 	})
 }
 
-// suspect makes the next refresh due soon: a node did not answer, so the ring
-// may say by now who is alive.
-func (c *Client) suspect() {
+// refreshRingSoon moves the next refresh forward. It is called when a node does not respond,
+// because a newer ring may show which nodes are down.
+func (c *Client) refreshRingSoon() {
 	soon := int64(c.now() + ringRetry)
 	for {
 		next := c.ring.next.Load()
@@ -143,12 +143,12 @@ func (c *Client) suspect() {
 	}
 }
 
-// fetchRing asks a few nodes for the ring until one answers.
+// fetchRing fetches the ring, trying up to ringTries nodes.
 func (c *Client) fetchRing() error {
 	var tried []*endpoint
 	var err error
 	for range ringTries {
-		e, fresh := (&routes{all: c.routes.Load().all}).pick(0, c.turn.Add(1), false, tried, c.now())
+		e, fresh := (&routes{all: c.routes.Load().all}).pick(0, c.rotation.Add(1), false, tried, c.now())
 		if len(tried) > 0 && !fresh {
 			break
 		}
@@ -161,7 +161,7 @@ func (c *Client) fetchRing() error {
 }
 
 func (c *Client) fetchRingFrom(e *endpoint) error {
-	ctx, cancel := context.WithTimeout(c.life, c.opts.AttemptTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, c.opts.AttemptTimeout)
 	defer cancel()
 	u := e.url
 	u.Path = "/v1/ring"
@@ -174,17 +174,17 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 	}
 	resp, err := c.roundTrip(req)
 	if err != nil {
-		e.failed(c.now())
+		e.recordFailure(c.now())
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	e.answered()
+	e.recordResponse()
 	switch resp.StatusCode {
 	case http.StatusNotModified:
 		return nil
 	case http.StatusOK:
 	default:
-		return fmt.Errorf("client: GET /v1/ring answered %s", resp.Status)
+		return fmt.Errorf("client: GET /v1/ring returned %s", resp.Status)
 	}
 	body, err := readBody(resp, maxRingBytes)
 	if err != nil {
@@ -192,22 +192,22 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 	}
 	var doc Ring
 	if err := json.Unmarshal(body, &doc); err != nil {
-		return fmt.Errorf("client: ring: %w", err)
+		return fmt.Errorf("client: decode ring: %w", err)
 	}
 	if err := doc.check(); err != nil {
 		return err
 	}
 	c.ring.etag = ""
-	if c.adopt(&doc, e.url.Scheme) {
+	if c.installRing(&doc, e.url.Scheme) {
 		c.ring.etag = resp.Header.Get("Etag")
 	}
 	return nil
 }
 
-// adopt makes routes of a ring. Endpoints that are known already are kept with
-// what was seen of them; those that left the ring are forgotten. It reports
-// whether every owner can be asked.
-func (c *Client) adopt(doc *Ring, scheme string) (whole bool) {
+// installRing replaces the client's routes with routes built from doc. Known endpoints keep their
+// failure history, and endpoints that have left the ring are dropped. It reports whether every
+// owner is alive and has a usable address.
+func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 	known := make(map[string]*endpoint)
 	old := c.routes.Load()
 	for _, e := range old.all {
@@ -244,20 +244,20 @@ func (c *Client) adopt(doc *Ring, scheme string) (whole bool) {
 	return true
 }
 
-// readBody reads an answer's body up to a bound.
-func readBody(resp *http.Response, bound int64) ([]byte, error) {
+// readBody reads a response body. It returns ErrTooLarge if the body exceeds limit bytes.
+func readBody(resp *http.Response, limit int64) ([]byte, error) {
 	n := resp.ContentLength
-	if n > bound {
-		return nil, fmt.Errorf("%w: %d bytes; the bound is %d", ErrTooLarge, n, bound)
+	if n > limit {
+		return nil, fmt.Errorf("%w: %d bytes; the limit is %d", ErrTooLarge, n, limit)
 	}
 	if n >= 0 {
 		b := make([]byte, n)
 		_, err := io.ReadFull(resp.Body, b)
 		return b, err
 	}
-	b, err := io.ReadAll(io.LimitReader(resp.Body, bound+1))
-	if err == nil && int64(len(b)) > bound {
-		err = fmt.Errorf("%w: more than %d bytes", ErrTooLarge, bound)
+	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
+	if err == nil && int64(len(b)) > limit {
+		err = fmt.Errorf("%w: more than %d bytes", ErrTooLarge, limit)
 	}
 	return b, err
 }

@@ -147,7 +147,7 @@ func TestRequestsGoToOwners(t *testing.T) {
 	})
 }
 
-func TestADeadOwnerIsPassedBy(t *testing.T) {
+func TestDeadOwnerIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFlock(5, 8, 3)
 		c := f.client(t, Options{})
@@ -255,7 +255,7 @@ func TestFailuresRefreshTheRing(t *testing.T) {
 	})
 }
 
-func TestRingsThatAreNotBelieved(t *testing.T) {
+func TestInvalidRingsAreRejected(t *testing.T) {
 	for name, spoil := range map[string]func(ring map[string]any){
 		"another hash":         func(r map[string]any) { r["hash"] = "xxh3" },
 		"no power of two":      func(r map[string]any) { r["partitions"] = 7 },

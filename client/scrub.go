@@ -27,7 +27,8 @@ type MemberScrub struct {
 	BytesTotal int64 `json:"bytes_total"`
 	// DamagedFiles counts the files in which the pass has found damage.
 	DamagedFiles int `json:"damaged_files"`
-	// Error says why a file could not be verified. A pass with an error does not count as complete.
+	// Error explains why a file could not be verified. A pass with an error does not count as
+	// complete.
 	Error string `json:"error,omitempty"`
 	// Repairing reports that the member has damage that it has not repaired yet.
 	Repairing bool `json:"repairing"`
@@ -40,10 +41,10 @@ type MemberScrub struct {
 // Scrub makes every reachable member start verifying its data now, and returns without waiting.
 // A member that is still running a requested pass continues with it. Scrub needs the admin right.
 func (c *Client) Scrub(ctx context.Context) (*ScrubStatus, error) {
-	return ask[ScrubStatus](ctx, c, &call{op: "scrub", method: http.MethodPost, path: "/v1/scrub"})
+	return callJSON[ScrubStatus](ctx, c, &call{op: "scrub", method: http.MethodPost, path: "/v1/scrub"})
 }
 
 // ScrubStatus returns the progress or the result of every member's latest scrub.
 func (c *Client) ScrubStatus(ctx context.Context) (*ScrubStatus, error) {
-	return ask[ScrubStatus](ctx, c, &call{op: "scrub-status", method: http.MethodGet, path: "/v1/scrub"})
+	return callJSON[ScrubStatus](ctx, c, &call{op: "scrub-status", method: http.MethodGet, path: "/v1/scrub"})
 }

@@ -9,133 +9,132 @@ import (
 	"time"
 )
 
-// changeTimeout is the longest that a node takes over a change of the members
-// or a question about one; see the HTTP interface.
+// changeTimeout is the longest that a node takes to plan or make a membership change, as specified
+// by the HTTP API.
 const changeTimeout = 4 * time.Second
 
-// Proposal is a change of the members that nobody has made yet. What it names
-// are members, by name or ID, in the form of the HTTP interface; the node that
-// is asked checks all of it. The zero Proposal changes nothing.
+// Proposal describes a hypothetical membership change for [Client.Plan]. Members are identified by
+// name or ID, in the syntax of the HTTP API. The server validates all fields. The zero Proposal
+// changes nothing.
 type Proposal struct {
-	// Leave are members that leave, Remove dead ones that are taken out.
+	// Leave lists members that leave gracefully. Remove lists dead members to remove.
 	Leave, Remove []string
-	// Join are new members: NAME, NAME:ZONE or NAME:ZONE:WEIGHT.
+	// Join lists new members as NAME, NAME:ZONE or NAME:ZONE:WEIGHT.
 	Join []string
-	// Replace are dead members and what takes their places: DEAD:NEW, where
-	// NEW is the name of a new member or of one that has joined.
+	// Replace lists dead members and their replacements as DEAD:NEW. NEW is the name of a new
+	// member or of a member that has already joined.
 	Replace []string
-	// Weight and Zone are those that members are to have: MEMBER:WEIGHT and
-	// MEMBER:ZONE.
+	// Weight and Zone assign new weights and zones to members, as MEMBER:WEIGHT and MEMBER:ZONE.
 	Weight, Zone []string
 }
 
-// Plan is what a change of the members moves and what it does to safety.
+// Plan describes the data that a membership change moves and its effect on fault tolerance.
 type Plan struct {
-	// Nodes are the members before and after the change, by name.
+	// Nodes lists all members before and after the change, sorted by name.
 	Nodes []NodePlan `json:"nodes"`
-	// Partitions counts those with a copy to make, Replicas the copies, Bytes
-	// their size as far as the nodes can tell. What earlier changes still have
-	// to move is part of it.
+	// Partitions is the number of partitions that need a new replica, Replicas is the number of new
+	// replicas, and Bytes is their estimated size. The numbers include transfers that are still
+	// outstanding from earlier changes.
 	Partitions int   `json:"partitions"`
 	Replicas   int   `json:"replicas"`
 	Bytes      int64 `json:"bytes"`
-	// Seconds is how long the busiest node is at it at the configured pace where
-	// nobody serves clients, BusySeconds where all do; 0 where nothing moves or
-	// nothing is known.
+	// Seconds is the estimated transfer time of the busiest node at the configured rate limit, with
+	// no client traffic. BusySeconds is the estimate while all nodes serve clients. Both are 0 if
+	// nothing moves or no estimate is available.
 	Seconds     float64 `json:"seconds"`
 	BusySeconds float64 `json:"busy_seconds"`
-	// SurvivesBefore and SurvivesAfter are what may fail at once, now and when
-	// the change is complete.
-	SurvivesBefore Failures `json:"survives_before"`
-	SurvivesAfter  Failures `json:"survives_after"`
-	// LostPartitions are those whose last complete copies go. AtRiskPartitions
-	// lose one and keep fewer than a quorum, UnreachablePartitions keep such
-	// copies on members that are down only.
+	// SurvivesBefore and SurvivesAfter are the cluster's fault tolerance now and after the change
+	// is complete.
+	SurvivesBefore FaultTolerance `json:"survives_before"`
+	SurvivesAfter  FaultTolerance `json:"survives_after"`
+	// LostPartitions lose their last in-sync replica. AtRiskPartitions lose an in-sync replica and
+	// are left with fewer than a quorum. UnreachablePartitions are left with in-sync replicas only
+	// on members that are down.
 	LostPartitions        []int `json:"lost_partitions"`
 	AtRiskPartitions      []int `json:"at_risk_partitions"`
 	UnreachablePartitions []int `json:"unreachable_partitions"`
-	// Warnings are for a person to read.
+	// Warnings holds human-readable messages.
 	Warnings []string `json:"warnings"`
 }
 
 // NodePlan is one node's part of a [Plan].
 type NodePlan struct {
 	Node string `json:"node"`
-	// ID is empty for a node that is no member yet.
+	// ID is empty for a node that is not a member yet.
 	ID string `json:"id,omitempty"`
-	// State is the one after the change: "joining", "active", "leaving" or
-	// "removed".
+	// State is the node's state after the change: "joining", "active", "leaving" or "removed".
 	State string `json:"state"`
-	// Down: it does not answer now.
+	// Down reports whether the node is currently unresponsive.
 	Down bool `json:"down"`
-	// PartitionsBefore and PartitionsAfter count those that it is to own.
+	// PartitionsBefore and PartitionsAfter are the numbers of partitions assigned to the node
+	// before and after the change.
 	PartitionsBefore int `json:"partitions_before"`
 	PartitionsAfter  int `json:"partitions_after"`
-	// In counts the copies that it gets, Out the complete ones that it gives
-	// up; BytesIn and BytesOut are their sizes.
+	// In is the number of replicas that the node receives, and Out is the number of in-sync
+	// replicas that it releases. BytesIn and BytesOut are their sizes.
 	In       int   `json:"in"`
 	Out      int   `json:"out"`
 	BytesIn  int64 `json:"bytes_in"`
 	BytesOut int64 `json:"bytes_out"`
-	// BytesSent is what others are to read from it.
+	// BytesSent is the amount of data that other nodes will stream from this node.
 	BytesSent int64 `json:"bytes_sent"`
 }
 
-// Failures is how many nodes, or whole zones, whichever they are, may fail at
-// once beside those that are down with a quorum of owners left for every
-// partition; -1 where one has none even so.
-type Failures struct {
+// FaultTolerance is the number of arbitrary nodes, or of whole zones, that can fail at the same
+// time while every partition keeps a quorum of owners. The failures are in addition to nodes that
+// are already down. A value of -1 means that some partition already lacks a quorum.
+type FaultTolerance struct {
 	Nodes int `json:"nodes"`
 	Zones int `json:"zones"`
 }
 
-// Change is a change of the members that was made, now or before. What it
-// moves is on its way: [Client.Cluster] shows how far.
+// Change describes a membership change that was made by this call or an earlier one. The data
+// transfers continue in the background, and [Client.Cluster] shows their progress.
 type Change struct {
-	// Node is the name of the member that it is about, ID its ID.
+	// Node and ID identify the affected member.
 	Node string `json:"node"`
 	ID   string `json:"id"`
-	// State is the one that the member has now: "leaving" or "removed".
+	// State is the member's current state: "leaving" or "removed".
 	State string `json:"state"`
-	// Plan is what had to move when the change was made; where it had been made
-	// before, what is still to move.
+	// Plan describes the transfers that the change requires. If the change had already been made,
+	// it describes the remaining transfers.
 	Plan Plan `json:"plan"`
 }
 
-// Safety says whether a node may be stopped without anybody missing it.
+// Safety reports whether a node can be stopped without affecting clients.
 type Safety struct {
 	Node    string         `json:"node"`
 	Safe    bool           `json:"safe"`
 	Reasons []SafetyReason `json:"reasons"`
-	// Findings are those of [Health] that the answer is based on.
+	// Findings lists the [Health] findings on which the result is based.
 	Findings []Finding `json:"findings"`
 }
 
-// SafetyReason is why a node should not be stopped.
+// SafetyReason is a reason not to stop a node.
 type SafetyReason struct {
-	// Kind is "quorum", "hints", "transfer", "unknown" or "down", the last of
-	// which is no reason against it.
+	// Kind is "quorum", "hints", "transfer", "unknown" or "down". The kind "down" is informational
+	// and does not make stopping the node unsafe.
 	Kind string `json:"kind"`
-	// Partitions counts those that it is about.
+	// Partitions is the number of affected partitions.
 	Partitions int `json:"partitions"`
-	// Detail is for a person to read.
+	// Detail is a human-readable explanation.
 	Detail string `json:"detail"`
 }
 
-// Leave has a member hand on all that it holds, after which it is removed and
-// its process ends. It returns when the member has begun, and does no harm to
-// one that leaves or has left already. The node must be named: an attempt that
-// is repeated elsewhere must not mean another.
+// Leave makes a member hand off all its data. The member is then removed from the cluster, and its
+// process exits. Leave returns once the handoff has started, and has no effect on a member that is
+// leaving or has left.
+//
+// node is required, so that a retry on another endpoint cannot apply to a different member.
 func (c *Client) Leave(ctx context.Context, node string) (*Change, error) {
 	return c.change(ctx, "leave", node, struct {
 		Node string `json:"node"`
 	}{node})
 }
 
-// Remove takes a dead member out of the cluster, for ever. Where a partition
-// would be left without a complete copy the answer is a [*Problem] of type
-// [ProblemPrecondition], unless force is set. It does no harm to a member that
-// is removed already.
+// Remove permanently removes a dead member from the cluster. If that would leave a partition
+// without an in-sync replica, it fails with a [*Problem] of type [ProblemPrecondition], unless
+// force is set. Removing a member that was already removed has no effect.
 func (c *Client) Remove(ctx context.Context, node string, force bool) (*Change, error) {
 	return c.change(ctx, "remove", node, struct {
 		Node  string `json:"node"`
@@ -143,11 +142,11 @@ func (c *Client) Remove(ctx context.Context, node string, force bool) (*Change, 
 	}{node, force})
 }
 
-// Replace takes a dead member out and gives its place to by, a member that has
-// joined; force is that of [Client.Remove].
+// Replace removes a dead member and assigns its partitions to the member named by, which must
+// already have joined. force has the same meaning as for [Client.Remove].
 func (c *Client) Replace(ctx context.Context, node, by string, force bool) (*Change, error) {
 	if by == "" {
-		return nil, fmt.Errorf("%w: replace: the member that takes the place must be named", ErrInvalid)
+		return nil, fmt.Errorf("%w: replace: the replacement member is required", ErrInvalid)
 	}
 	return c.change(ctx, "replace", node, struct {
 		Node  string `json:"node"`
@@ -156,33 +155,33 @@ func (c *Client) Replace(ctx context.Context, node, by string, force bool) (*Cha
 	}{node, by, force})
 }
 
-// AcceptedLoss is the answer to [Client.AcceptLoss].
+// AcceptedLoss is the result of [Client.AcceptLoss].
 type AcceptedLoss struct {
-	// Partitions is how many were in doubt.
+	// Partitions is the number of partitions that were in doubt.
 	Partitions int `json:"partitions"`
-	// Pending names the members that have not confirmed it. They learn of it later.
+	// Pending names the members that have not confirmed the change. They will receive it later.
 	Pending []string `json:"pending,omitempty"`
 }
 
-// AcceptLoss makes the keys of linearizable buckets available again where two owners were lost at
-// once. They go on from what is left, which may be older.
+// AcceptLoss makes the keys of linearizable buckets available again in partitions that lost two
+// owners at the same time. The keys resume from the surviving data, which may be out of date.
 func (c *Client) AcceptLoss(ctx context.Context) (*AcceptedLoss, error) {
-	return ask[AcceptedLoss](ctx, c, &call{op: "accept-loss", method: http.MethodPost, path: "/v1/cluster/accept-loss", write: true, timeout: changeTimeout})
+	return callJSON[AcceptedLoss](ctx, c, &call{op: "accept-loss", method: http.MethodPost, path: "/v1/cluster/accept-loss", write: true, timeout: changeTimeout})
 }
 
 func (c *Client) change(ctx context.Context, op, node string, body any) (*Change, error) {
 	if node == "" {
-		return nil, fmt.Errorf("%w: %s: the member must be named", ErrInvalid, op)
+		return nil, fmt.Errorf("%w: %s: a member name or ID is required", ErrInvalid, op)
 	}
 	k := &call{op: op, method: http.MethodPost, path: "/v1/cluster/" + op, write: true, timeout: changeTimeout}
 	var err error
-	if k.body, err = json.Marshal(body); err != nil { // strings and booleans cannot fail
+	if k.body, err = json.Marshal(body); err != nil { // Marshaling strings and booleans cannot fail.
 		panic(err)
 	}
-	return ask[Change](ctx, c, k)
+	return callJSON[Change](ctx, c, k)
 }
 
-// Plan asks what a change would move. Nothing is changed.
+// Plan computes the effects of a proposed membership change without applying it.
 func (c *Client) Plan(ctx context.Context, p Proposal) (*Plan, error) {
 	query := url.Values{}
 	for name, values := range map[string][]string{
@@ -192,14 +191,14 @@ func (c *Client) Plan(ctx context.Context, p Proposal) (*Plan, error) {
 			query[name] = values
 		}
 	}
-	return ask[Plan](ctx, c, &call{op: "plan", method: http.MethodGet, path: "/v1/cluster/plan", query: query.Encode(), timeout: changeTimeout})
+	return callJSON[Plan](ctx, c, &call{op: "plan", method: http.MethodGet, path: "/v1/cluster/plan", query: query.Encode(), timeout: changeTimeout})
 }
 
-// SafeToStop asks whether a member, by name or ID, may be stopped.
+// SafeToStop reports whether the member with the given name or ID can be stopped safely.
 func (c *Client) SafeToStop(ctx context.Context, node string) (*Safety, error) {
 	if node == "" {
-		return nil, fmt.Errorf("%w: safe-to-stop: the member must be named", ErrInvalid)
+		return nil, fmt.Errorf("%w: safe-to-stop: a member name or ID is required", ErrInvalid)
 	}
 	query := url.Values{"node": {node}}.Encode()
-	return ask[Safety](ctx, c, &call{op: "safe-to-stop", method: http.MethodGet, path: "/v1/cluster/safe-to-stop", query: query, timeout: changeTimeout})
+	return callJSON[Safety](ctx, c, &call{op: "safe-to-stop", method: http.MethodGet, path: "/v1/cluster/safe-to-stop", query: query, timeout: changeTimeout})
 }

@@ -22,7 +22,7 @@ const (
 var wantPlan = Plan{
 	Nodes: []NodePlan{{Node: "n1", ID: "01", State: "leaving", Down: true, PartitionsBefore: 9, PartitionsAfter: 8, In: 2, Out: 3, BytesIn: 20, BytesOut: 30, BytesSent: 40},
 		{Node: "n6", State: "joining"}},
-	Partitions: 4, Replicas: 5, Bytes: 50, Seconds: 2.5, SurvivesBefore: Failures{1, 0}, SurvivesAfter: Failures{2, -1},
+	Partitions: 4, Replicas: 5, Bytes: 50, Seconds: 2.5, SurvivesBefore: FaultTolerance{1, 0}, SurvivesAfter: FaultTolerance{2, -1},
 	LostPartitions: []int{7}, AtRiskPartitions: []int{8, 9}, UnreachablePartitions: []int{10}, Warnings: []string{"w"},
 }
 
@@ -97,9 +97,9 @@ func TestChanges(t *testing.T) {
 	}
 }
 
-// TestChangeRefused: a precondition is told with its partitions, is final, and
+// TestChangeRejected: a precondition is told with its partitions, is final, and
 // nothing has changed.
-func TestChangeRefused(t *testing.T) {
+func TestChangeRejected(t *testing.T) {
 	s := &script{play: []any{func() *http.Response {
 		body, _ := json.Marshal(map[string]any{"type": ProblemPrecondition, "title": "T", "status": 409, "detail": "D", "lost_partitions": []int{3}, "at_risk_partitions": []int{4, 5}})
 		return reply(409, "application/problem+json", string(body))
@@ -108,14 +108,14 @@ func TestChangeRefused(t *testing.T) {
 	_, err := c.Remove(context.Background(), "n3", false)
 	var p *Problem
 	if !errors.As(err, &p) || p.Type != ProblemPrecondition || !reflect.DeepEqual(p.LostPartitions, []int{3}) || !reflect.DeepEqual(p.AtRiskPartitions, []int{4, 5}) ||
-		MaybeApplied(err) || len(s.sent) != 1 || err.Error() != "client: remove: status 409: T: D" {
+		MaybeApplied(err) || len(s.sent) != 1 || err.Error() != "client: remove: D (HTTP 409)" {
 		t.Errorf("%v, %+v, after %v", err, p, s.sent)
 	}
 }
 
-// TestChangeAtAnotherNode: a change that one node did not answer is asked of
+// TestChangeFailsOver: a change that one node did not answer is asked of
 // another, with the same body; where nobody answers it may have been made.
-func TestChangeAtAnotherNode(t *testing.T) {
+func TestChangeFailsOver(t *testing.T) {
 	s := &script{play: []any{errDial, errReset, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
 	if got, err := c.Leave(context.Background(), "n3"); err != nil || got.Node != "n3" || len(s.sent) != 3 {
@@ -128,7 +128,7 @@ func TestChangeAtAnotherNode(t *testing.T) {
 	}
 	s = &script{play: []any{errReset}}
 	c = s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
-	if _, err := c.Leave(context.Background(), "n3"); !MaybeApplied(err) || !strings.HasSuffix(err.Error(), "(the change may have been made; asking again does no harm)") {
+	if _, err := c.Leave(context.Background(), "n3"); !MaybeApplied(err) || !strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
 		t.Errorf("cut off: %v", err)
 	}
 }

@@ -2,22 +2,25 @@ package client
 
 // The states of a [Trace].
 const (
-	TraceWaiting  = "waiting"  // no request has come yet
-	TraceRunning  = "running"  // more is to come, even if the client has its answer
-	TraceComplete = "complete" // every span has ended
+	TraceWaiting = "waiting" // The request has not arrived yet.
+	// Some spans are still open, even if the client has received its response.
+	TraceRunning  = "running"
+	TraceComplete = "complete" // All spans have ended.
 )
 
-// Trace is the way of one request to the replicas: the document of GET /v1/trace/{name}.
+// Trace records the path of one request to the replicas. It is the response body of GET
+// /v1/trace/{name}.
 type Trace struct {
 	// State is [TraceWaiting], [TraceRunning] or [TraceComplete].
 	State string `json:"state"`
-	// TraceID is the W3C trace ID, 32 hex digits; empty while waiting.
+	// TraceID is the W3C trace ID as 32 hex digits. It is empty in the state [TraceWaiting].
 	TraceID string `json:"trace_id,omitempty"`
-	// Spans has the request itself first, and parents before their children.
+	// Spans starts with the span of the whole request, and lists parents before their children.
 	Spans []Span `json:"spans"`
 	// Missing names the nodes that the request was forwarded to and whose spans are not known.
 	Missing []string `json:"missing,omitempty"`
-	// Omitted counts the spans beyond the 128 that a node records of one request.
+	// Omitted is the number of spans that were dropped because a node records at most 128 per
+	// request.
 	Omitted int `json:"omitted,omitempty"`
 }
 
@@ -27,10 +30,11 @@ type Span struct {
 	ID     string `json:"id"`
 	Parent string `json:"parent,omitempty"`
 	Name   string `json:"name"`
-	// Node recorded the span. Peer is the node that it called, if any.
+	// Node is the node that recorded the span. Peer is the node that it called, if any.
 	Node string `json:"node"`
 	Peer string `json:"peer,omitempty"`
-	// StartMS counts from the start of the request. DurationMS is the time so far while the span runs.
+	// StartMS is the offset from the start of the request. For a running span, DurationMS is the
+	// time elapsed so far.
 	StartMS    float64 `json:"start_ms"`
 	DurationMS float64 `json:"duration_ms"`
 	// Outcome is empty while the span runs.

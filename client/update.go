@@ -9,30 +9,29 @@ import (
 	"time"
 )
 
-// updateRounds bounds how often Update reads anew.
+// updateRounds limits how many read-modify-write rounds Update makes after status 409 or 412.
 const updateRounds = 4
 
-// Update reads a key, hands the value to fn and writes what fn returns with
-// the context of the read, so that the write supersedes all that was read.
-// Siblings are merged by [Options.Resolve] first; without one they are a
-// [*SiblingsError]. current is nil when the key has no value; fn must not keep
-// or change it, and may be called again. An error of fn ends the update and is
-// returned; nothing was written then.
+// Update performs a read-modify-write. It reads a key, passes the value to fn, and writes the
+// result of fn with the context of the read, so that the write supersedes everything that was read.
+// Siblings are first merged with [Options.Resolve]. Without a resolver, they cause a
+// [*SiblingsError].
 //
-// The new value keeps the content type, the metadata and the expiry time of the
-// current one. Merged siblings expire with the last of them, unless the resolver
-// sets [Sibling.Expires]. A value without an expiry time gets the bucket's default
-// TTL, if there is one.
+// current is nil if the key has no value. fn must not retain or modify current, and may be called
+// more than once. If fn returns an error, Update writes nothing and returns that error.
 //
-// In a linearizable bucket Update is a compare-and-swap: if the key has changed
-// since the read it starts over, until ctx ends.
+// The new value keeps the content type, metadata and expiry time of the current value. Merged
+// siblings expire at the latest of their expiry times, unless the resolver sets [Sibling.Expires].
+// A value without an expiry time gets the bucket's default TTL, if there is one.
 //
-// In other buckets it is not. Two updates that
-// run at once both succeed and leave two siblings, which the next read merges.
-// Where the server refuses the write because the key has too many siblings
-// (409), or the read because what it asks for is not yet visible (412),
-// nothing has happened and Update starts over, a few times at most.
-func (c *Client) Update(ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error)) (*Written, error) {
+// In a linearizable bucket, Update is a compare-and-swap. If the key has changed since the read,
+// Update starts over until ctx ends.
+//
+// In other buckets, Update is not atomic. Two concurrent updates both succeed and create two
+// siblings, which the next read merges. The server may reject the write because the key has too
+// many siblings (409), or the read because the requested version is not yet visible (412). Neither
+// rejection has any effect, and Update starts over up to a few times.
+func (c *Client) Update(ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error)) (*WriteResult, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.opts.Timeout)
@@ -53,7 +52,7 @@ func (c *Client) Update(ctx context.Context, bucket, key string, fn func(current
 	}
 }
 
-func (c *Client) updateOnce(ctx context.Context, bucket, key string, fn func(*Value) ([]byte, error)) (*Written, error) {
+func (c *Client) updateOnce(ctx context.Context, bucket, key string, fn func(*Value) ([]byte, error)) (*WriteResult, error) {
 	put := &PutOptions{}
 	current, err := c.Get(ctx, bucket, key, nil)
 	var absent *NotFoundError

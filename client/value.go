@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Header names of the HTTP interface.
+// Header names of the HTTP API.
 const (
 	headerContext     = "X-Starling-Context"
 	headerMeta        = "X-Starling-Meta-"
@@ -22,127 +22,127 @@ const (
 	headerFence       = "Starling-Fence"
 )
 
-// Limits of what is stored beside a value.
+// Limits on the content type and metadata that are stored with a value.
 const (
 	MaxContentTypeBytes = 256
 	MaxMetaFields       = 32
 	MaxMetaNameBytes    = 64
-	MaxMetaBytes        = 8 << 10 // names and values together
+	MaxMetaBytes        = 8 << 10 // The total size of all names and values.
 )
 
-// acceptSiblings asks for siblings as JSON and for a single value as it is.
+// acceptSiblings is the Accept header that requests siblings as JSON and a single value as raw
+// bytes.
 const acceptSiblings = "application/json, multipart/mixed;q=0, */*;q=0.5"
 
-// Value is what a read saw.
+// Value is the result of reading a key.
 type Value struct {
-	// Data is the value; where siblings were resolved, the resolved one.
+	// Data is the content of the value. If the key has siblings, it is the result of the resolver.
 	Data []byte
 	// ContentType and Meta were stored with the value. Meta's names are in
 	// lower case.
 	ContentType string
 	Meta        map[string]string
-	// Context is what this read has seen, siblings included. A put given it
-	// supersedes all of that.
+	// Context is the causal context of the read, which covers all siblings. A put with this context
+	// supersedes all of them.
 	Context string
-	// Modified is when the value was written, by its coordinator's clock;
-	// zero where the server did not say. A single value's is in whole seconds.
+	// Modified is the time of the write by its coordinator's clock, or zero if the server did not
+	// report it. For a single value, it has a precision of one second.
 	Modified time.Time
-	// Expires is when a value with a TTL ends; zero for others.
+	// Expires is the expiry time, or zero for a value without a TTL.
 	Expires time.Time
 	// ETag is a digest of Context.
 	ETag string
-	// Fence is 0 unless the bucket is linearizable. There it grows whenever the key is created or
-	// gets other bytes, and stays when the same are written again.
+	// Fence is a fencing token in a linearizable bucket, and 0 in other buckets. It increases
+	// whenever the key is created or its content changes. Rewriting the same content leaves it
+	// unchanged.
 	Fence uint64
-	// Siblings are the concurrent values, two or more; nil for a single one.
+	// Siblings holds the concurrent values if there are two or more, and is nil otherwise.
 	Siblings []Sibling
-	// Replicas tells who answered, for example "acked=2 hinted=0 required=2"; those
-	// that were hinted came from the hints of nodes that stand in for others.
+	// Replicas summarizes the replica responses, for example "acked=2 hinted=0 required=2". Hinted
+	// responses came from hints on fallback nodes.
 	Replicas string
-	// Coordinator is the node that answered.
+	// Coordinator is the name of the node that coordinated the read.
 	Coordinator string
 }
 
 // Sibling is one of several concurrent values of a key.
 type Sibling struct {
-	// Dot identifies the write. Opaque.
+	// Dot is an opaque identifier of the write.
 	Dot         string
 	Data        []byte
 	ContentType string
-	// Meta's names are in lower case.
+	// Meta holds the value's metadata, with names in lower case.
 	Meta     map[string]string
 	Modified time.Time
-	// Expires is when a value with a TTL ends; zero for others.
+	// Expires is the expiry time, or zero for a value without a TTL.
 	Expires time.Time
 }
 
-// Previous is what lost against the newest value of a key.
+// Previous holds the values that lost to the current value of a key. See [Client.Previous].
 type Previous struct {
-	// Values are newest first.
+	// Values is sorted newest first.
 	Values []Sibling
-	// Context is what this read has seen, the newest value included.
+	// Context is the causal context of the read, which also covers the current value.
 	Context string
 	// Replicas and Coordinator are as in [Value].
 	Replicas    string
 	Coordinator string
 }
 
-// Written is what a put, a delete or an increment answered.
-type Written struct {
-	// Context is what the writer has seen now: give it to the next put of
-	// this key. It does not cover siblings that the writer has not read.
+// WriteResult is the result of a successful put, delete or increment.
+type WriteResult struct {
+	// Context is the causal context after the write. Pass it to the next put of this key. It does
+	// not cover siblings that the writer has not read.
 	Context string
-	// ETag is a digest of Context; empty where the bucket merges values, and after
-	// a delete or an increment.
+	// ETag is a digest of Context. It is empty after a delete or an increment, and in buckets that
+	// merge values.
 	ETag string
 	// Fence is as in [Value].
 	Fence uint64
 	// Replicas counts acknowledgements, for example
 	// "acked=2 hinted=1 required=2".
 	Replicas string
-	// Coordinator is the node that answered.
+	// Coordinator is the name of the node that coordinated the write.
 	Coordinator string
-	// Receipt says more of a put; nil unless it was asked for.
+	// Receipt holds per-replica details of a put. It is nil unless [PutOptions.Receipt] was set.
 	Receipt *Receipt
 }
 
-// Receipt is what became of a put at each replica.
+// Receipt reports the outcome of a put on each replica.
 type Receipt struct {
 	KeyName
-	// Dot names the write. Opaque.
+	// Dot is an opaque identifier of the write.
 	Dot string `json:"dot"`
-	// Context is that of [Written].
+	// Context is the same as [WriteResult.Context].
 	Context string `json:"context"`
-	// Modified is the time that was stored with it.
+	// Modified is the timestamp that was stored with the value.
 	Modified Time `json:"modified"`
-	// Acked, Hinted and Required count replicas.
+	// Acked, Hinted and Required are the numbers of acknowledged, hinted and required replicas.
 	Acked       int    `json:"acked"`
 	Hinted      int    `json:"hinted"`
 	Required    int    `json:"required"`
 	Coordinator string `json:"coordinator"`
-	// Replicas has all that were asked.
+	// Replicas lists every replica that the write was sent to.
 	Replicas []ReplicaReceipt `json:"replicas"`
 }
 
-// ReplicaReceipt is what is known of a write at one replica.
+// ReplicaReceipt is the outcome of a write on one replica.
 type ReplicaReceipt struct {
 	Node string `json:"node"`
-	// Outcome is "acked", "hinted", "failed" or "unknown", which also stands
-	// for an answer that had not come when the quorum was complete.
+	// Outcome is "acked", "hinted", "failed" or "unknown". It is also "unknown" if the replica had
+	// not responded by the time the quorum was reached.
 	Outcome string `json:"outcome"`
-	// Holder is the node that keeps a hinted write for Node.
+	// Holder is the node that stores the hint for Node, if the write was hinted.
 	Holder string `json:"holder,omitempty"`
 }
 
-// Resolver merges siblings, two or more, into one value. It may be called
-// again with the same siblings, at any client, in any order: it should be a
-// function of the set.
+// Resolver merges two or more siblings into one value. Any client may call it repeatedly with the
+// same siblings in any order, so its result should depend only on the set of siblings.
 type Resolver func(siblings []Sibling) (Sibling, error)
 
-// LatestModified resolves siblings to the one written last by the
-// coordinators' clocks, and to the greater dot where these are equal. The
-// other writes are lost once the result is written: use it for values where
-// that does not matter.
+// LatestModified is a [Resolver] that picks the sibling written last according to the coordinators'
+// clocks, and breaks ties by the greater dot. The other siblings are lost once the result is
+// written, so use it only if losing concurrent writes is acceptable.
 func LatestModified(siblings []Sibling) (Sibling, error) {
 	return slices.MaxFunc(siblings, func(a, b Sibling) int {
 		if c := a.Modified.Compare(b.Modified); c != 0 {
@@ -152,8 +152,8 @@ func LatestModified(siblings []Sibling) (Sibling, error) {
 	}), nil
 }
 
-// value reads a 200 or 300 answer.
-func (a *answer) value(resolve Resolver) (*Value, error) {
+// value decodes a response with status 200 or 300.
+func (a *response) value(resolve Resolver) (*Value, error) {
 	v := &Value{
 		Context:     a.header.Get(headerContext),
 		ETag:        a.header.Get("Etag"),
@@ -174,10 +174,10 @@ func (a *answer) value(resolve Resolver) (*Value, error) {
 	return v, nil
 }
 
-// sibling reads the document; s is nil where an answer lacks it.
+// sibling decodes the document. s is nil if the response contained no value, which is an error.
 func (s *SiblingDocument) sibling() (Sibling, error) {
 	if s == nil {
-		return Sibling{}, fmt.Errorf("%w: no value in it", errBadAnswer)
+		return Sibling{}, fmt.Errorf("%w: value is missing", errMalformedResponse)
 	}
 	data := []byte(s.Value)
 	switch s.Encoding {
@@ -185,10 +185,10 @@ func (s *SiblingDocument) sibling() (Sibling, error) {
 	case "base64":
 		var err error
 		if data, err = base64.StdEncoding.DecodeString(s.Value); err != nil {
-			return Sibling{}, fmt.Errorf("siblings: %w", err)
+			return Sibling{}, fmt.Errorf("decode siblings: %w", err)
 		}
 	default:
-		return Sibling{}, fmt.Errorf("siblings: unknown encoding %q", s.Encoding)
+		return Sibling{}, fmt.Errorf("decode siblings: unknown encoding %q", s.Encoding)
 	}
 	return Sibling{
 		Dot: s.Dot, Data: data, ContentType: s.ContentType, Meta: lowerNames(s.Meta),
@@ -196,11 +196,11 @@ func (s *SiblingDocument) sibling() (Sibling, error) {
 	}, nil
 }
 
-// readSiblings reads the JSON body of a 300.
+// readSiblings decodes the JSON body of a 300 response.
 func (v *Value) readSiblings(body []byte) error {
 	var doc SiblingsDocument
 	if err := json.Unmarshal(body, &doc); err != nil {
-		return fmt.Errorf("siblings: %w", err)
+		return fmt.Errorf("decode siblings: %w", err)
 	}
 	if v.Context == "" {
 		v.Context = doc.Context
@@ -210,7 +210,7 @@ func (v *Value) readSiblings(body []byte) error {
 
 func (v *Value) setSiblings(docs []SiblingDocument) (err error) {
 	if len(docs) < 2 {
-		return fmt.Errorf("siblings: the answer has %d of them", len(docs))
+		return fmt.Errorf("decode siblings: response has %d, expected at least 2", len(docs))
 	}
 	v.Siblings, err = siblingList(docs)
 	return err
@@ -227,7 +227,7 @@ func siblingList(docs []SiblingDocument) (siblings []Sibling, err error) {
 	return siblings, nil
 }
 
-func (a *answer) previous() (p *Previous, err error) {
+func (a *response) previous() (p *Previous, err error) {
 	var doc PreviousDocument
 	if err := json.Unmarshal(a.body, &doc); err != nil {
 		return nil, err
@@ -237,7 +237,8 @@ func (a *answer) previous() (p *Previous, err error) {
 	return p, err
 }
 
-// resolve fills in the value that stands for the siblings.
+// resolve merges the siblings with r and stores the result in v. It returns a *SiblingsError if r
+// is nil.
 func (v *Value) resolve(r Resolver) error {
 	if r == nil {
 		return &SiblingsError{Value: v}
@@ -250,8 +251,8 @@ func (v *Value) resolve(r Resolver) error {
 	return nil
 }
 
-func (a *answer) written() *Written {
-	return &Written{
+func (a *response) writeResult() *WriteResult {
+	return &WriteResult{
 		Fence:       a.fence(),
 		Context:     a.header.Get(headerContext),
 		ETag:        a.header.Get("Etag"),
@@ -260,16 +261,16 @@ func (a *answer) written() *Written {
 	}
 }
 
-func (a *answer) fence() (n uint64) {
+func (a *response) fence() (n uint64) {
 	if text := a.header.Get(headerFence); text != "" {
 		n, _ = strconv.ParseUint(text, 10, 64)
 	}
 	return n
 }
 
-// receipt reads the body of a put that was asked for one. It is nil where the
-// server sent none: the put is done all the same.
-func (a *answer) receipt() *Receipt {
+// receipt decodes the receipt in the response to a put. It returns nil if the server sent none,
+// which does not affect the success of the put.
+func (a *response) receipt() *Receipt {
 	r := new(Receipt)
 	if json.Unmarshal(a.body, r) != nil {
 		return nil
@@ -301,7 +302,8 @@ func lowerNames(m map[string]string) map[string]string {
 	return out
 }
 
-// readTime reads RFC 3339, as JSON has it, or an HTTP date; zero for neither.
+// readTime parses a time in RFC 3339 format or as an HTTP date. It returns the zero time if s is in
+// neither format.
 func readTime(s string) time.Time {
 	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
 		return t
@@ -312,18 +314,18 @@ func readTime(s string) time.Time {
 	return time.Time{}
 }
 
-// SiblingsError says that a key has several concurrent values and that no
-// resolver was given. Value bears them, and the context that supersedes all.
+// SiblingsError is returned when a key has several concurrent values and no resolver is configured.
+// Value holds the siblings and the context that supersedes all of them.
 type SiblingsError struct {
 	Value *Value
 }
 
 // Error implements error.
 func (e *SiblingsError) Error() string {
-	return fmt.Sprintf("%d concurrent siblings and no resolver", len(e.Value.Siblings))
+	return fmt.Sprintf("key has %d siblings and no resolver is configured", len(e.Value.Siblings))
 }
 
-// Siblings gives the unresolved value of an error from Get.
+// Siblings returns the unresolved value if err is or wraps a [*SiblingsError].
 func Siblings(err error) (*Value, bool) {
 	var e *SiblingsError
 	if errors.As(err, &e) {

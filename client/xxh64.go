@@ -14,8 +14,8 @@ const (
 	xxh5 uint64 = 0x27D4EB2F165667C5
 )
 
-// keyHash is where a key lies on the ring: XXH64 with seed 0 of the bucket, a
-// zero byte and the key.
+// keyHash returns the position of a key on the ring. It is the XXH64 hash, with seed 0, of the
+// bucket name, a zero byte and the key.
 func keyHash(bucket, key string) uint64 {
 	var buf [256]byte
 	b := append(buf[:0], bucket...)
@@ -23,13 +23,14 @@ func keyHash(bucket, key string) uint64 {
 	return xxh64(append(b, key...))
 }
 
-// xxh64 is XXH64 with seed 0. The standard library has none, and this package
-// imports nothing else.
+// xxh64 computes XXH64 with seed 0. It is implemented here because this package depends only on the
+// standard library.
 func xxh64(b []byte) uint64 {
 	n := uint64(len(b))
 	h := xxh5
 	if len(b) >= 32 {
-		// Variables, for the constants' sum and negation overflow on purpose.
+		// The sum and the negation below overflow on purpose, which Go does not allow for
+		// constants.
 		p1, p2 := xxh1, xxh2
 		v := [4]uint64{p1 + p2, p2, 0, -p1}
 		for ; len(b) >= 32; b = b[32:] {

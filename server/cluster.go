@@ -148,7 +148,7 @@ func (n *Node) firstMap(ctx context.Context, self state.Member) (state.Map, erro
 			return saved, err
 		}
 		n.transport.SetCluster(saved.Settings.Cluster)
-		n.guard.AskWhoIsRevoked(ctx)
+		n.guard.FetchRevocations(ctx)
 		return saved, n.checkPeers(ctx, saved)
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, self)

@@ -137,7 +137,7 @@ func (n *Node) admitPeer(peer *certs.Peer, id [16]byte) error {
 }
 
 func (n *Node) refusedPeer(from net.Addr, peer *certs.Peer, why error) {
-	n.guard.RefusePeer(auth.Caller{From: from.String(), Action: "connect to the node port"}, peer, why)
+	n.guard.RejectPeer(auth.Caller{From: from.String(), Action: "connect to the node port"}, peer, why)
 }
 
 // rejected reports whether members refuse this node, and none accepts it. Unlike a partition
@@ -193,7 +193,7 @@ func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 func (n *Node) ReopenAudit() error {
 	err := n.audit.Reopen()
 	if err == nil {
-		n.guard.Acted(&auth.Caller{Action: "reopen audit_log"}, "", "")
+		n.guard.AuditAction(&auth.Caller{Action: "reopen audit_log"}, "", "")
 	}
 	return err
 }
@@ -211,7 +211,7 @@ func (n *Node) watchCerts(ctx context.Context) error {
 		}
 		if changed {
 			n.log.Info("certificate reloaded", "expires", n.certs.Expires())
-			n.guard.Acted(&auth.Caller{Action: "reload certs_dir"}, "certificate "+certs.Fingerprint(n.certs.Certificate()), "")
+			n.guard.AuditAction(&auth.Caller{Action: "reload certs_dir"}, "certificate "+certs.Fingerprint(n.certs.Certificate()), "")
 		}
 		n.transport.Reverify()
 	})
@@ -307,13 +307,13 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 	}
 	// A file that outlived a crash, or came back with a backup, must not undo a revocation.
 	known := n.guard.Registry()
-	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).Revoked()
+	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).RevokedAt()
 	fresh := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))
 	if fresh && !known.Has(registry.Key{Kind: registry.Token, Name: request.ID}) {
 		if _, err := n.guard.Change(ctx, request.apply); err != nil {
 			return err
 		}
-		n.guard.Acted(&auth.Caller{From: n.cfg.DataDir, Action: "user recover"}, fmt.Sprintf("admin and token %s for %s", request.ID, request.User), "")
+		n.guard.AuditAction(&auth.Caller{From: n.cfg.DataDir, Action: "user recover"}, fmt.Sprintf("admin and token %s for %s", request.ID, request.User), "")
 		n.observer.Acted(fmt.Sprintf("The owner of the disk of %s made %s an admin.", n.cfg.Name, request.User))
 	}
 	return os.Remove(path)

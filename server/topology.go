@@ -129,7 +129,7 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 	facts := topology.Facts{
 		Alive: func(id ring.NodeID) bool {
 			r, _ := m.Member(id)
-			return health.Up(r.Name)
+			return health.IsUp(r.Name)
 		},
 		Hints: func(id ring.NodeID) (int64, bool) {
 			s, ok := statuses[id]
@@ -139,7 +139,7 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 	for _, r := range m.Members {
 		// One that has only just come back gets no requests yet, and one that drains is about to go.
 		s, asked := statuses[r.ID]
-		if r.ID != id && health.Up(r.Name) && (!asked || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
+		if r.ID != id && health.IsUp(r.Name) && (!asked || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
 			facts.Impaired = append(facts.Impaired, r.ID)
 		}
 	}

@@ -41,7 +41,7 @@ after the first attempt.`,
 			return usagef("invalid --ttl %v: must be positive", o.TTL)
 		}
 		o.Timeout = a.timeout
-		n, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Counted, error) {
+		n, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.AddResult, error) {
 			return c.Add(ctx, args[0], args[1], delta, &o)
 		})
 		if err != nil {
@@ -70,7 +70,7 @@ type counterDoc struct {
 	Coordinator string `json:"coordinator"`
 }
 
-func (a *app) printCounter(bucket, key string, n *client.Counted, asJSON bool) error {
+func (a *app) printCounter(bucket, key string, n *client.AddResult, asJSON bool) error {
 	if !asJSON && a.output != outputJSON {
 		return a.printLine(plain, "%d", n.Value)
 	}

@@ -336,7 +336,7 @@ func formatTTL(d time.Duration) string {
 	if d == 0 {
 		return "-"
 	}
-	return client.DurationText(d)
+	return client.FormatDuration(d)
 }
 
 func formatOrDash(n int64, format func(int64) string) string {

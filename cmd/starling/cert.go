@@ -398,7 +398,7 @@ func newKeysCommand(a *app) *cobra.Command {
 				}
 				t.add(plain, key.ID, use, formatTime(key.Created.Truncate(time.Second)))
 			}
-			defer a.notePending(doc.Spread)
+			defer a.notePending(doc.Propagation)
 			return a.printJSONOrTable(doc, t)
 		}
 	}

@@ -220,7 +220,7 @@ func TestAwaitRemoval(t *testing.T) {
 	}{
 		"to the end":        {[]map[string]any{going, nil, going, gone}, "", ""},
 		"through its death": {[]map[string]any{going, dead, dead, going, gone}, "n3 is not alive; it will resume leaving when it is restarted\n", ""},
-		"nobody answers":    {[]map[string]any{going, nil}, "", "not-ready"},
+		"nobody answers":    {[]map[string]any{going, nil}, "", "The detail. (HTTP 503)"},
 		"nobody knows it":   {[]map[string]any{{"id": "04"}}, "", "is not in the queried node's member list"},
 	} {
 		told, err := leaveAt(t, 0, tc.answers...)
@@ -255,8 +255,8 @@ func TestPlanFormatting(t *testing.T) {
 	for want, got := range map[string]string{
 		"no data needs to be transferred":                  formatTransfers(&client.Plan{}),
 		"transfers 1 replica of 1 partition, 7 B in total": formatTransfers(&client.Plan{Partitions: 1, Replicas: 1, Bytes: 7}),
-		"none (a partition has no quorum)":                 formatTolerance(client.Failures{Nodes: -1, Zones: -1}),
-		"0 nodes or 2 zones":                               formatTolerance(client.Failures{Zones: 2}),
+		"none (a partition has no quorum)":                 formatTolerance(client.FaultTolerance{Nodes: -1, Zones: -1}),
+		"0 nodes or 2 zones":                               formatTolerance(client.FaultTolerance{Zones: 2}),
 		"3 partitions (4, 2, 9)":                           formatPartitions([]int{4, 2, 9}),
 		"11 partitions (0, 0, 0, 0, 0, 0, 0, 0, 0, 0, …)":  formatPartitions(make([]int, 11)),
 		"0 B":         words.Bytes(0),

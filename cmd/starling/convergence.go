@@ -122,8 +122,8 @@ func convergenceBlockers(doc *client.Convergence) []string {
 	if doc.Hints > 0 {
 		list = append(list, words.Count(doc.Hints, "undelivered hint"))
 	}
-	if doc.Filling > 0 {
-		list = append(list, words.Count(doc.Filling, "partition")+" bootstrapping")
+	if doc.Bootstrapping > 0 {
+		list = append(list, words.Count(doc.Bootstrapping, "partition")+" bootstrapping")
 	}
 	if len(list) == 0 {
 		list = append(list, "no reason reported")

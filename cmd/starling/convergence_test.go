@@ -74,8 +74,8 @@ func TestFormatConvergence(t *testing.T) {
 		"not converged: 34 unverified replica pairs, n4 unreachable":     {Stale: 34, Unreachable: []string{"n4"}, PairsTotal: 40},
 		"not converged: 1 unverified replica pair":                       {Stale: 1},
 		"not converged: n4, n5 unreachable, 1 undelivered hint":          {Unreachable: []string{"n4", "n5"}, Hints: 1},
-		"not converged: 2 undelivered hints, 3 partitions bootstrapping": {Hints: 2, Filling: 3},
-		"not converged: 1 partition bootstrapping":                       {Filling: 1},
+		"not converged: 2 undelivered hints, 3 partitions bootstrapping": {Hints: 2, Bootstrapping: 3},
+		"not converged: 1 partition bootstrapping":                       {Bootstrapping: 1},
 		"not converged: no reason reported":                              {},
 	} {
 		if got := formatConvergence(&doc); got != want {

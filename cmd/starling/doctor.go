@@ -152,7 +152,7 @@ var severityStyles = map[client.Severity]style{client.Critical: red, client.Warn
 // sorted by severity, worst first.
 func nodeStyle(findings []client.Finding, name string) style {
 	for _, f := range findings {
-		if f.About(name) {
+		if f.Concerns(name) {
 			return severityStyles[f.Severity]
 		}
 	}

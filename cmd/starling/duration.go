@@ -25,7 +25,7 @@ func (d *durationValue) String() string {
 	if *d == 0 {
 		return "0" // pflag omits this default from the help text
 	}
-	return client.DurationText(time.Duration(*d))
+	return client.FormatDuration(time.Duration(*d))
 }
 
 func (d *durationValue) Set(text string) error {

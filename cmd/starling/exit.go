@@ -118,23 +118,14 @@ func errorText(err error) string {
 	return strings.Join(lines, "\n")
 }
 
-// shortenProblem returns the text of err. If err wraps an error response from a node, the text
-// normally starts with the name of the call, the HTTP status and a generic title, before the detail
-// that says what went wrong. shortenProblem drops the name and the title, and moves the status
-// after the detail. A bucket, key or number of attempts in the prefix is kept.
+// shortenProblem returns the text of err. If err wraps an error response from a node that has a
+// detail, it drops the name of the call, which only repeats the command. A bucket, key or number of
+// attempts in the prefix is kept.
 func shortenProblem(err error) string {
-	text := err.Error()
-	p, ok := errors.AsType[*client.Problem](err)
-	if !ok || p.Detail == "" {
-		return text
+	p, isProblem := errors.AsType[*client.Problem](err)
+	call, isCall := errors.AsType[*client.Error](err)
+	if !isProblem || !isCall || p.Detail == "" {
+		return err.Error()
 	}
-	long := p.Error()
-	_, suffix, found := strings.Cut(long, p.Detail)
-	if !found {
-		return text
-	}
-	if call, ok := errors.AsType[*client.Error](err); ok {
-		text = strings.Replace(text, call.Op+": "+long, long, 1)
-	}
-	return strings.ReplaceAll(text, long, fmt.Sprintf("%s%s (HTTP %d)", p.Detail, suffix, p.Status))
+	return strings.Replace(err.Error(), call.Op+": "+p.Error(), p.Error(), 1)
 }

@@ -147,7 +147,7 @@ func TestPaceWithUnresponsiveMembers(t *testing.T) {
 	}
 	reach(nodes, func([]map[string]any) {})
 	nodes[2].docs[pacePath] = "hold"
-	if got := c.run("cluster", "pace", "hold"); got.code != exitFailed || !strings.Contains(got.err, "not the answer of a Starling node") {
+	if got := c.run("cluster", "pace", "hold"); got.code != exitFailed || !strings.Contains(got.err, "response is not from a Starling node") {
 		t.Errorf("an answer of something else: %+v", got)
 	}
 }

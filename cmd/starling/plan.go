@@ -86,7 +86,7 @@ func formatTransfers(p *client.Plan) string {
 }
 
 // formatTolerance formats the number of nodes or zones that may fail at once in the worst case.
-func formatTolerance(f client.Failures) string {
+func formatTolerance(f client.FaultTolerance) string {
 	if f.Nodes < 0 {
 		return "none (a partition has no quorum)"
 	}

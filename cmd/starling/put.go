@@ -127,7 +127,7 @@ type writtenDoc struct {
 	Replicas []client.ReplicaReceipt `json:"replicas,omitempty"`
 }
 
-func (a *app) printWritten(verb, bucket, key string, w *client.Written, asJSON bool) error {
+func (a *app) printWritten(verb, bucket, key string, w *client.WriteResult, asJSON bool) error {
 	if !asJSON && a.output != outputJSON {
 		return a.printLine(plain, "%s %s/%s (%s, coordinator %s)", verb, bucket, key, w.Replicas, w.Coordinator)
 	}

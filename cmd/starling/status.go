@@ -72,7 +72,7 @@ type statusMember struct {
 func newStatusMember(m *client.Member) statusMember {
 	s := statusMember{
 		Name: m.Name, ID: m.ID, State: m.State, Alive: m.Alive, HTTP: m.HTTP, RPC: m.RPC, Gossip: m.Gossip, Zone: m.Zone, Weight: m.Weight,
-		Settled: m.Settled, Pending: m.Pending, Answered: m.Answered, Hints: m.Hints, Draining: m.Draining != nil && *m.Draining,
+		Settled: m.InSync, Pending: m.Pending, Answered: m.Responded, Hints: m.Hints, Draining: m.Draining != nil && *m.Draining,
 		Transfer: m.Transfer, Leaving: m.Leaving, Peer: m.Peer,
 	}
 	if m.HintBytes != nil {
@@ -228,17 +228,17 @@ func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 	}
 	total, sum := 0, 0
 	for _, m := range members {
-		total += m.Settled
+		total += m.InSync
 	}
 	for i, m := range members {
 		s.Members[i] = newStatusMember(&m)
 		if total > 0 {
 			before := perMille(sum, total)
-			sum += m.Settled
+			sum += m.InSync
 			s.Members[i].OwnedPercent = float64(perMille(sum, total)-before) / 10
 		}
-		s.Members[i].Alive = health.Up(m.Name)
-		s.Settled = s.Settled && m.Alive && health.Up(m.Name) && breakerState(m.Peer) != breakerOpen
+		s.Members[i].Alive = health.IsUp(m.Name)
+		s.Settled = s.Settled && m.Alive && health.IsUp(m.Name) && breakerState(m.Peer) != breakerOpen
 	}
 	return s
 }

@@ -51,15 +51,15 @@ grants are shown, because one of them may still cover the same keys.`,
 }
 
 // notePending prints a note about the members that have not confirmed a change.
-func (a *app) notePending(s client.Spread) {
+func (a *app) notePending(s client.Propagation) {
 	if len(s.Pending) > 0 {
 		a.note("Not yet in effect on %s, which did not confirm the change. A member that is down or unreachable applies it when it reconnects.", words.List(s.Pending))
 	}
 }
 
 // revoke removes the user, token or certificate id by invoking call, and prints message on success.
-func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Context, string) (*client.Spread, error), id, message string) error {
-	spread, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Spread, error) { return call(c, ctx, id) })
+func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Context, string) (*client.Propagation, error), id, message string) error {
+	spread, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Propagation, error) { return call(c, ctx, id) })
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (a *app) changeUser(ctx context.Context, call func(*client.Client, context.
 	if err != nil {
 		return err
 	}
-	defer a.notePending(user.Spread)
+	defer a.notePending(user.Propagation)
 	return a.printJSONOrTable(user, userTable(*user))
 }
 
@@ -232,7 +232,7 @@ whose certificates come from another CA.`,
 // printToken prints only the token to standard output, so that it can be captured in a variable or
 // a file. The details go to standard error.
 func (a *app) printToken(token *client.Token) error {
-	defer a.notePending(token.Spread)
+	defer a.notePending(token.Propagation)
 	if a.output == outputJSON {
 		return a.printJSON(token)
 	}

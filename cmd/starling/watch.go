@@ -137,12 +137,12 @@ type watch struct {
 func (w *watch) recordChanges(s *statusDoc, timestamp string) (text lines) {
 	last := cmp.Or(w.last, s)
 	for _, f := range last.Findings {
-		if !slices.ContainsFunc(s.Findings, f.Same) {
+		if !slices.ContainsFunc(s.Findings, f.Matches) {
 			text.add(green, "%s resolved: “%s”", timestamp, f.Summary)
 		}
 	}
 	for _, f := range s.Findings {
-		if !slices.ContainsFunc(last.Findings, f.Same) {
+		if !slices.ContainsFunc(last.Findings, f.Matches) {
 			text.add(severityStyles[f.Severity], "%s began: %s", timestamp, f.Summary)
 		}
 	}
@@ -221,15 +221,15 @@ func (o *transferProgress) update(m client.Member, now time.Time) string {
 // updateLeaving returns the progress line for a leaving member. Once the member has handed off all
 // its partitions, the remaining work cannot be measured and the line has no bar.
 func (o *transferProgress) updateLeaving(m client.Member) string {
-	o.peak = max(o.peak, m.Settled)
-	text := formatLeaving(m.Leaving, m.Settled)
+	o.peak = max(o.peak, m.InSync)
+	text := formatLeaving(m.Leaving, m.InSync)
 	if !m.Alive {
 		text += ", not alive; it will resume when restarted"
 	}
-	if m.Settled == 0 {
+	if m.InSync == 0 {
 		return m.Name + " is leaving: " + text
 	}
-	return renderBar(m.Name+" is leaving", fractionDone(int64(o.peak-m.Settled), int64(o.peak))) + ": " + text
+	return renderBar(m.Name+" is leaving", fractionDone(int64(o.peak-m.InSync), int64(o.peak))) + ": " + text
 }
 
 // formatLeaving describes what a leaving member is waiting for.

@@ -62,7 +62,7 @@ func TestWatchDiscardsOldRateSamples(t *testing.T) {
 
 func TestWatchLeavingMember(t *testing.T) {
 	w := newWatch()
-	m := client.Member{Name: "n3", ID: "03", State: stateLeaving, Alive: true, Settled: 40}
+	m := client.Member{Name: "n3", ID: "03", State: stateLeaving, Alive: true, InSync: 40}
 	for _, step := range []struct {
 		settled int
 		alive   bool
@@ -74,7 +74,7 @@ func TestWatchLeavingMember(t *testing.T) {
 		{1, false, "", "[#######################-]  98% n3 is leaving: 1 partition to hand over, not alive; it will resume when restarted"},
 		{0, true, "2 hints", "n3 is leaving: waiting for 2 hints"},
 	} {
-		m.Settled, m.Alive, m.Leaving = step.settled, step.alive, step.leaving
+		m.InSync, m.Alive, m.Leaving = step.settled, step.alive, step.leaving
 		if got := w.update([]client.Member{m}, time.Now()); len(got) != 1 || got[0] != step.want {
 			t.Errorf("%q, want %q", got, step.want)
 		}
@@ -129,7 +129,7 @@ func TestStatusWatch(t *testing.T) {
 	watch := []string{"status", "--watch", "--interval", "100ms", "--until-settled"}
 	got := newCLI(t, watched(t, 4, -1, 1, 0).URL).run(watch...)
 	blocks := strings.Split(got.out, "\n\n")
-	if got.code != exitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") || !strings.Contains(got.err, "not the answer of a Starling node") {
+	if got.code != exitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") || !strings.Contains(got.err, "response is not from a Starling node") {
 		t.Fatalf("%+v", got)
 	}
 	for i, want := range []string{"  0% n3 is bootstrapping: 4 partitions to go", " 75% n3 is bootstrapping: 1 partition to go", "\nhealthy: 8 partitions"} {

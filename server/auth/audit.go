@@ -19,42 +19,44 @@ import (
 type Line struct {
 	Time client.Time `json:"time"`
 	Node string      `json:"node"`
-	// Outcome is done, failed, refused or omitted.
+	// Outcome is "done", "failed", "refused" or "omitted".
 	Outcome string `json:"outcome"`
-	// User is who asked or, with a wrong password, claimed to.
+	// User is the caller. If the password was wrong, it is the name that the caller claimed.
 	User   string `json:"user,omitempty"`
 	Method Method `json:"method,omitempty"`
 	// Credential is the ID of a token or session, or the fingerprint of a certificate.
 	Credential string `json:"credential,omitempty"`
 	From       string `json:"from,omitempty"`
 	Action     string `json:"action,omitempty"`
-	// Subject is what an administrative action was about.
+	// Subject is the object of an administrative action.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
-	// Count is the number of lines that an omitted line stands for.
+	// Count is the number of dropped lines, if Outcome is "omitted".
 	Count uint64 `json:"count,omitempty"`
 }
 
-// Stdout is the path that stands for standard output.
+// Stdout is the audit log path that selects standard output.
 const Stdout = "-"
 
 const (
-	// maxTextBytes bounds each part of a line that a caller has a say in, and maxSubjectBytes
-	// the subject of what was done.
+	// maxTextBytes limits each field that a caller can influence. maxSubjectBytes limits the
+	// subject of a successful action.
 	maxTextBytes    = 256
 	maxSubjectBytes = 8 << 10
-	// writeWait is how long a request waits for its line.
-	writeWait = time.Second
+	// writeTimeout is how long a request waits for its audit line to be written.
+	writeTimeout = time.Second
 )
 
-var errBlocked = errors.New("a write does not return: nobody reads the log, or its disk hangs")
+var errBlocked = errors.New("write is blocked: the log's reader has stalled or its disk is hung")
 
-// Audit writes the audit log. It is safe for concurrent use, and a nil Audit writes nothing.
+// Audit writes the audit log. It is safe for concurrent use. A nil *Audit discards all lines.
 //
-// Anybody can cause a refusal, and any user a failed action, so in a flood these are counted
-// instead of written. What an admin or an operator has done is always written. A log that fails or
-// blocks stops nothing, least of all a revocation: the line goes to the node's log instead, and
-// [Audit.Err] says so.
+// Any client can cause a rejection, and any user can cause a failed action, so these lines are rate
+// limited and the excess is only counted. Successful actions of admins and operators are always
+// written.
+//
+// A failed or blocked audit log never prevents an operation, since that could block a revocation.
+// The line is written to the node's log instead, and [Audit.Err] reports the failure.
 type Audit struct {
 	path, node        string
 	log               *slog.Logger
@@ -62,24 +64,26 @@ type Audit struct {
 	omitted           atomic.Uint64
 	failure           atomic.Pointer[error]
 
-	turn chan struct{} // a lock for the rest, which can be waited for with a timeout
+	// Guards the fields below. It is a channel so that acquiring it can time out.
+	lock chan struct{}
 	file *os.File
-	torn bool // the last write ended within a line
+	torn bool // The last write ended in the middle of a line.
 }
 
-// OpenAudit appends to the file at path, or writes to [Stdout]. For an empty path it returns nil.
+// OpenAudit opens the file at path for appending, or uses standard output if path is [Stdout]. It
+// returns nil if path is empty.
 func OpenAudit(path, node string, log *slog.Logger) (*Audit, error) {
 	if path == "" {
 		return nil, nil
 	}
 	a := &Audit{
-		path: path, node: node, log: log, file: os.Stdout, turn: make(chan struct{}, 1),
+		path: path, node: node, log: log, file: os.Stdout, lock: make(chan struct{}, 1),
 		bySource: newLimiter(1000, 100*time.Millisecond), overall: newLimiter(10000, 10*time.Millisecond),
 	}
 	return a, a.Reopen()
 }
 
-// Reopen continues in a new file after the old one was moved away. After an error the old one stays in use.
+// Reopen reopens the log file after it has been rotated. If that fails, the old file stays in use.
 func (a *Audit) Reopen() error {
 	if a == nil || a.path == Stdout {
 		return nil
@@ -91,7 +95,7 @@ func (a *Audit) Reopen() error {
 	return a.swap(f)
 }
 
-// Close writes what is outstanding and closes the file.
+// Close records any outstanding count of omitted lines and closes the file.
 func (a *Audit) Close() error {
 	if a == nil {
 		return nil
@@ -102,10 +106,10 @@ func (a *Audit) Close() error {
 
 func (a *Audit) swap(next *os.File) error {
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
-	case <-time.After(writeWait):
-		_ = next.Close() // nothing was written to it, and it may be nil
+	case a.lock <- struct{}{}:
+		defer func() { <-a.lock }()
+	case <-time.After(writeTimeout):
+		_ = next.Close() // The error is irrelevant: next is unused and may be nil.
 		return fmt.Errorf("audit_log: %w", errBlocked)
 	}
 	old := a.file
@@ -115,7 +119,7 @@ func (a *Audit) swap(next *os.File) error {
 	return old.Close()
 }
 
-// Err is why the last line could not be written.
+// Err returns the error from writing the last line, or nil if that write succeeded.
 func (a *Audit) Err() error {
 	if a == nil || a.failure.Load() == nil {
 		return nil
@@ -123,29 +127,29 @@ func (a *Audit) Err() error {
 	return *a.failure.Load()
 }
 
-func (a *Audit) refused(c *Caller, reason string) {
+func (a *Audit) recordRejection(c *Caller, reason string) {
 	switch {
 	case a == nil:
-	case a.bySource.take(source(c.From)) && a.overall.take(""):
+	case a.bySource.take(sourceKey(c.From)) && a.overall.take(""):
 		a.write(c, Line{Outcome: "refused", Reason: reason})
 	default:
 		a.omitted.Add(1)
 	}
 }
 
-func (a *Audit) acted(c *Caller, subject, failure string, always bool) {
+func (a *Audit) recordAction(c *Caller, subject, failure string, always bool) {
 	switch {
 	case a == nil:
-	case !always && !a.bySource.take("action of "+cmp.Or(c.User, source(c.From))):
+	case !always && !a.bySource.take("action of "+cmp.Or(c.User, sourceKey(c.From))):
 		a.omitted.Add(1)
 	case failure == "":
 		a.write(c, Line{Outcome: "done", Subject: subject})
 	default:
-		a.write(c, Line{Outcome: "failed", Subject: scrub(subject, maxTextBytes), Reason: failure})
+		a.write(c, Line{Outcome: "failed", Subject: sanitize(subject, maxTextBytes), Reason: failure})
 	}
 }
 
-// flush writes how many lines were omitted since it was last called.
+// flush records the number of lines that were omitted since the last call.
 func (a *Audit) flush() {
 	if a == nil {
 		return
@@ -157,27 +161,28 @@ func (a *Audit) flush() {
 
 func (a *Audit) write(c *Caller, l Line) {
 	l.Time, l.Node = client.Time{Time: time.Now()}, a.node
-	l.User, l.Method, l.Credential, l.From = scrub(c.User, maxTextBytes), c.Method, c.Credential(), c.From
-	l.Action, l.Subject, l.Reason = scrub(c.Action, maxTextBytes), scrub(l.Subject, maxSubjectBytes), scrub(l.Reason, maxTextBytes)
+	l.User, l.Method, l.Credential, l.From = sanitize(c.User, maxTextBytes), c.Method, c.Credential(), c.From
+	l.Action, l.Subject, l.Reason = sanitize(c.Action, maxTextBytes), sanitize(l.Subject, maxSubjectBytes), sanitize(l.Reason, maxTextBytes)
 	var line strings.Builder
 	encoder := json.NewEncoder(&line)
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(l) // strings and numbers cannot fail
+	_ = encoder.Encode(l) // Encoding strings and numbers cannot fail.
 	err := a.append(line.String())
 	if a.failure.Store(&err); err != nil {
-		a.log.Error("the audit log cannot be written", "err", err, "line", strings.TrimSpace(line.String()))
+		a.log.Error("failed to write audit log", "err", err, "line", strings.TrimSpace(line.String()))
 	}
 }
 
-// append writes a line. A write to a file cannot be interrupted, so one that blocks is left
-// behind with the turn, and until it returns no other line waits.
+// append writes a line, waiting at most writeTimeout. File writes cannot be interrupted, so a
+// blocked write continues in the background and keeps the lock. Until it returns, later lines fail
+// immediately.
 func (a *Audit) append(line string) error {
-	if len(a.turn) > 0 && a.Err() == errBlocked {
+	if len(a.lock) > 0 && a.Err() == errBlocked {
 		return errBlocked
 	}
-	timeout, done := time.After(writeWait), make(chan error, 1)
+	timeout, done := time.After(writeTimeout), make(chan error, 1)
 	select {
-	case a.turn <- struct{}{}:
+	case a.lock <- struct{}{}:
 	case <-timeout:
 		return errBlocked
 	}
@@ -189,7 +194,7 @@ func (a *Audit) append(line string) error {
 		if n > 0 {
 			a.torn = line[n-1] != '\n'
 		}
-		<-a.turn
+		<-a.lock
 		done <- err
 	}()
 	select {
@@ -200,10 +205,11 @@ func (a *Audit) append(line string) error {
 	}
 }
 
-// scrub bounds a text, and takes out any token that was pasted in the wrong place.
-func scrub(text string, limit int) string {
+// sanitize redacts any token that was pasted into text by mistake, and truncates the result to
+// limit bytes.
+func sanitize(text string, limit int) string {
 	if strings.Contains(text, client.TokenPrefix) {
-		text = tokenShape.ReplaceAllString(text, "[token]")
+		text = tokenPattern.ReplaceAllString(text, "[token]")
 	}
 	return text[:min(len(text), limit)]
 }

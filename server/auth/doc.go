@@ -1,26 +1,28 @@
-// Package auth decides who is asking and what they may do, for every protocol that a node
-// speaks. docs/security.md has the threat model.
+// Package auth authenticates and authorizes callers for all protocols that a node serves. See
+// docs/security.md for the threat model.
 //
-// A door makes a [Caller] of each request or connection with [Guard.Identify], and asks
-// [Guard.Check] before each thing that it does. Both audit their refusals. The users, grants and
-// credentials that they go by are a replicated [registry.Registry].
+// A protocol front end calls [Guard.Identify] to obtain a [Caller] for each request or connection,
+// and [Guard.Check] before each operation. Both record rejections in the audit log. Users, grants
+// and credentials are stored in a replicated [registry.Registry].
 //
-// A change is saved, then pushed to all members. Each node also pulls from one member every
-// second, so one that missed a push catches up as soon as it reaches any other. Equal
-// registries cost one digest to compare, and only records that differ are sent.
+// A change is saved locally and then pushed to all members. Each node also pulls from one member
+// every second, so a node that missed a push catches up as soon as it reaches any other member.
+// Nodes compare digests first, and transfer only the records that differ.
 //
 // # Requirements
 //
-//   - Credentials that arrived without TLS are not passed on: the door refuses them.
-//   - Options.Save is durable when it returns.
+//   - The front end must reject credentials that arrive without TLS, and must not pass them to this
+//     package.
+//   - Options.Save must make the data durable before it returns.
 //
 // # Guarantees
 //
-//   - A Caller carries no verdict. Check judges its credential and its grants anew each time, so
-//     a revocation reaches open connections, cached passwords and sessions at once.
-//   - Nobody is authenticated before [Guard.Open]: a new node does not know what is revoked.
-//   - A revocation from another node is obeyed even if the disk cannot store it.
-//   - A refusal depends on no stored key, and tells nobody whether a user exists.
-//   - No secret, key or value is in an error or in the audit log.
-//   - Strangers cannot make it use unbounded memory, CPU or disk.
+//   - A Caller caches no authorization decision. Check evaluates its credential and grants on every
+//     call, so a revocation immediately affects open connections, cached passwords and sessions.
+//   - No caller is authenticated before [Guard.Open], because a new node does not yet have the
+//     revocations.
+//   - A revocation from another node is enforced even if it cannot be saved to disk.
+//   - A rejection does not depend on any stored key, and does not reveal whether a user exists.
+//   - Errors and the audit log never contain secrets, keys or values.
+//   - Unauthenticated clients cannot cause unbounded memory, CPU or disk usage.
 package auth

@@ -18,47 +18,50 @@ import (
 	"starling/server/auth/registry"
 )
 
-// Why a caller is refused. A [*Refusal] wraps one of these.
+// The reasons for rejecting a caller. Every [*Rejection] wraps one of them.
 var (
 	ErrUnauthenticated = errors.New("unauthenticated")
 	ErrForbidden       = errors.New("forbidden")
-	// ErrLimited means that too many credentials were wrong lately.
+	// ErrLimited indicates too many recent failed authentication attempts.
 	ErrLimited = errors.New("limited")
-	// ErrNotReady means that this node cannot tell now; another may.
+	// ErrNotReady indicates that this node cannot check credentials right now. Another node may be
+	// able to.
 	ErrNotReady = errors.New("not_ready")
 )
 
-// Refusal is the answer to a caller that may not do what it asked for.
-type Refusal struct {
-	// Kind is one of this package's errors.
+// Rejection is the error for a caller that failed authentication or authorization.
+type Rejection struct {
+	// Kind is one of this package's sentinel errors.
 	Kind error
-	// Detail is what the caller is told, in whole sentences.
+	// Detail is the message for the caller, in complete sentences.
 	Detail string
-	// Reason is what the audit log is told, which may be more.
+	// Reason is the message for the audit log. It may reveal more than Detail.
 	Reason string
 }
 
 // Error implements error.
-func (r *Refusal) Error() string { return r.Detail }
+func (r *Rejection) Error() string { return r.Detail }
 
 // Unwrap returns Kind.
-func (r *Refusal) Unwrap() error { return r.Kind }
+func (r *Rejection) Unwrap() error { return r.Kind }
 
 // Options configure a [Guard]. With the zero Options, security is off and nothing is audited.
 type Options struct {
-	// Certs has the node's level of security. All of the next group are required with it.
+	// Certs provides the node's certificates and security level. If it is set, all fields in the
+	// next group are required.
 	Certs *certs.Source
 
 	Self  ring.NodeID
 	Peers rpc.Caller
-	// Saved is what Save was given last; nil at first.
+	// Saved is the data most recently passed to Save, or nil on the first start.
 	Saved []byte
 	Save  func([]byte) error
-	// Members lists the other members by ID, and Alive is the failure detector's opinion of one.
+	// Members returns the other members, sorted by ID. Alive reports whether the failure detector
+	// considers a member alive.
 	Members func() []ring.NodeID
 	Alive   func(ring.NodeID) bool
-	// Changed hears of the registry whenever it has changed, one call at a time, before
-	// the change is confirmed to anyone.
+	// Changed is called with the new registry after every change, before the change is
+	// acknowledged. Calls are serialized.
 	Changed func(*registry.Registry)
 
 	Audit   *Audit
@@ -66,32 +69,33 @@ type Options struct {
 	Metrics prometheus.Registerer
 }
 
-// Guard authenticates and authorizes callers, and keeps the registry. It is safe for concurrent use.
+// Guard authenticates and authorizes callers, and maintains this node's replica of the registry. It
+// is safe for concurrent use.
 type Guard struct {
-	opts      Options
-	known     atomic.Pointer[registry.Registry]
-	open      atomic.Bool
-	accused   sync.Map // fingerprints; see AskWhoIsRevoked
-	passwords *passwords
-	refusals  *prometheus.CounterVec
-	anonymous prometheus.Counter
+	opts            Options
+	current         atomic.Pointer[registry.Registry]
+	open            atomic.Bool
+	reportedRevoked sync.Map // Fingerprints that peers reported as revoked. See FetchRevocations.
+	passwords       *passwordVerifier
+	rejections      *prometheus.CounterVec
+	anonymous       prometheus.Counter
 
-	commitMu sync.Mutex // held from reading the registry to publishing its successor
+	commitMu sync.Mutex // Held from reading the registry until its successor is published.
 	unsaved  bool
 
-	asOf    atomic.Pointer[time.Time] // see Age
-	heardMu sync.Mutex
-	heard   map[ring.NodeID]time.Time // when the last good pull from each member began
+	syncedAt   atomic.Pointer[time.Time] // The time of the last sync with a majority. See Age.
+	lastPullMu sync.Mutex
+	lastPull   map[ring.NodeID]time.Time // The start time of the last successful pull from each member.
 }
 
-// New makes a guard of what was saved.
+// New returns a Guard whose registry is loaded from o.Saved.
 func New(o Options) (*Guard, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	g := &Guard{opts: o, heard: map[ring.NodeID]time.Time{}}
+	g := &Guard{opts: o, lastPull: map[ring.NodeID]time.Time{}}
 	if o.Certs != nil {
-		g.passwords = newPasswords()
+		g.passwords = newPasswordVerifier()
 	}
 	if err := g.load(); err != nil {
 		return nil, err
@@ -100,14 +104,14 @@ func New(o Options) (*Guard, error) {
 }
 
 func (g *Guard) register(metrics prometheus.Registerer) error {
-	g.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_access_refusals_total", Help: "Requests and connections that were refused for their credentials or rights, by reason.",
+	g.rejections = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_access_refusals_total", Help: "Requests and connections rejected because of their credentials or rights, by reason.",
 	}, []string{"reason"})
 	for _, kind := range []error{ErrUnauthenticated, ErrForbidden, ErrLimited, ErrNotReady} {
-		g.refusals.WithLabelValues(kind.Error())
+		g.rejections.WithLabelValues(kind.Error())
 	}
 	g.anonymous = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "starling_access_anonymous_total", Help: "Requests without credentials that were let in because security is accept or prefer.",
+		Name: "starling_access_anonymous_total", Help: "Requests without credentials that were allowed because the security level is accept or prefer.",
 	})
 	if metrics == nil {
 		return nil
@@ -115,17 +119,17 @@ func (g *Guard) register(metrics prometheus.Registerer) error {
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_access_age_seconds", Help: "Time since this node last compared users and revocations with a majority of the members.",
 	}, func() float64 { return g.Age().Seconds() })
-	return errors.Join(metrics.Register(g.refusals), metrics.Register(g.anonymous), metrics.Register(age))
+	return errors.Join(metrics.Register(g.rejections), metrics.Register(g.anonymous), metrics.Register(age))
 }
 
-// Certs is the node's certificate and level; nil while security is off.
+// Certs returns the node's certificates and security level, or nil if security is off.
 func (g *Guard) Certs() *certs.Source { return g.opts.Certs }
 
-// Registry is what this node knows now.
-func (g *Guard) Registry() *registry.Registry { return g.known.Load() }
+// Registry returns this node's current registry.
+func (g *Guard) Registry() *registry.Registry { return g.current.Load() }
 
-// Credentials are what a caller has presented. The first of them that is set counts: a wrong
-// token is not made good by a certificate.
+// Credentials holds the credentials that a caller presented. Only the first kind that is set is
+// checked. For example, a valid certificate does not make up for an invalid token.
 type Credentials struct {
 	Token          string
 	User, Password string
@@ -133,10 +137,10 @@ type Credentials struct {
 	Certificate    *certs.Peer
 }
 
-// Method is how a caller has authenticated.
+// Method is an authentication method.
 type Method string
 
-// The methods.
+// The authentication methods.
 const (
 	ByToken       Method = "token"
 	ByPassword    Method = "password"
@@ -144,24 +148,28 @@ const (
 	ByCertificate Method = "certificate"
 )
 
-// Caller is who asks. The door sets From and Action, and [Guard.Identify] the rest. A door may
-// keep it for as long as a connection lasts.
+// Caller identifies the client behind a request. The front end sets From and Action, and
+// [Guard.Identify] sets the other fields. A front end may keep a Caller for the lifetime of a
+// connection.
 type Caller struct {
 	// From is the remote host:port.
 	From string
-	// Action names what is being asked for in the audit log, such as a route. It has no key in it.
+	// Action names the requested operation in the audit log, for example by its route. It must not
+	// contain a key.
 	Action string
 
 	// User and Method are empty for a caller without credentials.
 	User   string
 	Method Method
 
-	// credential is the record that vouched for the caller, as it was then; nil if none did.
+	// credential is a snapshot of the record that authenticated the caller, or nil if there is
+	// none.
 	credential  *registry.Record
 	certificate *certs.Peer
 }
 
-// Expires is when the caller's token or session ends; zero for other methods.
+// Expires returns the expiry time of the caller's token or session. It returns the zero time for
+// other methods.
 func (c *Caller) Expires() time.Time {
 	if c.credential == nil || c.credential.ExpiresMS == 0 {
 		return time.Time{}
@@ -169,7 +177,8 @@ func (c *Caller) Expires() time.Time {
 	return time.UnixMilli(c.credential.ExpiresMS)
 }
 
-// Credential is the ID of the caller's token or session, or the fingerprint of its certificate.
+// Credential returns the ID of the caller's token or session, or the fingerprint of its
+// certificate.
 func (c *Caller) Credential() string {
 	switch {
 	case c.certificate != nil:
@@ -180,115 +189,119 @@ func (c *Caller) Credential() string {
 	return ""
 }
 
-// Identify finds out who a caller is. After an error, which is a [*Refusal], the caller may do
-// nothing. While security is off, credentials are ignored.
-func (g *Guard) Identify(ctx context.Context, c *Caller, with Credentials) error {
+// Identify authenticates a caller and fills in c. If it returns an error, which is always a
+// [*Rejection], the caller must not be allowed to do anything. Credentials are ignored while
+// security is off.
+func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) error {
 	if g.opts.Certs == nil {
 		return nil
 	}
 	*c = Caller{From: c.From, Action: c.Action}
-	known := g.Registry()
-	var refusal *Refusal
+	reg := g.Registry()
+	var rejection *Rejection
 	switch {
-	case with.Token != "":
+	case creds.Token != "":
 		c.Method = ByToken
-		refusal = g.bySecret(known, c, registry.Token, with.Token)
-	case with.User != "" || with.Password != "":
+		rejection = g.verifySecret(reg, c, registry.Token, creds.Token)
+	case creds.User != "" || creds.Password != "":
 		c.Method = ByPassword
-		refusal = g.passwords.verify(ctx, known, c, with)
-	case with.Session != "":
+		rejection = g.passwords.verify(ctx, reg, c, creds)
+	case creds.Session != "":
 		c.Method = BySession
-		refusal = g.bySecret(known, c, registry.Session, with.Session)
-	case with.Certificate != nil:
-		user := known.Get(registry.Key{Kind: registry.User, Name: with.Certificate.User()})
-		c.Method, c.certificate, c.credential = ByCertificate, with.Certificate, &user
+		rejection = g.verifySecret(reg, c, registry.Session, creds.Session)
+	case creds.Certificate != nil:
+		user := reg.Get(registry.Key{Kind: registry.User, Name: creds.Certificate.User()})
+		c.Method, c.certificate, c.credential = ByCertificate, creds.Certificate, &user
 		if c.certificate.Verify() == nil {
 			c.User = user.Name
 		}
 	case g.opts.Certs.Level() < certs.Require:
 		g.anonymous.Inc()
 	}
-	if refusal == nil || !g.open.Load() {
-		refusal = g.standing(known, c)
+	if rejection == nil || !g.open.Load() {
+		rejection = g.checkCredential(reg, c)
 	}
-	return g.Refuse(c, refusal)
+	return g.Reject(c, rejection)
 }
 
-// standing says why a caller's credential is not good now.
-func (g *Guard) standing(known *registry.Registry, c *Caller) *Refusal {
+// checkCredential returns a rejection if the caller's credential is not currently valid, and nil
+// otherwise.
+func (g *Guard) checkCredential(reg *registry.Registry, c *Caller) *Rejection {
 	switch {
 	case c.Method == "" && g.opts.Certs.Level() < certs.Require:
 		return nil
 	case c.Method == "":
-		return unauthenticated("no credentials", "This needs credentials: a token, a user and password, or a client certificate.")
+		return unauthenticated("no credentials", "Authentication is required. Provide a token, a user name and password, or a client certificate.")
 	case !g.open.Load():
-		return &Refusal{ErrNotReady, "This node has not joined its cluster yet, so it cannot check credentials. Try another node, or this one later.", "not ready"}
+		return &Rejection{ErrNotReady, "This node cannot check credentials because it has not joined its cluster yet. Try another node, or retry later.", "not ready"}
 	case c.credential == nil:
-		return wrong(c.Method)
+		return badCredential(c.Method)
 	case c.certificate != nil:
-		return g.certificateStanding(known, c)
-	case !stillInForce(known, c.credential):
-		return unauthenticated("revoked", "The %s was revoked, or has been ended.", c.Method)
+		return g.checkCertificate(reg, c)
+	case !stillValid(reg, c.credential):
+		return unauthenticated("revoked", "The %s has been revoked or is no longer valid.", c.Method)
 	case c.credential.Expired(time.Now()):
 		return unauthenticated("expired", "The %s expired at %s.", c.Method, c.Expires().UTC().Format(time.RFC3339))
 	}
 	return nil
 }
 
-// stillInForce reports whether a record was not revoked since a copy was taken of it.
-func stillInForce(known *registry.Registry, was *registry.Record) bool {
-	is := known.Get(was.Key)
-	return known.InForce(is) && is.Current() == was.Current()
+// stillValid reports whether the record has not been revoked since snapshot was taken.
+func stillValid(reg *registry.Registry, snapshot *registry.Record) bool {
+	latest := reg.Get(snapshot.Key)
+	return reg.InForce(latest) && latest.CurrentGeneration() == snapshot.CurrentGeneration()
 }
 
-func (g *Guard) certificateStanding(known *registry.Registry, c *Caller) *Refusal {
+func (g *Guard) checkCertificate(reg *registry.Registry, c *Caller) *Rejection {
 	cert, user := c.certificate, c.credential
 	switch err := cert.Verify(); {
 	case err != nil:
-		return unauthenticated(err.Error(), "The client was not accepted: %v.", err)
+		return unauthenticated(err.Error(), "The client certificate was rejected: %v.", err)
 	case g.Revoked(cert):
 		return unauthenticated("revoked", "The certificate of %s was revoked.", cert)
 	case user.Name == "":
-		return unauthenticated("not a user's certificate", "The certificate of %s is a node's, or has no common name. Use one from starling cert client, or a token.", cert)
+		return unauthenticated("not a user's certificate", "The certificate of %s is a node certificate or has no common name. Use a certificate from starling cert client, or a token.", cert)
 	case user.Name == client.FirstAdmin && cert.HasExternalCA():
-		// This user exists without anybody having decided so, and a company's CA may have many an "admin".
-		return unauthenticated("foreign certificate for the first admin", "A certificate from another CA never stands for the user %s. Make an admin with starling user recover.", user.Name)
-	case c.User == "" || !stillInForce(known, user):
+		// This user is created automatically, and a corporate CA may have issued certificates named
+		// "admin" to unrelated people.
+		return unauthenticated("foreign certificate for the first admin", "A certificate from an external CA cannot authenticate the user %s. Create another admin with starling user recover.", user.Name)
+	case c.User == "" || !stillValid(reg, user):
 		return unauthenticated("no such user", "The certificate is valid, but there is no user %s. An admin can add it with starling user create.", cert)
-	case cert.Issued().Before(user.Revoked().Truncate(time.Second)):
-		return unauthenticated("revoked", "The certificate of %s was issued before a user of that name was removed. Get a new one.", cert)
+	case cert.Issued().Before(user.RevokedAt().Truncate(time.Second)):
+		return unauthenticated("revoked", "The certificate of %s was issued before a user with that name was removed. Request a new certificate.", cert)
 	}
 	return nil
 }
 
-// Revoked reports whether a client's or a node's certificate is.
+// Revoked reports whether a client or node certificate has been revoked.
 func (g *Guard) Revoked(cert *certs.Peer) bool {
-	_, accused := g.accused.Load(cert.Fingerprint)
-	return accused || g.Registry().Has(registry.Key{Kind: registry.Certificate, Name: cert.Fingerprint})
+	_, reported := g.reportedRevoked.Load(cert.Fingerprint)
+	return reported || g.Registry().Has(registry.Key{Kind: registry.Certificate, Name: cert.Fingerprint})
 }
 
-func unauthenticated(reason, format string, args ...any) *Refusal {
-	return &Refusal{ErrUnauthenticated, fmt.Sprintf(format, args...), reason}
+func unauthenticated(reason, format string, args ...any) *Rejection {
+	return &Rejection{ErrUnauthenticated, fmt.Sprintf(format, args...), reason}
 }
 
-// everything is what a caller without credentials may do below the level require.
-var everything = registry.Grants{{Right: client.RightAdmin}}
+// anonymousGrants are the grants of a caller without credentials when the security level is below
+// "require".
+var anonymousGrants = registry.Grants{{Right: client.RightAdmin}}
 
-// Grants returns what a caller may do now, or a [*Refusal] if its credential is no longer good.
-// It is for leaving out of an answer what the caller may not see.
+// Grants returns the caller's current grants, or a [*Rejection] if its credential is no longer
+// valid. Use it to filter responses down to the items that the caller may see.
 func (g *Guard) Grants(c *Caller) (registry.Grants, error) {
-	known := g.Registry()
-	if refusal := g.standing(known, c); refusal != nil {
-		return nil, g.Refuse(c, refusal)
+	reg := g.Registry()
+	if rejection := g.checkCredential(reg, c); rejection != nil {
+		return nil, g.Reject(c, rejection)
 	}
 	if c.Method == "" {
-		return everything, nil
+		return anonymousGrants, nil
 	}
-	return known.Grants(c.User), nil
+	return reg.Grants(c.User), nil
 }
 
-// Check is nil if a caller has a right on a key now, and a [*Refusal] otherwise. For operate and
-// admin, bucket and key are empty.
+// Check returns nil if the caller currently has the given right on a key, and a [*Rejection]
+// otherwise. For the operate and admin rights, bucket and key must be empty.
 func (g *Guard) Check(c *Caller, right client.Right, bucket, key string) error {
 	grants, err := g.Grants(c)
 	if err != nil || grants.Allow(right, bucket, key) {
@@ -297,8 +310,9 @@ func (g *Guard) Check(c *Caller, right client.Right, bucket, key string) error {
 	return g.forbid(c, right, bucket)
 }
 
-// Listable is Check for a listing of the keys with a prefix. It returns the parts that the caller
-// may list, and also read if values is set: at least one prefix, sorted, none within another.
+// Listable authorizes a listing of the keys that start with prefix. It returns the prefixes within
+// it that the caller may list and, if values is set, also read. On success the result is non-empty
+// and sorted, and its prefixes do not overlap.
 func (g *Guard) Listable(c *Caller, bucket, prefix string, values bool) ([]string, error) {
 	grants, err := g.Grants(c)
 	if err != nil {
@@ -316,47 +330,50 @@ func (g *Guard) Listable(c *Caller, bucket, prefix string, values bool) ([]strin
 	return parts, nil
 }
 
-// CheckBucket is nil if a caller has any right on any key of a bucket.
+// CheckBucket returns nil if the caller has at least one right on some key of the bucket, and a
+// [*Rejection] otherwise.
 func (g *Guard) CheckBucket(c *Caller, bucket string) error {
 	grants, err := g.Grants(c)
-	if err != nil || grants.Reveal(bucket) {
+	if err != nil || grants.AllowAny(bucket) {
 		return err
 	}
-	return g.Refuse(c, &Refusal{ErrForbidden, fmt.Sprintf("The user %s has no rights in the bucket %s. An admin can give some with starling user grant.", c.User, bucket), "no rights in " + bucket})
+	return g.Reject(c, &Rejection{ErrForbidden, fmt.Sprintf("User %s has no rights on bucket %s. An admin can grant them with starling user grant.", c.User, bucket), "no rights in " + bucket})
 }
 
 func (g *Guard) forbid(c *Caller, right client.Right, bucket string) error {
-	lacks := client.Grant{Right: right, Bucket: bucket}
-	detail := fmt.Sprintf("The grants of %s do not cover this. An admin can allow it with: starling user grant %[1]s %s", c.User, lacks)
+	missing := client.Grant{Right: right, Bucket: bucket}
+	detail := fmt.Sprintf("User %s does not have permission for this operation. An admin can grant it with: starling user grant %[1]s %s", c.User, missing)
 	if bucket != "" {
 		detail += "[/PREFIX]"
 	} else if right == client.RightAdmin {
-		detail = fmt.Sprintf("Only an admin may do this, and %s is none. If no admin is left, see starling user recover.", c.User)
+		detail = fmt.Sprintf("This operation requires the admin right, which user %s does not have. If no admin is left, see starling user recover.", c.User)
 	}
-	return g.Refuse(c, &Refusal{ErrForbidden, detail, "lacks " + lacks.String()})
+	return g.Reject(c, &Rejection{ErrForbidden, detail, "lacks " + missing.String()})
 }
 
-// Refuse counts and audits a refusal, and returns it. Doors call it for those of their own. A
-// nil refusal is none.
-func (g *Guard) Refuse(c *Caller, r *Refusal) error {
+// Reject counts r in the metrics, records it in the audit log, and returns it. It returns nil if r
+// is nil. Front ends also call it for rejections that they create themselves.
+func (g *Guard) Reject(c *Caller, r *Rejection) error {
 	if r == nil {
 		return nil
 	}
-	g.refusals.WithLabelValues(r.Kind.Error()).Inc()
-	g.opts.Audit.refused(c, r.Reason)
+	g.rejections.WithLabelValues(r.Kind.Error()).Inc()
+	g.opts.Audit.recordRejection(c, r.Reason)
 	return r
 }
 
-// RefusePeer counts and audits a connection that was refused during or after its handshake. peer may be nil.
-func (g *Guard) RefusePeer(c Caller, peer *certs.Peer, why error) {
+// RejectPeer counts and audits a connection that was rejected during or after its TLS handshake.
+// peer may be nil.
+func (g *Guard) RejectPeer(c Caller, peer *certs.Peer, cause error) {
 	if c.certificate = peer; peer != nil {
 		c.Method = ByCertificate
 	}
-	_ = g.Refuse(&c, &Refusal{Kind: ErrUnauthenticated, Reason: why.Error()}) // there is nobody left to tell
+	_ = g.Reject(&c, &Rejection{Kind: ErrUnauthenticated, Reason: cause.Error()}) // The connection is unusable, so the error cannot be sent to the peer.
 }
 
-// Acted audits an administrative action: what it was about, and why it failed unless that is empty.
-func (g *Guard) Acted(c *Caller, subject, failure string) {
+// AuditAction records an administrative action on subject in the audit log. failure is the reason
+// why the action failed, or empty if it succeeded.
+func (g *Guard) AuditAction(c *Caller, subject, failure string) {
 	trusted := g.Registry().Grants(c.User).Allow(client.RightOperate, "", "")
-	g.opts.Audit.acted(c, subject, failure, trusted && failure == "")
+	g.opts.Audit.recordAction(c, subject, failure, trusted && failure == "")
 }

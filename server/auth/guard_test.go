@@ -120,7 +120,7 @@ func (f *fixture) lines() (lines []Line) {
 }
 
 // A Caller that is kept, as for an open connection, ends with its credential.
-func TestCredentialsEnd(t *testing.T) {
+func TestKeptCallerLosesAccessWithCredential(t *testing.T) {
 	recreate := func(f *fixture) func() {
 		return func() {
 			time.Sleep(time.Second)
@@ -129,7 +129,7 @@ func TestCredentialsEnd(t *testing.T) {
 	}
 	revocable := func(f *fixture) (Credentials, func()) {
 		with, key := f.token()
-		return with, func() { f.change(func(c *registry.Change) { c.End(key) }) }
+		return with, func() { f.change(func(c *registry.Change) { c.RevokeCredential(key) }) }
 	}
 	token := func(f *fixture) Credentials { with, _ := f.token(); return with }
 	after := func(d time.Duration) func() { return func() { time.Sleep(d) } }
@@ -198,7 +198,7 @@ func TestWrongCredentials(t *testing.T) {
 	})
 }
 
-func TestTriesAreLimited(t *testing.T) {
+func TestFailedAttemptsAreRateLimited(t *testing.T) {
 	guarded(t, func(t *testing.T, f *fixture) {
 		right := f.password(password)
 		var connections sync.WaitGroup
@@ -217,7 +217,7 @@ func TestTriesAreLimited(t *testing.T) {
 			f.passwords.hashing <- struct{}{}
 		}
 		f.want(nil, right)
-		time.Sleep(cacheFor)
+		time.Sleep(cacheTTL)
 		f.want(ErrNotReady, right)
 
 		time.Sleep(time.Minute)
@@ -228,12 +228,12 @@ func TestTriesAreLimited(t *testing.T) {
 		token, _ := f.token()
 		f.want(nil, token)
 	})
-	if a, b := source("[2001:db8::1]:1"), source("[2001:db8::2]:2"); a != b || a == source("[2001:db8:0:1::1]:1") {
+	if a, b := sourceKey("[2001:db8::1]:1"), sourceKey("[2001:db8::2]:2"); a != b || a == sourceKey("[2001:db8:0:1::1]:1") {
 		t.Errorf("sources %s and %s", a, b)
 	}
 }
 
-func TestAFullDiskStopsNoRevocation(t *testing.T) {
+func TestRevocationIsEnforcedWithFullDisk(t *testing.T) {
 	guarded(t, func(t *testing.T, f *fixture) {
 		with, key := f.token()
 		f.diskErr = errors.New("full")
@@ -241,7 +241,7 @@ func TestAFullDiskStopsNoRevocation(t *testing.T) {
 			t.Errorf("a change that was not saved: %v", err)
 		}
 		elsewhere := f.Registry().Change(7, time.Now())
-		elsewhere.End(key)
+		elsewhere.RevokeCredential(key)
 		_, records, _ := elsewhere.Done()
 		if f.merge(records) == nil {
 			t.Error("a revocation is confirmed although it is not on disk")
@@ -249,7 +249,7 @@ func TestAFullDiskStopsNoRevocation(t *testing.T) {
 		f.want(ErrUnauthenticated, with)
 
 		f.diskErr = nil
-		f.tidy()
+		f.cleanUp()
 		before, o := f.Registry().Digest(), f.opts
 		o.Saved = f.disk
 		if f.Guard = must(New(o)); f.Registry().Digest() != before {
@@ -268,7 +268,7 @@ func (p *peers) Call(ctx context.Context, _ ring.NodeID, method *rpc.Endpoint, r
 	return rpc.Dispatch(ctx, []rpc.Handler{p.member.Handler()}, method, request, reply)
 }
 
-func TestANewcomerTrustsNobodyBeforeItHasAsked(t *testing.T) {
+func TestNewNodeRejectsCallersBeforeSync(t *testing.T) {
 	guarded(t, func(t *testing.T, f *fixture) {
 		stolen := f.certificate(client.FirstAdmin)
 		f.change(func(c *registry.Change) { c.RevokeCertificate(stolen.Certificate.Fingerprint) })
@@ -296,19 +296,19 @@ func TestAuditLog(t *testing.T) {
 		must(0, os.Rename(audit.path, audit.path+".1"))
 		must(0, audit.Reopen())
 		token, _ := f.token()
-		f.Acted(c, "a line\nwith "+token.Token, "")
+		f.AuditAction(c, "a line\nwith "+token.Token, "")
 		audit.flush()
 		if got := f.lines(); len(got) != 2 || got[0].Subject != "a line\nwith [token]" || got[1].Count != 500 {
 			t.Errorf("after a flood and a rotation: %+v", got)
 		}
 		must(0, audit.file.Close())
-		if f.Acted(c, "", ""); audit.Err() == nil {
+		if f.AuditAction(c, "", ""); audit.Err() == nil {
 			t.Error("a line was lost unnoticed")
 		}
 	})
 }
 
-func TestABlockedAuditLogStopsNothing(t *testing.T) {
+func TestBlockedAuditLogDoesNotBlockRequests(t *testing.T) {
 	t.Parallel()
 	audit := must(OpenAudit(Stdout, "n1", slog.New(slog.DiscardHandler)))
 	unread, pipe, err := os.Pipe()
@@ -316,7 +316,7 @@ func TestABlockedAuditLogStopsNothing(t *testing.T) {
 	defer audit.Close()
 	defer unread.Close()
 	for range 1000 { // more than a pipe holds
-		audit.acted(&Caller{}, strings.Repeat("x", 2000), "", true)
+		audit.recordAction(&Caller{}, strings.Repeat("x", 2000), "", true)
 	}
 	if audit.Err() != errBlocked {
 		t.Errorf("the log's error is %v", audit.Err())

@@ -7,16 +7,19 @@ import (
 	"time"
 )
 
-// limiter allows each key a burst of events, and then one in every interval (the generic cell
-// rate algorithm, ITU-T I.371, annex A). Keys share a fixed number of slots, so a flood of
-// them can neither grow it nor make it forget one; two keys in one slot share a limit.
+// limiter is a per-key rate limiter that allows an initial burst and then one event per interval.
+// It implements the generic cell rate algorithm (ITU-T I.371, annex A).
+//
+// Keys are hashed into a fixed number of slots, so a flood of distinct keys can neither grow the
+// limiter nor evict another key's state. Keys that hash to the same slot share a limit.
 type limiter struct {
 	interval, tolerance time.Duration
 	seed                maphash.Seed
 	start               time.Time
 
-	mu     sync.Mutex
-	paidAt [1 << 14]time.Duration // since start: when the slot's events so far are paid off
+	mu sync.Mutex
+	// For each slot, when its allowance is fully replenished, measured from start.
+	replenishedAt [1 << 14]time.Duration
 }
 
 func newLimiter(burst int, interval time.Duration) *limiter {
@@ -24,40 +27,40 @@ func newLimiter(burst int, interval time.Duration) *limiter {
 }
 
 func (l *limiter) slot(key string) *time.Duration {
-	return &l.paidAt[maphash.String(l.seed, key)%uint64(len(l.paidAt))]
+	return &l.replenishedAt[maphash.String(l.seed, key)%uint64(len(l.replenishedAt))]
 }
 
-// take counts an event, if the limit allows it.
+// take records an event for key if the limit allows it, and reports whether it did.
 func (l *limiter) take(key string) bool {
-	paidAt, now := l.slot(key), time.Since(l.start)
+	replenishedAt, now := l.slot(key), time.Since(l.start)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if *paidAt-now > l.tolerance {
+	if *replenishedAt-now > l.tolerance {
 		return false
 	}
-	*paidAt = max(*paidAt, now) + l.interval
+	*replenishedAt = max(*replenishedAt, now) + l.interval
 	return true
 }
 
 // refund undoes a take.
 func (l *limiter) refund(key string) {
-	paidAt := l.slot(key)
+	replenishedAt := l.slot(key)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	*paidAt -= l.interval
+	*replenishedAt -= l.interval
 }
 
 // exhausted reports whether a take would fail.
 func (l *limiter) exhausted(key string) bool {
-	paidAt, now := l.slot(key), time.Since(l.start)
+	replenishedAt, now := l.slot(key), time.Since(l.start)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return *paidAt-now > l.tolerance
+	return *replenishedAt-now > l.tolerance
 }
 
-// source is what limits go by of a host:port: the IPv4 address, or the IPv6 network, in which
-// one machine has as many addresses as it likes.
-func source(from string) string {
+// sourceKey returns the rate limiting key for a remote host:port. It is the IPv4 address or the
+// IPv6 /64 network, because a single machine can use any number of addresses in its /64.
+func sourceKey(from string) string {
 	addr, err := netip.ParseAddrPort(from)
 	switch ip := addr.Addr().Unmap(); {
 	case err != nil:

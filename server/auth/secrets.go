@@ -20,20 +20,21 @@ import (
 	"starling/server/auth/registry"
 )
 
-// A token, or the cookie of a session, is starling_ID_SECRET with these many random bytes in hex.
+// Tokens and session cookies have the form starling_ID_SECRET. ID and SECRET are hex-encoded random
+// bytes of these lengths.
 const (
 	idBytes     = 8
 	secretBytes = 32
 )
 
-var tokenShape = regexp.MustCompile(fmt.Sprintf(`%s[0-9a-f]{%d}_[0-9a-f]{%d}`, client.TokenPrefix, 2*idBytes, 2*secretBytes))
+var tokenPattern = regexp.MustCompile(fmt.Sprintf(`%s[0-9a-f]{%d}_[0-9a-f]{%d}`, client.TokenPrefix, 2*idBytes, 2*secretBytes))
 
-// FindToken returns the ID of the first token in a text; empty if there is none.
+// FindToken returns the ID of the first token in text, or "" if there is none.
 func FindToken(text string) (id string) {
 	if !strings.Contains(text, client.TokenPrefix) {
 		return ""
 	}
-	return tokenID(tokenShape.FindString(text))
+	return tokenID(tokenPattern.FindString(text))
 }
 
 func tokenID(token string) string {
@@ -43,12 +44,13 @@ func tokenID(token string) string {
 
 func random(n int) []byte {
 	b := make([]byte, n)
-	_, _ = rand.Read(b) // it never fails
+	_, _ = rand.Read(b) // crypto/rand.Read never fails.
 	return b
 }
 
-// NewSecret makes a token or a session: what its owner gets, and what the registry keeps. The
-// secret is too long to guess, so a fast hash protects it.
+// NewSecret generates a token or session secret. It returns the secret for its owner and the
+// credential to store in the registry. The secret is too long to guess, so a fast hash is
+// sufficient.
 func NewSecret(lifetime time.Duration) (string, registry.Credential) {
 	id := hex.EncodeToString(random(idBytes))
 	secret := client.TokenPrefix + id + "_" + hex.EncodeToString(random(secretBytes))
@@ -56,95 +58,101 @@ func NewSecret(lifetime time.Duration) (string, registry.Credential) {
 	return secret, registry.Credential{ID: id, Hash: string(sum[:]), Expires: time.Now().Add(lifetime)}
 }
 
-// bySecret checks a token or a session. A right one passes however many wrong ones came from
-// its address, which may be a proxy's.
-func (g *Guard) bySecret(known *registry.Registry, c *Caller, kind registry.Kind, secret string) *Refusal {
-	record := known.Get(registry.Key{Kind: kind, Name: tokenID(secret)})
+// verifySecret verifies a token or session secret. A valid secret is never rate limited, because
+// its address may be a proxy that also forwards other clients' failed attempts.
+func (g *Guard) verifySecret(reg *registry.Registry, c *Caller, kind registry.Kind, secret string) *Rejection {
+	record := reg.Get(registry.Key{Kind: kind, Name: tokenID(secret)})
 	sum := sha256.Sum256([]byte(secret))
 	if subtle.ConstantTimeCompare(sum[:], []byte(record.Secret)) == 1 {
-		c.User, c.credential = known.Owner(record), &record
+		c.User, c.credential = reg.Owner(record), &record
 		return nil
 	}
-	refusal := wrong(c.Method)
-	if !g.passwords.bySource.take("secrets " + source(c.From)) {
-		refusal = limited()
+	rejection := badCredential(c.Method)
+	if !g.passwords.bySource.take("secrets " + sourceKey(c.From)) {
+		rejection = rateLimited()
 	}
-	if known.Has(record.Key) && !record.IsSet() {
-		// Its hash went with the revocation, so the audit log can only say what was claimed.
-		refusal.Reason = fmt.Sprintf("revoked %s %s of %s", c.Method, record.Name, known.Owner(record))
+	if reg.Has(record.Key) && !record.IsSet() {
+		// The revocation erased the hash, so the secret cannot be verified. The audit log can
+		// record only the ID that the caller claimed.
+		rejection.Reason = fmt.Sprintf("revoked %s %s of %s", c.Method, record.Name, reg.Owner(record))
 	}
-	return refusal
+	return rejection
 }
 
-func wrong(m Method) *Refusal {
+func badCredential(m Method) *Rejection {
 	switch m {
 	case ByPassword:
-		return unauthenticated("wrong user or password", "The user or the password is wrong.")
+		return unauthenticated("wrong user or password", "The user name or password is incorrect.")
 	case BySession:
 		return unauthenticated("unknown session", "The session has ended. Sign in again.")
 	default:
-		return unauthenticated("unknown token", "The token is wrong, or it was revoked.")
+		return unauthenticated("unknown token", "The token is invalid or has been revoked.")
 	}
 }
 
 // RetryLimited is how long a caller should wait after [ErrLimited].
 const RetryLimited = 10 * time.Second
 
-func limited() *Refusal {
-	return &Refusal{ErrLimited, fmt.Sprintf("Too many credentials were wrong lately. Try again in %v.", RetryLimited), "too many tries"}
+func rateLimited() *Rejection {
+	return &Rejection{ErrLimited, fmt.Sprintf("Too many failed authentication attempts. Try again in %v.", RetryLimited), "too many tries"}
 }
 
-// Bounds of a password, in bytes.
+// The minimum and maximum length of a password, in bytes.
 const (
 	MinPassword = 12
 	MaxPassword = 256
 )
 
 const (
-	// A stored hash is hashFormat, a salt, and Argon2id (RFC 9106) with the least cost that
-	// OWASP's password storage guide accepts. Other costs need another format.
+	// A stored hash consists of hashFormat, a salt and an Argon2id hash (RFC 9106). The cost
+	// parameters are the minimum that the OWASP password storage guide recommends. Changing them
+	// requires a new hashFormat.
 	hashFormat  = "\x01"
 	saltBytes   = 16
 	argonPasses = 2
 	argonKiB    = 19 << 10
 
-	// maxHashing bounds the cores that strangers can keep busy, and hashWait the wait for one.
+	// maxHashing limits concurrent password hashing, and so the number of cores that
+	// unauthenticated clients can occupy. hashWait limits the wait for a free slot.
 	maxHashing = 2
 	hashWait   = 2 * time.Second
 
-	cacheFor  = 5 * time.Minute
+	cacheTTL  = 5 * time.Minute
 	maxCached = 4096
 )
 
-// passwords verifies passwords: slowly the first time, and from a cache after that.
-type passwords struct {
+// passwordVerifier verifies passwords. The first verification computes the slow hash, and later
+// ones are served from a cache.
+type passwordVerifier struct {
 	hashing chan struct{}
 	flights singleflight.Group
-	// Wrong tries are limited for a user from one address, for an address, and for a user.
+	// Failed attempts are rate limited per address and user, per address, and per user.
 	byPair, bySource, byUser *limiter
 
-	cacheKey []byte // of this process, so that the cache holds no plain fast hashes
+	// A per-process HMAC key, so that the cache holds no unkeyed fast hashes of passwords.
+	cacheKey []byte
 	mu       sync.Mutex
-	cache    map[string]time.Time // until when
+	cache    map[string]time.Time // The expiry time of each entry.
 }
 
-func newPasswords() *passwords {
-	return &passwords{
+func newPasswordVerifier() *passwordVerifier {
+	return &passwordVerifier{
 		hashing: make(chan struct{}, maxHashing), cacheKey: random(sha256.Size), cache: map[string]time.Time{},
 		byPair: newLimiter(10, RetryLimited), bySource: newLimiter(50, time.Second), byUser: newLimiter(50, 2*time.Second),
 	}
 }
 
-// HashPassword returns what the registry keeps of a password. The error is a [*Refusal].
+// HashPassword returns the hash of a password to store in the registry. Any error is a
+// [*Rejection].
 func (g *Guard) HashPassword(ctx context.Context, password string) (string, error) {
-	hash, refusal := g.passwords.hash(ctx, password, string(random(saltBytes)))
-	if refusal != nil {
-		return "", refusal
+	hash, rejection := g.passwords.hash(ctx, password, string(random(saltBytes)))
+	if rejection != nil {
+		return "", rejection
 	}
 	return hash, nil
 }
 
-func (p *passwords) hash(ctx context.Context, password, salt string) (string, *Refusal) {
+func (p *passwordVerifier) hash(ctx context.Context, password, salt string) (string, *Rejection) {
 	ctx, cancel := context.WithTimeout(ctx, hashWait)
 	defer cancel()
 	select {
@@ -152,71 +160,75 @@ func (p *passwords) hash(ctx context.Context, password, salt string) (string, *R
 		defer func() { <-p.hashing }()
 		return hashFormat + salt + string(argon2.IDKey([]byte(password), []byte(salt), argonPasses, argonKiB, 1, sha256.Size)), nil
 	case <-ctx.Done():
-		return "", &Refusal{ErrNotReady, "This node is busy checking other passwords. Try again, or use a token.", "busy with passwords"}
+		return "", &Rejection{ErrNotReady, "This node is busy checking other passwords. Try again, or use a token.", "busy with passwords"}
 	}
 }
 
-func (p *passwords) verify(ctx context.Context, known *registry.Registry, c *Caller, with Credentials) *Refusal {
-	if known.Has(registry.Key{Kind: registry.User, Name: with.User}) {
-		c.User = with.User // any other name may be a password in the wrong field, and is not logged
+func (p *passwordVerifier) verify(ctx context.Context, reg *registry.Registry, c *Caller, creds Credentials) *Rejection {
+	if reg.Has(registry.Key{Kind: registry.User, Name: creds.User}) {
+		// An unknown name may be a password typed into the wrong field, so it is not logged.
+		c.User = creds.User
 	}
-	record, from := known.Password(with.User), source(c.From)
-	// This limit comes before the cache, or a guesser could try passwords against that at full speed.
-	if p.byPair.exhausted(from + " " + with.User) {
-		return limited()
+	record, from := reg.Password(creds.User), sourceKey(c.From)
+	// Check this limit before the cache. Otherwise an attacker could test guesses against the cache
+	// at full speed.
+	if p.byPair.exhausted(from + " " + creds.User) {
+		return rateLimited()
 	}
-	// The stored hash is part of the entry's name, so a changed password finds none.
+	// The cache key includes the stored hash, so changing the password invalidates the entry.
 	mac := hmac.New(sha256.New, p.cacheKey)
-	fmt.Fprintf(mac, "%q %q %q %q", from, with.User, with.Password, record.Secret)
+	fmt.Fprintf(mac, "%q %q %q %q", from, creds.User, creds.Password, record.Secret)
 	entry := string(mac.Sum(nil))
-	if !p.cached(entry) {
-		// A client that opens many connections at once makes one try, not many.
+	if !p.isCached(entry) {
+		// Deduplicate concurrent verifications, so that a client that opens many connections at
+		// once uses only one attempt.
 		result, _, _ := p.flights.Do(entry, func() (any, error) {
-			refusal := p.try(context.WithoutCancel(ctx), from, with, record.Secret)
-			if refusal == nil {
-				p.remember(entry)
+			rejection := p.compare(context.WithoutCancel(ctx), from, creds, record.Secret)
+			if rejection == nil {
+				p.addToCache(entry)
 			}
-			return refusal, nil
+			return rejection, nil
 		})
-		if refusal := result.(*Refusal); refusal != nil {
-			return refusal
+		if rejection := result.(*Rejection); rejection != nil {
+			return rejection
 		}
 	}
 	c.credential = &record
 	return nil
 }
 
-// try compares a password with a stored hash, and takes as long if there is none. It pays
-// for a wrong try first, so that tries in parallel cannot exceed the limits.
-func (p *passwords) try(ctx context.Context, from string, with Credentials, stored string) *Refusal {
-	pair := from + " " + with.User
-	if !p.byPair.take(pair) || !p.bySource.take(from) || !p.byUser.take(with.User) {
-		return limited()
+// compare checks a password against a stored hash, and takes equally long if there is no hash. It
+// charges the rate limiters first and refunds them on success, so that parallel attempts cannot
+// exceed the limits.
+func (p *passwordVerifier) compare(ctx context.Context, from string, creds Credentials, stored string) *Rejection {
+	pair := from + " " + creds.User
+	if !p.byPair.take(pair) || !p.bySource.take(from) || !p.byUser.take(creds.User) {
+		return rateLimited()
 	}
 	salt := string(make([]byte, saltBytes))
 	if rest, ok := strings.CutPrefix(stored, hashFormat); ok && len(rest) > saltBytes {
 		salt = rest[:saltBytes]
 	}
-	hash, refusal := p.hash(ctx, with.Password, salt)
-	if refusal != nil {
-		return refusal
+	hash, rejection := p.hash(ctx, creds.Password, salt)
+	if rejection != nil {
+		return rejection
 	}
 	if subtle.ConstantTimeCompare([]byte(hash), []byte(stored)) != 1 {
-		return wrong(ByPassword)
+		return badCredential(ByPassword)
 	}
 	p.byPair.refund(pair)
 	p.bySource.refund(from)
-	p.byUser.refund(with.User)
+	p.byUser.refund(creds.User)
 	return nil
 }
 
-func (p *passwords) cached(entry string) bool {
+func (p *passwordVerifier) isCached(entry string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return time.Now().Before(p.cache[entry])
 }
 
-func (p *passwords) remember(entry string) {
+func (p *passwordVerifier) addToCache(entry string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -225,5 +237,5 @@ func (p *passwords) remember(entry string) {
 			delete(p.cache, other)
 		}
 	}
-	p.cache[entry] = now.Add(cacheFor)
+	p.cache[entry] = now.Add(cacheTTL)
 }

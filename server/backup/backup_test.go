@@ -110,10 +110,10 @@ func (w *world) run(kind client.JobKind) client.BackupJob {
 
 // valueOf lists the partition and reads a key as a backup would, without writing a part.
 func (w *world) valueOf(ref object.Ref) (value string) {
-	d := &draft{creation: &creation{cluster: newCluster(&job{Service: w.runner})}, totals: totals{}}
+	d := &partitionBackup{backupRun: &backupRun{cluster: newCluster(&job{Service: w.runner})}, totals: totals{}}
 	keys, err := d.list(w.t.Context(), 0, new(listing), nil)
 	w.must(keys, err)
-	w.must(nil, d.fill(w.t.Context(), keys))
+	w.must(nil, d.copyChanged(w.t.Context(), keys))
 	for text, o := range map[string]object.Object{"old": older, "new": newer} {
 		if o.Hash(ref.Bucket, ref.Key) == keys[ref] {
 			return text
@@ -139,7 +139,7 @@ func written(seq uint64, value string) object.Object {
 var older, newer, tombstone = written(1, "old"), written(2, "new"), written(3, "")
 
 // A write moves, or is purged, between any two requests of a backup.
-func TestNoWriteSlipsThrough(t *testing.T) {
+func TestBackupIncludesWritesThatMove(t *testing.T) {
 	inWorld(t, func(w *world) {
 		ref := object.Ref{Bucket: "b", Key: "k"}
 		hint := func(at int) { w.must(w.store(at).MergeHint(w.id(0), ref, newer)) }
@@ -214,26 +214,26 @@ func TestPagesAndQuorums(t *testing.T) {
 	})
 }
 
-func TestWorthKeeping(t *testing.T) {
+func TestSelectReusable(t *testing.T) {
 	parts := []oldPart{{bytes: archive.PartBytes, used: archive.PartBytes / 2}, {bytes: archive.PartBytes, used: archive.PartBytes/2 - 1}}
 	for i := range maxSmallParts {
 		parts = append(parts, oldPart{bytes: 10 + i, used: 10 + i})
 	}
-	if parts = worthKeeping(parts); len(parts) != 1+maxSmallParts {
+	if parts = selectReusable(parts); len(parts) != 1+maxSmallParts {
 		t.Errorf("%d parts are kept, want all but the one that is mostly dead", len(parts))
 	}
-	if parts = worthKeeping(append(parts, oldPart{bytes: 99, used: 99})); len(parts) != 1+keptSmallParts || parts[1].bytes != 99 {
+	if parts = selectReusable(append(parts, oldPart{bytes: 99, used: 99})); len(parts) != 1+keptSmallParts || parts[1].bytes != 99 {
 		t.Errorf("got %v, want the largest", parts)
 	}
 }
 
-func TestPace(t *testing.T) {
+func TestRateLimit(t *testing.T) {
 	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.1, 0, 166}, {64, 0.1, 0, 50}, {4, 0, 0.1, 83}, {4, 0.1, 1, 200}} {
 		synctest.Test(t, func(t *testing.T) {
-			p, began := newPacer(1000, int(c.cores), func() float64 { return c.own }), time.Now()
+			p, began := newRateLimiter(1000, int(c.cores), func() float64 { return c.own }), time.Now()
 			for range 1000 {
-				p.heard(c.heard)
-				_ = p.pay(t.Context(), 10)
+				p.recordPressure(c.heard)
+				_ = p.wait(t.Context(), 10)
 			}
 			if got := time.Since(began).Round(time.Second).Seconds(); got != c.seconds {
 				t.Errorf("%+v: took %v s", c, got)
@@ -260,12 +260,12 @@ func TestWhichBackupIsRestored(t *testing.T) {
 		{client.BackupRequest{At: at(9)}, ""},
 		{client.BackupRequest{Backup: "running"}, ""},
 	} {
-		if got, err := toRestore(all, c.request); (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
+		if got, err := selectForRestore(all, c.request); (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
 			t.Errorf("%+v: got %q, %v; want %q", c.request, got.ID, err, c.want)
 		}
 	}
 	all[0] = client.Backup{State: client.BackupUnreadable}
-	if got, err := toRestore(all, client.BackupRequest{}); err == nil {
+	if got, err := selectForRestore(all, client.BackupRequest{}); err == nil {
 		t.Errorf("%q was taken in place of a later one that is damaged", got.ID)
 	}
 }
@@ -275,7 +275,7 @@ func TestInvalidRequests(t *testing.T) {
 		{}, {Kind: client.JobCreate, DryRun: true}, {Kind: client.JobCreate, Buckets: []string{"a=b"}}, {Kind: client.JobVerify, Rewind: true},
 		{Kind: client.JobPrune, Buckets: []string{"a"}}, {Kind: client.JobRestore, Buckets: []string{"a=b", "b"}}, {Kind: client.JobRestore, Buckets: []string{"a=b~1"}},
 	} {
-		if err := check(r); !errors.Is(err, ErrInvalid) {
+		if err := validateRequest(r); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: got %v", r, err)
 		}
 	}

@@ -21,28 +21,30 @@ import (
 )
 
 const (
-	// checkpointEvery is how much work a run loses when it dies.
-	checkpointEvery = 10 * time.Second
-	// farewellTimeout bounds the last checkpoint of a run that has failed.
-	farewellTimeout = 2 * time.Second
-	// A partition with more than maxSmallParts small parts inherits only the largest keptSmallParts.
+	// checkpointInterval is the time between checkpoints, which bounds the work lost in a crash.
+	checkpointInterval = 10 * time.Second
+	// finalCheckpointTimeout limits the time spent on the last checkpoint of a failed run.
+	finalCheckpointTimeout = 2 * time.Second
+	// If a partition has more than maxSmallParts small parts, only the largest keptSmallParts of
+	// them are reused.
 	maxSmallParts, keptSmallParts = 16, 4
 )
 
-// creation is a run that makes a backup.
-type creation struct {
+// backupRun holds the state of a job that creates a backup.
+type backupRun struct {
 	*cluster
 	runID string
-	// registry is that of the beginning, and only the stored names of the buckets asked for.
+	// registry is the bucket registry at the start of the run. only holds the stored names of the
+	// requested buckets, and is empty for all buckets.
 	registry  bucket.Registry
 	only      []string
 	inventory archive.Inventory
-	filling   chan struct{} // a semaphore that bounds the partitions whose objects are being copied
+	copySlots chan struct{} // A semaphore that limits how many partitions copy objects concurrently.
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // Guards the fields below.
 	manifest archive.Manifest
 	totals   totals
-	dropped  map[string]bool // stored names, during the run
+	dropped  map[string]bool // The stored names of the buckets that were dropped during the run.
 }
 
 // totals counts keys and bytes by the stored name of their bucket.
@@ -62,7 +64,7 @@ func (t totals) count(it archive.Item) {
 
 func (j *job) create(ctx context.Context) (err error) {
 	now := j.opts.Now()
-	c := &creation{cluster: newCluster(j), runID: archive.NewID(now), totals: totals{}, dropped: map[string]bool{}, filling: make(chan struct{}, workers)}
+	c := &backupRun{cluster: newCluster(j), runID: archive.NewID(now), totals: totals{}, dropped: map[string]bool{}, copySlots: make(chan struct{}, workers)}
 	if c.registry, err = j.changeBuckets(ctx, unchanged); err != nil {
 		return err
 	}
@@ -74,26 +76,27 @@ func (j *job) create(ctx context.Context) (err error) {
 		c.only = append(c.only, c.registry.Find(name).StoredName())
 	}
 	if err := c.run(ctx); err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalCheckpointTimeout)
 		defer cancel()
 		c.manifest.Error = err.Error()
-		_ = j.archive.Checkpoint(ctx, c.snapshot()) // failing that, silence says the same
+		// Best effort: a run that stops writing checkpoints is also treated as failed.
+		_ = j.archive.Checkpoint(ctx, c.snapshot())
 		return err
 	}
-	c.conclude()
+	c.finalizeManifest()
 	if err := j.archive.Finish(ctx, c.snapshot()); err != nil {
 		return err
 	}
-	for i, stored := range c.only { // a misspelt name must not pass for a success
+	for i, stored := range c.only { // Report a misspelled bucket name instead of succeeding silently.
 		if _, ok := c.totals[stored]; !ok {
-			return fmt.Errorf("the backup was taken, but there is no bucket %s: it is not declared and has no keys; see starling bucket ls", c.manifest.Only[i])
+			return fmt.Errorf("the backup completed, but bucket %s does not exist (it is not declared and has no keys); see starling bucket ls", c.manifest.Only[i])
 		}
 	}
 	return nil
 }
 
 // run saves all partitions, and records its progress in the target.
-func (c *creation) run(ctx context.Context) error {
+func (c *backupRun) run(ctx context.Context) error {
 	base, err := c.archive.Begin(ctx, c.snapshot().Backup, func(id string) bool { return !c.request.Full || id == c.request.Backup })
 	if err != nil {
 		return err
@@ -117,7 +120,7 @@ func (c *creation) run(ctx context.Context) error {
 			select {
 			case <-saved:
 				return nil
-			case <-time.After(checkpointEvery):
+			case <-time.After(checkpointInterval):
 			}
 			if err := c.archive.Checkpoint(ctx, c.snapshot()); err != nil {
 				return err
@@ -127,8 +130,8 @@ func (c *creation) run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// snapshot is the manifest as it is now.
-func (c *creation) snapshot() archive.Manifest {
+// snapshot returns a copy of the current manifest with updated sizes and timestamp.
+func (c *backupRun) snapshot() archive.Manifest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.manifest
@@ -141,19 +144,21 @@ func (c *creation) snapshot() archive.Manifest {
 	return m
 }
 
-// wanted reports whether the objects under a stored name belong in the backup.
-func (c *creation) wanted(stored string) bool {
+// includesBucket reports whether the bucket with this stored name belongs in the backup.
+func (c *backupRun) includesBucket(stored string) bool {
 	name, incarnation, _ := bucket.ParseStoredName(stored)
 	return incarnation == c.registry.Find(name).Incarnation && (len(c.only) == 0 || slices.Contains(c.only, stored))
 }
 
-// conclude enters the buckets and the members that were missed, once all partitions are saved.
-func (c *creation) conclude() {
+// finalizeManifest records the buckets and the missed members in the manifest. It is called after
+// all partitions have been saved.
+func (c *backupRun) finalizeManifest() {
 	m := &c.manifest
-	// A bucket that was declared during the run may have objects in it that need its mode.
+	// Include buckets that were declared during the run, because restoring their objects requires
+	// their conflict mode.
 	records := map[string]bucket.Record{}
 	for _, r := range slices.Concat(c.registry.Buckets(), c.opts.Replica.Buckets().Buckets()) {
-		if c.wanted(r.StoredName()) {
+		if c.includesBucket(r.StoredName()) {
 			if records[r.Name] = r; r.Declared {
 				c.totals.add(r.StoredName(), 0, 0)
 			}
@@ -162,7 +167,7 @@ func (c *creation) conclude() {
 	m.Registry = slices.SortedFunc(maps.Values(records), func(a, b bucket.Record) int { return cmp.Compare(a.Name, b.Name) })
 	for stored, b := range c.totals {
 		if b.Name, _, _ = bucket.ParseStoredName(stored); c.dropped[stored] {
-			c.note("The bucket %s was dropped meanwhile, and is not in the backup.", b.Name)
+			c.note("Bucket %s was dropped during the backup and is not included.", b.Name)
 			continue
 		}
 		b.Conflicts = m.Registry.Find(b.Name).Properties.Mode.String()
@@ -171,12 +176,12 @@ func (c *creation) conclude() {
 	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
 	m.Epoch = c.opts.Replica.View().Epoch()
 	m.Missed, m.MissedAtOnce = c.missedNames(), c.missedAtOnce
-	c.noteMissed(fmt.Sprintf("The backup has every earlier write that more than %s held.", words.Count(c.missedAtOnce, "node")))
+	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.", words.Count(c.missedAtOnce, "node")))
 }
 
-// save backs one partition up, on the basis of some parts.
-func (c *creation) save(ctx context.Context, partition uint32, base []archive.Part) error {
-	d := &draft{creation: c, partition: partition, inherited: map[object.Ref]uint64{}, totals: totals{}}
+// save backs up one partition, reusing the parts in base where possible.
+func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.Part) error {
+	d := &partitionBackup{backupRun: c, partition: partition, inherited: map[object.Ref]uint64{}, totals: totals{}}
 	known, err := d.inherit(ctx, base)
 	if err != nil {
 		return err
@@ -185,7 +190,7 @@ func (c *creation) save(ctx context.Context, partition uint32, base []archive.Pa
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !c.wanted(ref.Bucket) })
+	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !c.includesBucket(ref.Bucket) })
 	if err := d.copyObjects(ctx, keys); err != nil {
 		return err
 	}
@@ -203,53 +208,54 @@ func (c *creation) save(ctx context.Context, partition uint32, base []archive.Pa
 	return nil
 }
 
-// draft is one partition of a backup in the making.
-type draft struct {
-	*creation
+// partitionBackup holds the state of one partition while it is being backed up.
+type partitionBackup struct {
+	*backupRun
 	partition uint32
 	old       []oldPart
-	inherited map[object.Ref]uint64 // the hashes of what counts in old
+	inherited map[object.Ref]uint64 // The hashes of the live keys in old.
 	builder   archive.Builder
 	written   []archive.Part
 	totals    totals
 }
 
-// oldPart is a part of an earlier run.
+// oldPart is a part written by an earlier run, together with its index.
 type oldPart struct {
 	archive.Part
 	items []archive.Item
-	// bytes are those of its items, and used of those that count.
+	// bytes is the total size of the items, and used is the size of the live items.
 	bytes, used int
 }
 
-func (d *draft) ref(it archive.Item) object.Ref {
+func (d *partitionBackup) ref(it archive.Item) object.Ref {
 	return object.Ref{Partition: d.partition, Bucket: it.Bucket, Key: it.Key}
 }
 
-// inherit reads the indexes of the base, and lists what is worth keeping of it.
-func (d *draft) inherit(ctx context.Context, base []archive.Part) (*listing, error) {
+// inherit reads the indexes of the parts in base, selects the parts to reuse, and returns a listing
+// of their live keys.
+func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*listing, error) {
 	for _, p := range base {
 		items, err := d.archive.Index(ctx, p)
-		if err = cmp.Or(err, d.inventory.Check(p)); archive.BadFile(err) {
-			d.note("%v. Its keys were backed up anew.", err)
+		if err = cmp.Or(err, d.inventory.Check(p)); archive.IsBadFile(err) {
+			d.note("%v. Its keys were backed up again.", err)
 			continue
 		}
-		if err := cmp.Or(err, d.pacer.pay(ctx, indexCost*p.HeadBytes)); err != nil {
+		if err := cmp.Or(err, d.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
 			return nil, err
 		}
 		old := oldPart{Part: p, items: items}
 		for i, it := range items {
-			if old.bytes += it.Size(); p.Counts(i) {
+			if old.bytes += it.Size(); p.IsLive(i) {
 				old.used += it.Size()
 			}
 		}
 		d.old = append(d.old, old)
 	}
-	d.old = worthKeeping(d.old)
+	d.old = selectReusable(d.old)
 	known := new(listing)
 	for _, p := range d.old {
 		for i, it := range p.items {
-			if p.Counts(i) {
+			if p.IsLive(i) {
 				d.inherited[d.ref(it)] = it.Hash
 				known.add(d.ref(it), it.Hash)
 			}
@@ -258,9 +264,9 @@ func (d *draft) inherit(ctx context.Context, base []archive.Part) (*listing, err
 	return known, nil
 }
 
-// worthKeeping leaves out the parts that are mostly dead, and the smallest if there are many.
-// Their keys are then unknown, and are backed up like new ones.
-func worthKeeping(parts []oldPart) []oldPart {
+// selectReusable drops the parts that are mostly dead and, if there are many small parts, the
+// smallest ones. The keys of the dropped parts are backed up again like new keys.
+func selectReusable(parts []oldPart) []oldPart {
 	parts = slices.DeleteFunc(parts, func(p oldPart) bool { return 2*p.used < p.bytes })
 	slices.SortStableFunc(parts, func(a, b oldPart) int { return b.bytes - a.bytes })
 	small := slices.IndexFunc(parts, func(p oldPart) bool { return p.bytes < archive.PartBytes/2 })
@@ -270,26 +276,27 @@ func worthKeeping(parts []oldPart) []oldPart {
 	return parts
 }
 
-// copyObjects waits for a free slot in d.filling, and then fills the draft and writes its last part.
-func (d *draft) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
+// copyObjects waits for a free slot in d.copySlots, copies the changed objects, and writes the last
+// part.
+func (d *partitionBackup) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
 	if len(keys) == 0 {
 		return nil
 	}
 	select {
-	case d.filling <- struct{}{}:
-		defer func() { <-d.filling }()
+	case d.copySlots <- struct{}{}:
+		defer func() { <-d.copySlots }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if err := d.fill(ctx, keys); err != nil {
+	if err := d.copyChanged(ctx, keys); err != nil {
 		return err
 	}
 	return d.flush(ctx, 1)
 }
 
-// fill adds the keys that are not inherited as they are to new parts. It leaves in keys the
-// hash that each has in the backup, 0 if it is gone.
-func (d *draft) fill(ctx context.Context, keys map[object.Ref]uint64) error {
+// copyChanged writes the keys that are new or have changed to new parts. It updates keys to hold
+// each key's hash in the backup, or 0 if the key no longer exists.
+func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]uint64) error {
 	var agreed, doubtful []object.Ref
 	for ref, hash := range keys {
 		if hash == disputed {
@@ -298,7 +305,7 @@ func (d *draft) fill(ctx context.Context, keys map[object.Ref]uint64) error {
 			agreed = append(agreed, ref)
 		}
 	}
-	err := d.fetch(ctx, agreed, d.oneOwner, func(ref object.Ref, hash uint64) bool {
+	err := d.fetch(ctx, agreed, d.singleOwner, func(ref object.Ref, hash uint64) bool {
 		if hash != keys[ref] {
 			doubtful = append(doubtful, ref)
 		}
@@ -307,32 +314,34 @@ func (d *draft) fill(ctx context.Context, keys map[object.Ref]uint64) error {
 	if err != nil {
 		return err
 	}
-	return d.fetch(ctx, doubtful, (*survey).places, func(ref object.Ref, hash uint64) bool {
+	return d.fetch(ctx, doubtful, (*survey).locate, func(ref object.Ref, hash uint64) bool {
 		keys[ref] = hash
 		return hash != 0 && hash != d.inherited[ref]
 	})
 }
 
-// oneOwner is the place to read an object whose hash is known.
-func (c *creation) oneOwner(v *survey, partition uint32) (places, error) {
-	at, err := v.places(partition)
+// singleOwner selects one owner to read from, preferring this node. One replica is enough for an
+// object whose hash all replicas agree on.
+func (c *backupRun) singleOwner(v *survey, partition uint32) (locations, error) {
+	at, err := v.locate(partition)
 	if err != nil {
 		return at, err
 	}
-	owner := at[keepersRows][0]
-	if self := c.opts.Replica.Self(); slices.Contains(at[keepersRows], self) {
+	owner := at[replicaRows][0]
+	if self := c.opts.Replica.Self(); slices.Contains(at[replicaRows], self) {
 		owner = self
 	}
-	return places{keepersRows: []ring.NodeID{owner}}, nil
+	return locations{replicaRows: []ring.NodeID{owner}}, nil
 }
 
-// fetch reads keys from some places, and adds the objects that take accepts.
-func (d *draft) fetch(ctx context.Context, refs []object.Ref, from func(*survey, uint32) (places, error), take func(ref object.Ref, hash uint64) bool) error {
-	slices.SortFunc(refs, byName)
+// fetch reads refs from the members that from selects, and adds each object for which accept
+// returns true.
+func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from func(*survey, uint32) (locations, error), accept func(ref object.Ref, hash uint64) bool) error {
+	slices.SortFunc(refs, compareRefs)
 	for len(refs) > 0 {
-		var r reading
+		var r readResult
 		err := d.step(ctx, func(v *survey) (err error) {
-			r, err = d.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (places, error) { return from(v, p) })
+			r, err = d.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) { return from(v, p) })
 			return err
 		})
 		if err != nil {
@@ -340,13 +349,13 @@ func (d *draft) fetch(ctx context.Context, refs []object.Ref, from func(*survey,
 		}
 		taken := int64(0)
 		for i, o := range r.objects {
-			if ref := refs[i]; take(ref, o.Hash(ref.Bucket, ref.Key)) {
+			if ref := refs[i]; accept(ref, o.Hash(ref.Bucket, ref.Key)) {
 				d.totals.count(d.builder.Add(ref, o))
 				taken++
 			}
 		}
 		d.update(func(s *client.BackupJob) { s.Keys += taken })
-		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.pacer.payBulk(ctx, r.cost, r.bulk)); err != nil {
+		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}
 		refs = refs[len(r.objects):]
@@ -354,9 +363,9 @@ func (d *draft) fetch(ctx context.Context, refs []object.Ref, from func(*survey,
 	return nil
 }
 
-// flush writes a part, if it has so many bytes.
-func (d *draft) flush(ctx context.Context, least int) error {
-	if d.builder.Bytes() < least {
+// flush writes the buffered objects as a part if they total at least minBytes.
+func (d *partitionBackup) flush(ctx context.Context, minBytes int) error {
+	if d.builder.Bytes() < minBytes {
 		return nil
 	}
 	p, err := d.archive.WritePart(ctx, d.runID, &d.builder)
@@ -364,17 +373,18 @@ func (d *draft) flush(ctx context.Context, least int) error {
 	return err
 }
 
-// stillNeeded returns the old parts without the keys that have other hashes now.
-func (d *draft) stillNeeded(keys map[object.Ref]uint64) (parts []archive.Part) {
+// stillNeeded returns the old parts that still have live keys, after marking the keys that have
+// changed as dead.
+func (d *partitionBackup) stillNeeded(keys map[object.Ref]uint64) (parts []archive.Part) {
 	for _, p := range d.old {
-		p.Dead = slices.Clone(p.Dead) // a checkpoint may be reading it
+		p.Dead = slices.Clone(p.Dead) // A concurrent checkpoint may be reading the original.
 		needed := false
 		for i, it := range p.items {
-			if p.Counts(i) && keys[d.ref(it)] == it.Hash {
+			if p.IsLive(i) && keys[d.ref(it)] == it.Hash {
 				d.totals.count(it)
 				needed = true
 			} else {
-				p.Strike(i)
+				p.MarkDead(i)
 			}
 		}
 		if needed {

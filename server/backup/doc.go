@@ -1,17 +1,17 @@
-// Package backup takes backups of a running cluster, verifies and prunes them, and restores them
-// into any cluster. Each of these is a job of one node, which reads from the members and alone
-// talks to the target. docs/backup.md has the guarantees and the argument for them; package
-// archive has the files.
+// Package backup creates, verifies and prunes backups of a running cluster, and restores them into
+// any cluster. Each operation runs as a job on one node, which reads from the other members and is
+// the only node that accesses the target. docs/backup.md states and justifies the guarantees.
+// Package archive implements the file format.
 //
 // # Invariants
 //
-//  1. The places that may hold a write are read in the order in which it moves: hints at members
-//     that leave, other hints, the rows of those who keep the partition. Former owners come last,
-//     and refuse if they have dropped their copy.
-//  2. Copies of a key are merged only if all were read under one placement stamp.
-//  3. Nothing is concluded about a partition, or written to it, without a quorum.
-//  4. A restore writes under the stamp that it read under, so it undoes no purge; and it writes no
-//     dot of the backup.
-//  5. Neither a key nor a credential leaves package archive.
-//  6. Without a job or a schedule nothing runs, and nothing after [Service.Run] has returned.
+//  1. The locations of a write are read in the order in which the write moves between them:
+//     hints on leaving members, then other hints, then the rows of the partition's replicas.
+//     Former owners are read last, and reject the read if they have dropped their replica.
+//  2. Replicas of a key are merged only if they were all read under the same placement hash.
+//  3. A job needs a quorum to treat a partition as fully read, or to write to it.
+//  4. A restore writes under the placement hash that it read under, so it cannot undo a purge.
+//     It never writes the dots that are stored in the backup.
+//  5. Encryption keys and credentials never leave package archive.
+//  6. No goroutine runs without a job or a schedule, or after [Service.Run] has returned.
 package backup

@@ -21,25 +21,26 @@ import (
 )
 
 const (
-	// workers is how many partitions or parts a job works on at a time.
+	// workers is the number of partitions or parts that a job processes concurrently.
 	workers = 4
 	// savers is how many partitions a backup has in progress. Listing a partition takes several round
 	// trips, which are slow on a busy cluster. At most workers of these partitions copy objects
 	// at a time, which bounds the memory in use.
 	savers = 3 * workers
-	// patience is how long a step is tried, with pauses that grow from firstPause to lastPause.
-	patience              = 5 * time.Minute
-	firstPause, lastPause = 25 * time.Millisecond, 2 * time.Second
-	maxNotes              = 100
+	// retryTimeout is how long a failing step is retried. The delay between attempts grows from
+	// minRetryDelay to maxRetryDelay.
+	retryTimeout                 = 5 * time.Minute
+	minRetryDelay, maxRetryDelay = 25 * time.Millisecond, 2 * time.Second
+	maxNotes                     = 100
 )
 
-// Why a job ends early.
+// The causes for which a job's context is canceled.
 var (
-	errCanceled = errors.New("it was canceled")
+	errCanceled = errors.New("the job was canceled")
 	errStopping = errors.New("the node was stopped")
 )
 
-// job is one request, being carried out or done.
+// job is a running or finished backup request.
 type job struct {
 	*Service
 	request   client.BackupRequest
@@ -48,26 +49,27 @@ type job struct {
 	ended     chan struct{}
 	readBytes atomic.Int64
 
-	statusMu sync.Mutex // guards status, and the end of archive
+	statusMu sync.Mutex // Guards status and the clearing of archive.
 	status   client.BackupJob
 	archive  *archive.Archive // nil once the job has ended
 }
 
-// plan finds out what the request means, given all backups in the target.
+// plan validates the request against all, the backups in the target, and returns the function that
+// executes it.
 func (j *job) plan(all []client.Backup) (work func(context.Context) error, err error) {
 	if j.request.Backup != "" {
-		if _, err := find(all, j.request.Backup); err != nil {
+		if _, err := findBackup(all, j.request.Backup); err != nil {
 			return nil, err
 		}
 	}
 	switch j.request.Kind {
 	case client.JobVerify:
-		some, err := toVerify(all, j.request)
-		return func(ctx context.Context) error { return j.verify(ctx, some) }, err
+		selected, err := selectForVerify(all, j.request)
+		return func(ctx context.Context) error { return j.verify(ctx, selected) }, err
 	case client.JobPrune:
 		return func(ctx context.Context) error { return j.prune(ctx, all) }, nil
 	case client.JobRestore:
-		b, err := toRestore(all, j.request)
+		b, err := selectForRestore(all, j.request)
 		if j.status.Backup = b.ID; err == nil {
 			j.noteChoice(all, b)
 		}
@@ -76,22 +78,23 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 	return j.create, nil
 }
 
-// noteChoice says where a restore of everything falls short of the latest state of every bucket.
+// noteChoice warns the operator if the backup chosen for a full restore does not have the latest
+// data of every bucket.
 func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
 	if len(j.request.Buckets) > 0 || j.request.Backup != "" {
 		return
 	}
 	if len(chosen.Only) > 0 {
-		j.note("This backup has only %s; the target has none of all buckets.", words.List(chosen.Only))
+		j.note("This backup contains only %s. The target has no backup of all buckets.", words.List(chosen.Only))
 	}
 	for _, later := range all[:indexOf(all, chosen.ID)] {
 		if later.State == client.BackupComplete && len(later.Only) > 0 && j.request.At.IsZero() {
-			j.note("There is a later backup of only %s; --bucket restores from that.", words.List(later.Only))
+			j.note("A newer backup contains only %s. Use --bucket to restore from it.", words.List(later.Only))
 		}
 	}
 }
 
-// perform does the work, and records how it ended.
+// perform runs work and records the job's final state.
 func (j *job) perform(ctx context.Context, work func(context.Context) error) {
 	defer close(j.ended)
 	defer j.cancel(nil)
@@ -123,7 +126,7 @@ func (j *job) update(change func(*client.BackupJob)) {
 	change(&j.status)
 }
 
-// report is the job's status now.
+// report returns the job's current status.
 func (j *job) report() client.BackupJob {
 	j.statusMu.Lock()
 	defer j.statusMu.Unlock()
@@ -134,9 +137,9 @@ func (j *job) report() client.BackupJob {
 	return s
 }
 
-func (j *job) running() bool { return j.report().State == client.JobRunning }
+func (j *job) isRunning() bool { return j.report().State == client.JobRunning }
 
-// note tells the operator something, once.
+// note adds a message for the operator to the job's status. Duplicates are dropped.
 func (j *job) note(format string, args ...any) {
 	j.update(func(s *client.BackupJob) {
 		if text := fmt.Sprintf(format, args...); len(s.Notes) < maxNotes && !slices.Contains(s.Notes, text) {
@@ -145,21 +148,22 @@ func (j *job) note(format string, args ...any) {
 	})
 }
 
-// retry repeats a call while the storage or the members make it fail, within the job's patience.
+// retry runs call, and retries it for up to retryTimeout while it fails with a transient storage or
+// member error.
 func (j *job) retry(ctx context.Context, call func() error) error {
 	began := time.Now()
 	for failures := 1; ; failures++ {
-		pause := backoff.Exponential{First: firstPause, Max: lastPause}.Delay(failures)
+		pause := backoff.Exponential{First: minRetryDelay, Max: maxRetryDelay}.Delay(failures)
 		err := call()
-		passing := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
-		if pause == lastPause { // what passes sooner is not worth showing
+		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
+		if pause == maxRetryDelay { // Only report errors that have persisted for several attempts.
 			j.update(func(s *client.BackupJob) {
-				if s.Error = ""; passing {
+				if s.Error = ""; transient {
 					s.Error = err.Error()
 				}
 			})
 		}
-		if !passing || time.Since(began) > patience {
+		if !transient || time.Since(began) > retryTimeout {
 			return err
 		}
 		if sleep.For(ctx, pause) != nil {
@@ -168,7 +172,7 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 	}
 }
 
-// each does n of the job's steps.
+// each runs n steps concurrently, and counts each completed step in the job's progress.
 func (j *job) each(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	return j.eachUpTo(ctx, workers, n, do)
 }
@@ -184,7 +188,8 @@ func (j *job) eachUpTo(ctx context.Context, limit, n int, do func(ctx context.Co
 	})
 }
 
-// concurrently calls do for 0 to n-1, until one fails.
+// concurrently calls do for every index in [0, n), with up to workers calls at a time. It stops at
+// the first error.
 func concurrently(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	return concurrentlyUpTo(ctx, workers, n, do)
 }
@@ -198,7 +203,8 @@ func concurrentlyUpTo(parent context.Context, limit, n int, do func(ctx context.
 	return cmp.Or(g.Wait(), context.Cause(parent))
 }
 
-// changeBuckets also brings this node's map up to date with those of all members that are up.
+// changeBuckets applies change to the bucket registry. As a side effect, it syncs this node's
+// cluster map with all live members.
 func (j *job) changeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -1,6 +1,6 @@
 package backup
 
-// This file verifies and prunes.
+// This file implements the verify and prune jobs.
 
 import (
 	"cmp"
@@ -17,12 +17,13 @@ import (
 	"starling/server/backup/archive"
 )
 
-// badFiles counts the files that a job goes on without.
+// badFiles counts the missing, damaged or unreadable files that a job has skipped.
 type badFiles struct{ n atomic.Int64 }
 
-// count makes a note of an error that is one file's fault, and returns any other.
+// count records err as a note and returns nil if it concerns a single file. It returns any other
+// error unchanged.
 func (b *badFiles) count(j *job, err error) error {
-	if !archive.BadFile(err) {
+	if !archive.IsBadFile(err) {
 		return err
 	}
 	b.n.Add(1)
@@ -37,7 +38,8 @@ func (b *badFiles) err() error {
 	return nil
 }
 
-// verify reads every file of some backups, once.
+// verify reads and checks every file of the given backups. Parts that are shared by several backups
+// are read once.
 func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 	var bad badFiles
 	neededBy := map[string][]string{}
@@ -57,10 +59,10 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 		part := archive.Part{Name: names[i]}
 		entries, err := j.archive.Objects(ctx, part)
 		if errors.Is(err, archive.ErrDamaged) {
-			if j.archive.Condemn(ctx, part) == nil {
-				j.note("Backups from now on do without damaged parts. Once there is one, remove those named here with: starling backup prune TARGET --backup ID")
+			if j.archive.MarkDamaged(ctx, part) == nil {
+				j.note("Future backups will not reuse the damaged parts. After taking a new backup, remove the affected backups with: starling backup prune TARGET --backup ID")
 			} else {
-				j.note("Damaged parts could not be marked: take the next backup with --full.")
+				j.note("The damaged parts could not be marked. Take the next backup with --full.")
 			}
 		}
 		if err != nil {
@@ -71,35 +73,37 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 		for _, e := range entries {
 			size += e.Object.Size()
 		}
-		return j.pacer.pay(ctx, size)
+		return j.limiter.wait(ctx, size)
 	})
 	return cmp.Or(err, bad.err())
 }
 
-// prune removes what is not to be kept of all backups in the target, and frees their space.
+// prune removes the backups in all that the request does not retain, and deletes the parts that are
+// no longer needed.
 func (j *job) prune(ctx context.Context, all []client.Backup) error {
-	// The one that is named goes in any case, so it must not count as kept.
+	// A backup that is named explicitly is always removed, so it must not count toward the retained
+	// backups.
 	var expired []client.Backup
 	if i := indexOf(all, j.request.Backup); i >= 0 {
 		expired = append(expired, all[i])
 		all = slices.Delete(all, i, i+1)
 	}
 	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(j.request.Keep), For: time.Duration(j.request.KeepSeconds) * time.Second, Scheduled: j.scheduled}
-	var pretended []client.Backup
+	var wouldRemove []client.Backup
 	for _, b := range append(expired, keep.Expired(all, j.opts.Now())...) {
 		if j.request.DryRun {
-			pretended = append(pretended, b)
+			wouldRemove = append(wouldRemove, b)
 		} else if err := j.archive.Remove(ctx, b); err != nil {
 			return err
 		}
 		j.update(func(s *client.BackupJob) { s.Pruned = append(s.Pruned, b.ID) })
 	}
-	garbage, err := j.archive.FindGarbage(ctx, pretended...)
+	garbage, err := j.archive.FindGarbage(ctx, wouldRemove...)
 	if err != nil {
 		return err
 	}
 	if garbage.Postponed != "" {
-		j.note("Space is freed by a later prune, because %s.", garbage.Postponed)
+		j.note("Space will be freed by a later prune, because %s.", garbage.Postponed)
 	}
 	if j.request.DryRun {
 		garbage.Files = nil

@@ -1,6 +1,6 @@
 package backup
 
-// This file has what a member does for the node that runs a job.
+// This file implements the RPCs that a member serves for the node that runs a job.
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 	"starling/store/replica"
 )
 
-// Handlers answer the jobs of other members.
+// Handlers returns the RPC handlers that serve the jobs of other members.
 func (s *Service) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		surveyMethod.Handle(s.handleSurvey), rootMethod.Handle(s.handleRoot), keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
@@ -32,7 +32,8 @@ func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err
 		return h, replica.ErrNoView
 	}
 	for p := range uint32(v.Ring().Config().Partitions) {
-		// What cannot be read counts as there, and fails when it is asked for.
+		// Report a partition that cannot be read as present, so that the later request for its data
+		// fails.
 		if hinted, err := s.opts.Replica.HintsIn(p); hinted || err != nil {
 			h.Hints = append(h.Hints, p)
 		}
@@ -40,14 +41,15 @@ func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err
 			h.Rows = append(h.Rows, p)
 		}
 	}
-	// Afterwards, because a member that has begun to leave may have handed its hints on.
+	// Check the epoch last, because a member that started leaving during the scan may already have
+	// handed off its hints.
 	if own := s.opts.Replica.View().Epoch(); own != epoch {
-		return holdings{}, fmt.Errorf("%w: epoch %d, not %d", replica.ErrStaleRing, own, epoch)
+		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d", replica.ErrStaleRing, own, epoch)
 	}
 	return h, nil
 }
 
-// holds reports whether this node keeps a partition, or still has rows of it.
+// holds reports whether this node is a replica of the partition or still stores rows for it.
 func (s *Service) holds(pl ring.Placement) bool {
 	if pl.IsWriter(s.opts.Replica.Self()) {
 		return true
@@ -56,24 +58,26 @@ func (s *Service) holds(pl ring.Placement) bool {
 	return held || err != nil
 }
 
-// The conditions under which hints, rows and hashes are read.
-func forHints(pl ring.Placement, stamp uint64) bool { return pl.Hash == stamp }
+// canReadHints, canReadRows and canReadHashes report whether the placement still allows a request
+// for that kind of data.
+func canReadHints(pl ring.Placement, hash uint64) bool { return pl.Hash == hash }
 
-func (s *Service) forRows(pl ring.Placement, stamp uint64) bool {
-	return pl.Hash == stamp && s.holds(pl)
+func (s *Service) canReadRows(pl ring.Placement, hash uint64) bool {
+	return pl.Hash == hash && s.holds(pl)
 }
 
-func (s *Service) forHashes(pl ring.Placement, layout uint64) bool {
+func (s *Service) canReadHashes(pl ring.Placement, layout uint64) bool {
 	return pl.LayoutHash() == layout && s.holds(pl)
 }
 
-// under runs read, and is [replica.ErrStaleRing] unless all claims hold before and after it.
-func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.PartitionVersion, read func() error) error {
+// withPlacementCheck runs read. It returns [replica.ErrStaleRing] unless valid is true for every
+// partition version both before and after the read.
+func (s *Service) withPlacementCheck(valid func(ring.Placement, uint64) bool, versions []ring.PartitionVersion, read func() error) error {
 	check := func() error {
-		for _, c := range claims {
+		for _, c := range versions {
 			if pl, err := s.opts.Replica.Placement(c.Partition); err != nil {
 				return err
-			} else if !holds(pl, c.PlacementHash) {
+			} else if !valid(pl, c.PlacementHash) {
 				return replica.StaleRing(c.Partition)
 			}
 		}
@@ -86,7 +90,7 @@ func (s *Service) under(holds func(ring.Placement, uint64) bool, claims []ring.P
 }
 
 func (s *Service) handleRoot(_ context.Context, layout ring.PartitionVersion) (sum uint64, err error) {
-	err = s.under(s.forHashes, []ring.PartitionVersion{layout}, func() error {
+	err = s.withPlacementCheck(s.canReadHashes, []ring.PartitionVersion{layout}, func() error {
 		root, err := s.opts.Replica.Root(layout.Partition)
 		sum = root.Sum
 		return err
@@ -107,7 +111,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		}
 		return true
 	}
-	err := s.under(s.forHashes, []ring.PartitionVersion{q.Layout}, func() (err error) {
+	err := s.withPlacementCheck(s.canReadHashes, []ring.PartitionVersion{q.Layout}, func() (err error) {
 		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.First, add)
 		return err
 	})
@@ -115,7 +119,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 }
 
 func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
-	err = s.under(forHints, []ring.PartitionVersion{q.Claim}, func() error {
+	err = s.withPlacementCheck(canReadHints, []ring.PartitionVersion{q.Claim}, func() error {
 		for _, t := range s.opts.Replica.HintTotals() {
 			after := object.Ref{Partition: q.Claim.Partition}
 			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
@@ -139,12 +143,12 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 }
 
 func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error) {
-	holds, objects := s.forRows, s.opts.Replica.Objects(q.Refs)
+	valid, objects := s.canReadRows, s.opts.Replica.Objects(q.Refs)
 	if q.Hints {
-		holds, objects = forHints, s.hinted(q.Refs)
+		valid, objects = canReadHints, s.hinted(q.Refs)
 	}
 	page, size := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}, 0
-	err := s.under(holds, q.Claims, func() error {
+	err := s.withPlacementCheck(valid, q.Claims, func() error {
 		for o, err := range objects {
 			page.Objects = append(page.Objects, o)
 			if size += o.Size(); err != nil || size >= s.pageBytes {
@@ -156,7 +160,7 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 	return page, err
 }
 
-// hinted ranges over the merge of each key's hints.
+// hinted returns an iterator that yields, for each key, the merge of all its hints.
 func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
 	return func(yield func(object.Object, error) bool) {
 		for _, ref := range refs {
@@ -173,14 +177,14 @@ func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
 }
 
 func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, err error) {
-	stamps := make(map[uint32]uint64, len(q.Claims))
+	hashes := make(map[uint32]uint64, len(q.Claims))
 	for _, c := range q.Claims {
-		stamps[c.Partition] = c.PlacementHash
+		hashes[c.Partition] = c.PlacementHash
 	}
-	var waits []func() error // all at the end, so that the writes share their syncs
+	var waits []func() error // Wait only at the end, so that the writes share disk syncs.
 	for _, e := range q.Entries {
 		var w object.WriteResult
-		if w, err = s.opts.Replica.Merge(e.Ref, stamps[e.Ref.Partition], e.Object); err != nil {
+		if w, err = s.opts.Replica.Merge(e.Ref, hashes[e.Ref.Partition], e.Object); err != nil {
 			break
 		}
 		waits = append(waits, w.Wait)

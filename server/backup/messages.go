@@ -17,71 +17,75 @@ var (
 	hintsMethod  = rpc.NewMethod(58, "backup_hints", rpc.Bulk, rpc.Message(codeHintsRequest), rpc.Message(codeHintsPage))
 	readMethod   = rpc.NewMethod(59, "backup_read", rpc.Bulk, rpc.Message(codeReadRequest), rpc.Message(codeReadPage)).Checked(checkRead)
 	writeMethod  = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
-	// The request is the ID of a job to cancel, if any; the reply is the node's jobs in JSON.
+	// The request is the ID of a job to cancel, or empty. The response is the node's jobs in JSON.
 	jobsMethod = rpc.NewMethod(61, "backup_jobs", rpc.Interactive, rpc.Message(codeText), rpc.Message(codeText))
 )
 
 const (
-	// pageBytes ends a page of keys or objects, which has one leaf or object at least.
+	// pageBytes is the target size of a page of keys or objects. A page always has at least one
+	// leaf or object.
 	pageBytes = 1 << 20
-	// batchKeys bounds the keys that are read or written at once, and a page of hints.
+	// batchKeys limits the number of keys in one read or write request, and in one page of hints.
 	batchKeys = 1024
-	// maxBuckets bounds those that a request names.
+	// maxBuckets limits the number of buckets in a request.
 	maxBuckets = 1024
-	// fullPressure is a pressure of 1 in messages.
+	// fullPressure is the fixed-point encoding of a pressure of 1.
 	fullPressure = 1024
 )
 
-// holdings answers a survey, whose request is the epoch: the partitions in which a member has
-// hints, and those in which it has rows, ascending.
+// holdings is the response to a survey request. It lists the partitions for which a member stores
+// hints and rows, in ascending order.
 type holdings struct{ Hints, Rows []uint32 }
 
-// keysRequest asks for the keys of the leaves, from First on, whose sums are not the known ones.
+// keysRequest requests the keys of the Merkle leaves, starting at First, whose sums differ from
+// Known.
 type keysRequest struct {
-	// Layout has [ring.Placement.Layout] for a stamp, like the request for a root: no object
-	// travels, and a long listing must outlast the epochs of purges.
+	// Layout carries [ring.Placement.LayoutHash] instead of the placement hash, as the request for
+	// a root does. That is safe because no objects are transferred, and it lets a long listing
+	// survive the epoch changes caused by purges.
 	Layout ring.PartitionVersion
 	Known  [merkle.Leaves]uint64
 	First  uint16
-	// Only are the stored names of the buckets that matter; empty for all.
+	// Only holds the stored names of the buckets to list, or is empty for all buckets.
 	Only []string
 }
 
 type keysPage struct {
 	Leaves []store.LeafHashes
-	// Next is where to go on, [merkle.Leaves] at the end.
+	// Next is the first leaf of the next page, or [merkle.Leaves] after the last page.
 	Next      uint16
 	ReadBytes int
 }
 
-// hintsRequest asks for the keys of a partition's hints, in the order of their targets, behind
-// the one After of Target.
+// hintsRequest requests the keys of a partition's hints, ordered by target node. The listing
+// resumes after the key After of the node Target.
 type hintsRequest struct {
 	Claim  ring.PartitionVersion
 	Target ring.NodeID
 	After  object.Ref
 }
 
-// hintsPage is of one target. It is empty at the end.
+// hintsPage holds hinted keys for a single target node. An empty page ends the listing.
 type hintsPage struct {
 	Target ring.NodeID
 	Refs   []object.Ref
 }
 
-// readRequest asks for the rows of some keys, or for their hints. Claims cover their partitions.
+// readRequest requests the rows or the hints of some keys. Claims holds the versions of their
+// partitions.
 type readRequest struct {
 	Claims []ring.PartitionVersion
 	Refs   []object.Ref
 	Hints  bool
 }
 
-// readPage has the objects of the first of those keys.
+// readPage holds the objects for a prefix of the requested keys.
 type readPage struct {
 	Objects  []object.Object
 	Pressure int
 }
 
-// writeRequest has objects merged, durably.
+// writeRequest makes a member durably merge objects into its store.
 type writeRequest struct {
 	Claims  []ring.PartitionVersion
 	Entries []object.Entry
@@ -110,7 +114,7 @@ func codeKeysPage(c *rpc.Codec, p *keysPage) {
 		rpc.List(c, 2, &l.Keys, math.MaxInt32, func(c *rpc.Codec, d *store.KeyHash) {
 			c.Ref(&d.Ref)
 			if c.Fixed(4, &d.Hash); d.Hash == 0 {
-				c.FailMessage("key without a hash")
+				c.FailMessage("key has no hash")
 			}
 		})
 	})
@@ -120,7 +124,7 @@ func codeKeysPage(c *rpc.Codec, p *keysPage) {
 
 func checkKeys(q keysRequest, p keysPage) error {
 	if p.Next <= q.First {
-		return rpc.Malformed("a page from leaf %d ends before leaf %d", q.First, p.Next)
+		return rpc.Malformed("keys cursor did not advance: first=%d, next=%d", q.First, p.Next)
 	}
 	return nil
 }
@@ -150,7 +154,7 @@ func codeReadPage(c *rpc.Codec, p *readPage) {
 
 func checkRead(q readRequest, p readPage) error {
 	if n := len(p.Objects); n == 0 || n > len(q.Refs) {
-		return rpc.Malformed("%d objects for %d keys", n, len(q.Refs))
+		return rpc.Malformed("received %d objects for %d keys", n, len(q.Refs))
 	}
 	return nil
 }

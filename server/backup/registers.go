@@ -11,41 +11,48 @@ import (
 	"starling/store/object"
 )
 
-// Registers is how a restore reaches linearizable buckets, by their stored names. It may not
-// merge anything into them: the ballots in a backup mean nothing now.
+// Registers gives a restore access to linearizable buckets, identified by their stored names. A
+// restore must not merge objects into these buckets directly, because the ballots in a backup are
+// no longer meaningful.
 type Registers interface {
 	Decide(ctx context.Context, bucket, key string, c register.Change) (register.Outcome, error)
 	// Empty reports whether a bucket of any mode has no keys.
 	Empty(ctx context.Context, bucket string) (bool, error)
-	// EpochAbove makes sure that this node's map has a higher epoch than the one given.
+	// EpochAbove ensures that the epoch of this node's cluster map is greater than epoch.
 	EpochAbove(epoch uint64) error
 }
 
 const (
-	// spareEpochs allows for clocks that differ, and for losses that were accepted.
+	// spareEpochs is a safety margin for clock skew and for epochs consumed by accepted data
+	// losses.
 	spareEpochs = 10_000
-	// highestEpoch leaves most of a ballot's epochs, whatever a manifest says.
-	highestEpoch = 1 << 30
+	// maxRestoreEpoch caps the epoch that a restore can set, so that no manifest can use up most of
+	// a ballot's epoch range.
+	maxRestoreEpoch = 1 << 30
 )
 
-// outnumber makes versions and fencing numbers go on above those of the cluster that the backup
-// came from. Clients still hold its ETags, and what its leases protected remembers its numbers.
-// It may have run until now, with a new epoch every five seconds by default: this allows for one a second.
-func (r *restoration) outnumber() error {
+// advanceEpoch raises the epoch so that new versions and fencing tokens exceed those of the cluster
+// that the backup came from. Clients may still hold that cluster's ETags, and resources protected
+// by its leases remember its fencing tokens.
+//
+// The source cluster may have kept running until now. By default it starts a new epoch every five
+// seconds, and this function allows for one per second.
+func (r *restoreRun) advanceEpoch() error {
 	m := r.manifest
 	if r.request.DryRun || m.Cluster == r.opts.Cluster() || len(m.Registry.Linearizable()) == 0 {
 		return nil
 	}
 	since := max(0, r.opts.Now().Sub(m.Began.Time))
-	return r.opts.Registers.EpochAbove(min(m.Epoch+uint64(since.Seconds())+spareEpochs, highestEpoch))
+	return r.opts.Registers.EpochAbove(min(m.Epoch+uint64(since.Seconds())+spareEpochs, maxRestoreEpoch))
 }
 
-// errUndecided is worth another try, like the lack of a quorum.
-var errUndecided = errors.New("a linearizable key could not be restored")
+// errUndecided is a transient error that is retried like errNoQuorum.
+var errUndecided = errors.New("failed to restore a linearizable key")
 
-// restoreRegister reads a key as a client would, and writes it on the condition that it is
-// unchanged. known says whether its replicas remember a write of it, such as a delete.
-func (r *restoration) restoreRegister(ctx context.Context, ref object.Ref, k savedKey, known bool) (outcome, error) {
+// restoreRegister restores one linearizable key. It reads the key as a client would, and writes it
+// on the condition that it has not changed. known reports whether the key's replicas have a record
+// of any write, such as a delete.
+func (r *restoreRun) restoreRegister(ctx context.Context, ref object.Ref, k savedKey, known bool) (outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	present, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, register.Change{})
@@ -61,12 +68,12 @@ func (r *restoration) restoreRegister(ctx context.Context, ref object.Ref, k sav
 	if result == restored {
 		change.Value = want.Live[0]
 	}
-	_, _ = rand.Read(change.Value.Op[:]) // it never fails
+	_, _ = rand.Read(change.Value.Op[:]) // crypto/rand.Read never fails.
 	switch written, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, change); {
 	case err != nil:
 		return result, fmt.Errorf("%w: %w", errUndecided, err)
 	case written.Refused:
-		return ignored, fmt.Errorf("%w: it keeps changing", errUndecided)
+		return ignored, fmt.Errorf("%w: it is being modified concurrently", errUndecided)
 	}
 	return result, nil
 }

@@ -1,6 +1,6 @@
 package backup
 
-// This file checks requests, and finds the backups that they mean.
+// This file validates requests and selects the backups that they refer to.
 
 import (
 	"errors"
@@ -11,46 +11,57 @@ import (
 	"starling/store/bucket"
 )
 
-// Why a request is refused, wrapped with what to do. Nothing has happened then. A target that is
-// not allowed is archive.ErrNotAllowed.
+// The reasons for rejecting a request, for use with errors.Is. A rejected request has no effect. A
+// target that is not allowed causes archive.ErrNotAllowed instead.
 var (
 	ErrInvalid  = errors.New("backup: invalid request")
 	ErrNotFound = errors.New("backup: not found")
-	// ErrTarget: the storage, the key or the credentials do not work.
-	ErrTarget = errors.New("backup: the target cannot be used")
+	// ErrTarget indicates a problem with the storage, the encryption key or the credentials.
+	ErrTarget = errors.New("backup: target cannot be used")
 )
 
-func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, args...))
+// requestError matches one of the sentinel errors without repeating its text in the message.
+type requestError struct {
+	kind error
+	text string
 }
 
-// check refuses what is wrong with a request whatever the target holds.
-func check(r client.BackupRequest) error {
+func (e *requestError) Error() string { return e.text }
+func (e *requestError) Unwrap() error { return e.kind }
+
+func reject(kind error, format string, args ...any) error {
+	return &requestError{kind, fmt.Sprintf(format, args...)}
+}
+
+func invalid(format string, args ...any) error { return reject(ErrInvalid, format, args...) }
+
+// validateRequest performs the checks that do not depend on the contents of the target.
+func validateRequest(r client.BackupRequest) error {
 	create, prune, restore := r.Kind == client.JobCreate, r.Kind == client.JobPrune, r.Kind == client.JobRestore
 	switch {
 	case !create && !prune && !restore && r.Kind != client.JobVerify:
-		return invalid("the kind must be create, verify, prune or restore")
+		return invalid("kind must be create, verify, prune or restore")
 	case r.Full && !create:
-		return invalid("full is for create")
+		return invalid("full applies only to create")
 	case (r.Undelete || r.Overwrite || r.Rewind || !r.At.IsZero()) && !restore:
-		return invalid("at, undelete, overwrite and rewind are for restore")
+		return invalid("at, undelete, overwrite and rewind apply only to restore")
 	case (r.Keep != 0 || r.KeepSeconds != 0) && !prune:
-		return invalid("keep and keep_seconds are for prune")
+		return invalid("keep and keep_seconds apply only to prune")
 	case r.DryRun && !prune && !restore:
-		return invalid("dry_run is for prune and restore")
+		return invalid("dry_run applies only to prune and restore")
 	case len(r.Buckets) > 0 && !create && !restore, len(r.Buckets) > maxBuckets:
-		return invalid("buckets, %d at most, are for create and restore", maxBuckets)
+		return invalid("buckets applies only to create and restore, and is limited to %d entries", maxBuckets)
 	case r.Backup != "" && !r.At.IsZero():
-		return invalid("give a backup or a time, not both")
+		return invalid("specify either a backup ID or a time, not both")
 	}
 	sources, destinations := map[string]bool{}, map[string]bool{}
 	for _, name := range r.Buckets {
-		from, to := renaming(name)
+		from, to := parseRename(name)
 		switch {
 		case !bucket.ValidName(from) || !bucket.ValidName(to) || create && name != from:
-			return invalid("%q is no bucket: 1 to %d of A-Z a-z 0-9 . _ - are allowed, and NAME=NEW in a restore", name, bucket.MaxNameBytes)
+			return invalid("invalid bucket name %q; use 1 to %d characters from A-Z a-z 0-9 . _ - or, for a restore, NAME=NEW", name, bucket.MaxNameBytes)
 		case sources[from] || destinations[to]:
-			return invalid("%s names a bucket for the second time", name)
+			return invalid("%s repeats a bucket that is already listed", name)
 		}
 		sources[from], destinations[to] = true, true
 	}
@@ -61,56 +72,58 @@ func indexOf(all []client.Backup, id string) int {
 	return slices.IndexFunc(all, func(b client.Backup) bool { return b.ID == id })
 }
 
-// find is the backup with an ID.
-func find(all []client.Backup, id string) (client.Backup, error) {
+// findBackup returns the backup with the given ID, or ErrNotFound.
+func findBackup(all []client.Backup, id string) (client.Backup, error) {
 	if i := indexOf(all, id); i >= 0 {
 		return all[i], nil
 	}
-	return client.Backup{}, fmt.Errorf("%w: this node sees no backup %q in the target; starling backup ls lists those that it does", ErrNotFound, id)
+	return client.Backup{}, reject(ErrNotFound, "backup %q was not found in the target; list backups with starling backup ls", id)
 }
 
-// toVerify picks the backups that a request means.
-func toVerify(all []client.Backup, r client.BackupRequest) ([]client.Backup, error) {
+// selectForVerify returns the backups that a verify request refers to.
+func selectForVerify(all []client.Backup, r client.BackupRequest) ([]client.Backup, error) {
 	all = slices.DeleteFunc(all, func(b client.Backup) bool {
 		return b.State == client.BackupUnfinished || r.Backup != "" && b.ID != r.Backup
 	})
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%w: there is no finished backup to verify", ErrNotFound)
+		return nil, reject(ErrNotFound, "there is no finished backup to verify")
 	}
 	return all, nil
 }
 
-// toRestore picks the backup that a request means of all, the latest first.
-func toRestore(all []client.Backup, r client.BackupRequest) (b client.Backup, err error) {
+// selectForRestore returns the backup that a restore request refers to. all must be sorted newest
+// first.
+func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Backup, err error) {
 	if r.Backup != "" {
-		b, err = find(all, r.Backup)
+		b, err = findBackup(all, r.Backup)
 	} else {
-		b, err = latest(all, r)
+		b, err = latestBackup(all, r)
 	}
 	switch {
 	case err != nil:
 		return b, err
 	case b.State == client.BackupUnfinished:
-		return b, invalid("the backup %s is unfinished", b.ID)
+		return b, invalid("backup %s is unfinished", b.ID)
 	case b.State == client.BackupUnreadable:
-		return b, fmt.Errorf("%w: %s; or name another backup by its ID", ErrTarget, b.Error)
+		return b, reject(ErrTarget, "%s; to restore a different backup, specify its ID", b.Error)
 	}
 	for _, name := range r.Buckets {
-		if from, _ := renaming(name); !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
-			return b, fmt.Errorf("%w: the backup %s has no bucket %s; starling backup show lists those that it has", ErrNotFound, b.ID, from)
+		if from, _ := parseRename(name); !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
+			return b, reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show", b.ID, from)
 		}
 	}
 	return b, nil
 }
 
-// latest is the last backup that was finished in time, and was to have the request's buckets. It
-// does not pass over one that is unreadable, nor choose between clusters: the latest backup may
-// well be that of the empty cluster which is about to be filled.
-func latest(all []client.Backup, r client.BackupRequest) (client.Backup, error) {
+// latestBackup returns the newest backup that finished by r.At and whose scope includes the
+// requested buckets. It does not skip unreadable backups. It also does not choose between backups
+// of different clusters, because the newest may be a backup of the empty cluster that is about to
+// be restored into.
+func latestBackup(all []client.Backup, r client.BackupRequest) (client.Backup, error) {
 	partial := func(b client.Backup) bool { return len(b.Only) > 0 }
 	all = slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool {
 		lacks := func(name string) bool {
-			from, _ := renaming(name)
+			from, _ := parseRename(name)
 			return partial(b) && !slices.Contains(b.Only, from)
 		}
 		return b.State == client.BackupUnfinished || !r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
@@ -119,10 +132,10 @@ func latest(all []client.Backup, r client.BackupRequest) (client.Backup, error) 
 		all = whole
 	}
 	if len(all) == 0 {
-		return client.Backup{}, fmt.Errorf("%w: no complete backup in the target fits; starling backup ls lists them", ErrNotFound)
+		return client.Backup{}, reject(ErrNotFound, "no complete backup in the target matches the request; list backups with starling backup ls")
 	}
 	if own := all[0].Cluster; own != "" && slices.ContainsFunc(all, func(b client.Backup) bool { return b.Cluster != "" && b.Cluster != own }) {
-		return client.Backup{}, invalid("the target has backups of several clusters: name one by its ID")
+		return client.Backup{}, invalid("the target contains backups of several clusters; specify a backup ID")
 	}
 	return all[0], nil
 }

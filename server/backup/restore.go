@@ -19,14 +19,14 @@ import (
 	"starling/store/object"
 )
 
-// restoration is a restore under way.
-type restoration struct {
+// restoreRun holds the state of a restore job.
+type restoreRun struct {
 	*cluster
 	manifest *archive.Manifest
 	restorer datatype.Restorer
-	// into has the buckets that are written to, by the stored names in the backup.
+	// into maps the stored name of each bucket in the backup to its destination bucket.
 	into map[string]*bucket.Record
-	// used has the buckets that are not declared but hold keys, and so count as declared.
+	// used is true for undeclared buckets that hold keys. The restore treats them as declared.
 	used map[string]bool
 }
 
@@ -35,28 +35,28 @@ func (j *job) restore(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	r := &restoration{cluster: newCluster(j), manifest: m, restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()}}
-	_, _ = rand.Read(r.restorer.Salt[:]) // it never fails
+	r := &restoreRun{cluster: newCluster(j), manifest: m, restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()}}
+	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.
 	if m.Cluster == j.opts.Cluster() {
 		r.restorer.EarliestMS = r.restorer.NowMS
 	}
 	if err := r.findUsed(ctx); err != nil {
 		return err
 	}
-	if err := r.outnumber(); err != nil {
+	if err := r.advanceEpoch(); err != nil {
 		return err
 	}
-	if _, err := j.changeBuckets(ctx, r.declare); err != nil { // which also spreads the epoch
+	if _, err := j.changeBuckets(ctx, r.declare); err != nil { // This also propagates the new epoch.
 		return err
 	}
-	defer r.noteMissed("Anti-entropy brings them up to date.")
+	defer r.noteMissed("Anti-entropy will bring them up to date.")
 	parts := m.Parts()
 	j.update(func(s *client.BackupJob) {
 		if s.Total = len(parts); j.request.Rewind {
 			s.Total += j.partitions()
 		}
 	})
-	// What can be read is restored, whatever else is damaged.
+	// Restore all readable parts, even if others are damaged.
 	var bad badFiles
 	err = j.each(ctx, len(parts), func(ctx context.Context, i int) error { return bad.count(j, r.restorePart(ctx, parts[i])) })
 	if err = cmp.Or(err, bad.err()); err != nil || !j.request.Rewind {
@@ -65,8 +65,9 @@ func (j *job) restore(ctx context.Context, id string) error {
 	return r.deleteOthers(ctx)
 }
 
-// renaming splits NAME=NEW, or NAME.
-func renaming(s string) (from, to string) {
+// parseRename parses a bucket argument of the form NAME=NEW or NAME. In the second case, to equals
+// from.
+func parseRename(s string) (from, to string) {
 	from, to, renamed := strings.Cut(s, "=")
 	if !renamed {
 		to = from
@@ -74,14 +75,15 @@ func renaming(s string) (from, to string) {
 	return from, to
 }
 
-// chosen lists the buckets to restore, as NAME or NAME=NEW, and those that are left out.
-func (r *restoration) chosen(known bucket.Registry) (names, dropped []string) {
+// selectBuckets returns the buckets to restore, as NAME or NAME=NEW, and the buckets that are
+// skipped because they have been dropped.
+func (r *restoreRun) selectBuckets(known bucket.Registry) (names, dropped []string) {
 	if len(r.request.Buckets) > 0 {
 		return r.request.Buckets, nil
 	}
 	for _, b := range r.manifest.Buckets {
 		gone := known.IsDropped(r.manifest.Registry.Find(b.Name).StoredName())
-		if here := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // whose incarnations are others
+		if here := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // Incarnations from another cluster are not comparable.
 			gone = here.Incarnation > 0 && !here.Declared
 		}
 		if gone && !r.undeletes() {
@@ -93,50 +95,52 @@ func (r *restoration) chosen(known bucket.Registry) (names, dropped []string) {
 	return names, dropped
 }
 
-// findUsed looks for keys in the undeclared buckets that would get other properties.
-func (r *restoration) findUsed(ctx context.Context) error {
+// findUsed fills r.used by checking for keys in the undeclared buckets whose properties the restore
+// would change.
+func (r *restoreRun) findUsed(ctx context.Context) error {
 	known, err := r.changeBuckets(ctx, unchanged)
 	if err != nil {
 		return err
 	}
 	r.used = map[string]bool{}
-	names, _ := r.chosen(known)
+	names, _ := r.selectBuckets(known)
 	for _, name := range names {
-		from, to := renaming(name)
+		from, to := parseRename(name)
 		if r.manifest.Registry.Find(from).Properties == (bucket.Properties{}) || known.Find(to).Declared {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).StoredName())
 		if cancel(); err != nil {
-			return fmt.Errorf("looking for keys in the bucket %s: %w", to, err)
+			return fmt.Errorf("check whether bucket %s is empty: %w", to, err)
 		}
 		r.used[to] = !empty
 	}
 	return nil
 }
 
-// declare decides where each bucket goes, and returns the registry with their properties.
-func (r *restoration) declare(known bucket.Registry) (g bucket.Registry, err error) {
-	names, dropped := r.chosen(known)
+// declare chooses the destination of each bucket, and returns the registry updated with the
+// restored properties.
+func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err error) {
+	names, dropped := r.selectBuckets(known)
 	for _, name := range dropped {
-		r.note("The bucket %s was dropped since, and is left out: name it to restore it.", name)
+		r.note("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.", name)
 	}
 	g, r.into = known, map[string]*bucket.Record{}
 	for _, name := range names {
-		from, to := renaming(name)
+		from, to := parseRename(name)
 		saved, present := r.manifest.Registry.Find(from), g.Find(to)
-		want := within(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
+		want := clampQuorums(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
 		switch inUse := present.Declared || r.used[to]; {
 		case inUse && present.Properties.Mode != want.Mode:
-			return nil, fmt.Errorf("the bucket %s has conflicts=%s, and %s in the backup has %s: drop it, or restore under another name; nothing was changed",
+			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; drop the bucket or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Properties == want && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:
-			r.note("The bucket %s keeps its properties, which are not those in the backup.", to)
+			r.note("Bucket %s keeps its current properties, which differ from those in the backup.", to)
 		default:
 			if want != saved.Properties {
-				r.note("The quorums of the bucket %s are lowered to this cluster's number of replicas.", to)
+				r.note("The quorums of bucket %s were lowered to this cluster's replication factor.", to)
 			}
 			if g, err = g.With(g.Declare(to, want, r.opts.Replica.Self())); err != nil {
 				return nil, err
@@ -150,8 +154,8 @@ func (r *restoration) declare(known bucket.Registry) (g bucket.Registry, err err
 	return g, nil
 }
 
-// within is p with quorums that so many replicas can meet.
-func within(p bucket.Properties, replicas int) bucket.Properties {
+// clampQuorums returns p with its quorums lowered to at most the given number of replicas.
+func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
 	p.R, p.W = min(p.R, uint32(replicas)), min(p.W, uint32(replicas))
 	if slices.Index([]string{"one", "two", "three"}, p.Level) >= replicas {
 		p.Level = "all"
@@ -159,34 +163,36 @@ func within(p bucket.Properties, replicas int) bucket.Properties {
 	return p
 }
 
-func (r *restoration) undeletes() bool { return r.request.Undelete || r.request.Rewind }
+func (r *restoreRun) undeletes() bool { return r.request.Undelete || r.request.Rewind }
 
-// stored is the name that a bucket's objects have now. It changes without a drop when the cluster
-// forgets an earlier one, which it does only while the bucket is empty.
-func (r *restoration) stored(b *bucket.Record) (string, error) {
+// storedName returns the current stored name of bucket b, or an error if b was dropped. The stored
+// name can also change without a drop, when the cluster purges the record of an earlier drop. That
+// happens only while the bucket is empty.
+func (r *restoreRun) storedName(b *bucket.Record) (string, error) {
 	now := r.opts.Replica.Buckets().Find(b.Name)
 	if now.Incarnation > b.Incarnation || b.Declared && !now.Declared && !r.request.DryRun {
-		return "", fmt.Errorf("the bucket %s was dropped during the restore", b.Name)
+		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
 	}
 	return now.StoredName(), nil
 }
 
-// savedKey is a key to restore. Its object is absent if the backup does not have it.
+// savedKey is a key to restore. Its object is absent if the key is not in the backup.
 type savedKey struct {
 	into   *bucket.Record
 	key    string
 	object object.Object
 }
 
-func (r *restoration) restorePart(ctx context.Context, p archive.Part) error {
-	if len(r.into) < len(r.manifest.Buckets) { // the index may spare the download
+func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
+	// Check the index first, to avoid downloading a part that has none of the selected buckets.
+	if len(r.into) < len(r.manifest.Buckets) {
 		items, err := r.archive.Index(ctx, p)
 		if !slices.ContainsFunc(items, func(it archive.Item) bool { return r.into[it.Bucket] != nil }) {
 			return err
 		}
 	}
 	entries, err := r.archive.Objects(ctx, p)
-	if err := cmp.Or(err, r.pacer.pay(ctx, p.FileBytes)); err != nil {
+	if err := cmp.Or(err, r.limiter.wait(ctx, p.FileBytes)); err != nil {
 		return err
 	}
 	var keys []savedKey
@@ -198,11 +204,11 @@ func (r *restoration) restorePart(ctx context.Context, p archive.Part) error {
 	return r.restoreKeys(ctx, keys)
 }
 
-// outcome is what a restore does with a key.
+// outcome is the action that a restore takes for one key.
 type outcome int
 
 const (
-	ignored outcome = iota // neither has a value, or the backup has none to give
+	ignored outcome = iota // The backup has no live value for the key, and nothing is deleted.
 	equal
 	kept
 	leftDeleted
@@ -210,8 +216,9 @@ const (
 	deleted
 )
 
-// decide is the table in docs/backup.md. known says whether the cluster has anything of the key.
-func (r *restoration) decide(want, have datatype.View, known bool) outcome {
+// decide implements the decision table in docs/backup.md. known reports whether the cluster has any
+// record of the key.
+func (r *restoreRun) decide(want, have datatype.View, known bool) outcome {
 	switch {
 	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind:
 		return deleted
@@ -229,8 +236,9 @@ func (r *restoration) decide(want, have datatype.View, known bool) outcome {
 	return restored
 }
 
-func (r *restoration) restoreKeys(ctx context.Context, keys []savedKey) error {
-	// A key that a failed attempt has written looks equal to the next, so the highest outcome counts.
+func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
+	// A key that was written by a failed attempt appears as equal on the retry, so keep the highest
+	// outcome of all attempts.
 	outcomes := make([]outcome, len(keys))
 	for done := 0; done < len(keys); {
 		var n, cost int
@@ -238,7 +246,7 @@ func (r *restoration) restoreKeys(ctx context.Context, keys []savedKey) error {
 			n, cost, err = r.restoreBatch(ctx, v, keys[done:min(len(keys), done+batchKeys)], outcomes[done:])
 			return err
 		})
-		if err := cmp.Or(err, r.pacer.pay(ctx, cost)); err != nil {
+		if err := cmp.Or(err, r.limiter.wait(ctx, cost)); err != nil {
 			return err
 		}
 		done += n
@@ -252,17 +260,18 @@ func (r *restoration) restoreKeys(ctx context.Context, keys []savedKey) error {
 	return nil
 }
 
-// restoreBatch reads, decides and writes the first n of some keys, all under one survey's stamps.
-func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
+// restoreBatch restores the first n of keys. All reads and writes use the placement hashes of the
+// survey v.
+func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
 	refs := make([]object.Ref, len(keys))
 	for i, k := range keys {
-		stored, err := r.stored(k.into)
+		stored, err := r.storedName(k.into)
 		if err != nil {
 			return 0, 0, err
 		}
 		refs[i] = object.Ref{Partition: uint32(ring.Partition(stored, k.key, r.partitions())), Bucket: stored, Key: k.key}
 	}
-	present, err := r.read(ctx, v, refs, v.places)
+	present, err := r.read(ctx, v, refs, v.locate)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -280,8 +289,9 @@ func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedK
 				return 0, 0, err
 			}
 		}
-		// An earlier attempt may have reached fewer replicas than a quorum.
-		if (outcome >= restored || present.uneven[i]) && !r.request.DryRun {
+		// Also write divergent keys, because an earlier attempt may have reached fewer replicas
+		// than a quorum.
+		if (outcome >= restored || present.divergent[i]) && !r.request.DryRun {
 			writes = append(writes, object.Entry{Ref: refs[i], Object: o})
 		}
 	}
@@ -297,41 +307,43 @@ func (r *restoration) restoreBatch(ctx context.Context, v *survey, keys []savedK
 	return len(present.objects), present.cost + cost, err
 }
 
-// write gives objects to all their replicas that take part, which must be a quorum.
-func (r *restoration) write(ctx context.Context, v *survey, entries []object.Entry) (cost int, err error) {
+// write sends each entry to all of its available replicas. It fails unless they form a quorum.
+func (r *restoreRun) write(ctx context.Context, v *survey, entries []object.Entry) (cost int, err error) {
 	requests := map[ring.NodeID]writeRequest{}
 	for _, e := range entries {
 		pl := v.view.Placement(int(e.Ref.Partition))
 		replicas := pl.AppendWriters(nil)
-		if err := v.require(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.ExtraAcks()); err != nil {
+		if err := v.requireAvailable(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.ExtraAcks()); err != nil {
 			return 0, err
 		}
 		for _, id := range replicas {
 			if q := requests[id]; v.missed[id] == nil {
-				requests[id] = writeRequest{v.claim(q.Claims, e.Ref), append(q.Entries, e)}
+				requests[id] = writeRequest{v.appendVersion(q.Claims, e.Ref), append(q.Entries, e)}
 				cost += keyCost + e.Object.Size()
 			}
 		}
 	}
-	_, errs := askAll(ctx, r.Service, writeMethod, slices.Collect(maps.Keys(requests)), func(id ring.NodeID) writeRequest { return requests[id] })
+	_, errs := callMembers(ctx, r.Service, writeMethod, slices.Collect(maps.Keys(requests)), func(id ring.NodeID) writeRequest { return requests[id] })
 	return cost, cmp.Or(errs...)
 }
 
-// namesAtOnce is about how many of the backup's names a rewind holds in memory, 8 bytes each.
-const namesAtOnce = 16 << 20
+// maxNamesInMemory is the approximate number of key hashes, of 8 bytes each, that a rewind holds in
+// memory at once.
+const maxNamesInMemory = 16 << 20
 
-// deleteOthers deletes the keys of the restored buckets that the backup does not have. Its
-// partitions need not be the cluster's, so all its indexes are read for each range of these.
-func (r *restoration) deleteOthers(ctx context.Context) error {
+// deleteOthers deletes the keys of the restored buckets that are not in the backup. It processes
+// the cluster's partitions in ranges. The backup may be partitioned differently, so all of its
+// indexes are read for each range.
+func (r *restoreRun) deleteOthers(ctx context.Context) error {
 	byStored, storedAs := map[string]*bucket.Record{}, map[string]string{}
 	for saved, b := range r.into {
-		stored, err := r.stored(b)
+		stored, err := r.storedName(b)
 		if err != nil {
 			return err
 		}
 		byStored[stored], storedAs[saved] = b, stored
 	}
-	width := max(1, r.partitions()/int(1+r.manifest.Keys/namesAtOnce))
+	width := max(1, r.partitions()/int(1+r.manifest.Keys/maxNamesInMemory))
 	for first := 0; first < r.partitions(); first += width {
 		names, err := r.savedNames(ctx, storedAs, first, first+width)
 		if err != nil {
@@ -357,9 +369,9 @@ func (r *restoration) deleteOthers(ctx context.Context) error {
 	return nil
 }
 
-// savedNames are the sorted hashes of the names that the backup's keys have in a range of the
-// cluster's partitions.
-func (r *restoration) savedNames(ctx context.Context, storedAs map[string]string, first, end int) (names []uint64, err error) {
+// savedNames returns the sorted hashes of the backup's keys that fall into the cluster's partitions
+// [first, end).
+func (r *restoreRun) savedNames(ctx context.Context, storedAs map[string]string, first, end int) (names []uint64, err error) {
 	var mu sync.Mutex
 	parts := r.manifest.Parts()
 	err = concurrently(ctx, len(parts), func(ctx context.Context, n int) error {
@@ -368,7 +380,7 @@ func (r *restoration) savedNames(ctx context.Context, storedAs map[string]string
 		defer mu.Unlock()
 		for i, it := range items {
 			stored, restored := storedAs[it.Bucket]
-			if p := ring.Partition(stored, it.Key, r.partitions()); restored && parts[n].Counts(i) && first <= p && p < end {
+			if p := ring.Partition(stored, it.Key, r.partitions()); restored && parts[n].IsLive(i) && first <= p && p < end {
 				names = append(names, ring.Hash(stored, it.Key))
 			}
 		}

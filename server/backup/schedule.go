@@ -15,78 +15,85 @@ import (
 	"starling/server/backup/archive"
 )
 
-// Schedule has the whole cluster backed up to the first target, once in each period Every; never
-// if that is 0. The latest Keep of these backups stay, and those that are younger than KeepFor.
+// Schedule configures periodic backups of the whole cluster to the first target. One backup is
+// taken in each period of length Every, and 0 disables the schedule. The latest Keep scheduled
+// backups are retained, along with all that are younger than KeepFor.
 type Schedule struct {
 	Every   time.Duration
 	Keep    int
 	KeepFor time.Duration
 }
 
-// Health is what a node knows of the schedule.
+// Health is the status of the backup schedule on one node.
 type Health struct {
-	// Last is when the latest complete backup of the whole cluster began; zero if none is known.
+	// Last is the start time of the latest complete backup of the whole cluster, or zero if none is
+	// known.
 	Last time.Time
-	// Err is why this node cannot do its part.
+	// Err is the error that prevents this node from taking scheduled backups, if any.
 	Err error
 }
 
-// Health is as of the node's last look at the target.
+// Health returns the status of the schedule as of the node's last poll of the target.
 func (s *Service) Health() Health { return *s.health.Load() }
 
 const (
-	// A node looks at the target looksPerPeriod times in a period, and at least every longestLook.
-	looksPerPeriod = 10
-	longestLook    = time.Minute
-	// looksPerTurn is how many looks a member has to begin a backup before it is the next one's turn.
-	looksPerTurn = 2
-	// silentFor is when a run counts as dead although its node is up.
-	silentFor = 6 * checkpointEvery
-	// maxAhead is how far in the future a backup may have begun, and still count.
+	// A node polls the target pollsPerPeriod times per period, and at least every maxPollInterval.
+	pollsPerPeriod  = 10
+	maxPollInterval = time.Minute
+	// pollsPerTurn is the number of polls that a member has to start a due backup before the next
+	// member takes over.
+	pollsPerTurn = 2
+	// runStaleAfter is how long a run may go without a checkpoint before it counts as dead, even if
+	// its node is up.
+	runStaleAfter = 6 * checkpointInterval
+	// maxAhead is how far in the future a backup's start time may be before the backup is ignored.
 	maxAhead = time.Minute
 )
 
-// sight is what a look at the target shows.
-type sight struct {
+// targetState is the result of polling the target.
+type targetState struct {
 	last    time.Time
 	running bool
-	// live are the members that are up, and unmarked the names of those without a mark.
+	// live lists the members that are up. unmarked names the live members that have no marker file
+	// in the target.
 	live     []ring.NodeID
 	unmarked []string
 }
 
-// scheduler is what a node remembers from one look to the next.
+// scheduler holds the state that a node keeps between polls of the target.
 type scheduler struct {
 	*Service
-	seen sight
-	// waited counts the looks at which a backup was due and nobody was at it.
+	seen targetState
+	// waited counts the polls at which a backup was due but not running.
 	waited int
-	// failure is that of this node's last attempt, until a backup that began after failedAt is complete.
+	// failure is the error of this node's last attempt. It is cleared when a backup that started
+	// after failedAt completes.
 	failure  error
 	failedAt time.Time
 }
 
-func (s *Service) keepSchedule(ctx context.Context) {
+func (s *Service) runSchedule(ctx context.Context) {
 	for k := (scheduler{Service: s}); ; {
-		err := k.turn(ctx)
+		err := k.tick(ctx)
 		s.health.Store(&Health{Last: k.seen.last, Err: cmp.Or(err, k.failure)})
-		if sleep.For(ctx, min(s.opts.Schedule.Every/looksPerPeriod, longestLook)) != nil {
+		if sleep.For(ctx, min(s.opts.Schedule.Every/pollsPerPeriod, maxPollInterval)) != nil {
 			return
 		}
 	}
 }
 
-// turn looks at the target, and takes a backup if it is this node's turn. Its error is what is
-// wrong with the target.
-func (k *scheduler) turn(ctx context.Context) error {
-	now, err := k.look(ctx)
+// tick polls the target, and takes a backup if one is due and it is this node's turn. The returned
+// error describes a problem with the target.
+func (k *scheduler) tick(ctx context.Context) error {
+	now, err := k.poll(ctx)
 	if err != nil {
 		return err
 	}
-	// A member that has just started may not have left its mark yet.
-	apart := slices.DeleteFunc(slices.Clone(now.unmarked), func(name string) bool { return !slices.Contains(k.seen.unmarked, name) })
-	if len(apart) > 0 {
-		err = fmt.Errorf("%s is not shared with %s", k.opts.Archive.Targets[0], words.List(apart))
+	// A member that has just started may not have written its marker yet, so report only members
+	// that were also unmarked at the previous poll.
+	notSharing := slices.DeleteFunc(slices.Clone(now.unmarked), func(name string) bool { return !slices.Contains(k.seen.unmarked, name) })
+	if len(notSharing) > 0 {
+		err = fmt.Errorf("%s is not shared with %s", k.opts.Archive.Targets[0], words.List(notSharing))
 	}
 	if k.seen = now; now.last.After(k.failedAt) {
 		k.failure = nil
@@ -95,19 +102,19 @@ func (k *scheduler) turn(ctx context.Context) error {
 	case !now.last.Before(k.opts.Now().Truncate(k.opts.Schedule.Every)):
 		k.waited = 0
 	case now.running || 2*len(now.unmarked) >= len(now.live):
-	case k.waited < looksPerTurn*slices.Index(now.live, k.opts.Replica.Self()):
+	case k.waited < pollsPerTurn*slices.Index(now.live, k.opts.Replica.Self()):
 		k.waited++
 	default:
 		k.health.Store(&Health{Last: now.last, Err: cmp.Or(err, k.failure)})
 		k.waited, k.failure = 0, k.backUp(ctx)
 		if k.failedAt = k.opts.Now(); k.failure != nil {
-			k.waited = -2 * looksPerTurn // so that others get their turn
+			k.waited = -2 * pollsPerTurn // Back off, so that other members get a turn.
 		}
 	}
 	return err
 }
 
-func (k *scheduler) look(ctx context.Context) (s sight, err error) {
+func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
 	defer cancel()
 	a, err := archive.Open(k.opts.Archive, k.opts.Archive.Targets[0])
@@ -136,14 +143,14 @@ func (k *scheduler) look(ctx context.Context) (s sight, err error) {
 		case b.State == client.BackupComplete:
 			s.last = b.Began.Time
 			return s, nil
-		case b.Error == "" && up[b.Node] && now.Sub(b.Updated.Time) < silentFor:
+		case b.Error == "" && up[b.Node] && now.Sub(b.Updated.Time) < runStaleAfter:
 			s.running = true
 		}
 	}
 	return s, nil
 }
 
-// backUp takes a backup, and prunes once it is complete.
+// backUp takes a backup and, if it succeeds, prunes expired backups.
 func (k *scheduler) backUp(ctx context.Context) error {
 	target, s := k.opts.Archive.Targets[0], k.opts.Schedule
 	for _, r := range []client.BackupRequest{

@@ -22,24 +22,24 @@ import (
 	"starling/store/replica"
 )
 
-// Membership is what jobs need of gossip.
+// Membership is the part of the gossip layer that jobs use.
 type Membership interface {
 	Alive(ring.NodeID) bool
-	// Refresh exchanges maps with a member, and routes by the result.
+	// Refresh exchanges cluster maps with a member and updates this node's routing.
 	Refresh(context.Context, ring.NodeID) error
 }
 
-// Buckets changes what the cluster knows of buckets, after an exchange of maps with all members.
+// Buckets changes the cluster's bucket registry, after exchanging cluster maps with all members.
 type Buckets interface {
 	ChangeBuckets(context.Context, func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
 }
 
-// Options are those of a [Service]. All are required but Archive and Schedule.
+// Options configures a [Service]. All fields are required except Archive and Schedule.
 type Options struct {
 	Archive  archive.Config
 	Schedule Schedule
-	// BytesPerSecond is the pace of all jobs together while no client is served. Pressure is how
-	// busy this node is with clients, from 0 to 1.
+	// BytesPerSecond limits the combined rate of all jobs while no clients are active. Pressure
+	// returns this node's client load, from 0 to 1.
 	BytesPerSecond int64
 	Pressure       func() float64
 
@@ -50,7 +50,7 @@ type Options struct {
 	Registers  Registers
 	// Available returns an error while some member's release cannot take part in a backup or a restore.
 	Available func() error
-	// Cluster is the ID of the cluster, once Run is called.
+	// Cluster returns the cluster ID. It must be valid once Run is called.
 	Cluster  func() string
 	PeerName func(ring.NodeID) string
 	Now      func() time.Time
@@ -60,39 +60,40 @@ type Options struct {
 }
 
 const (
-	// A node runs maxRunning jobs at a time, and remembers maxJobs.
+	// A node runs at most maxRunning jobs at a time, and keeps the status of at most maxJobs.
 	maxRunning, maxJobs = 4, 16
-	// jobsTimeout is how long members have to tell of their jobs.
+	// jobsTimeout is how long members have to respond with their job lists.
 	jobsTimeout = 2 * time.Second
 )
 
-// Service runs a node's jobs and its schedule, and serves the jobs of others. It is safe for
-// concurrent use.
+// Service runs a node's backup jobs and schedule, and serves requests from the jobs of other nodes.
+// It is safe for concurrent use.
 type Service struct {
 	opts      Options
 	handlers  []rpc.Handler
-	pacer     *pacer
-	pageBytes int // less in tests
+	limiter   *rateLimiter
+	pageBytes int // Tests use a smaller value.
 	health    atomic.Pointer[Health]
 
-	jobsMu sync.Mutex // guards what follows
-	open   bool       // for new jobs
+	jobsMu sync.Mutex // Guards the fields below.
+	open   bool       // New jobs are accepted.
 	jobs   []*job     // oldest first
 }
 
-// New makes a service, which takes jobs while Run runs.
+// New creates a Service. It accepts jobs only while Run is running.
 func New(o Options) *Service {
-	s := &Service{opts: o, pageBytes: pageBytes, pacer: newPacer(o.BytesPerSecond, runtime.GOMAXPROCS(0), o.Pressure)}
+	s := &Service{opts: o, pageBytes: pageBytes, limiter: newRateLimiter(o.BytesPerSecond, runtime.GOMAXPROCS(0), o.Pressure)}
 	s.handlers = s.Handlers()
 	s.health.Store(new(Health))
 	return s
 }
 
-// Run keeps the schedule until ctx ends, and then interrupts all jobs. The node must have a ring.
+// Run runs the backup schedule until ctx ends, and then interrupts all jobs and waits for them. The
+// node must have a ring.
 func (s *Service) Run(ctx context.Context) error {
 	s.setOpen(true)
 	if s.opts.Schedule.Every > 0 {
-		s.keepSchedule(ctx)
+		s.runSchedule(ctx)
 	}
 	<-ctx.Done()
 	s.setOpen(false)
@@ -118,8 +119,8 @@ func (s *Service) ownJobs() []*job {
 func (s *Service) selfName() string { return s.opts.PeerName(s.opts.Replica.Self()) }
 func (s *Service) partitions() int  { return s.opts.Replica.View().Ring().Config().Partitions }
 
-// openTarget opens a target and lists its backups, the latest first, without waiting for a
-// storage that is unavailable.
+// openTarget opens a target and lists its backups, newest first. It does not retry if the storage
+// is unavailable.
 func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Archive, all []client.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
 	defer cancel()
@@ -129,7 +130,7 @@ func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Arc
 		}
 	}
 	if err != nil && !errors.Is(err, archive.ErrNotAllowed) {
-		err = fmt.Errorf("%w by %s: %v", ErrTarget, s.selfName(), err)
+		err = reject(ErrTarget, "node %s cannot use the backup target: %v", s.selfName(), err)
 	}
 	return a, all, err
 }
@@ -148,7 +149,8 @@ func (s *Service) List(ctx context.Context, target string) (client.Backups, erro
 	return client.Backups{Backups: all}, nil
 }
 
-// Show describes the backup with an ID, or the "latest".
+// Show describes the backup with the given ID. The ID "latest" selects the backup that a restore
+// would use by default.
 func (s *Service) Show(ctx context.Context, target, id string) (client.Backup, error) {
 	a, all, err := s.openTarget(ctx, target)
 	if err != nil {
@@ -156,14 +158,14 @@ func (s *Service) Show(ctx context.Context, target, id string) (client.Backup, e
 	}
 	defer a.Close()
 	if id == "latest" {
-		return latest(all, client.BackupRequest{})
+		return latestBackup(all, client.BackupRequest{})
 	}
-	return find(all, id)
+	return findBackup(all, id)
 }
 
-// Start begins a job, which outlives ctx, or answers with the one that is carrying out the same
-// verify, prune or restore. Besides the errors of this package it fails with [rpc.ErrNotReady] and
-// [rpc.ErrOverloaded].
+// Start starts a job that keeps running after ctx ends. If an identical verify, prune or restore
+// job is already running, Start returns that job instead. In addition to this package's errors, it
+// can return [rpc.ErrNotReady] and [rpc.ErrOverloaded].
 func (s *Service) Start(ctx context.Context, r client.BackupRequest) (client.BackupJob, error) {
 	j, err := s.start(ctx, r, false)
 	if err != nil {
@@ -173,7 +175,7 @@ func (s *Service) Start(ctx context.Context, r client.BackupRequest) (client.Bac
 }
 
 func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled bool) (started *job, err error) {
-	if err := check(r); err != nil {
+	if err := validateRequest(r); err != nil {
 		return nil, err
 	}
 	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
@@ -206,53 +208,55 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 func (s *Service) launch(j *job, work func(context.Context) error) (*job, error) {
 	s.jobsMu.Lock()
 	defer s.jobsMu.Unlock()
-	ended := func(j *job) bool { return !j.running() }
+	ended := func(j *job) bool { return !j.isRunning() }
 	running := slices.DeleteFunc(slices.Clone(s.jobs), ended)
 	for _, other := range running {
-		// A backup that has begun may lack a write that the caller has made since.
+		// Never reuse a running backup, because it may miss writes that the caller made after it
+		// started.
 		if j.request.Kind != client.JobCreate && other.scheduled == j.scheduled && reflect.DeepEqual(other.request, j.request) {
 			return other, nil
 		}
 	}
 	switch {
 	case !s.open:
-		return nil, fmt.Errorf("%w: it is starting or stopping", rpc.ErrNotReady)
+		return nil, fmt.Errorf("%w: the backup service is starting or stopping", rpc.ErrNotReady)
 	case len(running) == maxRunning:
-		return nil, fmt.Errorf("%w: this node is running %d backup jobs", rpc.ErrOverloaded, maxRunning)
+		return nil, fmt.Errorf("%w: this node is already running %d backup jobs", rpc.ErrOverloaded, maxRunning)
 	case len(s.jobs) == maxJobs:
 		oldest := slices.IndexFunc(s.jobs, ended)
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	j.cancel, s.jobs = cancel, append(s.jobs, j)
-	go j.perform(ctx, work) // Run waits for it
+	go j.perform(ctx, work) // Run waits for this goroutine.
 	return j, nil
 }
 
-// Jobs asks the member with a name for its jobs, or all if it is empty. The node must have a ring.
+// Jobs returns the jobs of the named member, or of all members if node is empty. The node must have
+// a ring.
 func (s *Service) Jobs(ctx context.Context, node string) client.BackupJobs {
-	return s.askForJobs(ctx, node, "")
+	return s.collectJobs(ctx, node, "")
 }
 
-// Cancel tells the job with an ID to stop, at whichever member.
+// Cancel cancels the job with the given ID on whichever member is running it.
 func (s *Service) Cancel(ctx context.Context, id string) (client.BackupJob, error) {
-	for _, j := range s.askForJobs(ctx, "", id).Jobs {
+	for _, j := range s.collectJobs(ctx, "", id).Jobs {
 		if j.ID == id {
 			return j, nil
 		}
 	}
-	return client.BackupJob{}, fmt.Errorf("%w: no member that answers has that job; starling backup status lists them", ErrNotFound)
+	return client.BackupJob{}, reject(ErrNotFound, "the job was not found on any reachable member; list jobs with starling backup status")
 }
 
-func (s *Service) askForJobs(ctx context.Context, node, toCancel string) client.BackupJobs {
+func (s *Service) collectJobs(ctx context.Context, node, toCancel string) client.BackupJobs {
 	ctx, cancel := context.WithTimeout(ctx, jobsTimeout)
 	defer cancel()
 	ids := s.members(func(id ring.NodeID) bool { return node == "" || s.opts.PeerName(id) == node })
-	answers, errs := askAll(ctx, s, jobsMethod, ids, func(ring.NodeID) string { return toCancel })
+	responses, errs := callMembers(ctx, s, jobsMethod, ids, func(ring.NodeID) string { return toCancel })
 	all := client.BackupJobs{Jobs: []client.BackupJob{}}
 	for i, id := range ids {
 		var jobs []client.BackupJob
-		if errs[i] != nil || json.Unmarshal([]byte(answers[i]), &jobs) != nil {
+		if errs[i] != nil || json.Unmarshal([]byte(responses[i]), &jobs) != nil {
 			all.Unreachable = append(all.Unreachable, s.opts.PeerName(id))
 		}
 		all.Jobs = append(all.Jobs, jobs...)
@@ -262,7 +266,7 @@ func (s *Service) askForJobs(ctx context.Context, node, toCancel string) client.
 	return all
 }
 
-// members are those that match, in the order of their IDs.
+// members returns the IDs of the members for which match is true, sorted.
 func (s *Service) members(match func(ring.NodeID) bool) (ids []ring.NodeID) {
 	for _, m := range s.opts.Replica.View().Ring().Members() {
 		if match(m.ID) {

@@ -1,6 +1,6 @@
 package backup
 
-// This file decides whom a job asks, and what it does when they fail.
+// This file selects the members that a job reads from and writes to, and handles their failures.
 
 import (
 	"context"
@@ -18,18 +18,20 @@ import (
 )
 
 const (
-	// callTimeout bounds a request to a member.
+	// callTimeout limits the duration of a request to a member.
 	callTimeout = 20 * time.Second
-	// A member that answers surveys, but fails maxStrikes times in one step, is left out for shunFor.
-	maxStrikes = 3
-	shunFor    = time.Minute
-	// surveyAgain is when members that were missed get another chance.
-	surveyAgain = 5 * time.Second
+	// A member that responds to surveys but fails maxFailures times in one step is excluded for
+	// exclusionPeriod.
+	maxFailures     = 3
+	exclusionPeriod = time.Minute
+	// resurveyInterval is how long a survey with missing members is reused before those members are
+	// tried again.
+	resurveyInterval = 5 * time.Second
 )
 
-var errNoQuorum = errors.New("too few replicas answer")
+var errNoQuorum = errors.New("too few replicas are available")
 
-// memberError is a request that failed.
+// memberError is the error of a failed request to one member.
 type memberError struct {
 	id   ring.NodeID
 	name string
@@ -39,8 +41,8 @@ type memberError struct {
 func (e *memberError) Error() string { return e.name + ": " + e.err.Error() }
 func (e *memberError) Unwrap() error { return e.err }
 
-// ask sends a request to a member, which may be this node. Its error is a [*memberError].
-func ask[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], id ring.NodeID, q Q) (a A, err error) {
+// callMember sends a request to a member, which may be this node. Any error is a [*memberError].
+func callMember[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], id ring.NodeID, q Q) (a A, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if id == s.opts.Replica.Self() {
@@ -54,48 +56,51 @@ func ask[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], id ring
 	return a, nil
 }
 
-// askAll sends each of some members its request, all at once.
-func askAll[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], ids []ring.NodeID, request func(ring.NodeID) Q) ([]A, []error) {
-	answers, errs := make([]A, len(ids)), make([]error, len(ids))
-	var asking sync.WaitGroup
+// callMembers sends a request to each member concurrently. The responses and errors are in the
+// order of ids.
+func callMembers[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], ids []ring.NodeID, request func(ring.NodeID) Q) ([]A, []error) {
+	responses, errs := make([]A, len(ids)), make([]error, len(ids))
+	var wg sync.WaitGroup
 	for i, id := range ids {
 		q := request(id)
-		asking.Go(func() { answers[i], errs[i] = ask(ctx, s, m, id, q) })
+		wg.Go(func() { responses[i], errs[i] = callMember(ctx, s, m, id, q) })
 	}
-	asking.Wait()
-	return answers, errs
+	wg.Wait()
+	return responses, errs
 }
 
-// survey is where the data is under one view. It does not change.
+// survey is an immutable inventory of which members store hints and rows for each partition, under
+// one ring view.
 type survey struct {
 	view    *ring.View
 	at      time.Time
 	members map[ring.NodeID]holdings
-	// missed says why the other members do not take part.
+	// missed maps each unavailable member to the reason why it is unavailable.
 	missed map[ring.NodeID]error
 }
 
-// The places in which a key may be, in the order of reading (invariant 1).
+// The kinds of location that may store a key, in the order in which they must be read. See
+// invariant 1 in the package comment.
 const (
-	leaversHints = iota
+	leavingHints = iota
 	otherHints
-	keepersRows // the owners come first
+	replicaRows // Owners are listed first.
 	formerRows
 )
 
-// places has the members to ask in each of them.
-type places [formerRows + 1][]ring.NodeID
+// locations lists the members to read from for each kind of location.
+type locations [formerRows + 1][]ring.NodeID
 
-// places are those of a partition. It fails with errNoQuorum if the owners that are missed could
-// be all who have a quorum's write.
-func (v *survey) places(partition uint32) (at places, err error) {
+// locate returns the members that may store data of a partition. It returns errNoQuorum if so many
+// owners are unavailable that a quorum write could exist only on them.
+func (v *survey) locate(partition uint32) (at locations, err error) {
 	pl, leaving := v.view.Placement(int(partition)), false
 	for id := range v.members {
 		leaving = leaving || v.view.IsDraining(id)
 	}
 	for id, h := range v.members {
 		if _, hinted := slices.BinarySearch(h.Hints, partition); v.view.IsDraining(id) {
-			at[leaversHints] = append(at[leaversHints], id)
+			at[leavingHints] = append(at[leavingHints], id)
 		} else if hinted || leaving {
 			at[otherHints] = append(at[otherHints], id)
 		}
@@ -103,73 +108,75 @@ func (v *survey) places(partition uint32) (at places, err error) {
 			at[formerRows] = append(at[formerRows], id)
 		}
 	}
-	at[keepersRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
-	return at, v.require(partition, pl.Owners, max(1, (len(pl.Owners)+1)/2))
+	at[replicaRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
+	return at, v.requireAvailable(partition, pl.Owners, max(1, (len(pl.Owners)+1)/2))
 }
 
-// require fails unless so many of some members take part.
-func (v *survey) require(partition uint32, of []ring.NodeID, least int) error {
+// requireAvailable returns errNoQuorum unless at least required of the given members are available.
+func (v *survey) requireAvailable(partition uint32, members []ring.NodeID, required int) error {
 	var missed []error
-	for _, id := range of {
+	for _, id := range members {
 		if err := v.missed[id]; err != nil {
 			missed = append(missed, err)
 		}
 	}
-	if have := len(of) - len(missed); have < least {
-		return fmt.Errorf("%w for partition %d, %d where it takes %d: %v", errNoQuorum, partition, have, least, missed)
+	if have := len(members) - len(missed); have < required {
+		return fmt.Errorf("%w for partition %d: %d responded, %d required: %v", errNoQuorum, partition, have, required, missed)
 	}
 	return nil
 }
 
-// cluster is a job's access to the members. It is safe for concurrent use.
+// cluster gives a job access to the members. It is safe for concurrent use.
 type cluster struct {
 	*job
-	turn chan struct{} // held during a survey; guards what follows
+	sem chan struct{} // A lock that is held during a survey. It guards the fields below.
 
-	latest       *survey
-	shunned      map[ring.NodeID]shunning
-	missed       map[string]bool // by name, in steps that succeeded
+	latest   *survey
+	excluded map[ring.NodeID]exclusion
+	// The names of the members that were unavailable during a successful step.
+	missed       map[string]bool
 	missedAtOnce int
 }
 
-type shunning struct {
+type exclusion struct {
 	until time.Time
-	why   error
+	cause error
 }
 
 func newCluster(j *job) *cluster {
-	return &cluster{job: j, turn: make(chan struct{}, 1), shunned: map[ring.NodeID]shunning{}, missed: map[string]bool{}}
+	return &cluster{job: j, sem: make(chan struct{}, 1), excluded: map[ring.NodeID]exclusion{}, missed: map[string]bool{}}
 }
 
 func (c *cluster) lock() (unlock func()) {
-	c.turn <- struct{}{}
-	return func() { <-c.turn }
+	c.sem <- struct{}{}
+	return func() { <-c.sem }
 }
 
-// survey is one of the view in force.
+// survey returns a survey for the current ring view. It reuses the previous survey if that is still
+// valid.
 func (c *cluster) survey(ctx context.Context) (*survey, error) {
 	defer c.lock()()
 	view := c.opts.Replica.View()
-	if v := c.latest; v != nil && v.view == view && (len(v.missed) == 0 || time.Since(v.at) < surveyAgain) {
+	if v := c.latest; v != nil && v.view == view && (len(v.missed) == 0 || time.Since(v.at) < resurveyInterval) {
 		return v, nil
 	}
 	v := &survey{view: view, members: map[ring.NodeID]holdings{}, missed: map[ring.NodeID]error{}}
 	var ids []ring.NodeID
 	for _, m := range view.Ring().Members() {
-		switch s := c.shunned[m.ID]; {
+		switch s := c.excluded[m.ID]; {
 		case time.Now().Before(s.until):
-			v.missed[m.ID] = s.why
+			v.missed[m.ID] = s.cause
 		case !c.opts.Membership.Alive(m.ID):
 			v.missed[m.ID] = fmt.Errorf("%s is down", c.opts.PeerName(m.ID))
 		default:
 			ids = append(ids, m.ID)
 		}
 	}
-	answers, errs := askAll(ctx, c.Service, surveyMethod, ids, func(ring.NodeID) uint64 { return view.Epoch() })
+	responses, errs := callMembers(ctx, c.Service, surveyMethod, ids, func(ring.NodeID) uint64 { return view.Epoch() })
 	for i, id := range ids {
 		switch err := errs[i]; {
 		case err == nil:
-			v.members[id] = answers[i]
+			v.members[id] = responses[i]
 		case errors.Is(err, rpc.ErrUnreachable):
 			v.missed[id] = err
 		default:
@@ -180,9 +187,10 @@ func (c *cluster) survey(ctx context.Context) (*survey, error) {
 	return v, nil
 }
 
-// step runs do with a survey, and again with a new one for as long as members make it fail.
+// step calls do with a survey. If do fails because of a member, step retries it with a fresh
+// survey.
 func (c *cluster) step(ctx context.Context, do func(*survey) error) error {
-	strikes := map[ring.NodeID]int{}
+	failures := map[ring.NodeID]int{}
 	return c.retry(ctx, func() error {
 		v, err := c.survey(ctx)
 		if err == nil {
@@ -202,10 +210,10 @@ func (c *cluster) step(ctx context.Context, do func(*survey) error) error {
 			}
 			return nil
 		case errors.Is(err, errNoQuorum):
-			clear(c.shunned)
+			clear(c.excluded)
 		case failed != nil:
-			if strikes[failed.id]++; strikes[failed.id] >= maxStrikes {
-				c.shunned[failed.id] = shunning{time.Now().Add(shunFor), failed}
+			if failures[failed.id]++; failures[failed.id] >= maxFailures {
+				c.excluded[failed.id] = exclusion{time.Now().Add(exclusionPeriod), failed}
 			}
 		}
 		c.latest = nil
@@ -213,7 +221,8 @@ func (c *cluster) step(ctx context.Context, do func(*survey) error) error {
 	})
 }
 
-// refresh exchanges maps with a member. If that fails, so does the next request.
+// refresh exchanges cluster maps with a member. It ignores errors, because the next request then
+// fails and is retried.
 func (c *cluster) refresh(ctx context.Context, id ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -222,12 +231,14 @@ func (c *cluster) refresh(ctx context.Context, id ring.NodeID) {
 	}
 }
 
-// missedNames are those of the members that some step did without, once all steps have ended.
+// missedNames returns the sorted names of the members that were unavailable during any step. It
+// must be called after all steps have ended.
 func (c *cluster) missedNames() []string { return slices.Sorted(maps.Keys(c.missed)) }
 
-// noteMissed tells the operator of them, and what follows.
+// noteMissed adds a note that names the unavailable members, if there were any, followed by
+// consequence.
 func (c *cluster) noteMissed(consequence string) {
 	if len(c.missed) > 0 {
-		c.note("%s did not take part throughout. %s", words.List(c.missedNames()), consequence)
+		c.note("Unavailable during part of the job: %s. %s", words.List(c.missedNames()), consequence)
 	}
 }

@@ -85,11 +85,11 @@ func refused(err error) *problem {
 
 // turnAway refuses a caller for a reason that is particular to HTTP.
 func (s *Server) turnAway(c *auth.Caller, k *kind, reason, detail string) *problem {
-	refusal := &auth.Refusal{Kind: auth.ErrForbidden, Detail: detail, Reason: reason}
+	refusal := &auth.Rejection{Kind: auth.ErrForbidden, Detail: detail, Reason: reason}
 	if k == &kindUnauthenticated {
 		refusal.Kind = auth.ErrUnauthenticated
 	}
-	p := refused(s.opts.Guard.Refuse(c, refusal))
+	p := refused(s.opts.Guard.Reject(c, refusal))
 	p.kind = k
 	return p
 }
@@ -229,9 +229,9 @@ func (s *Server) audit(r *http.Request, p *problem) {
 	switch v := visitOf(r); {
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
 	case p == nil:
-		s.opts.Guard.Acted(&v.Caller, v.about(r), "")
+		s.opts.Guard.AuditAction(&v.Caller, v.about(r), "")
 	case !p.audited:
-		s.opts.Guard.Acted(&v.Caller, v.about(r), p.kind.slug) // the detail may quote the request
+		s.opts.Guard.AuditAction(&v.Caller, v.about(r), p.kind.slug) // the detail may quote the request
 	}
 }
 

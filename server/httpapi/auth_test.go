@@ -84,7 +84,9 @@ func (s *secured) user(name string, lifetime time.Duration, grants ...string) st
 }
 
 func (s *secured) revoke(header string) {
-	s.change(func(c *registry.Change) { c.End(registry.Key{Kind: registry.Token, Name: auth.FindToken(header)}) })
+	s.change(func(c *registry.Change) {
+		c.RevokeCredential(registry.Key{Kind: registry.Token, Name: auth.FindToken(header)})
+	})
 }
 
 // ask is [fixture.do] over TLS.

@@ -411,7 +411,7 @@ func setBucketTTL(_ *propertyScope, p *bucket.Properties, value json.RawMessage)
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d < bucket.MinTTL || d > maxTTL {
-		return fmt.Errorf("a duration from %s to %s, such as 1h, or null for none", client.DurationText(bucket.MinTTL), client.DurationText(maxTTL))
+		return fmt.Errorf("a duration from %s to %s, such as 1h, or null for none", client.FormatDuration(bucket.MinTTL), client.FormatDuration(maxTTL))
 	}
 	p.TTL = d
 	return nil

@@ -55,7 +55,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	for _, record := range known.Buckets() {
 		b := bucketDocument(record)
-		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.Reveal(b.Name) {
+		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.AllowAny(b.Name) {
 			continue
 		}
 		if counted && grants.Allow(client.RightList, b.Name, "") {
@@ -71,7 +71,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinator.CensusPage, _ *problem) {
 	query := r.URL.Query()
 	how := query.Get("count")
-	req := coordinator.CensusRequest{Patterns: grants.Whole(client.RightList), After: query.Get("after"), Exact: how == "exact"}
+	req := coordinator.CensusRequest{Patterns: grants.WholeBuckets(client.RightList), After: query.Get("after"), Exact: how == "exact"}
 	switch {
 	case how != "estimate" && how != "exact":
 		return page, badParameter("count", fmt.Sprintf("count=%q: allowed are estimate and exact.", clip(how)))

@@ -175,7 +175,7 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 			Name: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID),
 			HTTP: mem.HTTP, RPC: mem.RPC, Gossip: mem.Gossip, Zone: mem.Zone, Weight: int(mem.Weight),
 			Boot: mem.Boot, Version: fmt.Sprintf("%d.%d", mem.Version>>32, uint32(mem.Version)),
-			Settled: owns[i], Pending: waits[i], Answered: answered, Hints: status.Hints, Peer: peers[mem.ID],
+			InSync: owns[i], Pending: waits[i], Responded: answered, Hints: status.Hints, Peer: peers[mem.ID],
 		}
 		if answered {
 			tell(&doc.Members[i], &status, m)

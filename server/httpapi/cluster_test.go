@@ -114,13 +114,13 @@ func TestCluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := f.cluster.View().Ring().Load(id); mem.Name == "n5" && (mem.Settled != 0 || mem.Pending != want || want == 0) {
+		if want := f.cluster.View().Ring().Load(id); mem.Name == "n5" && (mem.InSync != 0 || mem.Pending != want || want == 0) {
 			t.Errorf("%+v, a target of %d", mem, want)
 		}
-		if mem.Name != "n5" && (mem.Pending != 0 || mem.Settled == 0) || mem.Alive != (mem.Name != "n2") || mem.Version != "3.1" || mem.Boot != 3 || mem.RPC == "" {
+		if mem.Name != "n5" && (mem.Pending != 0 || mem.InSync == 0) || mem.Alive != (mem.Name != "n2") || mem.Version != "3.1" || mem.Boot != 3 || mem.RPC == "" {
 			t.Errorf("%+v", mem)
 		}
-		settled += mem.Settled
+		settled += mem.InSync
 	}
 	if settled != 3*testPartitions {
 		t.Errorf("%d partitions are settled, want %d", settled, 3*testPartitions)

@@ -64,7 +64,7 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, listed pairsListed) *client.Convergence {
 	doc := &client.Convergence{
 		Partitions: len(m.first) - 1, PairsTotal: len(m.pairs), Unreachable: nodeNames(members, m.silent(members, missing)),
-		Filling: m.filling, Hints: m.hints, Tombstones: m.tombstones, PurgeBlockers: []client.PurgeBlocker{},
+		Bootstrapping: m.filling, Hints: m.hints, Tombstones: m.tombstones, PurgeBlockers: []client.PurgeBlocker{},
 	}
 	var oldest time.Duration
 	doc.Stale, doc.Unproven, oldest = m.count()
@@ -74,7 +74,7 @@ func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, liste
 	if len(m.answered) > 0 && !m.neverScrubbed {
 		doc.VerifiedSecondsAgo = seconds(m.scrubAge)
 	}
-	doc.Converged = doc.Stale == 0 && len(doc.Unreachable) == 0 && doc.Hints == 0 && doc.Filling == 0
+	doc.Converged = doc.Stale == 0 && len(doc.Unreachable) == 0 && doc.Hints == 0 && doc.Bootstrapping == 0
 	for _, b := range m.reasons() {
 		doc.PurgeBlockers = append(doc.PurgeBlockers, client.PurgeBlocker{Node: nodeName(members, b.Node), Reason: named(members, plainText(errors.New(b.Reason)))})
 	}

@@ -235,7 +235,7 @@ func TestMeter(t *testing.T) {
 			[]string{"n1n2 4s", "n1n3 9s !", "n2n3 7s !"}, client.Convergence{Stale: 2, Unreachable: []string{"n3"}}},
 		"an unknown member is silent": {func(reports) {}, []ring.NodeID{nodeID(9)}, well, client.Convergence{Unreachable: []string{nodeID(9).String()}}},
 		"hints wait":                  {func(r reports) { r[1].Hints, r[2].Hints = 2, 3 }, nil, well, client.Convergence{Hints: 5}},
-		"partitions are being filled": {func(r reports) { r[1].Filling, r[3].Filling = 1, 1 }, nil, well, client.Convergence{Filling: 2}},
+		"partitions are being filled": {func(r reports) { r[1].Filling, r[3].Filling = 1, 1 }, nil, well, client.Convergence{Bootstrapping: 2}},
 		"deletes are no obstacle": {func(r reports) {
 			for _, report := range r {
 				report.Tombstones = 7

@@ -274,7 +274,7 @@ func (s *Server) plan(ctx context.Context, c topology.Change) (*client.Plan, *pr
 func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
 	doc := &client.Plan{
 		Nodes: make([]client.NodePlan, len(p.Nodes)), Partitions: p.Partitions, Replicas: p.Replicas, Bytes: p.Bytes, Seconds: p.Seconds, BusySeconds: p.BusySeconds,
-		SurvivesBefore: client.Failures(p.SurvivesBefore), SurvivesAfter: client.Failures(p.SurvivesAfter),
+		SurvivesBefore: client.FaultTolerance(p.SurvivesBefore), SurvivesAfter: client.FaultTolerance(p.SurvivesAfter),
 		LostPartitions: listed(p.Lost), AtRiskPartitions: listed(p.AtRisk), UnreachablePartitions: listed(p.Unreachable), Warnings: make([]string, len(p.Warnings)),
 	}
 	for i := range p.Nodes {

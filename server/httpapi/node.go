@@ -87,11 +87,11 @@ func (s *Server) getReach(w http.ResponseWriter, r *http.Request) *problem {
 	return answerFresh(w, doc)
 }
 
-func wayOf(way Way, m state.Map) client.Way {
+func wayOf(way Way, m state.Map) client.PingResult {
 	if way.Err != nil {
-		return client.Way{Error: named(m, plainText(way.Err))}
+		return client.PingResult{Error: named(m, plainText(way.Err))}
 	}
-	return client.Way{OK: true, RoundTripMS: milliseconds(way.Took)}
+	return client.PingResult{OK: true, RoundTripMS: milliseconds(way.Took)}
 }
 
 // paceRoute is the path of the pace of transfers.

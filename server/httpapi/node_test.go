@@ -54,7 +54,7 @@ func TestReach(t *testing.T) {
 	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: Way{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: Way{Took: 420 * time.Microsecond}}}
 	var doc client.Reach
 	f.do("GET", "/v1/node/peers", "").want(200).decode(&doc)
-	want := client.Reach{Node: "n1", Peers: []client.PeerReach{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.Way{Error: doc.Peers[0].UDP.Error}, RPC: client.Way{OK: true, RoundTripMS: 0.42}}}}
+	want := client.Reach{Node: "n1", Peers: []client.PeerReach{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.PingResult{Error: doc.Peers[0].UDP.Error}, RPC: client.PingResult{OK: true, RoundTripMS: 0.42}}}}
 	if !reflect.DeepEqual(doc, want) || !strings.Contains(doc.Peers[0].UDP.Error, "no answer") {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}

@@ -106,7 +106,7 @@ func (l *tlsListener) greet(c *servedConn) (net.Conn, error) {
 	conn, guard := tls.Server(sniffed, l.config), l.server.opts.Guard
 	if err := conn.Handshake(); err != nil {
 		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) { // else the client went away, or refused this node
-			guard.RefusePeer(auth.Caller{From: c.RemoteAddr().String(), Action: "connect to the client port"}, nil, err)
+			guard.RejectPeer(auth.Caller{From: c.RemoteAddr().String(), Action: "connect to the client port"}, nil, err)
 		}
 		return nil, err
 	}

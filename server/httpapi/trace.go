@@ -104,7 +104,7 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	doc := traceDocument(t)
 	for _, span := range doc.Spans {
-		if !grants.Reveal(span.Attributes["bucket"]) {
+		if !grants.AllowAny(span.Attributes["bucket"]) {
 			delete(span.Attributes, "bucket")
 		}
 	}

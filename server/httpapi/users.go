@@ -58,13 +58,13 @@ func pathParam(r *http.Request, name string) string {
 }
 
 // spread puts the outcome of a change of the registry into the API's terms.
-func (s *Server) spread(pending []ring.NodeID, err error) (client.Spread, *problem) {
+func (s *Server) spread(pending []ring.NodeID, err error) (client.Propagation, *problem) {
 	var k *kind
 	switch {
 	case err == nil:
-		return client.Spread{Pending: nodeNames(s.opts.Cluster.Map(), pending)}, nil
-	case errors.As(err, new(*auth.Refusal)):
-		return client.Spread{}, refused(err)
+		return client.Propagation{Pending: nodeNames(s.opts.Cluster.Map(), pending)}, nil
+	case errors.As(err, new(*auth.Rejection)):
+		return client.Propagation{}, refused(err)
 	case errors.Is(err, registry.ErrInvalid):
 		k = &kindBody
 	case errors.Is(err, registry.ErrNotFound):
@@ -72,9 +72,9 @@ func (s *Server) spread(pending []ring.NodeID, err error) (client.Spread, *probl
 	case errors.Is(err, registry.ErrConflict):
 		k = &kindPrecondition
 	default:
-		return client.Spread{}, s.changeProblem(err, "ask another node to make it, which does no harm.")
+		return client.Propagation{}, s.changeProblem(err, "ask another node to make it, which does no harm.")
 	}
-	return client.Spread{}, &problem{kind: k, detail: "Nothing changed: " + err.Error() + "."}
+	return client.Propagation{}, &problem{kind: k, detail: "Nothing changed: " + err.Error() + "."}
 }
 
 // revoke makes a change whose answer says only how far it has got.
@@ -148,7 +148,7 @@ func (s *Server) changeUser(w http.ResponseWriter, r *http.Request, edit func(c 
 		return p
 	}
 	doc := userDocument(s.opts.Guard.Registry(), name)
-	doc.Spread = spread
+	doc.Propagation = spread
 	return answerFresh(w, doc)
 }
 
@@ -253,18 +253,20 @@ func (s *Server) createToken(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	doc := tokenDocument(s.opts.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
-	doc.Secret, doc.Spread = secret, spread
+	doc.Secret, doc.Propagation = secret, spread
 	return answerFresh(w, doc)
 }
 
 func (s *Server) revokeToken(w http.ResponseWriter, r *http.Request) *problem {
-	return s.revoke(w, r, func(c *registry.Change) { c.End(registry.Key{Kind: registry.Token, Name: pathParam(r, "id")}) })
+	return s.revoke(w, r, func(c *registry.Change) {
+		c.RevokeCredential(registry.Key{Kind: registry.Token, Name: pathParam(r, "id")})
+	})
 }
 
 func (s *Server) getRevocations(w http.ResponseWriter, _ *http.Request) *problem {
 	doc := client.RevocationsDocument{Revocations: []client.Revocation{}}
 	for _, r := range s.opts.Guard.Registry().All(registry.Certificate) {
-		doc.Revocations = append(doc.Revocations, client.Revocation{Fingerprint: r.Name, Revoked: client.Time{Time: r.Revoked()}})
+		doc.Revocations = append(doc.Revocations, client.Revocation{Fingerprint: r.Name, Revoked: client.Time{Time: r.RevokedAt()}})
 	}
 	return answerFresh(w, doc)
 }
@@ -280,8 +282,8 @@ func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *prob
 	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
 }
 
-func (s *Server) keyring(spread client.Spread) client.Keyring {
-	doc := client.Keyring{Keys: []client.GossipKey{}, Spread: spread}
+func (s *Server) keyring(spread client.Propagation) client.Keyring {
+	doc := client.Keyring{Keys: []client.GossipKey{}, Propagation: spread}
 	for i, key := range s.opts.Guard.Registry().GossipKeys() {
 		doc.Keys = append(doc.Keys, client.GossipKey{ID: key.Name, Created: timeOf(key.SetMS), Primary: i == 0})
 	}
@@ -292,7 +294,7 @@ func (s *Server) getKeyring(w http.ResponseWriter, _ *http.Request) *problem {
 	if s.opts.Guard.Certs() == nil {
 		return securityOff()
 	}
-	return answerFresh(w, s.keyring(client.Spread{}))
+	return answerFresh(w, s.keyring(client.Propagation{}))
 }
 
 func (s *Server) rotateKeyring(w http.ResponseWriter, r *http.Request) *problem {

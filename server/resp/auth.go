@@ -12,59 +12,62 @@ import (
 	"starling/server/auth"
 )
 
-// identity is who is at the other end of a connection.
+// identity holds the authentication state of a connection.
 type identity struct {
 	caller      auth.Caller
 	encrypted   bool
 	certificate *certs.Peer
-	sentAuth    bool   // from then on the certificate does not count
-	leaveLobby  func() // nil unless it is a stranger
+	sentAuth    bool   // The client has sent AUTH, so its certificate is ignored.
+	untrack     func() // Nil unless the connection is unauthenticated.
 }
 
-// greet completes the TLS handshake if the client begins one, and reports whether to go on.
-func (c *conn) greet() bool {
+// handshake performs the TLS handshake if the client starts one. It reports whether the connection
+// should be served.
+func (c *conn) handshake() bool {
 	guard, raw := c.opts.Guard, c.socket.Conn
 	if guard.Certs() == nil {
 		return true
 	}
 	c.caller = auth.Caller{From: raw.RemoteAddr().String(), Action: "connect to the Redis port"}
 	required := guard.Certs().Level() == certs.Require
-	c.trust(!required)
+	c.setAuthenticated(!required)
 	sniffed, err := certs.Sniff(raw)
 	if err != nil {
 		return false
 	}
 	if c.socket.Conn = sniffed; !sniffed.TLS {
 		if required {
-			c.out.error(c.refusePlain())
+			c.out.error(c.rejectPlaintext())
 		}
 		return !required
 	}
 	secure := tls.Server(sniffed, c.tls)
 	if err := secure.Handshake(); err != nil {
-		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) { // else the client went away
-			guard.RefusePeer(c.caller, nil, err)
+		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) { // EOF and network errors only mean that the client disconnected.
+			guard.RejectPeer(c.caller, nil, err)
 		}
 		return false
 	}
 	c.socket.Conn, c.encrypted = secure, true
 	if c.certificate = guard.Certs().Peer(secure.ConnectionState()); c.certificate != nil {
-		// Its first command may be large. If the certificate is refused, that may still be AUTH.
-		c.trust(guard.Identify(c.ctx, &c.caller, auth.Credentials{Certificate: c.certificate}) == nil)
+		// Authenticate now, because the first command may exceed the size limit for unauthenticated
+		// clients. If the certificate is rejected, the client can still send AUTH.
+		c.setAuthenticated(guard.Identify(c.ctx, &c.caller, auth.Credentials{Certificate: c.certificate}) == nil)
 	}
 	return true
 }
 
-// refusePlain ends a connection that needed TLS.
-func (c *conn) refusePlain() error {
+// rejectPlaintext marks a connection that should have used TLS for closing, and returns the error
+// reply.
+func (c *conn) rejectPlaintext() error {
 	c.closing = true
-	return denied(c.opts.Guard.Refuse(&c.caller, &auth.Refusal{
+	return authErrorReply(c.opts.Guard.Reject(&c.caller, &auth.Rejection{
 		Kind: auth.ErrUnauthenticated, Reason: "no TLS",
-		Detail: "This needs TLS: use rediss:// or --tls. Replace any password or token that was sent without it.",
+		Detail: "TLS is required: use rediss:// or --tls. Replace any password or token that was sent without TLS.",
 	}))
 }
 
-// authCommand is AUTH [user] secret.
+// authCommand implements AUTH [user] secret.
 func authCommand(c *conn, args [][]byte) error {
 	user := []byte("default")
 	if len(args) == 2 {
@@ -73,54 +76,56 @@ func authCommand(c *conn, args [][]byte) error {
 	return c.okUnless(c.signIn(user, args[len(args)-1]))
 }
 
-// signIn takes a password, or a token under any user name. Whatever the outcome, the
-// connection has lost its earlier identity.
+// signIn authenticates the connection with a password, or with a token and any user name. The
+// connection loses its previous identity even if authentication fails.
 func (c *conn) signIn(user, secret []byte) error {
 	if c.opts.Guard.Certs() != nil && !c.encrypted {
-		return c.refusePlain()
+		return c.rejectPlaintext()
 	}
-	with := auth.Credentials{User: string(user), Password: string(secret)}
-	if auth.FindToken(with.Password) != "" {
-		with = auth.Credentials{Token: with.Password}
+	creds := auth.Credentials{User: string(user), Password: string(secret)}
+	if auth.FindToken(creds.Password) != "" {
+		creds = auth.Credentials{Token: creds.Password}
 	}
 	c.sentAuth = true
-	err := c.opts.Guard.Identify(c.ctx, &c.caller, with)
-	if c.trust(err == nil); errors.Is(err, auth.ErrUnauthenticated) {
+	err := c.opts.Guard.Identify(c.ctx, &c.caller, creds)
+	if c.setAuthenticated(err == nil); errors.Is(err, auth.ErrUnauthenticated) {
 		return reject("WRONGPASS %v", err)
 	}
-	return denied(err)
+	return authErrorReply(err)
 }
 
-// authenticate checks that the client's credential is good now.
+// authenticate checks that the client's credential is still valid.
 func (c *conn) authenticate() (err error) {
 	if c.sentAuth {
 		_, err = c.opts.Guard.Grants(&c.caller)
 	} else {
 		err = c.opts.Guard.Identify(c.ctx, &c.caller, auth.Credentials{Certificate: c.certificate})
-		// Only a new connection can bring a renewed certificate.
+		// Close the connection, because the client must reconnect to present a renewed certificate.
 		c.closing = c.certificate != nil && errors.Is(err, auth.ErrUnauthenticated)
 	}
-	c.trust(err == nil)
-	return denied(err)
+	c.setAuthenticated(err == nil)
+	return authErrorReply(err)
 }
 
-// trust moves the connection out of the lobby, or into it.
-func (c *conn) trust(good bool) {
+// setAuthenticated removes the connection from the set of unauthenticated connections, or adds it
+// to that set.
+func (c *conn) setAuthenticated(authenticated bool) {
 	switch {
-	case good && c.stranger():
-		c.leaveLobby()
-		c.leaveLobby = nil
-	case !good && !c.stranger():
-		c.leaveLobby = c.lobby.enter(c.hangUp)
+	case authenticated && c.isUnauthenticated():
+		c.untrack()
+		c.untrack = nil
+	case !authenticated && !c.isUnauthenticated():
+		c.untrack = c.unauth.add(c.disconnect)
 	}
 }
 
-func (c *conn) stranger() bool { return c.leaveLobby != nil }
+func (c *conn) isUnauthenticated() bool { return c.untrack != nil }
 
-// authorize refuses the current command unless the caller may do all that the table declares.
+// authorize rejects the current command unless the caller has all the rights that the command table
+// declares for it.
 func (c *conn) authorize(args [][]byte) error {
 	needs, selected := c.cmd.rightsFor(args), c.layouts[c.selected]
-	switch c.cmd.on {
+	switch c.cmd.scope {
 	case listedKeys:
 		_, err := c.listableBuckets("")
 		return err
@@ -128,7 +133,7 @@ func (c *conn) authorize(args [][]byte) error {
 		from, to := c.databases()
 		for _, l := range c.layouts[from:to] {
 			for _, bucket := range l.buckets {
-				if err := c.require(needs, bucket, ""); err != nil { // no grant on a prefix covers ""
+				if err := c.require(needs, bucket, ""); err != nil { // Only a grant on the whole bucket covers the empty key.
 					return err
 				}
 			}
@@ -143,44 +148,45 @@ func (c *conn) authorize(args [][]byte) error {
 	return nil
 }
 
-// rightsFor adds the one right that depends on an option: SET … GET reads.
+// rightsFor returns the rights that the command requires with these arguments. Only SET depends on
+// its arguments: with the GET option, it also reads.
 func (cmd *command) rightsFor(args [][]byte) rights {
 	if cmd.name == "set" && slices.ContainsFunc(args[2:], func(arg []byte) bool { return keyword(arg) == "GET" }) {
-		return cmd.does | reads
+		return cmd.rights | reads
 	}
-	return cmd.does
+	return cmd.rights
 }
 
-// grantable has the name of each bit of [rights].
-var grantable = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList}
+// rightByBit maps each bit position of [rights] to the corresponding right.
+var rightByBit = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList}
 
 func (c *conn) require(needs rights, bucket, key string) error {
-	for bit, right := range grantable {
+	for bit, right := range rightByBit {
 		if needs&(1<<bit) == 0 {
 			continue
 		}
 		if err := c.opts.Guard.Check(&c.caller, right, bucket, key); err != nil {
-			return denied(err)
+			return authErrorReply(err)
 		}
 	}
 	return nil
 }
 
-// requireAny refuses a caller who has no right at all in any of the buckets.
+// requireAny rejects a caller that has no rights on any of the buckets.
 func (c *conn) requireAny(buckets []string) error {
 	grants, err := c.opts.Guard.Grants(&c.caller)
-	if err == nil && !slices.ContainsFunc(buckets, grants.Reveal) {
-		err = c.opts.Guard.CheckBucket(&c.caller, buckets[0]) // it words and audits the refusal
+	if err == nil && !slices.ContainsFunc(buckets, grants.AllowAny) {
+		err = c.opts.Guard.CheckBucket(&c.caller, buckets[0]) // CheckBucket builds and audits the rejection.
 	}
-	return denied(err)
+	return authErrorReply(err)
 }
 
-// listableBuckets returns those buckets of the selected database in which the caller may list
-// keys with a prefix. It refuses a caller for whom there are none.
+// listableBuckets returns the buckets of the selected database in which the caller may list keys
+// that start with prefix. It returns an error if there are none.
 func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
 	grants, err := c.opts.Guard.Grants(&c.caller)
 	if err != nil {
-		return nil, denied(err)
+		return nil, authErrorReply(err)
 	}
 	l := c.layouts[c.selected]
 	for _, bucket := range l.buckets {
@@ -190,19 +196,20 @@ func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
 	}
 	if len(buckets) == 0 {
 		buckets = []string{l.bucketOf(prefix)}
-		_, err = c.listable(buckets[0], prefix) // it words and audits the refusal
+		_, err = c.listable(buckets[0], prefix) // listable builds and audits the rejection.
 	}
 	return buckets, err
 }
 
-// listable narrows a prefix to the parts that the caller may list now.
+// listable returns the prefixes within prefix that the caller may currently list.
 func (c *conn) listable(bucket, prefix string) ([]string, error) {
 	parts, err := c.opts.Guard.Listable(&c.caller, bucket, prefix, false)
-	return parts, denied(err)
+	return parts, authErrorReply(err)
 }
 
-// denied is the reply to a refusal of the guard's, or nil.
-func denied(err error) error {
+// authErrorReply converts an error from the guard into a Redis error reply. It returns nil if err
+// is nil.
+func authErrorReply(err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -117,7 +117,7 @@ var examples = map[string]string{
 func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		allBut := func(right client.Right, scope string) (grants []string) {
-			for _, r := range grantable {
+			for _, r := range rightByBit {
 				if r != right {
 					grants = append(grants, string(r)+" "+scope)
 				}
@@ -133,7 +133,7 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 			}
 		}
 		lacking := map[client.Right]*user{}
-		for _, r := range grantable {
+		for _, r := range rightByBit {
 			lacking[r] = s.as("no-"+string(r), allBut(r, "*")...)
 		}
 		elsewhere, narrow := s.as("elsewhere", allBut("", "one")...), s.as("narrow", allBut("", "zero/k")...)
@@ -155,7 +155,7 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 			}
 		}
 		for name, cmd := range commands {
-			if cmd.on != noKeys && !tried[cmd] {
+			if cmd.scope != noKeys && !tried[cmd] {
 				s.t.Errorf("%s has no example", name)
 			}
 		}
@@ -177,10 +177,10 @@ func TestListingsShowOnlyWhatIsGranted(t *testing.T) {
 	})
 }
 
-func TestAStrangerGetsNothing(t *testing.T) {
+func TestUnauthenticatedClientIsRejected(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		u := s.dialTLS(s.ca.Client(""))
-		for _, cmd := range table {
+		for _, cmd := range commandTable {
 			if cmd.name != "auth" && cmd.name != "quit" {
 				u.talk(cmd.name + " => -NOAUTH…")
 			}
@@ -188,10 +188,10 @@ func TestAStrangerGetsNothing(t *testing.T) {
 		u = s.dialTLS(s.ca.Client(""))
 		u.talk("9s\nAUTH '' '' => -WRONGPASS…\n2s\nPING => closed")
 		u = s.dialTLS(s.ca.Client(""))
-		u.send(encode("AUTH", strings.Repeat("x", strangerBytes)))
+		u.send(encode("AUTH", strings.Repeat("x", maxUnauthBytes)))
 		u.expect("a large command", "-NOAUTH…")
 		s.dial().expect("silence", "closed")
-		s.dial().talk("PING => -NOAUTH This needs TLS…\nPING => closed")
+		s.dial().talk("PING => -NOAUTH TLS is required…\nPING => closed")
 
 		s.addUser("alice", "admin")
 		forged := certstest.New(s.t).Client("alice")
@@ -203,7 +203,7 @@ func TestAStrangerGetsNothing(t *testing.T) {
 	})
 }
 
-func TestTheBudgetIsForUsersWithGrants(t *testing.T) {
+func TestMemoryBudgetRequiresGrants(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		large := encode("ECHO", strings.Repeat("x", 2*freeBytes))
 		for _, bucket := range []string{"one", "zero"} {
@@ -218,7 +218,7 @@ func TestTheBudgetIsForUsersWithGrants(t *testing.T) {
 	})
 }
 
-func TestStrangersMakeRoom(t *testing.T) {
+func TestUnauthenticatedConnectionsAreEvicted(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		early := s.as("early")
 		for range 20 {
@@ -230,7 +230,7 @@ func TestStrangersMakeRoom(t *testing.T) {
 
 		deaf := s.dialTLS(s.ca.Client(""))
 		deaf.send("PING\r\n")
-		time.Sleep(strangerTime + time.Second)
+		time.Sleep(authTimeout + time.Second)
 		deaf.expect("a reply that was not read", "closed")
 	})
 }
@@ -267,9 +267,9 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 	})
 }
 
-func TestWhileAClusterIsBeingClosed(t *testing.T) {
+func TestAuthWhileSecurityIsBeingEnabled(t *testing.T) {
 	inSecured(t, certs.Accept, func(s *secured) {
-		s.dial().talk("1m\nSET k v => +OK\nAUTH " + s.addUser("alice") + " => -NOAUTH This needs TLS…\nGET k => closed")
+		s.dial().talk("1m\nSET k v => +OK\nAUTH " + s.addUser("alice") + " => -NOAUTH TLS is required…\nGET k => closed")
 		s.as("bob").talk("GET k => -NOPERM…")
 	})
 }

@@ -9,31 +9,32 @@ import (
 	"starling/store/datatype/crdt"
 )
 
-// handler runs a command, given its arguments without the name. It either writes one reply or
-// returns a [*failure].
+// handler executes a command. args excludes the command name. A handler either writes exactly one
+// reply or returns an [*errorReply].
 type handler func(c *conn, args [][]byte) error
 
-// command is a row of the table of commands.
+// command is an entry in the command table.
 type command struct {
 	name string
-	// least and most bound the number of arguments.
-	least, most int
-	// does is what the command does to the keys that it is on.
-	does rights
-	on   scope
-	run  handler
-	// inMulti: it runs even behind a refused MULTI.
+	// minArgs and maxArgs bound the number of arguments.
+	minArgs, maxArgs int
+	// rights is the set of rights that the command requires on the keys in its scope.
+	rights rights
+	scope  scope
+	run    handler
+	// inMulti allows the command to run after a rejected MULTI.
 	inMulti bool
-	// public: it runs without authentication.
+	// public allows the command to run without authentication.
 	public bool
-	// action is its name in the audit log.
+	// action is the command's name in the audit log.
 	action string
 }
 
-// many is the most arguments of a command that takes a list.
-const many = math.MaxInt
+// unlimited is the value of maxArgs for a variadic command.
+const unlimited = math.MaxInt
 
-// rights is a set of things done to keys. A write whose reply reveals content also reads.
+// rights is a bit set of the operations that a command performs on keys. A write whose reply
+// reveals stored content also counts as a read.
 type rights uint8
 
 const (
@@ -43,7 +44,7 @@ const (
 	lists
 )
 
-// scope says which keys a command is on.
+// scope identifies the keys that a command accesses.
 type scope uint8
 
 const (
@@ -51,161 +52,163 @@ const (
 	firstKey          // the first argument
 	everyKey          // every argument
 	pairedKeys        // every other argument
-	listedKeys        // those of the selected database that the caller may list
-	oneDatabase       // all of the selected database
+	listedKeys        // the keys of the selected database that the caller may list
+	oneDatabase       // all keys of the selected database
 	allDatabases
 )
 
-var table = []command{
-	{name: "get", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.String, get)},
-	{name: "strlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.String, strlen)},
-	{name: "mget", least: 1, most: many, does: reads, on: everyKey, run: mget},
-	{name: "set", least: 2, most: many, does: writes, on: firstKey, run: set}, // see rightsFor
-	{name: "setnx", least: 2, most: 2, does: writes, on: firstKey, run: setnx},
-	{name: "setex", least: 3, most: 3, does: writes, on: firstKey, run: setex(inSeconds)},
-	{name: "psetex", least: 3, most: 3, does: writes, on: firstKey, run: setex(inMillis)},
-	{name: "mset", least: 2, most: many, does: writes, on: pairedKeys, run: mset},
-	{name: "getset", least: 2, most: 2, does: reads | writes, on: firstKey, run: getset},
-	{name: "getex", least: 1, most: many, does: reads | writes, on: firstKey, run: getex},
-	{name: "getdel", least: 1, most: 1, does: reads | deletes, on: firstKey, run: getdel},
-	{name: "incr", least: 1, most: 1, does: reads | writes, on: firstKey, run: incr(+1)},
-	{name: "decr", least: 1, most: 1, does: reads | writes, on: firstKey, run: incr(-1)},
-	{name: "incrby", least: 2, most: 2, does: reads | writes, on: firstKey, run: incr(+1)},
-	{name: "decrby", least: 2, most: 2, does: reads | writes, on: firstKey, run: incr(-1)},
+var commandTable = []command{
+	{name: "get", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.String, get)},
+	{name: "strlen", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.String, strlen)},
+	{name: "mget", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, run: mget},
+	{name: "set", minArgs: 2, maxArgs: unlimited, rights: writes, scope: firstKey, run: set}, // see rightsFor
+	{name: "setnx", minArgs: 2, maxArgs: 2, rights: writes, scope: firstKey, run: setnx},
+	{name: "setex", minArgs: 3, maxArgs: 3, rights: writes, scope: firstKey, run: setex(inSeconds)},
+	{name: "psetex", minArgs: 3, maxArgs: 3, rights: writes, scope: firstKey, run: setex(inMillis)},
+	{name: "mset", minArgs: 2, maxArgs: unlimited, rights: writes, scope: pairedKeys, run: mset},
+	{name: "getset", minArgs: 2, maxArgs: 2, rights: reads | writes, scope: firstKey, run: getset},
+	{name: "getex", minArgs: 1, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: getex},
+	{name: "getdel", minArgs: 1, maxArgs: 1, rights: reads | deletes, scope: firstKey, run: getdel},
+	{name: "incr", minArgs: 1, maxArgs: 1, rights: reads | writes, scope: firstKey, run: incr(+1)},
+	{name: "decr", minArgs: 1, maxArgs: 1, rights: reads | writes, scope: firstKey, run: incr(-1)},
+	{name: "incrby", minArgs: 2, maxArgs: 2, rights: reads | writes, scope: firstKey, run: incr(+1)},
+	{name: "decrby", minArgs: 2, maxArgs: 2, rights: reads | writes, scope: firstKey, run: incr(-1)},
 
-	{name: "del", least: 1, most: many, does: deletes, on: everyKey, run: del},
-	{name: "unlink", least: 1, most: many, does: deletes, on: everyKey, run: del},
-	{name: "exists", least: 1, most: many, does: reads, on: everyKey, run: exists},
-	{name: "touch", least: 1, most: many, does: reads, on: everyKey, run: exists},
-	{name: "type", least: 1, most: 1, does: reads, on: firstKey, run: typeOf},
-	{name: "expire", least: 2, most: many, does: writes, on: firstKey, run: expire(inSeconds)},
-	{name: "pexpire", least: 2, most: many, does: writes, on: firstKey, run: expire(inMillis)},
-	{name: "expireat", least: 2, most: many, does: writes, on: firstKey, run: expire(atSeconds)},
-	{name: "pexpireat", least: 2, most: many, does: writes, on: firstKey, run: expire(atMillis)},
-	{name: "persist", least: 1, most: 1, does: writes, on: firstKey, run: persist},
-	{name: "ttl", least: 1, most: 1, does: reads, on: firstKey, run: ttl(inSeconds)},
-	{name: "pttl", least: 1, most: 1, does: reads, on: firstKey, run: ttl(inMillis)},
-	{name: "expiretime", least: 1, most: 1, does: reads, on: firstKey, run: ttl(atSeconds)},
-	{name: "pexpiretime", least: 1, most: 1, does: reads, on: firstKey, run: ttl(atMillis)},
+	{name: "del", minArgs: 1, maxArgs: unlimited, rights: deletes, scope: everyKey, run: del},
+	{name: "unlink", minArgs: 1, maxArgs: unlimited, rights: deletes, scope: everyKey, run: del},
+	{name: "exists", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, run: exists},
+	{name: "touch", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, run: exists},
+	{name: "type", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: typeOf},
+	{name: "expire", minArgs: 2, maxArgs: unlimited, rights: writes, scope: firstKey, run: expire(inSeconds)},
+	{name: "pexpire", minArgs: 2, maxArgs: unlimited, rights: writes, scope: firstKey, run: expire(inMillis)},
+	{name: "expireat", minArgs: 2, maxArgs: unlimited, rights: writes, scope: firstKey, run: expire(atSeconds)},
+	{name: "pexpireat", minArgs: 2, maxArgs: unlimited, rights: writes, scope: firstKey, run: expire(atMillis)},
+	{name: "persist", minArgs: 1, maxArgs: 1, rights: writes, scope: firstKey, run: persist},
+	{name: "ttl", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: ttl(inSeconds)},
+	{name: "pttl", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: ttl(inMillis)},
+	{name: "expiretime", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: ttl(atSeconds)},
+	{name: "pexpiretime", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: ttl(atMillis)},
 
-	{name: "sadd", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(crdt.Add, crdt.Set)},
-	{name: "srem", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(crdt.Remove, crdt.Set)},
-	{name: "smembers", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Set, smembers)},
-	{name: "sismember", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Set, hasField)},
-	{name: "smismember", least: 2, most: many, does: reads, on: firstKey, run: reading(crdt.Set, forEach(hasField))},
-	{name: "scard", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Set, countFields)},
-	{name: "sscan", least: 2, most: many, does: reads, on: firstKey, run: scanFields(crdt.Set)},
+	{name: "sadd", minArgs: 2, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: editFields(crdt.Add, crdt.Set)},
+	{name: "srem", minArgs: 2, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: editFields(crdt.Remove, crdt.Set)},
+	{name: "smembers", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Set, smembers)},
+	{name: "sismember", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Set, hasField)},
+	{name: "smismember", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: readHandler(crdt.Set, forEach(hasField))},
+	{name: "scard", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Set, countFields)},
+	{name: "sscan", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: scanFields(crdt.Set)},
 
-	{name: "hset", least: 3, most: many, does: reads | writes, on: firstKey, run: hset},
-	{name: "hmset", least: 3, most: many, does: writes, on: firstKey, run: hset},
-	{name: "hdel", least: 2, most: many, does: reads | writes, on: firstKey, run: byName(crdt.Remove, crdt.Hash)},
-	{name: "hincrby", least: 3, most: 3, does: reads | writes, on: firstKey, run: hincrby},
-	{name: "hget", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Hash, hget)},
-	{name: "hmget", least: 2, most: many, does: reads, on: firstKey, run: reading(crdt.Hash, forEach(hget))},
-	{name: "hgetall", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, hgetall)},
-	{name: "hkeys", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, hkeys)},
-	{name: "hvals", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, hvals)},
-	{name: "hexists", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Hash, hasField)},
-	{name: "hlen", least: 1, most: 1, does: reads, on: firstKey, run: reading(crdt.Hash, countFields)},
-	{name: "hstrlen", least: 2, most: 2, does: reads, on: firstKey, run: reading(crdt.Hash, hstrlen)},
-	{name: "hscan", least: 2, most: many, does: reads, on: firstKey, run: scanFields(crdt.Hash)},
+	{name: "hset", minArgs: 3, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: hset},
+	{name: "hmset", minArgs: 3, maxArgs: unlimited, rights: writes, scope: firstKey, run: hset},
+	{name: "hdel", minArgs: 2, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: editFields(crdt.Remove, crdt.Hash)},
+	{name: "hincrby", minArgs: 3, maxArgs: 3, rights: reads | writes, scope: firstKey, run: hincrby},
+	{name: "hget", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hget)},
+	{name: "hmget", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, forEach(hget))},
+	{name: "hgetall", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hgetall)},
+	{name: "hkeys", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hkeys)},
+	{name: "hvals", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hvals)},
+	{name: "hexists", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hasField)},
+	{name: "hlen", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, countFields)},
+	{name: "hstrlen", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hstrlen)},
+	{name: "hscan", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: scanFields(crdt.Hash)},
 
-	{name: "scan", least: 1, most: many, does: lists, on: listedKeys, run: scan},
-	{name: "keys", least: 1, most: 1, does: lists, on: listedKeys, run: keys},
-	{name: "dbsize", does: lists, on: listedKeys, run: dbsize},
-	{name: "flushdb", most: 1, does: lists | deletes, on: oneDatabase, run: flush},
-	{name: "flushall", most: 1, does: lists | deletes, on: allDatabases, run: flush},
+	{name: "scan", minArgs: 1, maxArgs: unlimited, rights: lists, scope: listedKeys, run: scan},
+	{name: "keys", minArgs: 1, maxArgs: 1, rights: lists, scope: listedKeys, run: keys},
+	{name: "dbsize", rights: lists, scope: listedKeys, run: dbsize},
+	{name: "flushdb", maxArgs: 1, rights: lists | deletes, scope: oneDatabase, run: flush},
+	{name: "flushall", maxArgs: 1, rights: lists | deletes, scope: allDatabases, run: flush},
 
-	{name: "hello", most: many, public: true, run: hello},
-	{name: "auth", least: 1, most: 2, public: true, run: authCommand},
-	{name: "select", least: 1, most: 1, run: selectDatabase},
-	{name: "ping", most: 1, run: ping},
-	{name: "echo", least: 1, most: 1, run: ping},
+	{name: "hello", maxArgs: unlimited, public: true, run: hello},
+	{name: "auth", minArgs: 1, maxArgs: 2, public: true, run: authCommand},
+	{name: "select", minArgs: 1, maxArgs: 1, run: selectDatabase},
+	{name: "ping", maxArgs: 1, run: ping},
+	{name: "echo", minArgs: 1, maxArgs: 1, run: ping},
 	{name: "time", run: serverTime},
-	{name: "info", most: many, run: info},
-	{name: "client", least: 1, most: many, run: clientCommand},
-	{name: "quit", most: many, inMulti: true, public: true, run: quit},
-	{name: "multi", inMulti: true, run: refuse(noTransactions)},
+	{name: "info", maxArgs: unlimited, run: info},
+	{name: "client", minArgs: 1, maxArgs: unlimited, run: clientCommand},
+	{name: "quit", maxArgs: unlimited, inMulti: true, public: true, run: quit},
+	{name: "multi", inMulti: true, run: unsupportedHandler(noTransactions)},
 	{name: "exec", inMulti: true, run: endMulti},
 	{name: "discard", inMulti: true, run: endMulti},
-	{name: "cluster", most: many, run: noCluster},
+	{name: "cluster", maxArgs: unlimited, run: noCluster},
 }
 
-// Why commands are refused.
+// Reasons why commands are unsupported, for use in error replies.
 const (
-	noTransactions = "keys live on different nodes, so commands cannot run as one atomic step; send them one by one or in a pipeline"
-	noLocks        = "it promises a single winner, and during a network partition two clients could both win"
+	noTransactions = "keys are stored on different nodes, so commands cannot run atomically; send them individually or in a pipeline"
+	noLocks        = "it guarantees a single winner, but two clients could both succeed during a network partition"
 )
 
-// refused lists, by the reason, commands that an eventually consistent store cannot honour.
-var refused = map[string]string{
+// unsupportedCommands maps a reason to the space-separated commands that an eventually consistent
+// store cannot support for that reason.
+var unsupportedCommands = map[string]string{
 	noTransactions: "watch unwatch",
 	noLocks:        "msetnx hsetnx spop",
-	"a script must run atomically, and replicas accept writes independently": "eval evalsha eval_ro evalsha_ro script function fcall fcall_ro",
-	"keys live on different nodes, so two cannot change in one step":         "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
-	"concurrent changes of this kind cannot be merged; use SET or INCRBY":    "append setrange setbit bitfield incrbyfloat hincrbyfloat",
-	"nodes do not pass messages between clients":                             "publish spublish subscribe psubscribe ssubscribe",
-	"settings and users are managed with the starling command":               "config acl",
-	"lists, streams and queues need one order of changes, and replicas accept writes independently": "lpush rpush lpushx rpushx " +
+	"a script must run atomically, and replicas accept writes independently":   "eval evalsha eval_ro evalsha_ro script function fcall fcall_ro",
+	"keys are stored on different nodes, so two keys cannot change atomically": "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
+	"concurrent changes of this kind cannot be merged; use SET or INCRBY":      "append setrange setbit bitfield incrbyfloat hincrbyfloat",
+	"nodes do not pass messages between clients":                               "publish spublish subscribe psubscribe ssubscribe",
+	"settings and users are managed with the starling command":                 "config acl",
+	"lists, streams and queues require a total order of changes, and replicas accept writes independently": "lpush rpush lpushx rpushx " +
 		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop blmpop blmove brpoplpush " +
 		"xadd xread xreadgroup xgroup zpopmin zpopmax bzpopmin bzpopmax",
 }
 
-func refuse(why string) handler {
-	return func(c *conn, _ [][]byte) error { return unsupported(strings.ToUpper(c.cmd.name), why) }
+func unsupportedHandler(reason string) handler {
+	return func(c *conn, _ [][]byte) error { return unsupported(strings.ToUpper(c.cmd.name), reason) }
 }
 
-func unsupported(what, why string) error {
-	return reject("ERR Starling does not support %s: %s", what, why)
+func unsupported(name, reason string) error {
+	return reject("ERR Starling does not support %s: %s", name, reason)
 }
 
-// commands has every command under its name in lower and in upper case.
+// commands indexes every command by its lower-case and upper-case names.
 var commands = func() map[string]*command {
 	all := map[string]*command{}
 	add := func(cmd command) {
 		cmd.action = "redis " + cmd.name
 		all[cmd.name], all[strings.ToUpper(cmd.name)] = &cmd, &cmd
 	}
-	for _, cmd := range table {
+	for _, cmd := range commandTable {
 		add(cmd)
 	}
-	for why, names := range refused {
+	for why, names := range unsupportedCommands {
 		for name := range strings.FieldsSeq(names) {
-			add(command{name: name, most: many, run: refuse(why)})
+			add(command{name: name, maxArgs: unlimited, run: unsupportedHandler(why)})
 		}
 	}
 	return all
 }()
 
-// lookUp finds a command, or makes one that says it is unknown.
-func lookUp(name []byte) *command {
+// lookupCommand returns the named command. For an unknown name, it returns a command that replies
+// with an error.
+func lookupCommand(name []byte) *command {
 	if cmd, ok := commands[string(name)]; ok {
 		return cmd
 	}
 	if cmd, ok := commands[keyword(name)]; ok {
 		return cmd
 	}
-	return &command{action: "redis unknown command", most: many, run: func(*conn, [][]byte) error {
+	return &command{action: "redis unknown command", maxArgs: unlimited, run: func(*conn, [][]byte) error {
 		return reject("ERR unknown command '%.64s'", name)
 	}}
 }
 
-// keyword is an argument in upper case, cut off beyond the length of any keyword.
+// keyword returns arg in upper case, truncated to 32 bytes, which is longer than any keyword.
 func keyword(arg []byte) string { return strings.ToUpper(string(arg[:min(len(arg), 32)])) }
 
-func (cmd *command) takes(args int) bool {
-	return cmd.least <= args && args <= cmd.most && (cmd.on != pairedKeys || args%2 == 0)
+func (cmd *command) acceptsArgCount(args int) bool {
+	return cmd.minArgs <= args && args <= cmd.maxArgs && (cmd.scope != pairedKeys || args%2 == 0)
 }
 
-func (cmd *command) writes() bool { return cmd.does&(writes|deletes) != 0 }
+func (cmd *command) isWrite() bool { return cmd.rights&(writes|deletes) != 0 }
 
 func (cmd *command) class() class {
 	switch {
-	case cmd.on == noKeys:
+	case cmd.scope == noKeys:
 		return classOther
-	case cmd.does&lists != 0:
+	case cmd.rights&lists != 0:
 		return classList
-	case cmd.writes():
+	case cmd.isWrite():
 		return classWrite
 	}
 	return classRead
@@ -215,7 +218,7 @@ func (cmd *command) class() class {
 func (cmd *command) keys(args [][]byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for i, arg := range args {
-			isKey := cmd.on == everyKey || cmd.on == firstKey && i == 0 || cmd.on == pairedKeys && i%2 == 0
+			isKey := cmd.scope == everyKey || cmd.scope == firstKey && i == 0 || cmd.scope == pairedKeys && i%2 == 0
 			if isKey && !yield(arg) {
 				return
 			}
@@ -223,29 +226,29 @@ func (cmd *command) keys(args [][]byte) iter.Seq[[]byte] {
 	}
 }
 
-// databases is the range of databases that the current command is on.
+// databases returns the half-open range of databases that the current command accesses.
 func (c *conn) databases() (from, to int) {
-	if c.cmd.on == allDatabases {
+	if c.cmd.scope == allDatabases {
 		return 0, len(c.opts.Databases)
 	}
 	return c.selected, c.selected + 1
 }
 
-// check refuses the current command unless all its keys are valid.
-func (c *conn) check(args [][]byte) error {
+// checkKeys rejects the current command if any of its keys is empty or too long.
+func (c *conn) checkKeys(args [][]byte) error {
 	for key := range c.cmd.keys(args) {
 		if len(key) == 0 || len(key) > client.MaxKeyBytes {
-			return reject("ERR the key has %d bytes; 1 to %d are allowed", len(key), client.MaxKeyBytes)
+			return reject("ERR the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes)
 		}
 	}
 	return nil
 }
 
-// view replies with some part of a value, given the arguments that follow the key.
+// view writes some part of a value as a reply. args holds the arguments after the key.
 type view func(out writer, v crdt.Value, args [][]byte)
 
-// reading is the handler of a command that shows a key of one kind.
-func reading(kind crdt.Kind, show view) handler {
+// readHandler returns a handler that reads a key of the given kind and replies using show.
+func readHandler(kind crdt.Kind, show view) handler {
 	return func(c *conn, args [][]byte) error {
 		v, err := c.db.get(args[0], kind)
 		if err == nil {
@@ -255,7 +258,8 @@ func reading(kind crdt.Kind, show view) handler {
 	}
 }
 
-// edit carries out an edit, and replies with what it fetched or else with its number.
+// edit applies e to a key. It replies with the old value if e.Fetch is set, and with the edit's
+// integer result otherwise.
 func (c *conn) edit(key []byte, e crdt.Edit) error {
 	switch res, err := c.db.edit(key, e); {
 	case err != nil:

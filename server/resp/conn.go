@@ -18,74 +18,75 @@ import (
 )
 
 const (
-	// maxCommandBytes and maxArgs bound a command.
+	// maxCommandBytes and maxArgs limit the size of a command.
 	maxCommandBytes = 8 << 20
 	maxArgs         = crdt.MaxFields
-	// freeBytes is how much a command may hold without asking the node's budget.
+	// freeBytes is how much memory a command may use before it is charged to the node's budget.
 	freeBytes = 16 << 10
 	// transferTimeout is how long a client may take to send a command or read a reply.
 	transferTimeout = time.Minute
-	// flushEvery is how long replies wait for those to the rest of a pipeline.
-	flushEvery = 5 * time.Millisecond
-	// probeTime is enough to read what the kernel has already received.
+	// flushInterval is how long replies stay buffered while the rest of a pipeline is processed.
+	flushInterval = 5 * time.Millisecond
+	// probeTime is a read timeout just long enough to read the data that the kernel has already
+	// received.
 	probeTime = 20 * time.Millisecond
-	// noDatabase is selected after a SELECT was refused.
+	// noDatabase is the selected database after a rejected SELECT.
 	noDatabase = -1
 )
 
 // conn is one client's connection.
 type conn struct {
 	*Server
-	ctx    context.Context // ends when the connection is cut
-	hangUp func()          // any goroutine may call it
-	socket *socket
-	in     reader
-	out    writer
+	ctx        context.Context // Canceled when the server forcibly closes its connections.
+	disconnect func()          // Closes the connection. It may be called from any goroutine.
+	socket     *socket
+	in         reader
+	out        writer
 
 	identity
 	id       int64
 	name     string
-	selected int  // database
-	inMulti  bool // between a refused MULTI and its end
+	selected int  // The selected database.
+	inMulti  bool // Set from a rejected MULTI until EXEC or DISCARD.
 	closing  bool
 
-	// Of the current command:
+	// The remaining fields describe the current command.
 	cmd        *command
 	db         database
 	ttlStartMS int64        // the Unix time from which relative expiries are counted
-	used, held atomic.Int64 // bytes in all, and of the node's budget
+	used, held atomic.Int64 // Total bytes in use, and the part charged to the node's budget.
 }
 
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 	c := &conn{Server: s, ctx: ctx, id: s.lastID.Add(1), socket: &socket{Conn: nc}}
-	c.hangUp = func() { _ = nc.Close() }
-	c.socket.abort = c.hangUp
+	c.disconnect = func() { _ = nc.Close() }
+	c.socket.abort = c.disconnect
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
 	c.out = writer{Writer: bufio.NewWriterSize(c.socket, bufferBytes)}
 	c.socket.flush = c.out.Flush
 	return c
 }
 
-// serve answers commands until the client leaves or accepting ends.
+// serve handles commands until the client disconnects or accepting is canceled.
 func (c *conn) serve(accepting context.Context) {
-	defer c.hangUp()
-	defer c.trust(true) // which frees its place in the lobby
-	defer context.AfterFunc(c.ctx, c.hangUp)()
+	defer c.disconnect()
+	defer c.setAuthenticated(true) // Remove the connection from the set of unauthenticated connections.
+	defer context.AfterFunc(c.ctx, c.disconnect)()
 	defer func() {
 		if v := recover(); v != nil {
 			c.reportPanic(v)
 		}
 	}()
 	defer c.out.Flush()
-	greeted := context.AfterFunc(accepting, c.hangUp)
-	if ok := c.greet(); !greeted() || !ok {
+	stopAbort := context.AfterFunc(accepting, c.disconnect)
+	if ok := c.handshake(); !stopAbort() || !ok {
 		return
 	}
 	defer context.AfterFunc(accepting, c.socket.stop)()
-	room := make([][]byte, 8) // for the arguments of most commands
-	for !c.closing && c.await() {
-		c.answer(room[:0])
-		clear(room)
+	argBuf := make([][]byte, 8) // Large enough for the arguments of most commands.
+	for !c.closing && c.awaitCommand() {
+		c.serveCommand(argBuf[:0])
+		clear(argBuf)
 		if c.flushDue() && c.out.Flush() != nil {
 			return
 		}
@@ -93,18 +94,21 @@ func (c *conn) serve(accepting context.Context) {
 }
 
 func (c *conn) reportPanic(v any) {
-	c.opts.Logger.Error("resp: panic while serving", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+	c.opts.Logger.Error("panic while serving a Redis connection", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }
 
-// flushDue reports whether replies have waited long enough for the rest of their pipeline.
-// Those to a transaction leave together: a client that stops reading at the refusal of MULTI
-// then finds the others in its buffer, and does not take them for later replies.
+// flushDue reports whether buffered replies should be sent before the rest of the pipeline is
+// processed.
+//
+// The replies to a transaction are always sent together. A client that stops reading at the
+// rejected MULTI then finds the remaining replies already in its buffer, and does not mistake them
+// for replies to later commands.
 func (c *conn) flushDue() bool {
-	return c.in.Buffered() > 0 && !c.inMulti && time.Since(c.socket.wrote) > flushEvery
+	return c.in.Buffered() > 0 && !c.inMulti && time.Since(c.socket.wrote) > flushInterval
 }
 
-// await waits for the first byte of a command.
-func (c *conn) await() bool {
+// awaitCommand waits for the first byte of the next command, and reports whether it arrived.
+func (c *conn) awaitCommand() bool {
 	c.socket.readBy = time.Time{}
 	c.socket.idle.Store(true)
 	_, err := c.in.Peek(1)
@@ -113,26 +117,26 @@ func (c *conn) await() bool {
 	return err == nil
 }
 
-// answer reads one command and replies to it.
-func (c *conn) answer(room [][]byte) {
+// serveCommand reads one command and replies to it.
+func (c *conn) serveCommand(argBuf [][]byte) {
 	c.socket.ticket = c.opts.Queue.Ticket()
 	defer c.release()
-	c.db = database{} // only an authorized command gets one
-	args, err := c.in.command(room)
+	c.db = database{} // The database is set only after the command is authorized.
+	args, err := c.in.command(argBuf)
 	start, class, result := time.Now(), classOther, done
 	if err == nil && len(args) > 0 {
-		c.cmd = lookUp(args[0])
+		c.cmd = lookupCommand(args[0])
 		class, err = c.cmd.class(), c.dispatch(args[1:])
 	}
 	switch err := err.(type) {
 	case nil:
-	case *failure:
+	case *errorReply:
 		c.out.error(err)
 		result = err.outcome
 	case protocolError:
 		c.out.error(err)
 		result, c.closing = rejected, true
-	default: // the client is gone
+	default: // The client has disconnected.
 		c.closing = true
 		return
 	}
@@ -141,7 +145,7 @@ func (c *conn) answer(room [][]byte) {
 
 // dispatch checks the current command and runs it.
 func (c *conn) dispatch(args [][]byte) error {
-	// These two take effect whatever they are refused for.
+	// MULTI and SELECT change the connection's state even if they are rejected, for any reason.
 	switch c.cmd.name {
 	case "multi":
 		c.inMulti = true
@@ -156,22 +160,22 @@ func (c *conn) dispatch(args [][]byte) error {
 	}
 	switch {
 	case c.inMulti && !c.cmd.inMulti:
-		return reject("EXECABORT not carried out, because it follows a refused MULTI; EXEC or DISCARD ends that")
-	case !c.cmd.takes(len(args)):
+		return reject("EXECABORT command not executed because it follows a rejected MULTI; send EXEC or DISCARD to continue")
+	case !c.cmd.acceptsArgCount(len(args)):
 		return wrongArity(c.cmd.name)
-	case c.cmd.on == noKeys:
+	case c.cmd.scope == noKeys:
 		return c.cmd.run(c, args)
 	case c.selected == noDatabase:
-		return reject("NODB no database is selected, because the last SELECT was refused")
+		return reject("NODB no database is selected because the last SELECT was rejected")
 	}
-	if err := c.check(args); err != nil {
+	if err := c.checkKeys(args); err != nil {
 		return err
 	}
 	// Wait first, because the results of the next two checks could change during the wait.
-	if err := c.awaitTurn(args); err != nil {
+	if err := c.waitForRowMemory(args); err != nil {
 		return err
 	}
-	if c.cmd.writes() && c.abandoned() {
+	if c.cmd.isWrite() && c.abandoned() {
 		return io.EOF
 	}
 	if err := c.authorize(args); err != nil {
@@ -180,8 +184,9 @@ func (c *conn) dispatch(args [][]byte) error {
 	return c.runAdmitted(args)
 }
 
-// awaitTurn queues a command for the stored rows that it will load.
-func (c *conn) awaitTurn(args [][]byte) error {
+// waitForRowMemory waits until the admission queue grants memory for the rows that the command will
+// load.
+func (c *conn) waitForRowMemory(args [][]byte) error {
 	if c.opts.Queue == nil {
 		return nil
 	}
@@ -192,10 +197,10 @@ func (c *conn) awaitTurn(args [][]byte) error {
 	if c.cmd.name != "mget" { // Only MGET holds all of its rows at once.
 		rows = min(rows, c.opts.Queue.Parallelism(fanOut))
 	}
-	if c.socket.ticket.Bytes() > 0 { // reserve has counted one row
+	if c.socket.ticket.Bytes() > 0 { // reserve has already accounted for one row.
 		rows--
 	}
-	c.socket.ticket.ReadOnly = rows == 1 && !c.cmd.writes()
+	c.socket.ticket.ReadOnly = rows == 1 && !c.cmd.isWrite()
 	return c.queue(c.opts.Queue.RowBytes(rows))
 }
 
@@ -208,14 +213,15 @@ func (c *conn) queue(n int64) error {
 	return nil
 }
 
-// runAdmitted runs a command on keys within the node's limit of requests.
+// runAdmitted runs a command that accesses keys, subject to the node's limit on concurrent
+// requests.
 func (c *conn) runAdmitted(args [][]byte) (err error) {
 	if !c.opts.Admission.Enter() {
 		return tryAgain("this node has reached its limit of requests in progress")
 	}
 	defer func(start time.Time) {
 		c.opts.Admission.Leave(traffic.Request{
-			Write: c.cmd.writes(), Bulk: c.cmd.class() == classList,
+			Write: c.cmd.isWrite(), Bulk: c.cmd.class() == classList,
 			Failed: outcomeOf(err) >= unavailable, Took: time.Since(start),
 		})
 	}(time.Now())
@@ -223,37 +229,40 @@ func (c *conn) runAdmitted(args [][]byte) (err error) {
 		return err
 	}
 	for key := range c.cmd.keys(args) {
-		if err := c.db.declared(c.db.bucketOf(string(key))); err != nil {
+		if err := c.db.checkBucketModes(c.db.bucketOf(string(key))); err != nil {
 			return err
 		}
 	}
 	ttlStart, err := c.opts.TTLStart(c.ctx)
 	if err != nil {
-		return c.failed(err, false)
+		return c.coordinatorError(err, false)
 	}
 	c.ttlStartMS = ttlStart.UnixMilli()
 	return c.cmd.run(c, args)
 }
 
-// abandoned reports whether the client may have given up while this process stood still. It
-// may have written through another node since, and its old command would undo that.
+// abandoned reports whether the client may have disconnected during a process pause. The client may
+// since have written through another node, and executing its old command would overwrite that
+// write.
 func (c *conn) abandoned() bool {
 	if late, err := c.opts.KV.Awake(c.ctx); late == 0 {
 		return err != nil
 	}
-	// Only silence proves that the connection is open: its end may lie behind a full buffer.
+	// Only a read timeout proves that the connection is still open, because an EOF may be queued
+	// behind a full buffer.
 	c.socket.readBy = time.Now().Add(probeTime)
 	_, err := c.in.Peek(bufferBytes)
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// reserve makes room for an argument.
+// reserve accounts for n bytes for argument i of count before they are allocated. It returns an
+// error reply if the command exceeds a limit.
 func (c *conn) reserve(i, count, n int) error {
-	if c.stranger() && c.used.Load()+int64(n) > strangerBytes {
+	if c.isUnauthenticated() && c.used.Load()+int64(n) > maxUnauthBytes {
 		c.closing = true
-		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", strangerBytes)
+		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", maxUnauthBytes)
 	}
-	if used := c.used.Load(); used <= freeBytes && used+int64(n) > freeBytes { // the budget is for those who have business here
+	if used := c.used.Load(); used <= freeBytes && used+int64(n) > freeBytes { // Only callers with rights on the database may use the node's budget.
 		if err := c.requireAny(c.layouts[max(c.selected, 0)].buckets); err != nil {
 			return err
 		}
@@ -271,10 +280,10 @@ func (c *conn) reserve(i, count, n int) error {
 
 var (
 	errNoBytes  = tryAgain("this node has reached its limit of bytes for requests in progress")
-	errNoMemory = tryAgain("this node has no room for the command within its memory limit")
+	errNoMemory = tryAgain("this node has reached its memory limit")
 )
 
-// hold accounts for n bytes until the current command is answered.
+// hold charges n bytes to the current command until it completes.
 func (c *conn) hold(n int) error {
 	if c.used.Add(int64(n)) <= freeBytes {
 		return nil
@@ -294,13 +303,13 @@ func (c *conn) release() {
 	}
 }
 
-// socket lies under a connection's buffers. It applies deadlines, and sends pending replies
-// before it waits for input.
+// socket wraps the network connection beneath a conn's buffers. It applies deadlines, and flushes
+// pending replies before it blocks on a read.
 type socket struct {
 	net.Conn
 	flush         func() error
 	readBy, wrote time.Time
-	idle, stopped atomic.Bool // idle: between two commands
+	idle, stopped atomic.Bool // idle is set between commands.
 	// ticket belongs to the current command. It calls abort if the client is slow while other
 	// requests are waiting for admission.
 	ticket admit.Ticket
@@ -311,7 +320,8 @@ func (s *socket) Read(b []byte) (n int, err error) {
 	if err := errors.Join(s.flush(), s.SetReadDeadline(s.readBy)); err != nil {
 		return 0, err
 	}
-	if s.stopped.Load() && s.idle.Load() { // checked last, since we may have undone stop's deadline
+	// Check this last, because SetReadDeadline above may have overwritten the deadline set by stop.
+	if s.stopped.Load() && s.idle.Load() {
 		return 0, io.EOF
 	}
 	s.ticket.Transfer(func() { n, err = s.Conn.Read(b) }, s.abort)
@@ -327,9 +337,9 @@ func (s *socket) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// stop ends the input before the next command.
+// stop makes the connection report EOF once the current command has been read.
 func (s *socket) stop() {
 	if s.stopped.Store(true); s.idle.Load() {
-		_ = s.SetReadDeadline(time.Now()) // it fails only if the connection is closed
+		_ = s.SetReadDeadline(time.Now()) // This fails only if the connection is already closed.
 	}
 }

@@ -16,7 +16,8 @@ import (
 	"starling/store/datatype/register"
 )
 
-// database is a database as one command sees it. Its methods' errors are replies.
+// database gives one command access to a Redis database. Its methods return errors that can be sent
+// as replies.
 type database struct {
 	*layout
 	c          *conn
@@ -36,26 +37,29 @@ func (c *conn) database(number int) (database, error) {
 	}, nil
 }
 
-// declared refuses buckets of another mode. A command asks before it touches any.
-func (db *database) declared(buckets ...string) error {
+// checkBucketModes returns an error if any of the buckets has a conflict mode that Redis commands
+// cannot use. A command must call it before accessing any bucket.
+func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
 		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
-			return reject("NODB database %d uses the bucket %s, which needs conflicts=redis: starling bucket create %[2]s --conflicts redis, or --conflicts linearizable if SET NX is to work", db.number, name)
+			return reject("NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s --conflicts redis, or use --conflicts linearizable if you need SET NX", db.number, name)
 		}
 	}
 	return nil
 }
 
-// decides refuses a command that promises a single winner, unless the key's owners agree on one.
-func (db *database) decides(command string, key []byte) error {
+// requireLinearizable rejects a command that guarantees a single winner, unless the key is in a
+// linearizable bucket.
+func (db *database) requireLinearizable(command string, key []byte) error {
 	if db.properties(key).Mode == datatype.Linearizable {
 		return nil
 	}
-	return unsupported(command, noLocks+", unless redis_prefixes sends the key to a bucket with conflicts=linearizable")
+	return unsupported(command, noLocks+", unless redis_prefixes routes the key to a bucket with conflicts=linearizable")
 }
 
-// address is how a request to the coordinator names a bucket, and the consistency that it asks for.
-func (db *database) address(name string) (stored string, _ coordinator.Consistency) {
+// resolveBucket returns the stored name and the consistency to use in coordinator requests for the
+// named bucket.
+func (db *database) resolveBucket(name string) (stored string, _ coordinator.Consistency) {
 	r := db.registry.Find(name)
 	return r.StoredName(), coordinator.Consistency{}.In(r.Properties)
 }
@@ -66,7 +70,8 @@ func (db *database) properties(key []byte) bucket.Properties {
 
 func (c *conn) nowMS() int64 { return c.opts.Now().UnixMilli() }
 
-// defaultExpiry is that of a key which is written now without one of its own.
+// defaultExpiry returns the expiry time in Unix milliseconds for a key that is written without one,
+// or 0 if its bucket has no default TTL.
 func (db *database) defaultExpiry(key []byte) int64 {
 	ttl := db.properties(key).TTL
 	if ttl == 0 {
@@ -75,29 +80,32 @@ func (db *database) defaultExpiry(key []byte) int64 {
 	return db.c.ttlStartMS + ttl.Milliseconds()
 }
 
-// fits refuses a value that is too large for the node or the key's bucket.
-func (db *database) fits(key, value []byte) error {
+// checkValueSize rejects a value that exceeds the size limit of the node or of the key's bucket.
+func (db *database) checkValueSize(key, value []byte) error {
 	limit := db.c.opts.MaxValueBytes
 	if own := int(db.properties(key).MaxValueBytes); own > 0 {
 		limit = min(limit, own)
 	}
 	if len(value) > limit {
-		return reject("ERR the value has %d bytes; max_value_bytes allows %d", len(value), limit)
+		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit)
 	}
 	return nil
 }
 
-// peek reads a key whose content the command does not keep.
+// peek reads a key without charging its size to the command. Use it only if the content is not
+// retained.
 func (db *database) peek(key []byte) (crdt.Value, error) {
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
 	req := coordinator.GetRequest{Key: string(key)}
-	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
+	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Get(ctx, req)
 	if err != nil {
-		return crdt.Value{}, db.c.failed(err, false)
+		return crdt.Value{}, db.c.coordinatorError(err, false)
 	}
-	if res.Fence != 0 { // a register, whose owners have decided that it has not expired
+	// The key is a linearizable register, and its owners have already agreed that it has not
+	// expired.
+	if res.Fence != 0 {
 		return crdt.Read(register.Cell(res.Object), 0), nil
 	}
 	return crdt.Read(res.Object, db.c.nowMS()), nil
@@ -119,10 +127,10 @@ func (db *database) get(key []byte, kind crdt.Kind) (crdt.Value, error) {
 	return v, db.c.hold(size)
 }
 
-// replace applies a put or a delete, whatever the key holds.
+// replace applies a put or delete, regardless of the key's current value.
 func (db *database) replace(key []byte, op datatype.Op) error {
 	m := datatype.Mutation{Op: op}
-	_, _ = rand.Read(m.ID[:]) // it never fails
+	_, _ = rand.Read(m.ID[:]) // crypto/rand.Read never fails.
 	_, err := db.put(key, m)
 	return err
 }
@@ -131,37 +139,38 @@ func (db *database) edit(key []byte, e crdt.Edit) (crdt.Result, error) {
 	return db.put(key, datatype.Mutation{Op: (*datatype.Edit)(&e)})
 }
 
-// impatient is the context of a caller who has left. A put runs to its deadline regardless,
-// but it fails instead of waiting out a standstill. That is what we want, since nobody
-// watches meanwhile whether the client is still there; see [conn.abandoned].
-var impatient = func() context.Context {
+// canceledCtx is an already canceled context for puts. A put runs until its deadline regardless of
+// cancellation, but with a canceled context it fails instead of waiting for recovery from a process
+// pause. This is intended, because nothing checks during that wait whether the client is still
+// connected. See [conn.abandoned].
+var canceledCtx = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
 func (db *database) put(key []byte, m datatype.Mutation) (crdt.Result, error) {
-	ctx, cancel := context.WithDeadline(impatient, db.deadline)
+	ctx, cancel := context.WithDeadline(canceledCtx, db.deadline)
 	defer cancel()
 	req := coordinator.Write{Key: string(key), Mutation: m}
-	req.Bucket, req.Consistency = db.address(db.bucketOf(req.Key))
+	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Put(ctx, req)
 	if err != nil {
-		return crdt.Result{}, db.c.failed(err, true)
+		return crdt.Result{}, db.c.coordinatorError(err, true)
 	}
 	return res.Edited, nil
 }
 
-// failed turns an error of the coordinator into a reply.
-func (c *conn) failed(err error, write bool) error {
-	c.opts.Logger.Debug("resp: command failed", "command", c.cmd.name, "err", err)
-	return failureOf(err, write)
+// coordinatorError logs an error from the coordinator and converts it into an error reply.
+func (c *conn) coordinatorError(err error, write bool) error {
+	c.opts.Logger.Debug("Redis command failed", "command", c.cmd.name, "err", err)
+	return errorReplyFor(err, write)
 }
 
-// fanOut is how many keys of one command are worked on at once.
+// fanOut is the maximum number of keys that one command processes concurrently.
 const fanOut = 32
 
-// each calls do for 0 to n-1, concurrently, and stops at the first error.
+// each calls do concurrently for every index in [0, n), and stops at the first error.
 func (c *conn) each(n int, do func(i int) error) error {
 	if n == 1 {
 		return do(0)
@@ -174,13 +183,13 @@ func (c *conn) each(n int, do func(i int) error) error {
 			defer func() {
 				if v := recover(); v != nil {
 					c.reportPanic(v)
-					err = failureOf(rpc.ErrUnknown, c.cmd.writes())
+					err = errorReplyFor(rpc.ErrUnknown, c.cmd.isWrite())
 				}
 			}()
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 				err := do(i)
 				if err == nil || outcomeOf(err) == uncertain {
-					wrote.Store(c.cmd.writes())
+					wrote.Store(c.cmd.isWrite())
 				}
 				if err != nil {
 					next.Store(int64(n))
@@ -191,13 +200,14 @@ func (c *conn) each(n int, do func(i int) error) error {
 		})
 	}
 	err := workers.Wait()
-	return partly(err, wrote.Load())
+	return partialWriteError(err, wrote.Load())
 }
 
-// partly keeps an error from claiming that nothing was written, if other keys were.
-func partly(err error, wrote bool) error {
+// partialWriteError converts err into an UNCERTAIN reply if other keys were written, so that the
+// reply does not claim that nothing was written.
+func partialWriteError(err error, wrote bool) error {
 	if err == nil || !wrote || outcomeOf(err) == uncertain {
 		return err
 	}
-	return maybeApplied("it failed for some of the keys (" + err.Error() + ")")
+	return maybeApplied("the command failed for some keys (" + err.Error() + ")")
 }

@@ -1,20 +1,20 @@
-// Package resp serves the Redis protocol, RESP2 and RESP3. Like package httpapi it is an adapter
-// over the coordinator, and shares that package's limits. Each database is a bucket with
-// conflicts=redis, or several that share its keys by prefix. Package crdt defines what the
-// commands do to a key, and docs/redis.md describes the whole for users.
+// Package resp serves the Redis protocol, in versions RESP2 and RESP3. Like package httpapi, it is
+// an adapter over the coordinator, and the two share the node's limits. Each Redis database maps to
+// a bucket with conflicts=redis, or to several buckets selected by key prefix. Package crdt defines
+// the effect of commands on a key, and docs/redis.md is the user documentation.
 //
 // # Invariants
 //
-//  1. A command touches only the keys that its row in the table of commands declares, and
-//     only in the ways declared there. The guard is asked about all of that before it runs,
-//     and again for each page of a listing. No verdict is kept.
-//  2. A connection's commands run one at a time, in order, and each gets one reply.
-//  3. A write that may have been applied fails with UNCERTAIN, which no client retries.
-//     Any other error means that nothing was written.
-//  4. Nothing runs between a refused MULTI and its EXEC, and no key is touched after a
-//     refused SELECT: clients send those commands without waiting for the refusal.
-//  5. Memory is bounded before it is allocated: per command, and for all of them together.
+//   - A command accesses only the keys that its entry in the command table declares, and only in
+//     the declared ways. The guard authorizes all of these accesses before the command runs, and
+//     again for each page of a listing. Authorization decisions are never cached.
+//   - The commands of a connection run one at a time, in order, and each gets exactly one reply.
+//   - A failed write that may have been applied returns UNCERTAIN, which no client retries. Any
+//     other error means that nothing was written.
+//   - No command runs between a rejected MULTI and its EXEC, and no key is accessed after a
+//     rejected SELECT. Clients pipeline the following commands without waiting for the rejection.
+//   - Memory is checked against the per-command and node-wide limits before it is allocated.
 //
-// The last is why the package reads the protocol itself: tidwall/redcon buffers a whole
-// command before its caller can refuse it, and has no RESP3.
+// The last invariant is why this package has its own protocol parser. tidwall/redcon buffers a
+// whole command before the caller can reject it, and does not support RESP3.
 package resp

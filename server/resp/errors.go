@@ -13,36 +13,36 @@ import (
 	"starling/store/replica"
 )
 
-// failure is an error reply. Clients act on its first word. Some take ERR in reply to a GET
-// for a missing key, so a valid read never fails with that.
-type failure struct {
+// errorReply is a Redis error reply. Clients act on its first word. Some clients treat ERR in reply
+// to GET as a missing key, so a valid read must never fail with ERR.
+type errorReply struct {
 	outcome outcome
 	text    string
 }
 
-func (f *failure) Error() string { return f.text }
+func (f *errorReply) Error() string { return f.text }
 
-// outcomeOf is how a command, or its work on one key, has ended.
+// outcomeOf returns the outcome of a command, or of its work on one key, that returned err.
 func outcomeOf(err error) outcome {
-	if f, ok := errors.AsType[*failure](err); ok {
+	if f, ok := errors.AsType[*errorReply](err); ok {
 		return f.outcome
 	}
 	return done
 }
 
-func reject(format string, args ...any) *failure {
-	return &failure{rejected, fmt.Sprintf(format, args...)}
+func reject(format string, args ...any) *errorReply {
+	return &errorReply{rejected, fmt.Sprintf(format, args...)}
 }
 
-func tryAgain(why string) *failure {
-	return &failure{unavailable, "TRYAGAIN nothing was written: " + why}
+func tryAgain(reason string) *errorReply {
+	return &errorReply{unavailable, "TRYAGAIN nothing was written: " + reason}
 }
 
-func maybeApplied(why string) *failure {
-	return &failure{uncertain, "UNCERTAIN the write may or may not have been applied: " + why}
+func maybeApplied(reason string) *errorReply {
+	return &errorReply{uncertain, "UNCERTAIN the write may or may not have been applied: " + reason}
 }
 
-// Clients match these by their text.
+// Clients match these replies by their exact text, so it must not change.
 var (
 	errSyntax     = reject("ERR syntax error")
 	errNotInteger = reject("ERR value is not an integer or out of range")
@@ -51,7 +51,7 @@ var (
 	errCursor     = reject("ERR invalid cursor")
 )
 
-func wrongArity(name string) *failure {
+func wrongArity(name string) *errorReply {
 	return reject("ERR wrong number of arguments for '%s' command", name)
 }
 
@@ -61,16 +61,16 @@ var notApplied = []error{
 	rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt,
 }
 
-// failureOf is the reply to a read or write that ended with err. It names causes by their
-// sentinels, since the full text may have paths and addresses in it.
-func failureOf(err error, write bool) *failure {
-	why, open := "the replicas did not report an outcome", true
+// errorReplyFor returns the reply for a read or write that failed with err. It uses the text of the
+// sentinel error, because the full message may contain paths and addresses.
+func errorReplyFor(err error, write bool) *errorReply {
+	reason, ambiguous := "the replicas did not report an outcome", true
 	if i := slices.IndexFunc(notApplied, func(e error) bool { return errors.Is(err, e) }); i >= 0 {
-		why, open = notApplied[i].Error(), errors.Is(err, rpc.ErrUnknown)
+		reason, ambiguous = notApplied[i].Error(), errors.Is(err, rpc.ErrUnknown)
 	}
 	switch q, isQuorum := errors.AsType[*coordinator.QuorumError](err); {
 	case isQuorum:
-		why, open = fmt.Sprintf("%d of %d required replicas answered (%s)", q.Received, q.Required, why), q.MaybeApplied
+		reason, ambiguous = fmt.Sprintf("%d of %d required replicas responded (%s)", q.Received, q.Required, reason), q.MaybeApplied
 	case errors.Is(err, crdt.ErrWrongKind):
 		return errWrongType
 	case errors.Is(err, crdt.ErrNotInteger):
@@ -80,8 +80,8 @@ func failureOf(err error, write bool) *failure {
 	case errors.Is(err, object.ErrTooLarge):
 		return reject("ERR the key would exceed its size limit: spread the fields over several keys")
 	}
-	if write && open {
-		return maybeApplied(why)
+	if write && ambiguous {
+		return maybeApplied(reason)
 	}
-	return tryAgain(why)
+	return tryAgain(reason)
 }

@@ -6,8 +6,8 @@ import (
 	"starling/store/datatype/crdt"
 )
 
-// byName is SADD, SREM and HDEL, whose arguments are names of fields.
-func byName(verb crdt.Verb, kind crdt.Kind) handler {
+// editFields returns the handler for SADD, SREM and HDEL, whose arguments are field names.
+func editFields(verb crdt.Verb, kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
 		e := crdt.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry(args[0])}
 		for _, name := range args[1:] {
@@ -17,14 +17,14 @@ func byName(verb crdt.Verb, kind crdt.Kind) handler {
 	}
 }
 
-// hset is HSET and HMSET, which differ in their reply.
+// hset implements HSET and HMSET, which differ only in their reply.
 func hset(c *conn, args [][]byte) error {
 	if len(args)%2 == 0 {
 		return wrongArity(c.cmd.name)
 	}
 	e := crdt.Edit{Verb: crdt.Add, Kind: crdt.Hash, ExpiresMS: c.db.defaultExpiry(args[0])}
 	for pair := range slices.Chunk(args[1:], 2) {
-		if err := c.db.fits(args[0], pair[1]); err != nil {
+		if err := c.db.checkValueSize(args[0], pair[1]); err != nil {
 			return err
 		}
 		e.Fields = append(e.Fields, crdt.Field{Name: string(pair[0]), Value: pair[1]})
@@ -44,7 +44,7 @@ func hincrby(c *conn, args [][]byte) error {
 	return c.edit(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry(args[0])})
 }
 
-// forEach turns the view of one field into that of a list of them.
+// forEach returns a view that applies show to each requested field and replies with an array.
 func forEach(show view) view {
 	return func(out writer, v crdt.Value, names [][]byte) {
 		out.array(len(names))
@@ -97,10 +97,12 @@ func hgetall(out writer, v crdt.Value, _ [][]byte) {
 	}
 }
 
-// maxMatchSteps bounds the work of one MATCH on the fields of a key to a fraction of a second.
+// maxMatchSteps limits the work of matching a pattern against the fields of one key to a fraction
+// of a second.
 const maxMatchSteps = 64 << 20
 
-// scanFields is SSCAN and HSCAN. A key is read whole, so the first page is the last.
+// scanFields returns the handler for SSCAN and HSCAN. Keys are always read in full, so the reply is
+// a single page.
 func scanFields(kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
 		_, f, err := parseScan(args[1:])
@@ -119,7 +121,7 @@ func scanFields(kind crdt.Kind) handler {
 		for _, field := range v.Fields {
 			switch steps += len(f.pattern) * len(field.Name); {
 			case steps > maxMatchSteps:
-				return reject("ERR the pattern is too long for so large a key: use a shorter one")
+				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern")
 			case !f.pattern.matches(field.Name):
 			case kind == crdt.Hash:
 				found = append(found, field.Name, string(field.Value))

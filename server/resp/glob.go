@@ -12,12 +12,12 @@ type glob string
 
 func parseGlob(arg []byte) (glob, error) {
 	if len(arg) > client.MaxKeyBytes {
-		return "", reject("ERR the pattern has %d bytes; at most %d are allowed", len(arg), client.MaxKeyBytes)
+		return "", reject("ERR the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes)
 	}
 	return glob(arg), nil
 }
 
-// prefix is what every match begins with.
+// prefix returns the literal prefix that all matching strings share.
 func (g glob) prefix() string {
 	var literal []byte
 	for g != "" && !strings.ContainsRune("*?[", rune(g[0])) {
@@ -28,14 +28,16 @@ func (g glob) prefix() string {
 	return string(literal)
 }
 
-// matches takes len(g)·len(s) steps at most: it only ever backtracks to the latest star.
+// matches reports whether s matches g. It takes at most len(g)·len(s) steps, because it backtracks
+// only to the most recent star.
 func (g glob) matches(s string) bool {
 	var afterStar glob
-	var starTakes string // the star's next try is to take one byte of this
+	// The input that remains after the last star. Backtracking consumes one more byte of it.
+	var starInput string
 	for g != "" || s != "" {
 		if g != "" && g[0] == '*' {
 			g = g[1:]
-			afterStar, starTakes = g, s
+			afterStar, starInput = g, s
 			continue
 		}
 		if g != "" && s != "" {
@@ -44,11 +46,11 @@ func (g glob) matches(s string) bool {
 				continue
 			}
 		}
-		if starTakes == "" {
+		if starInput == "" {
 			return false
 		}
-		starTakes = starTakes[1:]
-		g, s = afterStar, starTakes
+		starInput = starInput[1:]
+		g, s = afterStar, starInput
 	}
 	return true
 }

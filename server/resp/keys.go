@@ -45,10 +45,10 @@ func typeOf(c *conn, args [][]byte) error {
 	return err
 }
 
-// timeForm is a way to write an expiry.
+// timeForm describes how a command expresses an expiry time.
 type timeForm struct {
 	unitMS   int64
-	relative bool // to now, not to 1970
+	relative bool // Relative to the current time instead of the Unix epoch.
 }
 
 var (
@@ -65,17 +65,19 @@ func (f timeForm) originMS(nowMS int64) int64 {
 	return 0
 }
 
-// longAgoMS stands for every expiry that has passed, so that slower clocks agree that it has.
+// longAgoMS replaces every expiry time in the past, so that nodes with slower clocks also treat the
+// key as expired.
 const longAgoMS = 1
 
-// expiry converts an argument, which must not be below least, to Unix milliseconds.
-func (c *conn) expiry(f timeForm, arg []byte, least int64) (int64, error) {
+// expiry parses an expiry argument in form f and converts it to Unix milliseconds. It rejects
+// arguments below minValue.
+func (c *conn) expiry(f timeForm, arg []byte, minValue int64) (int64, error) {
 	n, ok := crdt.ParseInt(arg)
 	if !ok {
 		return 0, errNotInteger
 	}
 	originMS := f.originMS(c.ttlStartMS)
-	if n < least || n > (math.MaxInt64-originMS)/f.unitMS {
+	if n < minValue || n > (math.MaxInt64-originMS)/f.unitMS {
 		return 0, reject("ERR invalid expire time in '%s' command", c.cmd.name)
 	}
 	if ms := originMS + n*f.unitMS; f.relative && n > 0 || !f.relative && ms > c.nowMS() {
@@ -88,7 +90,7 @@ func (c *conn) positiveExpiry(f timeForm, arg []byte) (int64, error) { return c.
 
 var expireOptions = map[string]crdt.Condition{"NX": crdt.IfPersistent, "XX": crdt.IfExpiring, "GT": crdt.IfLater, "LT": crdt.IfEarlier}
 
-// expire is EXPIRE key n [NX | XX | GT | LT] and its relatives.
+// expire returns the handler for EXPIRE key n [NX | XX | GT | LT] and its variants.
 func expire(f timeForm) handler {
 	return func(c *conn, args [][]byte) (err error) {
 		e := crdt.Edit{Verb: crdt.Expire}
@@ -112,9 +114,9 @@ func expire(f timeForm) handler {
 	}
 }
 
-// setExpiry applies e, an edit with the verb Expire. An expiry in the past deletes the key,
-// as it does in Redis. It must write a tombstone, because an expiry applies only to the value
-// that it finds, and would let an earlier SET that has not arrived yet survive.
+// setExpiry applies e, which must have the verb Expire. As in Redis, an expiry time in the past
+// deletes the key. That case must write a tombstone, because an expiry applies only to the value
+// that it finds. An earlier SET that has not reached the replica yet would otherwise survive.
 func (c *conn) setExpiry(key []byte, e crdt.Edit) error {
 	if e.ExpiresMS == longAgoMS {
 		e.Verb = crdt.Delete
@@ -126,7 +128,7 @@ func persist(c *conn, args [][]byte) error {
 	return c.edit(args[0], crdt.Edit{Verb: crdt.Expire, If: crdt.IfExpiring})
 }
 
-// ttl is TTL and its relatives.
+// ttl returns the handler for TTL, PTTL, EXPIRETIME and PEXPIRETIME.
 func ttl(f timeForm) handler {
 	return func(c *conn, args [][]byte) error {
 		switch v, err := c.db.peek(args[0]); {
@@ -138,7 +140,7 @@ func ttl(f timeForm) handler {
 			c.out.int(-1)
 		default:
 			ms := max(0, v.ExpiresMS-f.originMS(c.nowMS()))
-			c.out.int(ms/f.unitMS + ms%f.unitMS*2/f.unitMS) // rounded, without overflow
+			c.out.int(ms/f.unitMS + ms%f.unitMS*2/f.unitMS) // Round to the nearest unit without overflowing.
 		}
 		return nil
 	}

@@ -5,19 +5,20 @@ import (
 	"strings"
 )
 
-// Route sends the keys of a database that begin with Prefix to a bucket other than the
-// database's own. They keep their whole name there. Of several prefixes the longest counts.
+// Route stores the keys of a database that start with Prefix in a bucket other than the database's
+// default bucket. The prefix is not stripped from the keys. If several prefixes match, the longest
+// wins.
 type Route struct {
 	Database       int
 	Bucket, Prefix string
 }
 
-// layout says which bucket holds each key of one database.
+// layout maps the keys of one database to buckets.
 type layout struct {
 	number int
-	routes []Route // the longest prefix first
-	// buckets has the database's own first and the others by name, so that a cursor means the
-	// same at every node.
+	routes []Route // Sorted by prefix length, longest first.
+	// buckets holds the default bucket followed by the others sorted by name. The fixed order gives
+	// a SCAN cursor the same meaning on every node.
 	buckets []string
 }
 

@@ -18,9 +18,9 @@ func routed(o *Options) {
 func TestAKeyHasThePropertiesOfItsBucket(t *testing.T) {
 	inWorld(t, routed, func(w *world) {
 		w.dial().talk(`
-			MSET k large s:a large => -ERR the value has 5 bytes…
+			MSET k large s:a large => -ERR the value is 5 bytes long…
 			EXISTS k => :0
-			HSET s:h f large => -ERR the value has 5 bytes…
+			HSET s:h f large => -ERR the value is 5 bytes long…
 			MSET k large s:a v s:big:a large => +OK
 			MGET k s:a s:big:a => *3 large v large
 			TTL k => :-1
@@ -66,7 +66,7 @@ func TestScanGoesThroughAllBuckets(t *testing.T) {
 		if slices.Sort(got); !slices.Equal(got, want) {
 			w.t.Errorf("got %v", got)
 		}
-		u.talk(fmt.Sprint("SCAN ", cursor{bucket: 2, width: 1}.number(), " => -ERR invalid cursor"))
+		u.talk(fmt.Sprint("SCAN ", cursor{bucket: 2, width: 1}.encode(), " => -ERR invalid cursor"))
 	})
 }
 
@@ -74,7 +74,7 @@ func TestAnUndeclaredBucketFailsOnlyItsOwnKeys(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Routes = []Route{{Bucket: "carts", Prefix: "c:"}} }, func(w *world) {
 		w.dial().talk(`
 			SET k old => +OK
-			MSET k new c:1 v => -NODB database 0 uses the bucket carts…
+			MSET k new c:1 v => -NODB database 0 uses bucket carts…
 			FLUSHDB => -NODB…
 			KEYS * => -NODB…
 			KEYS k* => *1 k
@@ -82,7 +82,7 @@ func TestAnUndeclaredBucketFailsOnlyItsOwnKeys(t *testing.T) {
 	})
 }
 
-func TestGrantsAreThoseOfTheKeysBucket(t *testing.T) {
+func TestGrantsApplyToRoutedBucket(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		s.as("both", "write *").talk("MSET k v s:a v => +OK")
 		s.as("of-zero", "read zero", "list zero", "delete zero").talk(`

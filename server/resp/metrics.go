@@ -8,19 +8,19 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// outcome is how a command ended.
+// outcome is the result of a command, as reported in metrics.
 type outcome uint8
 
 const (
 	done        outcome = iota
-	rejected            // the client's mistake
+	rejected            // a client error
 	unavailable         // TRYAGAIN
 	uncertain           // UNCERTAIN
 )
 
 var outcomeNames = [...]string{"ok", "rejected", "unavailable", "uncertain"}
 
-// class groups commands by what they cost.
+// class groups commands of similar cost for metrics.
 type class uint8
 
 const (
@@ -33,25 +33,25 @@ const (
 var classNames = [...]string{"other", "read", "write", "list"}
 
 type metrics struct {
-	commands   [len(classNames)][len(outcomeNames)]prometheus.Counter
-	durations  [len(classNames)]prometheus.Observer
-	turnedAway prometheus.Counter
+	commands      [len(classNames)][len(outcomeNames)]prometheus.Counter
+	durations     [len(classNames)]prometheus.Observer
+	rejectedConns prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error) {
 	commands := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_redis_commands_total", Help: "Redis commands answered, by operation and result.",
+		Name: "starling_redis_commands_total", Help: "Redis commands completed, by operation and result.",
 	}, []string{"op", "result"})
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "starling_redis_command_duration_seconds", Help: "Time from reading a Redis command to having its reply.",
+		Name: "starling_redis_command_duration_seconds", Help: "Time from reading a Redis command until its reply is ready.",
 		Buckets:                     []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5},
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"op"})
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_redis_connections", Help: "Open connections of Redis clients.",
 	}, func() float64 { return float64(open.Load()) })
-	m := &metrics{turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "starling_redis_refused_connections_total", Help: "Connections of Redis clients refused because the limit was reached.",
+	m := &metrics{rejectedConns: prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "starling_redis_refused_connections_total", Help: "Redis connections rejected because the connection limit was reached.",
 	})}
 	for i, op := range classNames {
 		m.durations[i] = durations.WithLabelValues(op)
@@ -62,7 +62,7 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 	if reg == nil {
 		return m, nil
 	}
-	return m, errors.Join(reg.Register(commands), reg.Register(durations), reg.Register(connections), reg.Register(m.turnedAway))
+	return m, errors.Join(reg.Register(commands), reg.Register(durations), reg.Register(connections), reg.Register(m.rejectedConns))
 }
 
 func (m *metrics) observe(c class, o outcome, took time.Duration) {

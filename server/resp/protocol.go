@@ -13,15 +13,17 @@ import (
 )
 
 const (
-	// bufferBytes is the size of a connection's two buffers, and so the longest inline command.
+	// bufferBytes is the size of a connection's read and write buffers. It also limits the length
+	// of an inline command.
 	bufferBytes = 16 << 10
-	// maxLength is the largest count or length that is not taken for garbage, as in Redis.
+	// maxLength is the largest valid array count or bulk length, as in Redis.
 	maxLength = 512 << 20
-	// argBytes is what an argument costs besides its content.
+	// argBytes is the memory overhead charged for each argument, in addition to its content.
 	argBytes = 32
 )
 
-// protocolError is input after which the start of the next command cannot be found.
+// protocolError reports malformed input after which the start of the next command cannot be found.
+// The connection must be closed.
 type protocolError string
 
 func (e protocolError) Error() string { return "ERR Protocol error: " + string(e) }
@@ -29,13 +31,16 @@ func (e protocolError) Error() string { return "ERR Protocol error: " + string(e
 // reader reads commands.
 type reader struct {
 	*bufio.Reader
-	// reserve is asked before n bytes are allocated for a command's i-th argument of count.
+	// reserve is called before n bytes are allocated for argument i of a command with count
+	// arguments.
 	reserve func(i, count, n int) error
 }
 
-// command appends the next command's name and arguments to args; an empty command has none.
-// Each has memory of its own, since replicas are still sent a value after its SET is answered.
-// If reserve fails, the rest of the command is skipped and that error returned.
+// command reads the next command and appends its name and arguments to args. An empty command
+// appends nothing. If reserve fails, command skips the rest of the command and returns that error.
+//
+// Each argument is allocated separately, because a value may still be in transit to replicas after
+// the reply to its SET has been sent.
 func (r reader) command(args [][]byte) ([][]byte, error) {
 	line, err := r.line()
 	if err != nil {
@@ -48,16 +53,16 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 	if !ok || count > maxLength {
 		return nil, protocolError("invalid multibulk length")
 	}
-	var refused error
+	var reserveErr error
 	for i := range int(count) {
 		n, err := r.bulkLength()
 		if err != nil {
 			return nil, err
 		}
-		if refused == nil {
-			refused = r.reserve(i, int(count), n+argBytes)
+		if reserveErr == nil {
+			reserveErr = r.reserve(i, int(count), n+argBytes)
 		}
-		if refused == nil {
+		if reserveErr == nil {
 			args = append(args, make([]byte, n))
 			_, err = io.ReadFull(r.Reader, args[len(args)-1])
 		} else {
@@ -70,10 +75,10 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 		case err != nil:
 			return nil, err
 		case len(line) > 0:
-			return nil, protocolError("an argument is longer than announced")
+			return nil, protocolError("an argument is longer than its declared length")
 		}
 	}
-	return args, refused
+	return args, reserveErr
 }
 
 func (r reader) bulkLength() (int, error) {
@@ -91,7 +96,7 @@ func (r reader) bulkLength() (int, error) {
 	return int(n), nil
 }
 
-// line returns the next line without its end. It is valid until the next read.
+// line returns the next line without its terminator. The result is valid only until the next read.
 func (r reader) line() ([]byte, error) {
 	line, err := r.ReadSlice('\n')
 	switch {
@@ -103,12 +108,13 @@ func (r reader) line() ([]byte, error) {
 	return bytes.TrimSuffix(line[:len(line)-1], []byte("\r")), nil
 }
 
-// splitInline splits a command as people and health checks type it: words, "strings with
-// escapes" and 'literal strings'.
+// splitInline parses an inline command, as typed by people and sent by health checks. It supports
+// bare words, "strings with escapes" and 'literal strings'.
 func splitInline(args [][]byte, line string) ([][]byte, error) {
-	// A web page can make a browser post to this port, with commands in the body.
+	// Reject HTTP requests. A malicious web page could make a browser POST to this port with
+	// commands in the body.
 	if strings.HasSuffix(line, " HTTP/1.1") || strings.HasSuffix(line, " HTTP/1.0") {
-		return nil, protocolError("this port speaks the Redis protocol, not HTTP")
+		return nil, protocolError("this port serves the Redis protocol, not HTTP")
 	}
 	for {
 		if line = strings.TrimLeft(line, " "); line == "" {
@@ -127,7 +133,7 @@ func cutWord(line string) (word, rest string, ok bool) {
 	case '\'':
 		return strings.Cut(line[1:], "'")
 	case '"':
-		quoted, _ := strconv.QuotedPrefix(line) // if there is none, Unquote fails
+		quoted, _ := strconv.QuotedPrefix(line) // If there is no valid quoted prefix, Unquote fails below.
 		word, err := strconv.Unquote(quoted)
 		return word, line[len(quoted):], err == nil
 	}
@@ -149,7 +155,8 @@ func (w writer) number(kind byte, n int64) {
 	_, _ = w.Write(append(strconv.AppendInt(append(w.AvailableBuffer(), kind), n, 10), "\r\n"...))
 }
 
-// oneLine keeps input that an error quotes from passing for a second reply.
+// oneLine removes line breaks from errors, so that quoted client input cannot inject a second
+// reply.
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
 func (w writer) error(err error)    { w.line('-', oneLine.Replace(err.Error())) }
@@ -196,7 +203,7 @@ func (w writer) null() {
 	}
 }
 
-// set begins a set of n members.
+// set writes the header of a set with n members.
 func (w writer) set(n int) {
 	if w.resp3 {
 		w.number('~', int64(n))
@@ -205,7 +212,8 @@ func (w writer) set(n int) {
 	}
 }
 
-// pairs begins a map of n names, each followed by its value.
+// pairs writes the header of a map with n entries. The caller then writes each name followed by its
+// value.
 func (w writer) pairs(n int) {
 	if w.resp3 {
 		w.number('%', int64(n))

@@ -22,7 +22,7 @@ func TestLargeCommandsQueueAndSlowClientsAreCutOff(t *testing.T) {
 		if w.bytes.Load() > 61_000 {
 			t.Errorf("%d bytes are held, want only those of the slow client", w.bytes.Load())
 		}
-		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has no room…")
+		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has reached its memory limit…")
 		time.Sleep(time.Second / 2)
 		u.send(set)
 		u.expect("the slow client's time is up", "+OK")

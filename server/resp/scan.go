@@ -16,13 +16,14 @@ import (
 	"starling/store/object"
 )
 
-// filter selects keys.
+// filter holds the MATCH and TYPE options of a listing.
 type filter struct {
 	pattern glob
-	kind    string // as TYPE names it; "": any
+	kind    string // The type name as TYPE returns it, or "" for any type.
 }
 
-// parseScan reads cursor [MATCH pattern] [COUNT n] [TYPE kind]. COUNT is a hint, and ignored.
+// parseScan parses the arguments "cursor [MATCH pattern] [COUNT n] [TYPE kind]". COUNT is only a
+// hint and is ignored.
 func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 	if cursor, err = strconv.ParseUint(string(args[0]), 10, 64); err != nil {
 		return 0, f, errCursor
@@ -51,27 +52,28 @@ func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 	return cursor, f, nil
 }
 
-// A cursor must be a number, and may come back through any node, so it can neither hold a key
-// nor refer to memory. Instead each SCAN returns whole partitions of one bucket.
+// cursor is a decoded SCAN cursor. A Redis cursor must be an integer and may be sent to any node,
+// so it can neither contain a key nor refer to server state. Each SCAN therefore returns whole
+// partitions of one bucket.
 type cursor struct {
-	bucket int // index into the layout's
+	bucket int // index into layout.buckets
 	from   int // the next partition
-	width  int // how many partitions are expected to fill a page; 0: all
+	width  int // the number of partitions expected to fill a page, or 0 for all
 }
 
 const cursorBase = ring.MaxPartitions
 
-func cursorOf(n uint64) cursor {
+func decodeCursor(n uint64) cursor {
 	return cursor{from: int(n % cursorBase), width: int(n / cursorBase % cursorBase), bucket: int(min(n/cursorBase/cursorBase, cursorBase))}
 }
 
-func (at cursor) number() uint64 {
+func (at cursor) encode() uint64 {
 	return (uint64(at.bucket)*cursorBase+uint64(at.width))*cursorBase + uint64(at.from)
 }
 
-// within moves a cursor on to the first of all buckets that is wanted. If none is left it returns
-// the zero cursor, which ends a scan.
-func (at cursor) within(all, wanted []string) (_ cursor, ok bool) {
+// skipTo advances the cursor to the first remaining bucket of all that is also in wanted. If there
+// is none, it returns the zero cursor, which ends the scan.
+func (at cursor) skipTo(all, wanted []string) (_ cursor, ok bool) {
 	for ; at.bucket < len(all); at = (cursor{bucket: at.bucket + 1}) {
 		if slices.Contains(wanted, all[at.bucket]) {
 			return at, true
@@ -85,7 +87,7 @@ func scan(c *conn, args [][]byte) error {
 	if err != nil {
 		return err
 	}
-	at := cursorOf(n)
+	at := decodeCursor(n)
 	if at.bucket >= len(c.db.buckets) || at.from >= c.db.partitions || at.from > 0 && at.width == 0 {
 		return errCursor
 	}
@@ -94,18 +96,18 @@ func scan(c *conn, args [][]byte) error {
 		return err
 	}
 	var found []string
-	at, ok := at.within(c.db.buckets, wanted)
+	at, ok := at.skipTo(c.db.buckets, wanted)
 	if ok {
 		if found, at, err = c.db.scanPage(at, f); err != nil {
 			return err
 		}
-		at, _ = at.within(c.db.buckets, wanted)
+		at, _ = at.skipTo(c.db.buckets, wanted)
 	}
-	c.replyPage(at.number(), found)
+	c.replyPage(at.encode(), found)
 	return nil
 }
 
-// scanPage returns the keys of as many partitions as fit into a page, and of one at least.
+// scanPage returns the keys of as many partitions as fit in one page, but at least one partition.
 func (db *database) scanPage(at cursor, f filter) (found []string, next cursor, err error) {
 	bucket := db.buckets[at.bucket]
 	parts, err := db.c.listable(bucket, f.pattern.prefix())
@@ -113,9 +115,9 @@ func (db *database) scanPage(at cursor, f filter) (found []string, next cursor, 
 		return nil, next, err
 	}
 	for width := cmp.Or(at.width, db.partitions); ; width = max(1, width/4) {
-		pages := len(parts) // each part ends a page
+		pages := len(parts) // Each prefix needs at least one page.
 		if width == 1 {
-			pages = many
+			pages = unlimited
 		}
 		to := min(at.from+width, db.partitions)
 		switch found, err := db.collect([]string{bucket}, coordinator.ListRequest{From: at.from, To: to}, f, pages); {
@@ -143,7 +145,7 @@ func keys(c *conn, args [][]byte) error {
 	if err != nil {
 		return err
 	}
-	found, err := c.db.collect(buckets, coordinator.ListRequest{}, filter{pattern: pattern}, many)
+	found, err := c.db.collect(buckets, coordinator.ListRequest{}, filter{pattern: pattern}, unlimited)
 	if err == nil {
 		c.out.texts(found)
 	}
@@ -158,7 +160,7 @@ func dbsize(c *conn, _ [][]byte) error {
 	n := 0
 	err = c.db.walk(buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
 		defer c.release()
-		found, err := c.db.pick(nil, page.Entries, filter{pattern: "*"})
+		found, err := c.db.appendMatching(nil, page.Entries, filter{pattern: "*"})
 		n += len(found)
 		return err
 	})
@@ -168,16 +170,17 @@ func dbsize(c *conn, _ [][]byte) error {
 	return err
 }
 
-// flush is FLUSHDB and FLUSHALL. It deletes key by key: dropping a bucket is for administrators.
+// flush implements FLUSHDB and FLUSHALL. It deletes keys individually, because only administrators
+// may drop a bucket.
 func flush(c *conn, args [][]byte) error {
 	if len(args) > 0 && keyword(args[0]) != "SYNC" && keyword(args[0]) != "ASYNC" {
 		return errSyntax
 	}
 	var all []database
-	for number, end := c.databases(); number < end; number++ { // before any is touched
+	for number, end := c.databases(); number < end; number++ { // Validate all databases before modifying any.
 		db, err := c.database(number)
 		if err == nil {
-			err = db.declared(db.buckets...)
+			err = db.checkBucketModes(db.buckets...)
 		}
 		if err != nil {
 			return err
@@ -187,7 +190,7 @@ func flush(c *conn, args [][]byte) error {
 	wrote := false
 	for _, db := range all {
 		err := db.walk(db.buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
-			if err := c.authorize(args); err != nil { // it may have been revoked since
+			if err := c.authorize(args); err != nil { // The caller's rights may have been revoked since the last page.
 				return err
 			}
 			wrote = wrote || len(page.Entries) > 0
@@ -196,25 +199,25 @@ func flush(c *conn, args [][]byte) error {
 			})
 		})
 		if err != nil {
-			return partly(err, wrote)
+			return partialWriteError(err, wrote)
 		}
 	}
 	c.out.ok()
 	return nil
 }
 
-// pageBytes is what a page counts for in the node's budget while it is gathered.
+// pageBytes is the amount charged to the node's memory budget while a page is being read.
 const pageBytes = 512 << 10
 
-// list reads a page of the keys in a bucket that the caller may list. Each page, with the work
-// on it, has a deadline of its own.
+// list reads one page of the keys that the caller may list in a bucket. It resets db.deadline, so
+// each page and the work on it get their own timeout.
 func (db *database) list(bucket string, req coordinator.ListRequest) (page coordinator.ListPage, err error) {
 	parts, err := db.c.listable(bucket, req.Prefix)
 	if err != nil {
 		return page, err
 	}
 	opts := &db.c.opts
-	db.c.socket.ticket.Release() // of the previous page
+	db.c.socket.ticket.Release() // Release the memory of the previous page.
 	if err := db.c.queue(pageBytes + opts.Queue.RowBytes(coordinator.ScanRows)); err != nil {
 		return page, err
 	}
@@ -225,19 +228,20 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 	db.deadline = time.Now().Add(opts.Timeout - db.c.socket.ticket.Waited)
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
-	req.Bucket, req.Consistency = db.address(bucket)
+	req.Bucket, req.Consistency = db.resolveBucket(bucket)
 	req.Limit = coordinator.MaxListLimit
 	if page, err = coordinator.ListWithin(ctx, opts.Lists.List, parts, req); err != nil {
-		return page, db.c.failed(err, false)
+		return page, db.c.coordinatorError(err, false)
 	}
-	// The bucket may have other keys too: those of another database, or from before a route.
+	// Drop keys that do not belong here. They may belong to another database, or have been written
+	// before a route was added.
 	page.Entries = slices.DeleteFunc(page.Entries, func(e object.Entry) bool { return db.bucketOf(e.Ref.Key) != bucket })
 	return page, nil
 }
 
 // walk visits all pages of a listing, bucket by bucket.
 func (db *database) walk(buckets []string, req coordinator.ListRequest, visit func(coordinator.ListPage) error) error {
-	if err := db.declared(buckets...); err != nil {
+	if err := db.checkBucketModes(buckets...); err != nil {
 		return err
 	}
 	for len(buckets) > 0 {
@@ -258,9 +262,10 @@ func (db *database) walk(buckets []string, req coordinator.ListRequest, visit fu
 // maxListedBytes keeps one KEYS from using up the node's budget.
 const maxListedBytes = 64 << 20
 
-var errMorePages = errors.New("resp: the listing has more pages than wanted")
+var errMorePages = errors.New("resp: listing exceeds the page limit")
 
-// collect returns all keys of a listing that pass a filter, provided it ends within so many pages.
+// collect returns all keys of a listing that match f. It returns errMorePages if the listing needs
+// more than the given number of pages.
 func (db *database) collect(buckets []string, req coordinator.ListRequest, f filter, pages int) (found []string, err error) {
 	req.Prefix = f.pattern.prefix()
 	err = db.walk(buckets, req, func(page coordinator.ListPage) (err error) {
@@ -268,23 +273,23 @@ func (db *database) collect(buckets []string, req coordinator.ListRequest, f fil
 		case pages == 0 && page.More:
 			return errMorePages
 		case db.c.used.Load() > maxListedBytes:
-			return reject("ERR the keys take more than %d bytes: use SCAN, or a narrower pattern", maxListedBytes)
+			return reject("ERR the matching keys exceed %d bytes; use SCAN or a narrower pattern", maxListedBytes)
 		}
-		found, err = db.pick(found, page.Entries, f)
+		found, err = db.appendMatching(found, page.Entries, f)
 		return err
 	})
 	return found, err
 }
 
-// pick appends to found the keys of a page that pass a filter.
-func (db *database) pick(found []string, entries []object.Entry, f filter) ([]string, error) {
+// appendMatching appends the keys in entries that match f to found.
+func (db *database) appendMatching(found []string, entries []object.Entry, f filter) ([]string, error) {
 	passes := make([]bool, len(entries))
 	err := db.c.each(len(entries), func(i int) error {
 		e := &entries[i]
 		if !f.pattern.matches(e.Ref.Key) {
 			return nil
 		}
-		// Listings come without values, which alone tell the kind.
+		// Listings do not include values, so the key must be read to find its type.
 		if f.kind != "" {
 			v, err := db.peek([]byte(e.Ref.Key))
 			if err != nil || v.Kind == crdt.None || f.kind != v.Kind.String() {

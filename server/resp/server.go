@@ -23,19 +23,19 @@ import (
 	"starling/server/health/traffic"
 )
 
-// KV reads and writes keys; [coordinator.Coordinator] is one.
+// KV reads and writes keys. It is implemented by [coordinator.Coordinator].
 type KV interface {
 	Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error)
 	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
 	Awake(ctx context.Context) (late time.Duration, err error)
 }
 
-// Lists lists keys; [coordinator.Lister] is one.
+// Lists lists keys. It is implemented by [coordinator.Lister].
 type Lists interface {
 	List(ctx context.Context, req coordinator.ListRequest) (coordinator.ListPage, error)
 }
 
-// Cluster is what this node knows of the cluster. View is nil until it has joined.
+// Cluster provides this node's view of the cluster. View returns nil until the node has joined.
 type Cluster interface {
 	Map() state.Map
 	View() *ring.View
@@ -43,10 +43,12 @@ type Cluster interface {
 
 // Admission is the node's budget of requests and bytes, which all protocols share.
 type Admission interface {
-	// Enter admits a request, unless there are too many. Leave ends and counts it.
+	// Enter admits a request and returns true, unless too many are in progress. Leave ends an
+	// admitted request and records its statistics.
 	Enter() bool
 	Leave(traffic.Request)
-	// Hold takes n bytes, unless none are free. A negative n gives them back.
+	// Hold reserves n bytes and returns true, unless the budget is exhausted. A negative n releases
+	// bytes.
 	Hold(n int64) bool
 	// CountRejection counts a command that Options.Queue has rejected.
 	CountRejection()
@@ -59,38 +61,38 @@ type Options struct {
 	Cluster   Cluster
 	Admission Admission
 	Guard     *auth.Guard
-	// Queue makes large commands wait for their turn before their values are read. It may be nil.
+	// Queue delays large commands until there is memory to read their values. It may be nil.
 	Queue *admit.Controller
-	// Databases names the bucket of each database, from 0 on. Routes are the exceptions; no
-	// two of one database may have the same prefix.
+	// Databases holds the default bucket of each database, indexed by database number. Routes
+	// overrides it for key prefixes. The prefixes of one database must be distinct.
 	Databases []string
 	Routes    []Route
 	// Version is the release of this program.
 	Version string
 
-	// MaxValueBytes bounds a string, or one field's value (default 1 MiB).
+	// MaxValueBytes limits the size of a string or of one field's value. The default is 1 MiB.
 	MaxValueBytes int
-	// MaxConnections bounds the open connections (default 8192).
+	// MaxConnections limits the number of open connections. The default is 8192.
 	MaxConnections int
 	// Timeout bounds a command, or one page of a command that walks a database. The default
 	// and maximum is 4 s.
 	Timeout time.Duration
-	// DrainDelay is how long [Server.Serve] carries on after its context has ended, and
-	// ShutdownGrace how long it then waits for running commands (default 10 s).
+	// DrainDelay is how long [Server.Serve] keeps serving after its context ends. ShutdownGrace is
+	// how long it then waits for running commands, 10 s by default.
 	DrainDelay, ShutdownGrace time.Duration
 
-	// Now returns the time by which values expire (default time.Now).
+	// Now returns the current time for evaluating expiry. The default is time.Now.
 	Now func() time.Time
-	// TTLStart returns the time from which a relative expiry is counted, or an error if the node
-	// does not know the time. The default is Now.
+	// TTLStart returns the time from which a relative expiry is measured, or an error if the node's
+	// clock cannot be trusted. The default is Now.
 	TTLStart func(context.Context) (time.Time, error)
 	// Logger defaults to slog.Default. Metrics may be nil.
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 }
 
-// maxTimeout stays below the 5 s of silence after which several clients resend a command,
-// even an INCR.
+// maxTimeout is below 5 s because several clients resend a command after 5 s without a reply, even
+// a non-idempotent one such as INCR.
 const maxTimeout = 4 * time.Second
 
 func (o Options) withDefaults() (Options, error) {
@@ -111,18 +113,18 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Server serves the Redis protocol at one node. Make it with [New].
+// Server serves the Redis protocol on one node. Create it with [New].
 type Server struct {
 	opts    Options
-	layouts []*layout   // by database
+	layouts []*layout   // Indexed by database number.
 	tls     *tls.Config // nil while security is off
 	metrics *metrics
-	lobby   lobby
-	open    atomic.Int64 // connections
-	lastID  atomic.Int64 // of a connection
+	unauth  unauthSet
+	open    atomic.Int64 // The number of open connections.
+	lastID  atomic.Int64 // The most recently assigned connection ID.
 }
 
-// New makes a server and registers its metrics.
+// New creates a server and registers its metrics.
 func New(o Options) (*Server, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -136,19 +138,21 @@ func New(o Options) (*Server, error) {
 		s.tls = source.ClientPort()
 	}
 	if s.metrics, err = newMetrics(o.Metrics, &s.open); err != nil {
-		return nil, fmt.Errorf("resp: metrics: %w", err)
+		return nil, fmt.Errorf("resp: register metrics: %w", err)
 	}
 	return s, nil
 }
 
-// acceptPause follows a failed Accept, which mostly means that descriptors have run out.
+// acceptPause is the delay after a failed Accept, which usually means that the process is out of
+// file descriptors.
 const acceptPause = 100 * time.Millisecond
 
-// Serve answers on ln until DrainDelay after ctx has ended. Then it closes ln, and each
-// connection once it has answered the commands that it has read, or after ShutdownGrace.
+// Serve accepts connections on ln until DrainDelay after ctx ends, and then closes ln. Each
+// connection is closed once the commands that it has already read are complete, or after
+// ShutdownGrace at the latest.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) {
-	running, cut := context.WithCancel(context.WithoutCancel(ctx))
-	defer cut()
+	running, abortConns := context.WithCancel(context.WithoutCancel(ctx))
+	defer abortConns()
 	accepting, stop := context.WithCancel(running)
 	var conns sync.WaitGroup
 	conns.Go(func() {
@@ -156,7 +160,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 			nc, err := ln.Accept()
 			switch {
 			case err != nil:
-				s.opts.Logger.Debug("resp: accepting a connection", "err", err)
+				s.opts.Logger.Debug("failed to accept Redis connection", "err", err)
 				time.Sleep(acceptPause)
 			case s.admit(nc):
 				conns.Go(func() {
@@ -169,19 +173,20 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 	<-ctx.Done()
 	time.Sleep(s.opts.DrainDelay)
 	stop()
-	_ = ln.Close() // nothing is lost if it fails
-	defer time.AfterFunc(s.opts.ShutdownGrace, cut).Stop()
+	_ = ln.Close() // The error is irrelevant during shutdown.
+	defer time.AfterFunc(s.opts.ShutdownGrace, abortConns).Stop()
 	conns.Wait()
 }
 
-// admit counts a new connection, or turns it away in the words that clients know.
+// admit counts a new connection and returns true. If the limit is reached, it closes the connection
+// with the standard Redis error that clients recognize.
 func (s *Server) admit(nc net.Conn) bool {
-	if s.open.Load() < int64(s.opts.MaxConnections) || s.lobby.evictBeyond(0) {
+	if s.open.Load() < int64(s.opts.MaxConnections) || s.unauth.evictBeyond(0) {
 		s.open.Add(1)
 		return true
 	}
-	s.metrics.turnedAway.Inc()
-	_ = nc.SetWriteDeadline(time.Now().Add(acceptPause)) // the client may be gone already
+	s.metrics.rejectedConns.Inc()
+	_ = nc.SetWriteDeadline(time.Now().Add(acceptPause)) // Ignore errors, because the client may already have disconnected.
 	_, _ = io.WriteString(nc, "-ERR max number of clients reached\r\n")
 	_ = nc.Close()
 	return false

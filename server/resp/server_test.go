@@ -42,9 +42,9 @@ func TestTheRepliesToATransactionArriveTogether(t *testing.T) {
 	})
 }
 
-func TestABucketOfAnotherModeIsLeftAlone(t *testing.T) {
+func TestBucketWithOtherModeIsNotModified(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Databases = []string{"carts"} }, func(w *world) {
-		w.dial().talk("SET k v => -NODB database 0 uses the bucket carts, which needs conflicts=redis…")
+		w.dial().talk("SET k v => -NODB database 0 uses bucket carts, which must have conflicts=redis…")
 	})
 }
 
@@ -59,7 +59,7 @@ func TestPatternsAreBounded(t *testing.T) {
 		u, longest := w.dial(), strings.Repeat("*", client.MaxKeyBytes)
 		for _, command := range []string{"KEYS ", "SCAN 0 MATCH ", "SSCAN k 0 MATCH ", "HSCAN k 0 MATCH "} {
 			u.talk(command + longest + " => *…")
-			u.talk(command + longest + "* => -ERR the pattern has 1025 bytes…")
+			u.talk(command + longest + "* => -ERR the pattern is 1025 bytes long…")
 		}
 	})
 }
@@ -74,7 +74,7 @@ func TestAPanicDoesNotEndTheProcess(t *testing.T) {
 	})
 }
 
-func TestTheFirstWordSaysWhetherAWriteMayHaveHappened(t *testing.T) {
+func TestErrorPrefixIndicatesWriteOutcome(t *testing.T) {
 	unreachable := []coordinator.ReplicaError{{Err: rpc.ErrUnreachable}}
 	for err, word := range map[error]string{
 		store.ErrDiskFull: "TRYAGAIN",
@@ -124,7 +124,7 @@ func TestScanReturnsEachKeyOnceThroughAnyConnection(t *testing.T) {
 	})
 }
 
-func TestLimitsRefuseACommandAndKeepTheConnection(t *testing.T) {
+func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 	inWorld(t, func(o *Options) { o.MaxConnections = 1 }, func(w *world) {
 		u, large := w.dial(), strings.Repeat("x", 2*freeBytes)
 		w.dial().expect("a second connection", "-ERR max number of clients reached")
@@ -156,7 +156,7 @@ func TestBrokenInputEndsTheConnection(t *testing.T) {
 	})
 }
 
-func TestAWriteGivenUpDuringAStandstillIsDropped(t *testing.T) {
+func TestWriteAbandonedDuringProcessPauseIsDropped(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.stoodStill.Store(true)
 		gone := w.dial()
@@ -166,7 +166,7 @@ func TestAWriteGivenUpDuringAStandstillIsDropped(t *testing.T) {
 	})
 }
 
-func TestStopAnswersWhatHasBegun(t *testing.T) {
+func TestShutdownCompletesStartedCommands(t *testing.T) {
 	inWorld(t, func(o *Options) { o.DrainDelay = time.Second }, func(w *world) {
 		idle, busy := w.dial(), w.dial()
 		w.stop()

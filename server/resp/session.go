@@ -10,10 +10,11 @@ import (
 	"starling/store/datatype/crdt"
 )
 
-// redisVersion is the release whose commands we follow. Libraries choose commands by it.
+// redisVersion is the Redis release whose command set this server follows. Client libraries use it
+// to decide which commands to send.
 const redisVersion = "7.0.0"
 
-// hello is HELLO [version [AUTH user password] [SETNAME name]].
+// hello implements HELLO [version [AUTH user password] [SETNAME name]].
 func hello(c *conn, args [][]byte) (err error) {
 	protocol := int64(2)
 	if c.out.resp3 {
@@ -21,7 +22,7 @@ func hello(c *conn, args [][]byte) (err error) {
 	}
 	if len(args) > 0 {
 		if protocol, _ = crdt.ParseInt(args[0]); protocol != 2 && protocol != 3 {
-			return reject("NOPROTO unsupported protocol version: 2 and 3 are spoken here")
+			return reject("NOPROTO unsupported protocol version: must be 2 or 3")
 		}
 		args = args[1:]
 	}
@@ -59,14 +60,14 @@ func hello(c *conn, args [][]byte) (err error) {
 func selectDatabase(c *conn, args [][]byte) error {
 	n, ok := crdt.ParseInt(args[0])
 	if count := len(c.opts.Databases); !ok || n < 0 || n >= int64(count) {
-		return reject("ERR DB index is out of range: the setting redis_databases names buckets for 0 to %d", count-1)
+		return reject("ERR DB index is out of range: the redis_databases setting defines databases 0 to %d", count-1)
 	}
 	c.selected = int(n)
 	c.out.ok()
 	return nil
 }
 
-// ping is PING and ECHO.
+// ping implements PING and ECHO.
 func ping(c *conn, args [][]byte) error {
 	if len(args) == 0 {
 		c.out.status("PONG")
@@ -88,8 +89,8 @@ func serverTime(c *conn, _ [][]byte) error {
 	return nil
 }
 
-// info says what clients look for before they use a server. The node's state is for
-// operators, who have other ways to it.
+// info implements INFO. It returns only the fields that clients check before using a server.
+// Operators have other interfaces for inspecting the node's state.
 func info(c *conn, args [][]byte) error {
 	var sections []string
 	for _, s := range []struct{ name, lines string }{
@@ -122,7 +123,7 @@ func clientCommand(c *conn, args [][]byte) error {
 	case sub == "TRACKING":
 		return unsupported("CLIENT TRACKING", "a node does not see all writes, so it cannot invalidate a client's cache; turn client-side caching off")
 	default:
-		return reject("ERR unknown subcommand or wrong number of arguments for '%s': CLIENT takes ID, GETNAME, SETNAME and SETINFO", sub)
+		return reject("ERR unknown subcommand or wrong number of arguments for '%s': CLIENT supports ID, GETNAME, SETNAME and SETINFO", sub)
 	}
 	return nil
 }
@@ -131,26 +132,27 @@ const maxNameBytes = 256
 
 func (c *conn) setName(name []byte) error {
 	if len(name) > maxNameBytes || bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return reject("ERR a client's name has at most %d printable ASCII characters, and no spaces", maxNameBytes)
+		return reject("ERR a client name must be at most %d printable ASCII characters, without spaces", maxNameBytes)
 	}
 	c.name = string(name)
 	return nil
 }
 
-// endMulti is EXEC and DISCARD.
+// endMulti implements EXEC and DISCARD.
 func endMulti(c *conn, _ [][]byte) error {
 	if !c.inMulti {
 		return reject("ERR %s without MULTI", strings.ToUpper(c.cmd.name))
 	}
 	c.inMulti = false
 	if c.cmd.name == "exec" {
-		return reject("EXECABORT nothing since MULTI was carried out: %s", noTransactions)
+		return reject("EXECABORT no command since MULTI was executed: %s", noTransactions)
 	}
 	c.out.ok()
 	return nil
 }
 
-// noCluster answers in the words by which clients know to send every key to this node.
+// noCluster implements CLUSTER. It returns the standard Redis error that makes clients send all
+// keys to this node.
 func noCluster(*conn, [][]byte) error {
 	return reject("ERR This instance has cluster support disabled")
 }

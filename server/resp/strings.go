@@ -18,7 +18,7 @@ func mget(c *conn, keys [][]byte) error {
 	values := make([]crdt.Value, len(keys))
 	err := c.each(len(keys), func(i int) (err error) {
 		if values[i], err = c.db.get(keys[i], crdt.String); errors.Is(err, errWrongType) {
-			return nil // MGET shows it as absent
+			return nil // MGET returns null for a key of another type.
 		}
 		return err
 	})
@@ -32,14 +32,14 @@ func mget(c *conn, keys [][]byte) error {
 	return nil
 }
 
-// set is SET key value [NX | XX] [GET] [KEEPTTL | EX n | PX n | EXAT n | PXAT n].
+// set implements SET key value [NX | XX] [GET] [KEEPTTL | EX n | PX n | EXAT n | PXAT n].
 func set(c *conn, args [][]byte) (err error) {
 	e := crdt.Edit{Verb: crdt.Assign, Value: args[1]}
 	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
 		option, timed := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
 		switch form, isTime := timeOptions[option]; {
 		case option == "NX" && e.If != crdt.IfExists:
-			if err := c.db.decides("SET NX", args[0]); err != nil {
+			if err := c.db.requireLinearizable("SET NX", args[0]); err != nil {
 				return err
 			}
 			e.If = crdt.IfAbsent
@@ -62,7 +62,7 @@ func set(c *conn, args [][]byte) (err error) {
 }
 
 func setnx(c *conn, args [][]byte) error {
-	if err := cmp.Or(c.db.decides("SETNX", args[0]), c.db.fits(args[0], args[1])); err != nil {
+	if err := cmp.Or(c.db.requireLinearizable("SETNX", args[0]), c.db.checkValueSize(args[0], args[1])); err != nil {
 		return err
 	}
 	return c.edit(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1], ExpiresMS: c.db.defaultExpiry(args[0])})
@@ -82,10 +82,10 @@ func getset(c *conn, args [][]byte) error {
 	return c.assign(args[0], crdt.Edit{Verb: crdt.Assign, Kind: crdt.String, Value: args[1], Fetch: true})
 }
 
-// assign carries out any form of SET: as a put, which is cheaper, unless it depends on what
-// the key holds.
+// assign executes all variants of SET. It uses a blind write, which is cheaper than an edit, unless
+// the command depends on the key's current value.
 func (c *conn) assign(key []byte, e crdt.Edit) error {
-	if err := c.db.fits(key, e.Value); err != nil {
+	if err := c.db.checkValueSize(key, e.Value); err != nil {
 		return err
 	}
 	e.ExpiresMS = cmp.Or(e.ExpiresMS, c.db.defaultExpiry(key))
@@ -104,9 +104,9 @@ func (c *conn) assign(key []byte, e crdt.Edit) error {
 }
 
 func mset(c *conn, args [][]byte) error {
-	last := make(map[string][][]byte, len(args)/2) // a key may be given twice
+	last := make(map[string][][]byte, len(args)/2) // If a key is repeated, its last value wins.
 	for pair := range slices.Chunk(args, 2) {
-		if err := c.db.fits(pair[0], pair[1]); err != nil {
+		if err := c.db.checkValueSize(pair[0], pair[1]); err != nil {
 			return err
 		}
 		last[string(pair[0])] = pair
@@ -121,10 +121,10 @@ func getdel(c *conn, args [][]byte) error {
 	return c.edit(args[0], crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true})
 }
 
-// getex is GETEX key [PERSIST | EX n | PX n | EXAT n | PXAT n].
+// getex implements GETEX key [PERSIST | EX n | PX n | EXAT n | PXAT n].
 func getex(c *conn, args [][]byte) (err error) {
 	if len(args) == 1 {
-		return reading(crdt.String, get)(c, args)
+		return readHandler(crdt.String, get)(c, args)
 	}
 	e := crdt.Edit{Verb: crdt.Expire, Kind: crdt.String, Fetch: true}
 	option := keyword(args[1])
@@ -141,7 +141,8 @@ func getex(c *conn, args [][]byte) (err error) {
 	return c.setExpiry(args[0], e)
 }
 
-// incr is INCR and INCRBY or, with the sign -1, DECR and DECRBY.
+// incr returns the handler for INCR and INCRBY if sign is +1, and for DECR and DECRBY if sign is
+// -1.
 func incr(sign int64) handler {
 	return func(c *conn, args [][]byte) error {
 		by, ok := int64(1), true

@@ -222,13 +222,13 @@ func TestRestoreIntoAnotherShape(t *testing.T) {
 		damage(func(b []byte) []byte { return b[:len(b)-1] })
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		old.fails(client.JobVerify, all, "Backups from now on do without")
+		old.fails(client.JobVerify, all, "Future backups will not reuse")
 		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 
-		old.fails(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "no bucket typo")
+		old.fails(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "bucket typo does not exist")
 		old.dir = filepath.Dir(key)
-		old.fails(client.JobCreate, all, "does not allow that target")
+		old.fails(client.JobCreate, all, "target is not allowed")
 	})
 }
 
@@ -256,7 +256,7 @@ func TestRestoreBesideWhatIsThere(t *testing.T) {
 		c.sim.Kill(3)
 
 		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 1 ||
-			!strings.Contains(fmt.Sprint(job.Notes), "later backup of only b") {
+			!strings.Contains(fmt.Sprint(job.Notes), "newer backup contains only b") {
 			t.Errorf("only what is missing: %+v", job)
 		}
 		o.wantContents("b", "changed:new later:new purged:old same:old")

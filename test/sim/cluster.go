@@ -327,7 +327,7 @@ func moving(doc client.Cluster) bool {
 	members, copies, pending := 0, 0, 0
 	for _, m := range doc.Members {
 		if m.State != "removed" {
-			members, copies, pending = members+1, copies+m.Settled, pending+m.Pending
+			members, copies, pending = members+1, copies+m.InSync, pending+m.Pending
 		}
 	}
 	return pending > 0 || copies != doc.Partitions*min(members, doc.Replicas)

@@ -237,8 +237,8 @@ func (r *run) healed() error {
 		}
 		doc.Members = slices.DeleteFunc(doc.Members, func(m client.Member) bool { return m.State == "removed" })
 		for _, m := range doc.Members {
-			if m.State != "active" || !m.Alive || !m.Answered || m.Hints > 0 {
-				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints", i, m.Name, m.State, m.Alive, m.Answered, m.Hints)
+			if m.State != "active" || !m.Alive || !m.Responded || m.Hints > 0 {
+				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints", i, m.Name, m.State, m.Alive, m.Responded, m.Hints)
 			}
 		}
 		if len(doc.Members) != len(nodes) || moving(doc) {

@@ -162,7 +162,7 @@ func (r *faultyRun) flip(ctx context.Context, folder string) error {
 	var job client.BackupJob
 	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
 	// Beside the one note about a file there may be advice.
-	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool { return strings.HasPrefix(note, "Backups from now on") })
+	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool { return strings.HasPrefix(note, "Future backups") })
 	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")
 	r.judged(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
 	return nil

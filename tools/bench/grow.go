@@ -208,8 +208,8 @@ func (g *grower) balance(ctx context.Context) error {
 	sum := 0
 	for _, m := range doc.Members {
 		if m.State == "active" {
-			shares = append(shares, m.Settled)
-			sum += m.Settled
+			shares = append(shares, m.InSync)
+			sum += m.InSync
 		}
 	}
 	if len(shares) == 0 {
@@ -384,12 +384,12 @@ func (g *grower) awaitMoved(ctx context.Context, name string, part float64) erro
 			return err
 		}
 		for _, m := range doc.Members {
-			most = max(most, m.Settled)
+			most = max(most, m.InSync)
 			switch {
 			case m.Name != name:
-			case m.State == "joining" && m.Settled > 0 && float64(m.Settled) >= part*float64(m.Settled+m.Pending):
+			case m.State == "joining" && m.InSync > 0 && float64(m.InSync) >= part*float64(m.InSync+m.Pending):
 				return nil
-			case m.State == "leaving" && float64(m.Settled) <= part*float64(most):
+			case m.State == "leaving" && float64(m.InSync) <= part*float64(most):
 				return nil
 			case m.State == "removed", m.State == "active":
 				return nil // it was quicker than we

@@ -210,7 +210,7 @@ func awaitFinding(ctx context.Context, endpoints []string, name, node string) er
 			if err := GetJSON(ctx, endpoint+"/v1/health", &h); err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name && f.About(node) }) {
+			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name && f.Concerns(node) }) {
 				return fmt.Errorf("%s does not find %s about %s, but %v", h.Node, name, node, h.Findings)
 			}
 		}

@@ -14,11 +14,12 @@ import (
 	"starling/store/version"
 )
 
-// Why a change is refused. The errors that wrap these read as a sentence for whoever asked.
+// The reasons for rejecting a change. The errors that wrap them have messages that are suitable for
+// the client.
 var (
 	ErrInvalid  = errors.New("registry: invalid")
 	ErrNotFound = errors.New("registry: not found")
-	// ErrConflict is a limit that was reached, or a change that would leave no admin.
+	// ErrConflict indicates that a limit was reached, or that the change would leave no admin.
 	ErrConflict = errors.New("registry: conflict")
 )
 
@@ -34,15 +35,17 @@ func fail(kind error, format string, args ...any) error {
 	return &changeError{kind, fmt.Sprintf(format, args...)}
 }
 
-// Bounds of what belongs to one user.
+// Per-user limits.
 const (
-	maxGrants    = 256 // each request walks them
+	maxGrants    = 256 // Every request scans the user's grants.
 	maxNoteBytes = 128
-	// maxSessions bounds those of one password or token, so that signing in cannot fill the registry.
+	// maxSessions limits the sessions of one password or token, so that signing in cannot fill the
+	// registry.
 	maxSessions = 256
 )
 
-// Change collects edits that one node makes together. The first edit that fails fails them all.
+// Change is a set of edits that one node applies atomically. If any edit fails, the whole change
+// fails.
 type Change struct {
 	before  *Registry
 	by      version.Actor
@@ -51,27 +54,27 @@ type Change struct {
 	err     error
 }
 
-// Change begins a change by a node.
+// Change starts a change to r by the node with the given actor ID.
 func (r *Registry) Change(by version.Actor, now time.Time) *Change {
 	return &Change{before: r, by: by, now: now}
 }
 
-// Done returns the changed registry, and the records that tell other nodes of the change.
+// Done returns the updated registry and the changed records, which must be sent to the other nodes.
 func (c *Change) Done() (*Registry, []Record, error) {
 	if c.err != nil {
 		return nil, nil, c.err
 	}
 	after := c.before.Merge(c.records, c.now)
 	if c.before.hasAdmin() && !after.hasAdmin() {
-		return nil, nil, fail(ErrConflict, "that would leave the cluster without an admin: grant admin to another user first")
+		return nil, nil, fail(ErrConflict, "this change would leave the cluster without an admin; grant admin to another user first")
 	}
 	for _, r := range c.records {
 		switch {
 		case r.Kind == Grant && r.IsSet() && len(after.Grants(r.Parent.Name)) > maxGrants:
-			return nil, nil, fail(ErrConflict, "a user may have %d grants: replace some with a shorter prefix, or with a bucket pattern", maxGrants)
+			return nil, nil, fail(ErrConflict, "a user can have at most %d grants; combine some by using a shorter prefix or a bucket pattern", maxGrants)
 		case c.before.Has(r.Key):
 		case r.IsSet() && r.Kind != GossipKey && after.Len() > MaxRecords, !after.Has(r.Key):
-			return nil, nil, fail(ErrConflict, "the limit of %d users, grants, tokens and sessions is reached: remove users that are not needed, which frees all that belongs to them", MaxRecords)
+			return nil, nil, fail(ErrConflict, "the limit of %d users, grants, tokens and sessions has been reached; remove unneeded users, which also frees their grants, tokens and sessions", MaxRecords)
 		}
 	}
 	return after, c.records, nil
@@ -86,11 +89,11 @@ func (r *Registry) hasAdmin() bool {
 	return false
 }
 
-func (c *Change) refuse(kind error, format string, args ...any) {
+func (c *Change) reject(kind error, format string, args ...any) {
 	c.err = cmp.Or(c.err, fail(kind, format, args...))
 }
 
-// get returns a record as the edits so far have left it.
+// get returns a record, including the effect of the edits made so far.
 func (c *Change) get(key Key) Record {
 	for _, r := range slices.Backward(c.records) {
 		if r.Key == key {
@@ -105,25 +108,26 @@ func (c *Change) set(r Record, secret, text string) {
 	c.records = append(c.records, r)
 }
 
-// revoke counts by the clock, so that a node on an older copy of its disk does not repeat a number.
+// revoke revokes r. The sequence number is based on the clock, so that a node restored from an
+// older copy of its disk does not reuse a number.
 func (c *Change) revoke(r Record) {
 	seq := max(uint64(c.now.UnixMilli()), r.Revocations.Max(c.by)+1)
 	r.Revocations, r.Value = version.Merge(r.Revocations, version.Vector{{Actor: c.by, Seq: seq}}), Value{}
 	c.records = append(c.records, r)
 }
 
-// under returns the record with a key, as a child of another.
-func (c *Change) under(parent Record, key Key) Record {
+// attach returns the record for key, linked to the current generation of parent.
+func (c *Change) attach(parent Record, key Key) Record {
 	r := c.get(key)
-	r.Parent, r.Generation = parent.Key, parent.Current()
+	r.Parent, r.Generation = parent.Key, parent.CurrentGeneration()
 	return r
 }
 
-// user returns one that must exist.
+// user returns the record of the named user. It fails the change if the user does not exist.
 func (c *Change) user(name string) Record {
 	user := c.get(Key{User, name})
 	if !user.IsSet() {
-		c.refuse(ErrNotFound, "there is no user %.64q: starling user ls lists them, and starling user create adds one", name)
+		c.reject(ErrNotFound, "user %.64q does not exist; list users with starling user ls, or add one with starling user create", name)
 	}
 	return user
 }
@@ -131,26 +135,26 @@ func (c *Change) user(name string) Record {
 // child returns a user's grant or password.
 func (c *Change) child(user string, kind Kind, name string) Record {
 	parent := c.user(user)
-	return c.under(parent, childKey(parent, kind, name))
+	return c.attach(parent, childKey(parent, kind, name))
 }
 
 var validUser = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 
-// CreateUser adds a user without rights. One that exists keeps what it has.
+// CreateUser adds a user with no rights. An existing user keeps its grants and credentials.
 func (c *Change) CreateUser(name string) {
 	if !validUser.MatchString(name) {
-		c.refuse(ErrInvalid, "a user's name is 1 to 64 of A-Z a-z 0-9 . _ @ -, and begins with a letter or digit")
+		c.reject(ErrInvalid, "a user name must be 1 to 64 characters from A-Z a-z 0-9 . _ @ - and start with a letter or digit")
 	}
 	c.set(c.get(Key{User, name}), "", "")
 }
 
-// RemoveUser revokes a user and all that belongs to it.
+// RemoveUser revokes a user together with its grants, password, tokens and sessions.
 func (c *Change) RemoveUser(name string) {
 	if key := (Key{User, name}); c.before.Has(key) {
 		c.revoke(c.get(key))
 		return
 	}
-	c.refuse(ErrNotFound, "there is no user %.64q: starling user ls lists them", name)
+	c.reject(ErrNotFound, "user %.64q does not exist; list users with starling user ls", name)
 }
 
 // Grant gives a user a right.
@@ -159,19 +163,19 @@ func (c *Change) Grant(user string, g client.Grant) {
 	c.set(c.child(user, Grant, g.String()), "", g.String())
 }
 
-// Revoke takes a grant back. One that was never given is an error, for whoever mistypes it
-// must not believe that a right is gone.
+// Revoke removes a grant from a user. Revoking a grant that was never given is an error, so that an
+// operator who mistypes it does not assume that the right is gone.
 func (c *Change) Revoke(user string, g client.Grant) {
 	c.err = cmp.Or(c.err, checkGrant(g))
 	r := c.child(user, Grant, g.String())
 	if !c.before.Has(r.Key) {
-		c.refuse(ErrNotFound, "%s has no grant %q: revoke grants exactly as starling user ls shows them", user, g)
+		c.reject(ErrNotFound, "user %s has no grant %q; specify the grant exactly as starling user ls shows it", user, g)
 	}
 	c.revoke(r)
 }
 
-// SetPassword revokes a user's password, and sets one with this hash unless it is empty. So if
-// two nodes do this without knowing of each other, neither password works afterwards.
+// SetPassword revokes a user's password and, unless hash is empty, sets a new one. If two nodes do
+// this concurrently, each revokes the other's password and neither password works afterwards.
 func (c *Change) SetPassword(user, hash string) {
 	c.revoke(c.child(user, Password, ""))
 	if hash != "" {
@@ -179,9 +183,9 @@ func (c *Change) SetPassword(user, hash string) {
 	}
 }
 
-// Credential is what the registry keeps of a token or a session.
+// Credential is the stored form of a token or session.
 type Credential struct {
-	// ID is random, and never used again.
+	// ID is random and is never reused. Hash is the hash of the secret.
 	ID, Hash string
 	Expires  time.Time
 }
@@ -189,47 +193,49 @@ type Credential struct {
 // AddToken gives a user a token.
 func (c *Change) AddToken(user string, token Credential, note string) {
 	if len(note) > maxNoteBytes {
-		c.refuse(ErrInvalid, "the note has %d bytes, and the limit is %d", len(note), maxNoteBytes)
+		c.reject(ErrInvalid, "the note is %d bytes long; the limit is %d", len(note), maxNoteBytes)
 	}
-	r := c.under(c.user(user), Key{Token, token.ID})
+	r := c.attach(c.user(user), Key{Token, token.ID})
 	r.ExpiresMS = token.Expires.UnixMilli()
 	c.set(r, token.Hash, note)
 }
 
-// AddSession opens a session that ends when the password or token does, at the latest. parent
-// is that record as it was when it was verified.
+// AddSession opens a session that ends no later than its password or token. parent is the record of
+// that password or token at the time it was verified.
 func (c *Change) AddSession(parent Record, session Credential) {
 	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return r.Parent != parent.Key })
 	if len(others) >= maxSessions {
-		c.refuse(ErrConflict, "%s has signed in %d times within a week with this password or token, which is the limit: use a new one", parent.Parent.Name, maxSessions)
+		c.reject(ErrConflict, "user %s has reached the limit of %d sign-ins per week with this password or token; use a new password or token", parent.Parent.Name, maxSessions)
 	}
-	r := c.under(parent, Key{Session, session.ID})
+	r := c.attach(parent, Key{Session, session.ID})
 	if r.ExpiresMS = session.Expires.UnixMilli(); parent.ExpiresMS != 0 {
 		r.ExpiresMS = min(r.ExpiresMS, parent.ExpiresMS)
 	}
 	c.set(r, session.Hash, "")
 }
 
-// End revokes a token or a session.
-func (c *Change) End(key Key) {
+// RevokeCredential revokes a token or a session.
+func (c *Change) RevokeCredential(key Key) {
 	if !c.before.Has(key) {
-		c.refuse(ErrNotFound, "this node knows no token with this ID: starling token ls lists them, and one that was made across a partition ends with its user")
+		c.reject(ErrNotFound, "this node has no token with that ID; list tokens with starling token ls. To revoke a token that was created on the other side of a network partition, remove its user")
 	}
 	c.revoke(c.get(key))
 }
 
 var validFingerprint = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// RevokeCertificate bars the certificates of a key for good.
+// RevokeCertificate permanently revokes all certificates for the public key with the given
+// fingerprint.
 func (c *Change) RevokeCertificate(fingerprint string) {
 	if !validFingerprint.MatchString(fingerprint) {
-		c.refuse(ErrInvalid, "a fingerprint is 64 lower-case hex digits, as starling cert ls -o json shows them")
+		c.reject(ErrInvalid, "a fingerprint must be 64 lower-case hex digits, as shown by starling cert ls -o json")
 	}
 	c.revoke(c.get(Key{Certificate, fingerprint}))
 }
 
-// AddGossipKey adds a key that is accepted, but not yet used. Its name sorts after that of every
-// known key, and ends in a random suffix that tells it from one added concurrently.
+// AddGossipKey adds a key that nodes accept but do not yet encrypt with. The key's name sorts after
+// the names of all known keys. It ends in suffix, which must be random to distinguish keys that are
+// added concurrently.
 func (c *Change) AddGossipKey(secret, suffix string) Key {
 	serial := 0
 	for _, r := range c.before.All(GossipKey) {
@@ -242,14 +248,15 @@ func (c *Change) AddGossipKey(secret, suffix string) Key {
 	return key
 }
 
-// UseGossipKey has a key encrypt, unless a later rotation has overtaken it.
+// UseGossipKey activates a key for encryption, unless a later rotation has already retired it.
 func (c *Change) UseGossipKey(key Key) {
 	if r := c.get(key); r.IsSet() {
 		c.set(r, r.Secret, activeKey)
 	}
 }
 
-// RetireGossipKeys revokes the keys before this one. Of concurrent rotations one key is the last, and stays.
+// RetireGossipKeys revokes all keys whose names sort before the given key. If rotations run
+// concurrently, the key that sorts last always survives.
 func (c *Change) RetireGossipKeys(before Key) {
 	for _, r := range c.before.Live(GossipKey) {
 		if r.Name < before.Name {

@@ -1,21 +1,22 @@
-// Package registry is what a cluster knows of users, their grants and credentials, revoked
-// certificates and gossip keys. It is pure: a state-based CRDT (Shapiro, Preguiça, Baquero,
-// Zawirski 2011, section 2.2.1) that any node may change without asking another.
+// Package registry holds a cluster's users, grants, credentials, certificate revocations and gossip
+// keys. It performs no I/O. The registry is a state-based CRDT (Shapiro, Preguiça, Baquero and
+// Zawirski 2011, section 2.2.1), so any node can change it without coordination.
 //
-// Everything is a [Record], and one rule merges them all. A record counts its revocations in a
-// version vector, and a value survives a merge only if whoever set it had seen all of them.
+// Every entry is a [Record], and all records are merged by the same rule. A record tracks its
+// revocations in a version vector, and a value survives a merge only if its writer had seen all of
+// those revocations.
 //
-// Records form trees: grants, a password and tokens belong to a user, and sessions to the
-// password or token that they were opened with. A child names the generation of its parent,
-// which every revocation of the parent ends.
+// Records form trees. Grants, passwords and tokens belong to a user, and sessions belong to the
+// password or token that opened them. A child refers to one generation of its parent, and each
+// revocation of the parent starts a new generation.
 //
 // # Guarantees
 //
 //   - Merge is idempotent, commutative and associative.
-//   - A revocation wins against every change that was made without knowing it, whatever the
-//     clocks say: to the record itself, and to anything below it.
-//   - What belonged to a revoked record does not return when that record is set again.
-//   - A record is forgotten only when no copy of it can be in force: a week after it has
-//     expired, or once its parent's generation has ended.
-//   - A record that is known can always be revoked, however full the registry is.
+//   - A revocation wins over every concurrent change to the record or its descendants, regardless
+//     of clocks.
+//   - The children of a revoked record stay revoked if the record is set again.
+//   - A record is discarded only when no replica of it can still be valid: a week after it expires,
+//     or once its parent's generation has ended.
+//   - An existing record can always be revoked, even if the registry is full.
 package registry

@@ -13,17 +13,17 @@ import (
 	"starling/store/version"
 )
 
-// Kind says what a record is. Nodes exchange and store these numbers.
+// Kind is the type of a record. The numeric values are part of the wire and disk formats.
 type Kind uint8
 
-// The kinds.
+// The kinds of records.
 const (
 	User Kind = iota + 1
 	Grant
 	Password
 	Token
 	Session
-	// Certificate records, named by fingerprint, have a revocation and never a value.
+	// Certificate records are named by fingerprint. They hold only a revocation, never a value.
 	Certificate
 	GossipKey
 )
@@ -37,19 +37,21 @@ type Key struct {
 // Record is one entry of the registry. Its Key determines Parent, Generation and ExpiresMS.
 type Record struct {
 	Key
-	// Parent is the record that it belongs to, if any, and Generation that record's when it was made.
+	// Parent identifies the record that this record belongs to, if any. Generation is the parent's
+	// generation at the time this record was created.
 	Parent     Key
 	Generation uint64
-	// ExpiresMS is in Unix milliseconds; 0 is never.
+	// ExpiresMS is the expiry time in Unix milliseconds, or 0 if the record never expires.
 	ExpiresMS int64
-	// Revocations has, for each node that revoked the record, when it last did so.
+	// Revocations holds the time of the latest revocation by each node that has revoked the record.
 	Revocations version.Vector
 	Value
 }
 
 // Value is the part of a record that a revocation erases.
 type Value struct {
-	// SetMS is when it was set, in Unix milliseconds; 0 if there is no value.
+	// SetMS is the time at which the value was set, in Unix milliseconds. It is 0 if there is no
+	// value.
 	SetMS int64
 	// Secret is the hash of a credential, or a gossip key.
 	Secret string
@@ -64,16 +66,17 @@ func (v Value) compare(o Value) int {
 	return cmp.Or(cmp.Compare(v.SetMS, o.SetMS), cmp.Compare(v.Secret, o.Secret), cmp.Compare(v.Text, o.Text))
 }
 
-// Current is the record's own generation, which grows with each of its revocations.
-func (r Record) Current() (generation uint64) {
+// CurrentGeneration returns the record's own generation, which increases with every revocation.
+func (r Record) CurrentGeneration() (generation uint64) {
 	for _, dot := range r.Revocations {
 		generation += dot.Seq
 	}
 	return generation
 }
 
-// Revoked is when the record was last revoked; the Unix epoch if it never was.
-func (r Record) Revoked() time.Time {
+// RevokedAt returns the time of the record's latest revocation, or the Unix epoch if it has never
+// been revoked.
+func (r Record) RevokedAt() time.Time {
 	var last uint64
 	for _, dot := range r.Revocations {
 		last = max(last, dot.Seq)
@@ -81,12 +84,12 @@ func (r Record) Revoked() time.Time {
 	return time.UnixMilli(int64(last))
 }
 
-// Expired reports whether the record's time is over.
+// Expired reports whether the record has expired at time now.
 func (r Record) Expired(now time.Time) bool {
 	return r.ExpiresMS != 0 && now.UnixMilli() >= r.ExpiresMS
 }
 
-// merge joins two copies of a record.
+// merge returns the join of two replicas of a record.
 func (r Record) merge(o Record) Record {
 	if !r.Revocations.Descends(o.Revocations) {
 		r.Value = Value{}
@@ -98,7 +101,7 @@ func (r Record) merge(o Record) Record {
 	return r
 }
 
-// hash stands for this state of the record when nodes compare their registries.
+// hash returns a fingerprint of the record's state, which nodes use to compare their registries.
 func (r Record) hash() uint64 {
 	text := fmt.Appendf(nil, "%d %q %d %q %q", r.Kind, r.Name, r.SetMS, r.Secret, r.Text)
 	for _, dot := range r.Revocations {
@@ -108,20 +111,21 @@ func (r Record) hash() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Bounds of a registry.
+// Limits of a registry.
 const (
-	// MaxRecords is how many records a change may leave, revoked ones included.
+	// MaxRecords is the maximum number of records after a local change, including revoked records.
 	MaxRecords = 16384
-	// MaxMerged is how many a merge may leave: nodes that were cut off may each have added some.
+	// MaxMerged is the maximum number of records after a merge. It exceeds MaxRecords because
+	// partitioned nodes may each have added records.
 	MaxMerged = 2 * MaxRecords
-	// keepExpired covers any sane difference between clocks.
+	// keepExpired is how long expired records are kept. It exceeds any plausible clock skew.
 	keepExpired = 7 * 24 * time.Hour
 )
 
 // Registry is an immutable set of records.
 type Registry struct {
 	records map[Key]entry
-	grants  map[string][]client.Grant // of each user, sorted
+	grants  map[string][]client.Grant // Each user's grants, sorted.
 	digest  uint64
 }
 
@@ -130,7 +134,7 @@ type entry struct {
 	sum uint64
 }
 
-// New returns the registry that every node begins with.
+// New returns the initial registry, which contains only the first admin.
 func New() *Registry {
 	c := (&Registry{}).Change(0, time.UnixMilli(1))
 	c.CreateUser(client.FirstAdmin)
@@ -138,8 +142,8 @@ func New() *Registry {
 	return c.before.Merge(c.records, c.now)
 }
 
-// Merge returns a registry that also knows some records, and has forgotten what is of no more
-// use at the time now. If that changes nothing, it returns r itself.
+// Merge returns a registry that includes the given records and omits the records that are obsolete
+// at time now. If nothing changes, it returns r itself.
 func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 	next := &Registry{records: make(map[Key]entry, len(r.records)), grants: map[string][]client.Grant{}}
 	maps.Copy(next.records, r.records)
@@ -147,11 +151,14 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 		if old, known := next.records[record.Key]; known {
 			record = old.merge(record)
 		} else if len(next.records) >= MaxMerged || record.IsSet() && len(next.records) >= MaxMerged-MaxRecords/2 {
-			continue // the last places are for revocations; the next exchange offers it again
+			// The remaining capacity is reserved for revocations. The next exchange offers the
+			// record again.
+			continue
 		}
 		next.records[record.Key] = entry{record, record.hash()}
 	}
-	// Collected before any is deleted, so that the order of the walk decides nothing.
+	// Collect all obsolete records before deleting any, so that the result does not depend on map
+	// iteration order.
 	var obsolete []Key
 	for key, e := range next.records {
 		if e.Expired(now.Add(-keepExpired)) || next.orphaned(e.Record) {
@@ -180,33 +187,33 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 
 // orphaned reports whether a record belongs to a generation of its parent that has ended.
 func (r *Registry) orphaned(record Record) bool {
-	return record.Generation < r.Get(record.Parent).Current()
+	return record.Generation < r.Get(record.Parent).CurrentGeneration()
 }
 
-// Get returns a record; of an unknown one only the Key is set.
+// Get returns the record for key. If there is none, only the Key field of the result is set.
 func (r *Registry) Get(key Key) Record {
 	record := r.records[key].Record
 	record.Key = key
 	return record
 }
 
-// Has reports whether a record is known, if only as revoked.
+// Has reports whether the registry contains a record for key, even a revoked one.
 func (r *Registry) Has(key Key) bool {
 	_, ok := r.records[key]
 	return ok
 }
 
-// InForce reports whether neither a record nor anything that it belongs to is revoked. Expiry
-// is the caller's concern.
+// InForce reports whether record is set and neither it nor any of its ancestors is revoked. The
+// caller must check expiry separately.
 func (r *Registry) InForce(record Record) bool {
 	if !record.IsSet() || record.Parent == (Key{}) {
 		return record.IsSet()
 	}
 	parent := r.Get(record.Parent)
-	return parent.Kind < record.Kind && parent.Current() == record.Generation && r.InForce(parent)
+	return parent.Kind < record.Kind && parent.CurrentGeneration() == record.Generation && r.InForce(parent)
 }
 
-// Owner is the user that a record belongs to; empty if that is not known.
+// Owner returns the name of the user that a record belongs to, or "" if it is unknown.
 func (r *Registry) Owner(record Record) string {
 	switch record.Kind {
 	case User:
@@ -218,7 +225,7 @@ func (r *Registry) Owner(record Record) string {
 	}
 }
 
-// All returns the records of one kind by name, revoked ones included.
+// All returns all records of one kind, including revoked records, sorted by name.
 func (r *Registry) All(kind Kind) (records []Record) {
 	for key, e := range r.records {
 		if key.Kind == kind {
@@ -229,18 +236,18 @@ func (r *Registry) All(kind Kind) (records []Record) {
 	return records
 }
 
-// Live is All without the records that are not in force.
+// Live is like All, but returns only the records that are in force.
 func (r *Registry) Live(kind Kind) []Record {
 	return slices.DeleteFunc(r.All(kind), func(record Record) bool { return !r.InForce(record) })
 }
 
-// Len counts the records.
+// Len returns the number of records.
 func (r *Registry) Len() int { return len(r.records) }
 
-// Digest is the same for two registries that have the same records.
+// Digest returns a hash of the registry. Registries with the same records have the same digest.
 func (r *Registry) Digest() uint64 { return r.digest }
 
-// Hashes has a hash of each record, in no order.
+// Hashes returns the hash of every record, in unspecified order.
 func (r *Registry) Hashes() []uint64 {
 	hashes := make([]uint64, 0, len(r.records))
 	for _, e := range r.records {
@@ -249,7 +256,8 @@ func (r *Registry) Hashes() []uint64 {
 	return hashes
 }
 
-// Except returns the records that a registry with these Hashes lacks, or has in another state.
+// Except returns the records whose hashes are not in hashes. Given the Hashes of another registry,
+// these are the records that it lacks or holds in a different state.
 func (r *Registry) Except(hashes []uint64) (records []Record) {
 	sorted := slices.Sorted(slices.Values(hashes))
 	for _, e := range r.records {
@@ -265,16 +273,19 @@ func (r *Registry) Password(user string) Record {
 	return r.Get(childKey(r.Get(Key{User, user}), Password, ""))
 }
 
-// childKey has the user's generation in it, so that a later user of that name has records of its own.
+// childKey returns the key of a user's grant or password. The key includes the user's generation,
+// so that a later user with the same name gets separate records.
 func childKey(user Record, kind Kind, name string) Key {
-	return Key{kind, fmt.Sprintf("%s %d %s", user.Name, user.Current(), name)}
+	return Key{kind, fmt.Sprintf("%s %d %s", user.Name, user.CurrentGeneration(), name)}
 }
 
-// activeKey is the Text of a gossip key that every member was offered.
+// activeKey is the Text of a gossip key that has been offered to every member and may be used for
+// encryption.
 const activeKey = "active"
 
-// GossipKeys returns the keys in force, first the one to encrypt with: the newest active key
-// or, before the first rotation, the oldest key, which most nodes are likely to have.
+// GossipKeys returns the gossip keys that are in force, starting with the key to encrypt with. That
+// is the newest active key. Before the first rotation it is the oldest key, which the most nodes
+// are likely to have.
 func (r *Registry) GossipKeys() []Record {
 	keys := r.Live(GossipKey)
 	slices.SortFunc(keys, func(a, b Record) int {

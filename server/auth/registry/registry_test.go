@@ -110,7 +110,7 @@ func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
 	}
 }
 
-func TestSessionsEndWithWhatOpenedThem(t *testing.T) {
+func TestSessionsEndWithParentCredential(t *testing.T) {
 	base := change(t, New(), 1, func(c *Change) {
 		c.CreateUser("u")
 		c.SetPassword("u", "one")
@@ -123,7 +123,7 @@ func TestSessionsEndWithWhatOpenedThem(t *testing.T) {
 	for want, concurrently := range map[string]func(*Change){
 		"pt": func(c *Change) { c.Grant("u", photos) },
 		"t":  func(c *Change) { c.SetPassword("u", "two") },
-		"p":  func(c *Change) { c.End(Key{Token, "t"}) },
+		"p":  func(c *Change) { c.RevokeCredential(Key{Token, "t"}) },
 		"":   func(c *Change) { c.RemoveUser("u"); c.CreateUser("u"); c.SetPassword("u", "one") },
 	} {
 		got := ""
@@ -158,7 +158,7 @@ func TestConcurrentRotationsLeaveAKey(t *testing.T) {
 	}
 }
 
-func TestAFullRegistryTakesRevocations(t *testing.T) {
+func TestFullRegistryAcceptsRevocations(t *testing.T) {
 	users := make([]Record, MaxMerged+1)
 	for i := range users {
 		users[i] = Record{Key: Key{User, fmt.Sprint(i)}, Value: Value{SetMS: 1}}
@@ -173,7 +173,7 @@ func TestAFullRegistryTakesRevocations(t *testing.T) {
 	}
 }
 
-func TestRefusedChanges(t *testing.T) {
+func TestRejectedChanges(t *testing.T) {
 	grant := func(text string) func(*Change) {
 		return func(c *Change) {
 			c.Grant(client.FirstAdmin, photos)
@@ -181,13 +181,13 @@ func TestRefusedChanges(t *testing.T) {
 		}
 	}
 	for want, edit := range map[string]func(*Change){
-		"no right": grant("rule b"), "needs a bucket": grant("read"), "whole cluster": grant("admin b"), "only at the end": grant("read a*b"), "ends in *": grant("read b/p*"),
-		"no user":          func(c *Change) { c.Grant("nobody", photos) },
+		"unknown right": grant("rule b"), "requires a bucket": grant("read"), "whole cluster": grant("admin b"), "* at the end": grant("read a*b"), "not end in *": grant("read b/p*"),
+		"does not exist":   func(c *Change) { c.Grant("nobody", photos) },
 		"has no grant":     func(c *Change) { c.Revoke(client.FirstAdmin, photos) },
 		"without an admin": func(c *Change) { c.RemoveUser(client.FirstAdmin) },
-		"user's name":      func(c *Change) { c.CreateUser("a b") },
-		"no token":         func(c *Change) { c.End(Key{Token, "x"}) },
-		"may have 256": func(c *Change) {
+		"user name must":   func(c *Change) { c.CreateUser("a b") },
+		"no token":         func(c *Change) { c.RevokeCredential(Key{Token, "x"}) },
+		"at most 256": func(c *Change) {
 			for i := range maxGrants {
 				c.Grant(client.FirstAdmin, client.ParseGrant(fmt.Sprint("read b", i)))
 			}
@@ -217,7 +217,7 @@ func TestGrants(t *testing.T) {
 			t.Errorf("of %q it may list %q, want %q", prefix, got, want)
 		}
 	}
-	if !gs[:2].Reveal("logs-1") || gs[:2].Reveal("c") || gs[5:].Reveal("b") {
+	if !gs[:2].AllowAny("logs-1") || gs[:2].AllowAny("c") || gs[5:].AllowAny("b") {
 		t.Error("the wrong buckets are revealed")
 	}
 }

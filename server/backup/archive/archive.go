@@ -13,55 +13,57 @@ import (
 )
 
 var (
-	// ErrNotAllowed: the target is not within [Config.Targets].
-	ErrNotAllowed = errors.New("this node does not allow that target")
-	// ErrUnavailable: the storage did not answer, or had a fault that may pass.
-	ErrUnavailable = errors.New("the storage is unavailable")
-	// ErrDamaged follows the name of a file that is not as it was written, and ErrMissing that
-	// of one which is gone.
+	// ErrNotAllowed indicates that the target is not within [Config.Targets].
+	ErrNotAllowed = errors.New("backup target is not allowed on this node")
+	// ErrUnavailable indicates that the storage did not respond or had a transient failure.
+	ErrUnavailable = errors.New("storage is unavailable")
+	// ErrDamaged indicates that a file differs from what was written, and ErrMissing that it does
+	// not exist. Both are formatted after the file name.
 	ErrDamaged, ErrMissing = errors.New("is damaged"), errors.New("is missing")
-	// ErrUnreadable follows the name of a file that is intact, but needs another key or release.
+	// ErrUnreadable indicates that a file is intact but requires another encryption key or a newer
+	// release. It is formatted after the file name.
 	ErrUnreadable = errors.New("cannot be read")
 )
 
-// BadFile reports whether an error is the fault of one file, rather than of the storage.
-func BadFile(err error) bool {
+// IsBadFile reports whether err concerns a single file, as opposed to the storage as a whole.
+func IsBadFile(err error) bool {
 	return errors.Is(err, ErrDamaged) || errors.Is(err, ErrMissing) || errors.Is(err, ErrUnreadable)
 }
 
-// Config says which targets a node may open, and how. It names secrets, and holds none.
+// Config specifies which targets a node may open and how to access them. It holds the paths of
+// secret files, but no secrets.
 type Config struct {
 	// Targets are absolute directories, or s3://BUCKET/PREFIX.
 	Targets []string
-	// KeyFile is empty for no encryption.
+	// KeyFile is the path of the encryption key file, or empty to disable encryption.
 	KeyFile string
-	// S3Endpoint is a URL. An empty region is asked of the server; without a file the
-	// credentials are those of the environment or the machine.
+	// S3Endpoint is a URL. If S3Region is empty, the region is requested from the server. If
+	// S3CredentialsFile is empty, credentials come from the environment or the machine's IAM role.
 	S3Endpoint, S3Region, S3CredentialsFile string
 }
 
 const (
-	// callTimeout bounds one call of the storage.
+	// callTimeout limits the duration of one storage call.
 	callTimeout = 2 * time.Minute
-	// maxSectionBytes bounds what a section is decompressed to.
+	// maxSectionBytes limits the decompressed size of a section.
 	maxSectionBytes = 1 << 30
 )
 
 // Archive is an open target. It is safe for concurrent use.
 type Archive struct {
-	// Retry runs each call of the storage, and may repeat it after [ErrUnavailable]. By default
-	// it does not. Set it before concurrent use.
+	// Retry wraps every storage call, and may retry it after [ErrUnavailable]. The default does not
+	// retry. Set it before using the Archive concurrently.
 	Retry func(ctx context.Context, call func() error) error
 
 	storage       storage
 	keys          []key
 	encoder       *zstd.Encoder
 	decoder       *zstd.Decoder
-	parts         atomic.Int64 // numbers those that are written
+	parts         atomic.Int64 // The sequence number of the last part written.
 	fetched, sent atomic.Int64
 }
 
-// Open reads the key and the credentials, and opens a target. Close must follow.
+// Open loads the encryption keys and credentials, and opens a target. The caller must call Close.
 func Open(c Config, target string) (_ *Archive, err error) {
 	a := &Archive{Retry: func(_ context.Context, call func() error) error { return call() }}
 	if a.keys, err = loadKeys(c.KeyFile); err != nil {
@@ -81,16 +83,16 @@ func Open(c Config, target string) (_ *Archive, err error) {
 	return a, nil
 }
 
-// Close gives back connections and descriptors.
+// Close releases the archive's connections and file descriptors.
 func (a *Archive) Close() {
 	a.storage.close()
 	a.decoder.Close()
 }
 
-// Traffic counts the bytes that have come from the target, and gone to it.
+// Traffic returns the number of bytes downloaded from and uploaded to the target.
 func (a *Archive) Traffic() (fetched, sent int64) { return a.fetched.Load(), a.sent.Load() }
 
-func (a *Archive) call(ctx context.Context, doing, name string, call func(context.Context) error) error {
+func (a *Archive) call(ctx context.Context, op, name string, call func(context.Context) error) error {
 	return a.Retry(ctx, func() error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -98,7 +100,7 @@ func (a *Archive) call(ctx context.Context, doing, name string, call func(contex
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		if err := call(ctx); err != nil {
-			return fmt.Errorf("%s %s: %w", doing, name, err)
+			return fmt.Errorf("%s %s: %w", op, name, err)
 		}
 		return nil
 	})
@@ -133,26 +135,27 @@ func (a *Archive) remove(ctx context.Context, name string) error {
 	return a.call(ctx, "removing", name, func(ctx context.Context) error { return a.storage.remove(ctx, name) })
 }
 
-// readHead reads the first section of a file, which is expected within so many bytes.
+// readHead reads the first section of a file. It first fetches only the expected number of bytes,
+// and falls back to the whole file if the section is longer.
 func (a *Archive) readHead(ctx context.Context, name string, expected int) ([]byte, error) {
 	b, err := a.get(ctx, name, expected)
 	if err != nil {
 		return nil, err
 	}
-	section, _, ok := cut(b)
-	if !ok && expected != whole {
-		return a.readHead(ctx, name, whole)
+	section, _, ok := cutSection(b)
+	if !ok && expected != noLimit {
+		return a.readHead(ctx, name, noLimit)
 	}
 	return a.unseal(section, name, head)
 }
 
 // read reads both sections of a file.
 func (a *Archive) read(ctx context.Context, name string) (first, second []byte, err error) {
-	b, err := a.get(ctx, name, whole)
+	b, err := a.get(ctx, name, noLimit)
 	if err != nil {
 		return nil, nil, err
 	}
-	first, second, _ = cut(b)
+	first, second, _ = cutSection(b)
 	if first, err = a.unseal(first, name, head); err != nil {
 		return nil, nil, err
 	}
@@ -160,7 +163,8 @@ func (a *Archive) read(ctx context.Context, name string) (first, second []byte, 
 	return first, second, err
 }
 
-// Mark leaves a member's mark in the target, and returns all who have left theirs.
+// Mark writes a marker file for member to the target, and returns the set of all members that have
+// a marker. The markers show whether the members share the same target.
 func (a *Archive) Mark(ctx context.Context, member string) (map[string]bool, error) {
 	files, err := a.list(ctx, marks.folder)
 	if err != nil {
@@ -176,19 +180,19 @@ func (a *Archive) Mark(ctx context.Context, member string) (map[string]bool, err
 	return marked, err
 }
 
-// kind is a kind of file.
-type kind struct{ folder, suffix string }
+// fileKind defines the folder and name suffix of one type of file.
+type fileKind struct{ folder, suffix string }
 
 var (
-	parts     = kind{"parts", ".part"}
-	condemned = kind{"parts", ".damaged"}
-	manifests = kind{"backups", ".manifest"}
-	running   = kind{"runs", ".running"}
-	abandoned = kind{"runs", ".abandoned"}
-	marks     = kind{"members", ".mark"}
+	parts         = fileKind{"parts", ".part"}
+	damageMarkers = fileKind{"parts", ".damaged"}
+	manifests     = fileKind{"backups", ".manifest"}
+	running       = fileKind{"runs", ".running"}
+	abandoned     = fileKind{"runs", ".abandoned"}
+	marks         = fileKind{"members", ".mark"}
 )
 
-// temporarySuffix ends the name of a file that is being written to a directory.
+// temporarySuffix is the name suffix of a file that is still being written to a directory target.
 const temporarySuffix = ".tmp"
 
-func (k kind) file(name string) string { return k.folder + "/" + name + k.suffix }
+func (k fileKind) file(name string) string { return k.folder + "/" + name + k.suffix }

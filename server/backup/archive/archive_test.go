@@ -114,7 +114,7 @@ func backUp(a *Archive, n int) error {
 		b.Add(object.Ref{Bucket: "b", Key: key}, object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}})
 	}
 	p, err := a.WritePart(ctx, m.ID, &b)
-	p.Strike(0)
+	p.MarkDead(0)
 	m.Partitions, m.StoredBytes = append(base, []Part{p}), 1
 	return errors.Join(err, a.Checkpoint(ctx, m), a.Finish(ctx, m))
 }
@@ -172,7 +172,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-func TestEveryFlippedByteIsNamed(t *testing.T) {
+func TestEveryCorruptByteIsDetected(t *testing.T) {
 	for _, keys := range []string{"none", oldKey} {
 		files := map[string][]byte{}
 		a := inMemory(t, files, keys)
@@ -219,7 +219,7 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-func TestErrorsQuoteNoSecret(t *testing.T) {
+func TestErrorsDoNotLeakSecrets(t *testing.T) {
 	bad := fileWith(t, "[default]\nhunter2\n")
 	for target, c := range map[string]Config{"s3://b/1": {KeyFile: bad}, "s3://b/2": {S3CredentialsFile: bad}, "s3://me:hunter2@b": {}} {
 		c.Targets, c.S3Endpoint = []string{"s3://b"}, "http://127.0.0.1:1"
@@ -264,8 +264,8 @@ func TestS3Errors(t *testing.T) {
 	must(t, err)
 	defer a.Close()
 	for name, want := range map[string]error{"gone": ErrMissing, "denied": nil, "busy": ErrUnavailable, "cut": ErrUnavailable} {
-		_, err := a.get(t.Context(), name, whole)
-		if err == nil || BadFile(err) != (want == ErrMissing) || errors.Is(err, ErrUnavailable) != (want == ErrUnavailable) {
+		_, err := a.get(t.Context(), name, noLimit)
+		if err == nil || IsBadFile(err) != (want == ErrMissing) || errors.Is(err, ErrUnavailable) != (want == ErrUnavailable) {
 			t.Errorf("%s: got %v, want %v", name, err, want)
 		}
 	}
@@ -305,7 +305,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-func TestARunThatCannotBeReadIsGivenUp(t *testing.T) {
+func TestUnreadableRunIsAbandoned(t *testing.T) {
 	a := open(t, t.TempDir(), "none")
 	must(t, a.put(t.Context(), running.file(NewID(epoch)), []byte("damaged")))
 	all, err := a.List(t.Context())
@@ -319,7 +319,7 @@ func TestARunThatCannotBeReadIsGivenUp(t *testing.T) {
 
 // Two runs and two prunes take turns at random. One prune removes the
 // backup that the runs build on, and in some rounds gives a run up although it lives.
-func TestPruneBesideRuns(t *testing.T) {
+func TestPruneConcurrentWithRuns(t *testing.T) {
 	start := map[string][]byte{}
 	a := inMemory(t, start, "none")
 	must(t, backUp(a, 0))

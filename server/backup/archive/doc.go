@@ -1,20 +1,25 @@
-// Package archive is the backups in one target, a directory or S3-compatible storage: their
-// files, and what may be deleted when. It knows nothing of the cluster. docs/backup.md has the
-// layout, and the argument why no lock is needed.
+// Package archive stores backups in a target, which is a directory or S3-compatible storage. It
+// defines the file formats and decides when files may be deleted. It does not depend on the
+// cluster. docs/backup.md describes the layout and explains why no locking is needed.
+//
+// A run is one attempt to create a backup. Its objects are stored in part files, which later
+// backups can reuse.
 //
 // # Requirements
 //
-//   - The storage replaces a file in one step, and lists a file once it is written.
-//   - A run calls [Archive.Begin] before anything else, and [Archive.Checkpoint] more often
+//   - The storage must replace files atomically, and must list a file as soon as it has been
+//     written.
+//   - A run must call [Archive.Begin] first, and then [Archive.Checkpoint] at intervals shorter
 //     than [AbandonAfter].
 //
 // # Invariants
 //
-//  1. A part is written by one run, under a name that no other uses, and never changed.
-//  2. A manifest names every part that it needs, and each of its keys counts in exactly one.
-//  3. No part is deleted that a complete backup names, or that a run which is not abandoned may
-//     come to name.
-//  4. Every byte of a file is under a checksum, and with a key authenticated, together with the
-//     file's name. What fails either is [ErrDamaged], and is never handed out.
-//  5. The format is frozen by testdata/v1.
+//   - Each part is written by one run under a unique name, and is never modified.
+//   - A manifest lists every part that it needs, and each of its keys is live in exactly one of
+//     them.
+//   - A part is never deleted while a complete backup references it, or while a run that has not
+//     been abandoned may still reference it.
+//   - A checksum covers every byte of a file and the file's name. With an encryption key, they are
+//     also authenticated. Data that fails either check causes [ErrDamaged] and is never returned.
+//   - The files in testdata/v1 pin the format.
 package archive

@@ -17,18 +17,19 @@ import (
 	"starling/store/bucket"
 )
 
-// Manifest is a backup, or as much of one as a run has done.
+// Manifest describes the contents of a complete backup, or the progress of an unfinished one.
 type Manifest struct {
 	client.Backup
 	// Registry has the properties and incarnations of the buckets.
 	Registry bucket.Registry
-	// Partitions has the parts of each partition of the cluster.
+	// Partitions holds the parts of each partition of the cluster.
 	Partitions [][]Part
-	// Epoch is that of the cluster map when the backup was complete; 0 in those of earlier builds.
+	// Epoch is the epoch of the cluster map when the backup completed. It is 0 in backups from
+	// earlier builds.
 	Epoch uint64
 }
 
-// Parts are those of all partitions.
+// Parts returns the parts of all partitions.
 func (m *Manifest) Parts() []Part { return slices.Concat(m.Partitions...) }
 
 // manifestBody is the second section of a manifest. The first is its [client.Backup].
@@ -38,31 +39,33 @@ type manifestBody struct {
 	Epoch      uint64   `json:"epoch,omitempty"`
 }
 
-// usualHeadBytes hold the head of a manifest with hundreds of buckets.
+// usualHeadBytes is large enough for the head section of a manifest with hundreds of buckets.
 const usualHeadBytes = 8 << 10
 
 // idTime is the layout of the time with which an ID begins.
 const idTime = "20060102T150405.000"
 
-// NewID makes the ID of a run that begins now.
+// NewID returns a unique ID for a run that starts at time now.
 func NewID(now time.Time) string {
 	return now.UTC().Format(idTime) + "-" + strings.ToLower(rand.Text()[:8])
 }
 
-// idPrefix begins the name of every file of a run. Other files are left alone.
+// idPrefix matches the run ID at the start of a file name. Files without it are never touched.
 var idPrefix = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}-[a-z2-7]{8}`)
 
-// catalog is what the names of a target's files say.
+// catalog is the state of a target, as derived from its file names.
 type catalog struct {
-	// states has the backups that count, by ID.
+	// states maps the ID of each backup that has not been abandoned to its state.
 	states map[string]client.BackupState
-	// litter is the files of abandoned runs, and those that finished runs left behind.
-	litter []string
+	// leftovers lists the files of abandoned runs, and the files that finished runs failed to
+	// remove.
+	leftovers []string
 }
 
-// catalog lists the runs before the manifests: a run that finishes meanwhile is in one at least.
+// catalog lists the target's backups. It lists runs before manifests, so that a run that finishes
+// concurrently appears in at least one of the listings.
 func (a *Archive) catalog(ctx context.Context) (catalog, error) {
-	files := map[string]string{} // their IDs
+	files := map[string]string{} // Maps each file name to its run ID.
 	for _, folder := range []string{running.folder, manifests.folder} {
 		names, err := a.list(ctx, folder)
 		if err != nil {
@@ -77,12 +80,12 @@ func (a *Archive) catalog(ctx context.Context) (catalog, error) {
 		switch {
 		case id == "" || file == abandoned.file(id):
 		case files[abandoned.file(id)] != "":
-			c.litter = append(c.litter, file)
+			c.leftovers = append(c.leftovers, file)
 		case file == manifests.file(id):
 			c.states[id] = client.BackupComplete
 		case file != running.file(id):
 		case files[manifests.file(id)] != "":
-			c.litter = append(c.litter, file)
+			c.leftovers = append(c.leftovers, file)
 		default:
 			c.states[id] = client.BackupUnfinished
 		}
@@ -97,9 +100,9 @@ func fileOf(id string, state client.BackupState) string {
 	return running.file(id)
 }
 
-// Backups ranges over the backups in the target, the latest first. A complete one whose manifest
-// is a [BadFile] comes as unreadable, an unfinished one with nothing but its ID. Any other error
-// ends the range.
+// Backups returns an iterator over the backups in the target, newest first. If a manifest fails
+// with an [IsBadFile] error, a complete backup is reported as unreadable, and an unfinished backup
+// is reported with only its ID and state. Any other error stops the iteration.
 func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 	return func(yield func(client.Backup, error) bool) {
 		c, err := a.catalog(ctx)
@@ -110,16 +113,16 @@ func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 		for _, id := range slices.Backward(slices.Sorted(maps.Keys(c.states))) {
 			state := c.states[id]
 			b, err := a.describe(ctx, id, state)
-			if errors.Is(err, ErrMissing) && state == client.BackupUnfinished { // it may have finished just now
+			if errors.Is(err, ErrMissing) && state == client.BackupUnfinished { // The run may have just finished.
 				state = client.BackupComplete
 				b, err = a.describe(ctx, id, state)
 			}
 			switch {
-			case errors.Is(err, ErrMissing): // pruned just now
+			case errors.Is(err, ErrMissing): // The backup was just pruned.
 				continue
-			case BadFile(err) && state == client.BackupComplete:
+			case IsBadFile(err) && state == client.BackupComplete:
 				b, err = client.Backup{ID: id, State: client.BackupUnreadable, Error: err.Error()}, nil
-			case BadFile(err):
+			case IsBadFile(err):
 				b, err = client.Backup{ID: id, State: state}, nil
 			}
 			if !yield(b, err) || err != nil {
@@ -129,7 +132,7 @@ func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 	}
 }
 
-// List collects [Archive.Backups].
+// List returns the results of [Archive.Backups] as a slice.
 func (a *Archive) List(ctx context.Context) ([]client.Backup, error) {
 	all := []client.Backup{}
 	for b, err := range a.Backups(ctx) {
@@ -148,12 +151,12 @@ func (a *Archive) describe(ctx context.Context, id string, state client.BackupSt
 		return b, err
 	}
 	if json.Unmarshal(text, &b) != nil || b.ID != id || b.State != state {
-		return b, damaged(name, "its head is malformed")
+		return b, damaged(name, "malformed head section")
 	}
 	return b, nil
 }
 
-// Manifest reads that of a backup which is complete or unfinished.
+// Manifest reads the manifest of a complete or unfinished backup.
 func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupState) (*Manifest, error) {
 	name := fileOf(id, state)
 	first, second, err := a.read(ctx, name)
@@ -170,7 +173,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 		return nil, damaged(name, err)
 	}
 	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return strings.ContainsAny(p.Name, `/\`) }) {
-		return nil, damaged(name, "it names a file outside the target")
+		return nil, damaged(name, "it references a file outside the target")
 	}
 	return &m, nil
 }
@@ -189,10 +192,11 @@ func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.Ba
 	return a.put(ctx, name, a.seal(a.seal(nil, name, head, first), name, body, second))
 }
 
-// Begin announces a run, and returns the parts that it may inherit, by partition: those of the
-// latest manifest of the same cluster, buckets and key that suits the caller, or nil. They stay
-// until the run is finished or abandoned.
-func (a *Archive) Begin(ctx context.Context, run client.Backup, suits func(id string) bool) ([][]Part, error) {
+// Begin registers a new run and returns the parts that it may reuse, by partition. They come from
+// the latest manifest that has the same cluster, buckets and encryption key and for which canReuse
+// returns true. The result is nil if there is no such manifest. The parts are not deleted until the
+// run is finished or abandoned.
+func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id string) bool) ([][]Part, error) {
 	if err := a.Checkpoint(ctx, Manifest{Backup: run}); err != nil {
 		return nil, err
 	}
@@ -200,28 +204,28 @@ func (a *Archive) Begin(ctx context.Context, run client.Backup, suits func(id st
 		if err != nil {
 			return nil, err
 		}
-		if series(b) != series(run) || b.KeyID != a.keys[0].String() || b.StoredBytes == 0 || !suits(b.ID) {
+		if seriesKey(b) != seriesKey(run) || b.KeyID != a.keys[0].String() || b.StoredBytes == 0 || !canReuse(b.ID) {
 			continue
 		}
 		if m, err := a.Manifest(ctx, b.ID, b.State); err == nil {
 			return m.Partitions, nil
-		} else if !BadFile(err) {
+		} else if !IsBadFile(err) {
 			return nil, err
 		}
 	}
 	return nil, nil
 }
 
-// series is equal for backups that stand in for each other.
-func series(b client.Backup) string { return fmt.Sprint(b.Cluster, b.Only) }
+// seriesKey returns a key that is equal for backups of the same cluster and set of buckets.
+func seriesKey(b client.Backup) string { return fmt.Sprint(b.Cluster, b.Only) }
 
-// Checkpoint records how far a run is, for another to build on. With an Error it says that the
-// run has ended.
+// Checkpoint saves the progress of a run, so that a later run can reuse it. If m.Error is set, it
+// also records that the run has ended.
 func (a *Archive) Checkpoint(ctx context.Context, m Manifest) error {
 	return a.writeManifest(ctx, m, client.BackupUnfinished)
 }
 
-// Finish makes a run a complete backup, unless it was abandoned.
+// Finish marks a run as a complete backup. It fails if a prune has abandoned the run.
 func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	if err := a.writeManifest(ctx, m, client.BackupComplete); err != nil {
 		return err
@@ -231,7 +235,7 @@ func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 		return err
 	}
 	if c.states[m.ID] != client.BackupComplete {
-		return errors.New("a prune has given this run up: take another backup")
+		return errors.New("this backup was pruned before it finished; take another backup")
 	}
 	return a.remove(ctx, running.file(m.ID))
 }

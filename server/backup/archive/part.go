@@ -15,47 +15,50 @@ import (
 // PartBytes is the size, before compression, at which a part is full.
 const PartBytes = 4 << 20
 
-// Part is a file of objects, as one manifest sees it.
+// Part is a manifest's reference to a file of objects.
 type Part struct {
 	Name string `json:"name"`
-	// HeadBytes is the size of its index in the file, and FileBytes that of the file.
+	// HeadBytes is the stored size of the part's index, and FileBytes is the size of the whole
+	// file.
 	HeadBytes int `json:"head"`
 	FileBytes int `json:"file"`
-	// Dead has a bit for each key, by position, that has changed or gone since.
+	// Dead is a bitmap, indexed by position in the part, of the keys that have changed or been
+	// removed since the part was written.
 	Dead []byte `json:"dead,omitempty"`
 }
 
-// Counts reports whether the key at a position belongs to the backup.
-func (p *Part) Counts(i int) bool { return i/8 >= len(p.Dead) || p.Dead[i/8]>>(i%8)&1 == 0 }
+// IsLive reports whether the key at position i belongs to the backup.
+func (p *Part) IsLive(i int) bool { return i/8 >= len(p.Dead) || p.Dead[i/8]>>(i%8)&1 == 0 }
 
-// Strike takes the key at a position out of the backup. It changes Dead in place.
-func (p *Part) Strike(i int) {
+// MarkDead removes the key at position i from the backup. It modifies Dead in place.
+func (p *Part) MarkDead(i int) {
 	p.Dead = append(p.Dead, make([]byte, max(0, i/8+1-len(p.Dead)))...)
 	p.Dead[i/8] |= 1 << (i % 8)
 }
 
-// Item is what a part's index says of one object.
+// Item is the entry for one object in a part's index.
 type Item struct {
-	// Bucket is the stored name.
+	// Bucket is the stored name of the bucket.
 	Bucket, Key string
 	Hash        uint64
 	Bytes       int
-	// Deleted: it has tombstones alone.
+	// Deleted reports whether the object contains only tombstones.
 	Deleted bool
 }
 
-// Size is about what the item takes in a part, before compression.
+// Size returns the approximate uncompressed size of the item in a part.
 func (it Item) Size() int { return 8 + len(it.Bucket) + len(it.Key) + it.Bytes }
 
-// Builder gathers the objects of a part. The zero Builder is empty.
+// Builder accumulates the objects of a part. The zero value is an empty Builder.
 //
-// The head of a part is the number of items, their hashes, and then for each the bucket, the key,
-// and twice the size plus one if it is deleted. The body is the objects, in their own encoding.
+// A part's head section holds the number of items, then all their hashes, and then each item's
+// bucket, key and size. The size is shifted left by one bit, and the low bit is set for a deleted
+// item. The body section holds the encoded objects.
 type Builder struct {
 	hashes, names, objects []byte
 }
 
-// Add appends an object that is not absent.
+// Add appends an object, which must not be absent, and returns its index entry.
 func (b *Builder) Add(ref object.Ref, o object.Object) Item {
 	start := len(b.objects)
 	b.objects = o.Append(b.objects)
@@ -67,14 +70,14 @@ func (b *Builder) Add(ref object.Ref, o object.Object) Item {
 	return it
 }
 
-// Bytes is the size of what was added.
+// Bytes returns the uncompressed size of the data added so far.
 func (b *Builder) Bytes() int { return len(b.hashes) + len(b.names) + len(b.objects) }
 
 func (b *Builder) index() []byte {
 	return slices.Concat(protowire.AppendVarint(nil, uint64(len(b.hashes)/8)), b.hashes, b.names)
 }
 
-// WritePart writes a part of the run with that ID, and empties the builder.
+// WritePart writes the contents of b as a new part of run id, and resets b.
 func (a *Archive) WritePart(ctx context.Context, id string, b *Builder) (Part, error) {
 	p := Part{Name: fmt.Sprintf("%s-%d", id, a.parts.Add(1))}
 	name := parts.file(p.Name)
@@ -86,7 +89,7 @@ func (a *Archive) WritePart(ctx context.Context, id string, b *Builder) (Part, e
 	return p, a.put(ctx, name, content)
 }
 
-var errIndex = errors.New("its index is malformed")
+var errIndex = errors.New("malformed index")
 
 func decodeIndex(b []byte) ([]Item, error) {
 	count, n := protowire.ConsumeVarint(b)
@@ -111,7 +114,7 @@ func decodeIndex(b []byte) ([]Item, error) {
 	return items, nil
 }
 
-// Index reads all items of a part, those that no longer count too, and none of its objects.
+// Index reads all index entries of a part, including dead ones, without reading the objects.
 func (a *Archive) Index(ctx context.Context, p Part) ([]Item, error) {
 	name := parts.file(p.Name)
 	index, err := a.readHead(ctx, name, p.HeadBytes)
@@ -125,8 +128,8 @@ func (a *Archive) Index(ctx context.Context, p Part) ([]Item, error) {
 	return items, nil
 }
 
-// Objects reads and checks a whole part, and returns the objects that count. Their Refs have no
-// partition.
+// Objects reads and verifies a whole part, and returns its live objects. The Partition field of
+// their Refs is not set.
 func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 	name := parts.file(p.Name)
 	index, objects, err := a.read(ctx, name)
@@ -144,36 +147,37 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 		}
 		o, err := object.Decode(objects[:it.Bytes:it.Bytes])
 		if err != nil || o.Hash(it.Bucket, it.Key) != it.Hash {
-			return nil, damaged(name, fmt.Sprintf("object %d is not what the index says", i))
+			return nil, damaged(name, fmt.Sprintf("object %d does not match its index entry", i))
 		}
-		if objects = objects[it.Bytes:]; p.Counts(i) {
+		if objects = objects[it.Bytes:]; p.IsLive(i) {
 			entries = append(entries, object.Entry{Ref: object.Ref{Bucket: it.Bucket, Key: it.Key}, Object: o})
 		}
 	}
 	return entries, nil
 }
 
-// Condemn marks a part as damaged, so that no later backup inherits it.
-func (a *Archive) Condemn(ctx context.Context, p Part) error {
-	return a.put(ctx, condemned.file(p.Name), nil)
+// MarkDamaged marks a part as damaged, so that later backups do not reuse it.
+func (a *Archive) MarkDamaged(ctx context.Context, p Part) error {
+	return a.put(ctx, damageMarkers.file(p.Name), nil)
 }
 
-// Inventory is the sizes of the files among a target's parts.
+// Inventory maps the name of each file in a target's parts folder to its size.
 type Inventory map[string]int64
 
-// Inventory lists the parts, and reads none.
+// Inventory lists the parts without reading them.
 func (a *Archive) Inventory(ctx context.Context) (Inventory, error) { return a.list(ctx, parts.folder) }
 
-// Check returns a [BadFile] error for a part that is missing, has the wrong size, or was condemned.
+// Check returns an [IsBadFile] error if a part is missing, has the wrong size or is marked as
+// damaged.
 func (in Inventory) Check(p Part) error {
 	size, listed := in[p.Name+parts.suffix]
-	switch _, marked := in[p.Name+condemned.suffix]; {
+	switch _, marked := in[p.Name+damageMarkers.suffix]; {
 	case !listed:
 		return fmt.Errorf("%s %w", parts.file(p.Name), ErrMissing)
 	case marked:
-		return damaged(parts.file(p.Name), "it has failed a verification")
+		return damaged(parts.file(p.Name), "it failed an earlier verification")
 	case size != int64(p.FileBytes):
-		return damaged(parts.file(p.Name), fmt.Sprintf("it has %d bytes instead of %d", size, p.FileBytes))
+		return damaged(parts.file(p.Name), fmt.Sprintf("size is %d bytes, expected %d", size, p.FileBytes))
 	}
 	return nil
 }

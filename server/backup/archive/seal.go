@@ -16,16 +16,17 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// A file is two sections, a head and a body, so that the head can be read alone. A section is
+// A file consists of a head section and a body section, so that the head can be read on its own.
+// Each section has this layout:
 //
-//	length   4 bytes, big end first: that of the whole section
+//	length   4 bytes, big-endian: the length of the whole section
 //	format   1 byte
 //	key ID   8 bytes; zero if the payload is not encrypted
-//	payload  zstd; with a key, a nonce and that encrypted with XChaCha20-Poly1305
+//	payload  zstd data; if encrypted, a nonce and the XChaCha20-Poly1305 ciphertext
 //	sum      SHA-256 of the label and all of the above
 //
-// The label is the name of the file and of the section. It is also the cipher's additional
-// data. The sum tells damage from a wrong key.
+// The label is the file name followed by the section name. It is also the cipher's additional data.
+// The checksum distinguishes a damaged file from a wrong key.
 const (
 	format      = 1
 	lengthBytes = 4
@@ -36,13 +37,13 @@ const (
 	head, body = "#head", "#body"
 )
 
-// key encrypts sections. The zero key leaves them as they are.
+// key encrypts and decrypts sections. The zero key stores them unencrypted.
 type key struct {
 	id   [keyIDBytes]byte
 	aead cipher.AEAD
 }
 
-// String is the key's ID, empty for the zero key.
+// String returns the key's ID in hex, or "" for the zero key.
 func (k key) String() string {
 	if k.aead == nil {
 		return ""
@@ -50,7 +51,8 @@ func (k key) String() string {
 	return hex.EncodeToString(k.id[:])
 }
 
-// loadKeys reads a key file. The first key encrypts, and all decrypt.
+// loadKeys reads a key file. The first key is used for encryption, and all keys are available for
+// decryption.
 func loadKeys(file string) ([]key, error) {
 	if file == "" {
 		return []key{{}}, nil
@@ -59,7 +61,7 @@ func loadKeys(file string) ([]key, error) {
 	if err != nil {
 		return nil, err
 	}
-	malformed := fmt.Errorf("%s must have a key of 64 hexadecimal digits on each line: make one with openssl rand -hex 32", file)
+	malformed := fmt.Errorf("%s must contain one key of 64 hexadecimal digits per line; generate a key with openssl rand -hex 32", file)
 	var keys []key
 	for word := range strings.FieldsSeq(string(text)) {
 		if word == "none" {
@@ -86,7 +88,7 @@ func loadKeys(file string) ([]key, error) {
 	return keys, nil
 }
 
-// seal appends a section of the named file.
+// seal compresses and encrypts content, and appends it to dst as a section of the named file.
 func (a *Archive) seal(dst []byte, name, section string, content []byte) []byte {
 	k, start := a.keys[0], len(dst)
 	dst = slices.Grow(dst, headerBytes+nonceBytes+a.encoder.MaxEncodedSize(len(content))+chacha20poly1305.Overhead+sha256.Size)
@@ -95,7 +97,7 @@ func (a *Archive) seal(dst []byte, name, section string, content []byte) []byte 
 		dst = a.encoder.EncodeAll(content, dst)
 	} else {
 		nonce := make([]byte, nonceBytes)
-		_, _ = rand.Read(nonce) // it never fails
+		_, _ = rand.Read(nonce) // crypto/rand.Read never fails.
 		dst = append(dst, nonce...)
 		dst = k.aead.Seal(dst, nonce, a.encoder.EncodeAll(content, dst)[len(dst):], []byte(name+section))
 	}
@@ -110,8 +112,8 @@ func checksum(label string, b []byte) []byte {
 	return h.Sum(nil)
 }
 
-// cut splits b behind its first section. ok is false if it does not have all of that.
-func cut(b []byte) (section, rest []byte, ok bool) {
+// cutSection splits b after its first section. ok is false if b does not contain the whole section.
+func cutSection(b []byte) (section, rest []byte, ok bool) {
 	if len(b) < lengthBytes || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)) {
 		return nil, nil, false
 	}
@@ -123,24 +125,24 @@ func cut(b []byte) (section, rest []byte, ok bool) {
 func (a *Archive) unseal(b []byte, name, section string) (content []byte, err error) {
 	end := len(b) - sha256.Size
 	if end < headerBytes || !bytes.Equal(b[end:], checksum(name+section, b[:end])) {
-		return nil, damaged(name, "its checksum does not match")
+		return nil, damaged(name, "checksum mismatch")
 	}
 	if b[lengthBytes] != format {
-		return nil, fmt.Errorf("%s %w: it has format %d, of a later release", name, ErrUnreadable, b[lengthBytes])
+		return nil, fmt.Errorf("%s %w: format %d requires a newer release", name, ErrUnreadable, b[lengthBytes])
 	}
 	id, payload := [keyIDBytes]byte(b[lengthBytes+1:]), b[headerBytes:end]
 	switch i := slices.IndexFunc(a.keys, func(k key) bool { return k.id == id }); {
 	case i < 0 && id == key{}.id:
-		return nil, fmt.Errorf("%s %w: it is not encrypted; to trust it, add the line none to backup_key_file", name, ErrUnreadable)
+		return nil, fmt.Errorf("%s %w: it is not encrypted; to accept unencrypted backups, add a line with the word none to backup_key_file", name, ErrUnreadable)
 	case i < 0:
-		return nil, fmt.Errorf("%s %w: backup_key_file does not have its key, %x", name, ErrUnreadable, id)
+		return nil, fmt.Errorf("%s %w: its key %x is not in backup_key_file", name, ErrUnreadable, id)
 	case a.keys[i].aead != nil:
 		if len(payload) < nonceBytes {
-			return nil, damaged(name, "it was tampered with")
+			return nil, damaged(name, "authentication failed, so it may have been tampered with")
 		}
 		nonce, sealed := payload[:nonceBytes], payload[nonceBytes:]
 		if payload, err = a.keys[i].aead.Open(sealed[:0], nonce, sealed, []byte(name+section)); err != nil {
-			return nil, damaged(name, "it was tampered with")
+			return nil, damaged(name, "authentication failed, so it may have been tampered with")
 		}
 	}
 	if content, err = a.decoder.DecodeAll(payload, nil); err != nil {
@@ -149,4 +151,4 @@ func (a *Archive) unseal(b []byte, name, section string) (content []byte, err er
 	return content, nil
 }
 
-func damaged(name string, why any) error { return fmt.Errorf("%s %w: %v", name, ErrDamaged, why) }
+func damaged(name string, reason any) error { return fmt.Errorf("%s %w: %v", name, ErrDamaged, reason) }

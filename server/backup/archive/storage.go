@@ -14,53 +14,54 @@ import (
 	"strings"
 )
 
-// storage is folders of files. Names have the form folder/file.
+// storage is a file store with one level of folders. Names have the form folder/file.
 type storage interface {
-	// put creates or replaces a file in one step, durably.
+	// put creates or replaces a file atomically and durably.
 	put(ctx context.Context, name string, content []byte) error
-	// get reads a file, or its first limit bytes. A missing one is [fs.ErrNotExist].
+	// get reads up to limit bytes of a file. It returns [fs.ErrNotExist] if the file does not
+	// exist.
 	get(ctx context.Context, name string, limit int) ([]byte, error)
-	// list gives the sizes of a folder's files, by their names within it.
+	// list returns the sizes of the files in a folder, keyed by base name.
 	list(ctx context.Context, folder string) (map[string]int64, error)
-	// remove deletes a file if it is there.
+	// remove deletes a file. It succeeds if the file does not exist.
 	remove(ctx context.Context, name string) error
 	close()
 }
 
-// whole is the limit that reads all of a file.
-const whole = math.MaxInt32
+// noLimit is the limit that makes get read an entire file.
+const noLimit = math.MaxInt32
 
 const s3Scheme = "s3://"
 
-// openStorage opens a target that is one of those allowed, or lies below one.
+// openStorage opens target, which must equal or lie under one of c.Targets.
 func openStorage(c Config, target string) (storage, error) {
 	for _, allowed := range c.Targets {
-		below, ok := strings.CutPrefix(strings.TrimSuffix(target, "/")+"/", strings.TrimSuffix(allowed, "/")+"/")
-		below = strings.TrimSuffix(below, "/")
-		if !ok || below != "" && !fs.ValidPath(below) {
+		subdir, ok := strings.CutPrefix(strings.TrimSuffix(target, "/")+"/", strings.TrimSuffix(allowed, "/")+"/")
+		subdir = strings.TrimSuffix(subdir, "/")
+		if !ok || subdir != "" && !fs.ValidPath(subdir) {
 			continue
 		}
 		if location, ok := strings.CutPrefix(allowed, s3Scheme); ok {
-			return openS3(c, path.Join(location, below))
+			return openS3(c, path.Join(location, subdir))
 		}
 		root, err := os.OpenRoot(allowed)
-		return directory{root, below}, err
+		return directory{root, subdir}, err
 	}
-	// The target is not quoted: somebody may have put credentials into it.
+	// The errors do not quote the target, because a user may have put credentials in it.
 	if len(c.Targets) == 0 {
-		return nil, fmt.Errorf("%w: start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX", ErrNotAllowed)
+		return nil, fmt.Errorf("%w; start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX", ErrNotAllowed)
 	}
-	return nil, fmt.Errorf("%w: name %s in full, or something below it", ErrNotAllowed, strings.Join(c.Targets, " or "))
+	return nil, fmt.Errorf("%w; use the full path of %s, or a location under it", ErrNotAllowed, strings.Join(c.Targets, " or "))
 }
 
-// directory is storage in a file system.
+// directory implements storage on a local file system.
 type directory struct {
-	root  *os.Root
-	below string
+	root   *os.Root
+	subdir string
 }
 
 func (d directory) put(_ context.Context, name string, content []byte) error {
-	name = filepath.Join(d.below, name)
+	name = filepath.Join(d.subdir, name)
 	if err := d.mkdir(filepath.Dir(name)); err != nil {
 		return err
 	}
@@ -79,7 +80,7 @@ func (d directory) put(_ context.Context, name string, content []byte) error {
 	return d.sync(filepath.Dir(name))
 }
 
-// mkdir makes a directory and its parents, durably.
+// mkdir durably creates a directory and any missing parents.
 func (d directory) mkdir(dir string) error {
 	if _, err := d.root.Stat(dir); dir == "." || !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -102,7 +103,7 @@ func (d directory) sync(dir string) error {
 }
 
 func (d directory) get(_ context.Context, name string, limit int) ([]byte, error) {
-	f, err := d.root.Open(filepath.Join(d.below, name))
+	f, err := d.root.Open(filepath.Join(d.subdir, name))
 	if err != nil {
 		return nil, err
 	}
@@ -111,14 +112,14 @@ func (d directory) get(_ context.Context, name string, limit int) ([]byte, error
 }
 
 func (d directory) list(_ context.Context, folder string) (map[string]int64, error) {
-	entries, err := fs.ReadDir(d.root.FS(), path.Join(d.below, folder))
+	entries, err := fs.ReadDir(d.root.FS(), path.Join(d.subdir, folder))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	sizes := make(map[string]int64, len(entries))
 	for _, e := range entries {
 		switch info, err := e.Info(); {
-		case errors.Is(err, fs.ErrNotExist): // removed just now
+		case errors.Is(err, fs.ErrNotExist): // The file was removed concurrently.
 		case err != nil:
 			return nil, err
 		case !info.IsDir():
@@ -129,14 +130,14 @@ func (d directory) list(_ context.Context, folder string) (map[string]int64, err
 }
 
 func (d directory) remove(_ context.Context, name string) error {
-	name = filepath.Join(d.below, name)
+	name = filepath.Join(d.subdir, name)
 	switch err := d.root.Remove(name); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
 		return err
 	}
-	return d.sync(filepath.Dir(name)) // a manifest must not come back without its parts
+	return d.sync(filepath.Dir(name)) // Otherwise a crash could bring back a manifest whose parts are gone.
 }
 
-func (d directory) close() { _ = d.root.Close() } // nothing is written through it
+func (d directory) close() { _ = d.root.Close() } // Closing the root flushes no data, so the error is irrelevant.

@@ -124,7 +124,7 @@ func (t *Tracker) noteMembers(now time.Time, members []state.Member) {
 // noteFindings notes the faults that have begun or ended since the last judgement.
 func (t *Tracker) noteFindings(now time.Time, shown []*finding) {
 	among := func(all []*finding, f *finding) bool {
-		return slices.ContainsFunc(all, func(o *finding) bool { return o.Same(f.Finding) })
+		return slices.ContainsFunc(all, func(o *finding) bool { return o.Matches(f.Finding) })
 	}
 	for _, f := range t.shown {
 		// A full disk is not mended by its node going down: it has only gone out of sight. Nor
@@ -133,7 +133,7 @@ func (t *Tracker) noteFindings(now time.Time, shown []*finding) {
 			return o.kind == nodeIsolated || f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
 				o.Subject == f.Subject && slices.Contains(absences, o.kind)
 		})
-		if f.Fault() && !among(shown, f) && !superseded {
+		if f.IsFault() && !among(shown, f) && !superseded {
 			t.note(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
 		}
 	}
@@ -141,9 +141,9 @@ func (t *Tracker) noteFindings(now time.Time, shown []*finding) {
 		switch {
 		case among(t.shown, f):
 		case f.onset.Add(f.hold).Before(t.inherited): // it is among the inherited events
-		case f.Fault() && f.kind.Severity == client.Planned:
+		case f.IsFault() && f.kind.Severity == client.Planned:
 			t.noteOnce(f.onset.Add(f.kind.For), client.EventFault, "Overdue: "+f.Summary)
-		case f.Fault():
+		case f.IsFault():
 			t.noteOnce(f.onset, client.EventFault, f.Summary)
 		case f.kind == nodeStopped:
 			t.noteOnce(f.onset, client.EventMember, f.Summary)

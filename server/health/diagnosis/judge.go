@@ -241,7 +241,7 @@ var impairing = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, proces
 // called stopped is away. A fault that goes away with that node does not count.
 func Impaired(findings []client.Finding, name, stopped string) bool {
 	return slices.ContainsFunc(findings, func(f client.Finding) bool {
-		return f.Fault() && f.About(name) && !f.About(stopped) &&
+		return f.IsFault() && f.Concerns(name) && !f.Concerns(stopped) &&
 			slices.ContainsFunc(impairing, func(k *Kind) bool { return k.Name == f.Name })
 	})
 }

@@ -394,5 +394,5 @@ func (t *Tracker) date(now time.Time, found []*finding) (shown []*finding) {
 	}
 	slices.SortFunc(shown, worstFirst)
 	// Two nodes that join at once may have the same name for a moment.
-	return slices.CompactFunc(shown, func(a, b *finding) bool { return a.Same(b.Finding) })
+	return slices.CompactFunc(shown, func(a, b *finding) bool { return a.Matches(b.Finding) })
 }

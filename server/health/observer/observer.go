@@ -301,12 +301,12 @@ func (o *Observer) inherit(ctx context.Context) {
 // log has a line for each fault when it begins, and one when it ends.
 func (o *Observer) log(before, after []client.Finding) {
 	for _, f := range after {
-		if f.Fault() && !slices.ContainsFunc(before, f.Same) {
+		if f.IsFault() && !slices.ContainsFunc(before, f.Matches) {
 			o.opts.Logger.Warn("finding", "name", f.Name, "subject", f.Subject, "summary", f.Summary)
 		}
 	}
 	for _, f := range before {
-		if f.Fault() && !slices.ContainsFunc(after, f.Same) {
+		if f.IsFault() && !slices.ContainsFunc(after, f.Matches) {
 			o.opts.Logger.Info("finding ended", "name", f.Name, "subject", f.Subject)
 		}
 	}

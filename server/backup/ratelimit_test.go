@@ -9,10 +9,10 @@ import (
 func TestLargeValuesAreDiscountedOnlyUnderPressure(t *testing.T) {
 	for pressure, want := range map[float64]time.Duration{0: 10 * time.Second, 0.1: 12500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
-			p := newPacer(1<<20, 64, func() float64 { return pressure })
+			p := newRateLimiter(1<<20, 64, func() float64 { return pressure })
 			began := time.Now()
 			for range 11 {
-				if err := p.payBulk(t.Context(), 1<<20, 1<<20); err != nil {
+				if err := p.waitBulk(t.Context(), 1<<20, 1<<20); err != nil {
 					t.Fatal(err)
 				}
 			}

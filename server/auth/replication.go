@@ -22,28 +22,29 @@ import (
 )
 
 const (
-	pullEvery   = time.Second
-	callTimeout = 2 * time.Second
-	// maxCalls bounds the members that are told of a change at once.
+	pullInterval = time.Second
+	callTimeout  = 2 * time.Second
+	// maxCalls limits the number of concurrent calls when a change is pushed to the members.
 	maxCalls = 128
-	// witnesses is how many members stand for a majority in a large cluster; see Age.
-	witnesses = 4
-	// tidyEvery is how often expired records are forgotten, and the age is saved.
-	tidyEvery = 10 * time.Minute
+	// majoritySample is the number of members that substitute for a majority in a large cluster.
+	// See Age.
+	majoritySample = 4
+	// cleanupInterval is how often expired records are discarded and the last sync time is saved.
+	cleanupInterval = 10 * time.Minute
 
-	// Stale is the [Guard.Age] from which a node says that it may have missed a revocation.
+	// Stale is the [Guard.Age] at which a node reports that it may have missed a revocation.
 	Stale = 15 * time.Second
-	// SessionLifetime is how long a sign-in lasts.
+	// SessionLifetime is how long a session remains valid after sign-in.
 	SessionLifetime = 12 * time.Hour
 )
 
-// exchange is both the request and the answer between two nodes.
+// exchange is both the request and the response of the registry RPC.
 type exchange struct {
-	// Digest is that of the sender's registry.
+	// Digest is the digest of the sender's registry.
 	Digest uint64
-	// Records are for the receiver to merge.
+	// Records holds the records that the receiver should merge.
 	Records []registry.Record
-	// Hashes, unless empty, asks for all records but those.
+	// Hashes, if not empty, requests all records whose hashes are not in the list.
 	Hashes []uint64
 }
 
@@ -68,11 +69,11 @@ func codeRecord(c *rpc.Codec, r *registry.Record) {
 	c.Text(9, &r.Secret, maxText)
 	c.Text(10, &r.Text, maxText)
 	if c.Reading() && r.Kind == 0 {
-		c.FailMessage("a record of no kind")
+		c.FailMessage("record has no kind")
 	}
 }
 
-// saved is what is on disk.
+// saved is the on-disk form of the registry.
 type saved struct {
 	AsOfMS  int64
 	Records []registry.Record
@@ -86,33 +87,33 @@ var savedMessage = rpc.Message(func(c *rpc.Codec, s *saved) {
 func (g *Guard) load() error {
 	s, err := savedMessage.Decode(g.opts.Saved)
 	if err != nil {
-		return fmt.Errorf("access: the saved users and tokens: %w", err)
+		return fmt.Errorf("decode saved users and tokens: %w", err)
 	}
 	asOf := time.Now()
 	if s.AsOfMS != 0 {
 		asOf = time.UnixMilli(s.AsOfMS)
 	}
-	g.asOf.Store(&asOf)
-	g.known.Store(registry.New().Merge(s.Records, time.Now()))
+	g.syncedAt.Store(&asOf)
+	g.current.Store(registry.New().Merge(s.Records, time.Now()))
 	g.opts.Saved = nil
 	return nil
 }
 
 // save writes a registry to disk. The caller holds commitMu.
-func (g *Guard) save(known *registry.Registry) error {
-	err := g.opts.Save(savedMessage.Append(nil, saved{g.asOf.Load().UnixMilli(), known.Except(nil)}))
+func (g *Guard) save(reg *registry.Registry) error {
+	err := g.opts.Save(savedMessage.Append(nil, saved{g.syncedAt.Load().UnixMilli(), reg.Except(nil)}))
 	g.unsaved = err != nil
 	return err
 }
 
-// publish puts a registry in force. The caller holds commitMu.
-func (g *Guard) publish(known *registry.Registry) {
-	g.known.Store(known)
-	g.opts.Changed(known)
+// publish makes reg the current registry. The caller must hold commitMu.
+func (g *Guard) publish(reg *registry.Registry) {
+	g.current.Store(reg)
+	g.opts.Changed(reg)
 }
 
-// merge takes in the records of another node. They are in force before they are saved: a
-// revocation does not wait for a disk that is slow or full.
+// merge merges records from another node. They take effect before they are saved, so that a slow or
+// full disk does not delay a revocation.
 func (g *Guard) merge(records []registry.Record) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
@@ -126,11 +127,12 @@ func (g *Guard) merge(records []registry.Record) error {
 	return g.save(g.Registry())
 }
 
-// Handler answers the other members.
+// Handler returns the RPC handler that serves registry exchanges from other members.
 func (g *Guard) Handler() rpc.Handler {
 	return exchangeMethod.Handle(func(_ context.Context, theirs exchange) (ours exchange, err error) {
-		if !g.open.Load() { // and never while security is off, when anybody could be asking
-			return ours, fmt.Errorf("%w: it has no registry of users yet", rpc.ErrNotReady)
+		// The guard is never open while security is off, when peers are not authenticated.
+		if !g.open.Load() {
+			return ours, fmt.Errorf("%w: the user registry is not open yet", rpc.ErrNotReady)
 		}
 		if len(theirs.Records) > 0 {
 			err = g.merge(theirs.Records)
@@ -143,7 +145,7 @@ func (g *Guard) Handler() rpc.Handler {
 	})
 }
 
-// fetch asks a member for the records that this node lacks.
+// fetch requests the records that this node lacks from a member.
 func (g *Guard) fetch(ctx context.Context, from ring.NodeID) (exchange, error) {
 	theirs, err := exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{})
 	if known := g.Registry(); err == nil && theirs.Digest != known.Digest() {
@@ -152,7 +154,7 @@ func (g *Guard) fetch(ctx context.Context, from ring.NodeID) (exchange, error) {
 	return theirs, err
 }
 
-// pull learns all that a member knows.
+// pull fetches a member's records and merges them into the local registry.
 func (g *Guard) pull(ctx context.Context, from ring.NodeID) error {
 	began := time.Now()
 	theirs, err := g.fetch(ctx, from)
@@ -161,14 +163,14 @@ func (g *Guard) pull(ctx context.Context, from ring.NodeID) error {
 	}
 	if len(theirs.Records) > 0 {
 		if err := g.merge(theirs.Records); err != nil {
-			g.opts.Logger.Error("changes of users and tokens are in force, but could not be saved", "err", err)
+			g.opts.Logger.Error("failed to save changes to users and tokens; they are still in effect", "err", err)
 		}
 	}
-	g.heardFrom(from, began)
+	g.recordSync(from, began)
 	return nil
 }
 
-// callAll calls some members at once, and returns those for which that failed.
+// callAll runs call for all members concurrently, and returns the members for which it failed.
 func callAll(ctx context.Context, members []ring.NodeID, call func(context.Context, ring.NodeID) error) (failed []ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -178,7 +180,7 @@ func callAll(ctx context.Context, members []ring.NodeID, call func(context.Conte
 	for i, id := range members {
 		calls.Go(func() error { errs[i] = call(ctx, id); return nil })
 	}
-	_ = calls.Wait() // the errors are in errs
+	_ = calls.Wait() // The errors are collected in errs.
 	for i, err := range errs {
 		if err != nil {
 			failed = append(failed, members[i])
@@ -187,52 +189,55 @@ func callAll(ctx context.Context, members []ring.NodeID, call func(context.Conte
 	return failed
 }
 
-// Age is how long ago this node last knew all that a majority of the members knew. It is a few
-// seconds while all is well. Beyond nine members, four others stand for the majority, provided
-// that the failure detector sees one.
+// Age returns the time since this node was last in sync with a majority of the members. It is a few
+// seconds in a healthy cluster. In a cluster of more than nine members, syncing with four others is
+// sufficient, provided that the failure detector considers a majority alive.
 func (g *Guard) Age() time.Duration {
 	if g.opts.Certs == nil {
 		return 0
 	}
-	return max(0, time.Since(*g.asOf.Load()))
+	return max(0, time.Since(*g.syncedAt.Load()))
 }
 
-// heardFrom notes that this node knows what a member, or itself, knew at some time.
-func (g *Guard) heardFrom(member ring.NodeID, at time.Time) {
+// recordSync records that this node has all the records that member had at the given time, and
+// updates Age. member may be this node.
+func (g *Guard) recordSync(member ring.NodeID, at time.Time) {
 	members := g.opts.Members()
-	g.heardMu.Lock()
-	defer g.heardMu.Unlock()
-	g.heard[member] = at
+	g.lastPullMu.Lock()
+	defer g.lastPullMu.Unlock()
+	g.lastPull[member] = at
 	times, alive := []time.Time{time.Now()}, 0
 	for _, id := range members {
-		if times = append(times, g.heard[id]); g.opts.Alive(id) {
+		if times = append(times, g.lastPull[id]); g.opts.Alive(id) {
 			alive++
 		}
 	}
-	needed := len(times) / 2 // beside this node
+	needed := len(times) / 2 // The number of other members that form a majority with this node.
 	if alive >= needed {
-		needed = min(needed, witnesses)
+		needed = min(needed, majoritySample)
 	}
 	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
-	if asOf := times[needed]; asOf.After(*g.asOf.Load()) {
-		g.asOf.Store(&asOf)
+	if asOf := times[needed]; asOf.After(*g.syncedAt.Load()) {
+		g.syncedAt.Store(&asOf)
 	}
 }
 
-// AskWhoIsRevoked is for a node that starts, before it believes anything that a member says: one
-// of them may have been revoked meanwhile. It takes two seconds at most.
+// FetchRevocations queries some members for revoked certificates. A starting node calls it before
+// it trusts any member, because a member may have been revoked while the node was down. It takes at
+// most two seconds.
 //
-// What the members answer binds this process, but is neither saved nor passed on. So the worst
-// that a revoked node can do by lying is to keep this one out of the cluster.
-func (g *Guard) AskWhoIsRevoked(ctx context.Context) {
+// The reported revocations are enforced by this process, but are neither saved nor propagated. A
+// revoked node that sends false revocations can therefore do no more than keep this node out of the
+// cluster.
+func (g *Guard) FetchRevocations(ctx context.Context) {
 	if g.opts.Certs == nil {
 		return
 	}
-	callAll(ctx, g.someMembers(), func(ctx context.Context, id ring.NodeID) error {
+	callAll(ctx, g.sampleMembers(), func(ctx context.Context, id ring.NodeID) error {
 		theirs, err := g.fetch(ctx, id)
 		for _, r := range theirs.Records {
 			if r.Kind == registry.Certificate {
-				g.accused.Store(r.Name, nil)
+				g.reportedRevoked.Store(r.Name, nil)
 			}
 		}
 		return err
@@ -242,35 +247,36 @@ func (g *Guard) AskWhoIsRevoked(ctx context.Context) {
 	g.opts.Changed(g.Registry())
 }
 
-// someMembers are all others in a small cluster, and a random few in a large one.
-func (g *Guard) someMembers() []ring.NodeID {
+// sampleMembers returns all other members in a small cluster, and a random sample of them in a
+// large one.
+func (g *Guard) sampleMembers() []ring.NodeID {
 	members := g.opts.Members()
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
-	return members[:min(len(members), 2*witnesses)]
+	return members[:min(len(members), 2*majoritySample)]
 }
 
-// Open catches up with the members, makes sure that there is a gossip key, and lets callers
-// authenticate. It takes two seconds at most, unless the node is a newcomer: that has nothing of
-// its own to go by, and tries until a member answers or ctx ends.
+// Open syncs the registry with other members, creates a gossip key if there is none, and starts
+// accepting credentials. It normally takes at most two seconds. A newcomer has no registry of its
+// own to rely on, so it retries until a member responds or ctx ends.
 func (g *Guard) Open(ctx context.Context, newcomer bool) error {
 	if g.opts.Certs == nil {
 		return nil
 	}
 	for {
 		if newcomer {
-			g.AskWhoIsRevoked(ctx)
+			g.FetchRevocations(ctx)
 		}
-		members := g.someMembers()
+		members := g.sampleMembers()
 		if failed := callAll(ctx, members, g.pull); !newcomer || len(failed) < len(members) {
 			break
 		}
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(pullEvery / 4):
+		case <-time.After(pullInterval / 4):
 		}
 	}
-	g.heardFrom(g.opts.Self, time.Now())
+	g.recordSync(g.opts.Self, time.Now())
 	_, err := g.commit(func(c *registry.Change) {
 		if len(g.Registry().GossipKeys()) == 0 {
 			addGossipKey(c)
@@ -286,31 +292,36 @@ func (g *Guard) Run(ctx context.Context) error {
 		return nil
 	}
 	var pulls sync.WaitGroup
-	defer g.tidy()
+	defer g.cleanUp()
 	defer pulls.Wait()
-	tick := time.NewTicker(pullEvery)
+	tick := time.NewTicker(pullInterval)
 	defer tick.Stop()
-	for turn := 1; ; turn++ {
+	for round := 1; ; round++ {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 		}
-		// Each ends within callTimeout, and a member that hangs delays no other.
-		pulls.Go(func() { callAll(ctx, g.partners(turn), g.pull) })
-		g.heardFrom(g.opts.Self, time.Now())
+		// Pull in the background, so that a hung member does not delay later rounds. Each pull ends
+		// within callTimeout.
+		pulls.Go(func() { callAll(ctx, g.pullTargets(round), g.pull) })
+		g.recordSync(g.opts.Self, time.Now())
 		g.opts.Audit.flush()
-		if turn%int(tidyEvery/pullEvery) == 0 {
-			g.tidy()
+		if round%int(cleanupInterval/pullInterval) == 0 {
+			g.cleanUp()
 		}
 	}
 }
 
-// partners are the members to pull from in one turn. One is alive: among those that follow this
-// node by ID, one of the first four, the 8th, the 16th and so on, so that news crosses a large
-// cluster in few steps over few connections. The other seems dead, as all members do to a node
-// that has missed a rotation of the gossip key.
-func (g *Guard) partners(turn int) (partners []ring.NodeID) {
+// pullTargets returns up to two members to pull from in the given round.
+//
+// The first is a live member. Counting from this node in ID order, it is one of the first four, the
+// 8th, the 16th and so on. This spreads changes through a large cluster in few rounds and over few
+// connections.
+//
+// The second is a member that appears to be down. This lets a node recover after it has missed a
+// gossip key rotation, when all members appear to be down.
+func (g *Guard) pullTargets(round int) (partners []ring.NodeID) {
 	members := g.opts.Members()
 	self, _ := slices.BinarySearchFunc(members, g.opts.Self, ring.NodeID.Compare)
 	var near, dead []ring.NodeID
@@ -318,25 +329,26 @@ func (g *Guard) partners(turn int) (partners []ring.NodeID) {
 	for _, id := range slices.Concat(members[self:], members[:self]) {
 		if !g.opts.Alive(id) {
 			dead = append(dead, id)
-		} else if alive++; alive <= witnesses || bits.OnesCount(alive) == 1 {
+		} else if alive++; alive <= majoritySample || bits.OnesCount(alive) == 1 {
 			near = append(near, id)
 		}
 	}
 	for _, group := range [][]ring.NodeID{near, dead} {
 		if len(group) > 0 {
-			partners = append(partners, group[turn%len(group)])
+			partners = append(partners, group[round%len(group)])
 		}
 	}
 	return partners
 }
 
-func (g *Guard) tidy() {
+func (g *Guard) cleanUp() {
 	if _, err := g.commit(func(*registry.Change) {}); err != nil {
-		g.opts.Logger.Error("users and tokens could not be saved", "err", err)
+		g.opts.Logger.Error("failed to save users and tokens", "err", err)
 	}
 }
 
-// commit makes a change on this node: on disk first, so that one which fails has no effect.
+// commit applies a change on this node. It saves the change before publishing it, so a change that
+// fails has no effect.
 func (g *Guard) commit(edit func(*registry.Change)) ([]registry.Record, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
@@ -353,12 +365,13 @@ func (g *Guard) commit(edit func(*registry.Change)) ([]registry.Record, error) {
 	return records, nil
 }
 
-// Change makes the edits, durably, and tells all members, which takes two seconds at most and
-// does not end with ctx. It returns the members that have not confirmed. The errors are those of
-// package registry and of the disk; after one, nothing has changed.
+// Change applies the edits durably and pushes them to all members. The push takes at most two
+// seconds and is not canceled by ctx. Change returns the members that have not confirmed the
+// change. An error comes from package registry or from the disk, and means that nothing was
+// changed.
 func (g *Guard) Change(ctx context.Context, edit func(*registry.Change)) (pending []ring.NodeID, err error) {
 	if !g.open.Load() {
-		return nil, errors.New("access: the registry is not open")
+		return nil, errors.New("the user registry is not open yet")
 	}
 	records, err := g.commit(edit)
 	if err != nil {
@@ -370,16 +383,19 @@ func (g *Guard) Change(ctx context.Context, edit func(*registry.Change)) (pendin
 	}), nil
 }
 
-// RotateGossipKey has all members accept a new key, then encrypt with it, then refuse the older
-// ones. It does not wait for members that are down: keys travel over mutual TLS and not by
-// gossip, so those fetch the new one when they return. It may be repeated after an error.
+// RotateGossipKey rotates the gossip key in three steps: all members accept a new key, then encrypt
+// with it, and then reject the older keys. It does not wait for members that are down. Keys are
+// distributed over mutual TLS instead of gossip, so those members fetch the new key when they
+// return. It is safe to retry after an error.
 func (g *Guard) RotateGossipKey(ctx context.Context) (pending []ring.NodeID, err error) {
 	var key registry.Key
 	for _, step := range []func(*registry.Change){
 		func(c *registry.Change) { key = addGossipKey(c) },
 		func(c *registry.Change) { c.UseGossipKey(key) },
 		func(c *registry.Change) {
-			c.UseGossipKey(key) // again, so that a member which missed the steps before is left with a key
+			// Resend the new key, so that a member that missed the earlier steps is not left
+			// without one.
+			c.UseGossipKey(key)
 			c.RetireGossipKeys(key)
 		},
 	} {
@@ -395,11 +411,11 @@ func addGossipKey(c *registry.Change) registry.Key {
 	return c.AddGossipKey(string(random(aes256)), hex.EncodeToString(random(4)))
 }
 
-// SignIn opens a session for a caller that has authenticated by password or token, makes the
-// caller that session, and returns its secret. Every node accepts it.
+// SignIn opens a session for a caller that authenticated with a password or token. It updates c to
+// use the session and returns the session's secret, which every node accepts.
 func (g *Guard) SignIn(ctx context.Context, c *Caller) (secret string, err error) {
 	if c.Method != ByPassword && c.Method != ByToken || c.credential == nil {
-		return "", g.Refuse(c, unauthenticated("sign-in without password or token", "Signing in takes a password or a token, in the Authorization header."))
+		return "", g.Reject(c, unauthenticated("sign-in without password or token", "Signing in requires a password or a token in the Authorization header."))
 	}
 	secret, session := NewSecret(SessionLifetime)
 	if _, err := g.Change(ctx, func(change *registry.Change) { change.AddSession(*c.credential, session) }); err != nil {
@@ -408,10 +424,11 @@ func (g *Guard) SignIn(ctx context.Context, c *Caller) (secret string, err error
 	return secret, g.Identify(ctx, c, Credentials{Session: secret})
 }
 
-// SignOut ends the caller's session on every node. For other callers it does nothing.
+// SignOut ends the caller's session on every node. It does nothing if the caller did not
+// authenticate with a session.
 func (g *Guard) SignOut(ctx context.Context, c *Caller) (pending []ring.NodeID, err error) {
 	if c.Method != BySession || c.credential == nil {
 		return nil, nil
 	}
-	return g.Change(ctx, func(change *registry.Change) { change.End(c.credential.Key) })
+	return g.Change(ctx, func(change *registry.Change) { change.RevokeCredential(c.credential.Key) })
 }

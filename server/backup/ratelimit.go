@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"starling/internal/throttle"
+)
+
+// Run "make bench NAME=backup" to measure how these constants affect clients.
+const (
+	// While clients are active, a job runs at a fraction of its configured rate, because it
+	// competes with them mainly for CPU time. The fraction is sharePerCore for each core of the
+	// node, at most busyShare and at least minShare.
+	sharePerCore, busyShare, minShare = 0.03, 0.2, 0.05
+	// keyCost is the overhead charged for each key, in bytes.
+	keyCost = 256
+	// indexCost is the multiplier for bytes of Merkle leaves and part indexes, which cost more CPU
+	// time because their rows are small.
+	indexCost = 4
+	// The bytes of an object beyond bulkFrom take far less CPU time than those of small objects, so
+	// only one in bulkDivisor counts while the job yields to clients. Even then the job stays
+	// below its full rate, because busyShare*bulkDivisor is below 1.
+	bulkFrom, bulkDivisor = 64 << 10, 4
+)
+
+// rateLimiter limits the combined throughput of a node's jobs. It slows down when any member that
+// the jobs read from is busy serving clients.
+type rateLimiter struct {
+	limiter     *throttle.Limiter
+	ownPressure func() float64
+
+	mu     sync.Mutex // Guards the fields below.
+	peak   float64    // The highest pressure that any member has reported recently.
+	peakAt time.Time
+}
+
+func newRateLimiter(bytesPerSecond int64, cores int, pressure func() float64) *rateLimiter {
+	p := &rateLimiter{ownPressure: pressure}
+	class := throttle.Class{Busy: min(sharePerCore*float64(cores), busyShare), Floor: minShare}
+	p.limiter = throttle.NewLimiter(class, throttle.Fixed(bytesPerSecond), p.pressure)
+	return p
+}
+
+// peakTTL is how long a member's reported pressure remains in effect.
+const peakTTL = 2 * time.Second
+
+// recordPressure records the pressure that a member has reported.
+func (p *rateLimiter) recordPressure(pressure float64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if pressure >= p.peak || time.Since(p.peakAt) > peakTTL {
+		p.peak, p.peakAt = pressure, time.Now()
+	}
+}
+
+// wait blocks until the rate limit allows the given number of bytes.
+func (p *rateLimiter) wait(ctx context.Context, bytes int) error { return p.waitBulk(ctx, bytes, 0) }
+
+// waitBulk is like [rateLimiter.wait]. bulk is the part of bytes that lies after the first bulkFrom
+// bytes of each object. It is charged at a discount while clients are active.
+func (p *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
+	if p.pressure() > 0 {
+		bytes -= bulk - bulk/bulkDivisor
+	}
+	err := p.limiter.Wait(ctx, bytes)
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// pressure returns the highest pressure of this node and the members.
+func (p *rateLimiter) pressure() float64 {
+	own := p.ownPressure()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.peakAt) > peakTTL {
+		return own
+	}
+	return max(own, p.peak)
+}
