@@ -114,7 +114,7 @@ cluster: build ## start five local nodes, and give a short tour
 	@echo "For bin/starling: export STARLING_ENDPOINT=$$(deploy/local/cluster.sh endpoints | paste -sd , -)"
 	@echo "The cluster runs on. Stop it with deploy/local/cluster.sh down, remove its data with deploy/local/cluster.sh wipe."
 
-# docs/simulation.md says more; SIMFLAGS=-help lists the flags.
+# docs/design/simulation.md says more; SIMFLAGS=-help lists the flags.
 SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
 .PHONY: sim sim-registers
 sim: ## search simulated clusters for bugs; SEED=7 replays one run
@@ -161,7 +161,7 @@ test-upgrade: check.upgrade ## the same as make check NAME=upgrade
 
 # The catalogue is read from a real node; all else is rendered from it.
 .PHONY: monitoring
-monitoring: ## generate the alert rules, dashboards and docs/metrics.md
+monitoring: ## generate the alert rules, dashboards and metrics reference
 	$(GO) test ./server -run TestCatalogueIsWhatANodeExposes -update
 	$(GO) test ./tools/monitoring -run TestFilesAreRendered -update
 

@@ -28,7 +28,7 @@ const (
 	ringHash       = "xxh64"
 )
 
-// Ring holds the information needed to find the owners of a key. See docs/api.md.
+// Ring holds the information needed to find the owners of a key. See docs/reference/api.md.
 type Ring struct {
 	// Partitions is a power of 2, up to 65536.
 	Partitions int `json:"partitions"`

@@ -16,7 +16,7 @@ import (
 )
 
 // Config holds the settings that a node starts with. Every field is within the limits listed in
-// docs/configuration.md.
+// docs/reference/configuration.md.
 type Config struct {
 	// Name identifies this node in API responses and command output.
 	Name string
@@ -176,7 +176,7 @@ func Load(fs *pflag.FlagSet, environ []string) (Config, error) {
 }
 
 // Settings returns every setting with its value and source, in the order used by
-// docs/configuration.md.
+// docs/reference/configuration.md.
 func (c Config) Settings() []Setting {
 	out := make([]Setting, 0, len(fields))
 	for _, f := range fields {

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var update = flag.Bool("update", false, "rewrite golden files and the generated part of docs/configuration.md")
+var update = flag.Bool("update", false, "rewrite golden files and the generated part of docs/reference/configuration.md")
 
 // host is a machine with a name and these addresses, in CIDR form.
 func host(name string, cidrs ...string) machine {

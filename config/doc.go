@@ -16,7 +16,7 @@
 // # Invariants
 //
 //  1. The table in fields.go is the only list of settings. Flags, environment variables, file
-//     keys, [Config.Settings] and docs/configuration.md are generated from it or checked
+//     keys, [Config.Settings] and docs/reference/configuration.md are generated from it or checked
 //     against it by a test.
 //  2. [Load] never returns a Config that violates a limit in that table.
 //  3. A misspelled setting is never silently ignored. An unknown key in the file is an error,

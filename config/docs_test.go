@@ -16,12 +16,12 @@ const (
 )
 
 var (
-	docPath      = filepath.Join("..", "docs", "configuration.md")
+	docPath      = filepath.Join("..", "docs", "reference", "configuration.md")
 	docVariables = regexp.MustCompile(`STARLING_[A-Z][A-Z_]*[A-Z]`)
 	docBlocks    = regexp.MustCompile("(?s)```(yaml|toml)\n(.*?)```")
 )
 
-// settingsTable is the generated part of docs/configuration.md.
+// settingsTable is the generated part of docs/reference/configuration.md.
 func settingsTable() string {
 	var b strings.Builder
 	b.WriteString("| setting | default | allowed | what it is |\n|---|---|---|---|\n")
@@ -67,7 +67,7 @@ func TestDocumentedVariablesExist(t *testing.T) {
 		known = append(known, f.env())
 	}
 	seen := 0
-	for _, pattern := range []string{"*.md", "docs/*.md", "deploy/local/*", ".ci/run"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/how-to/*.md", "docs/reference/*.md", "docs/design/*.md", "deploy/local/*", ".ci/run"} {
 		paths, err := filepath.Glob(filepath.Join("..", filepath.FromSlash(pattern)))
 		if err != nil {
 			t.Fatal(err)

@@ -2,7 +2,7 @@
 // what next, and when tombstones, expired values and the vector entries of
 // retired actors may go for good. It is pure: reports go in, asks and a result
 // come out; there is no goroutine, clock, randomness or I/O. Package antientropy
-// carries the asks out. docs/deletes.md has the whole argument for operators.
+// carries the asks out. docs/design/deletes.md has the whole argument for operators.
 //
 // # A round
 //
@@ -34,7 +34,7 @@
 //   - An object under a newer stamp was read at some X after F(X), from a data
 //     row or a hint row. An owner's data row held T at B(X) and only grows, so
 //     it was T or newer; the data rows of others are read for nobody, but for what an
-//     owner was found to lack under the present stamp; see docs/deletes.md.
+//     owner was found to lack under the present stamp; see docs/design/deletes.md.
 //   - A hint row of the key would have been there at B(X) or at the second
 //     answer, or been written in between, in the same start of X: each is seen.
 //   - What X answers when it proves is on disk. So no crash brings an older row or

@@ -24,7 +24,7 @@ func newBackupCommand(a *app) *cobra.Command {
 TARGET is an absolute path to a directory on the node's machine, or
 s3://BUCKET/PREFIX. It must be allowed by the node's backup_targets setting. The
 node does the work, using its own storage credentials and encryption key.
-See docs/backup.md.`,
+See docs/how-to/backup.md.`,
 	}
 	cmd.AddCommand(newBackupCreateCommand(a), newBackupLsCommand(a), newBackupShowCommand(a), newBackupVerifyCommand(a),
 		newBackupPruneCommand(a), newBackupStatusCommand(a), newBackupCancelCommand(a))

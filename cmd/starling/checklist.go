@@ -20,7 +20,7 @@ type checklistItem struct {
 	findings          []string
 }
 
-// checklist is the production checklist. A test checks that docs/deploy.md lists the same items.
+// checklist is the production checklist. A test checks that docs/how-to/deploy.md lists the same items.
 var checklist = []checklistItem{
 	{"health", "All members are up, and there is no fault.", (*clusterState).checkHealth, nil},
 	{"copies", "Every value has at least three copies.", (*clusterState).checkReplicas, []string{"FewCopies"}},

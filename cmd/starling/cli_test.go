@@ -495,7 +495,7 @@ func TestFlagCompletion(t *testing.T) {
 func TestDocumentedCommandsExist(t *testing.T) {
 	named := regexp.MustCompile("`bin/starling\\s([^`]+)`")
 	seen := 0
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/runbooks/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
 		pages, err := filepath.Glob(filepath.Join("..", "..", pattern))
 		if err != nil {
 			t.Fatal(err)

@@ -41,7 +41,7 @@ same findings. The severities are:
   note      advice about settings and versions
 
 The command also checks that every member's HTTP address is reachable from this
-machine. With --production, it also evaluates the checklist in docs/deploy.md.
+machine. With --production, it also evaluates the checklist in docs/how-to/deploy.md.
 
 The exit code is 4 if there is any finding other than a note, or if a checklist
 item is not met.`,

@@ -55,7 +55,7 @@ Use --from to import from another store:
 These imports create the buckets that they need, and write only keys that are
 missing or different. You can therefore repeat an import, or verify it afterwards
 with --dry-run. The output lists the data that had to be changed or left out, and
-the exit code is 5 if anything was left out. docs/moving-in.md describes how each
+the exit code is 5 if anything was left out. docs/how-to/moving-in.md describes how each
 kind of data is converted.`,
 		Example: `  starling import carts carts.ndjson
   starling export carts | starling import carts-copy

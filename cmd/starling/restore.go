@@ -24,7 +24,7 @@ original in its number of nodes, replicas and partitions.
 
 By default, only missing keys are written. A key that has a value keeps it, and a
 deleted key stays deleted as long as its tombstone exists. If a restore is
-interrupted, run it again to resume. See docs/backup.md.`,
+interrupted, run it again to resume. See docs/how-to/backup.md.`,
 		Example: `  starling restore /mnt/backups --dry-run
   starling restore s3://acme/starling --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install, upgrade and scale.
+# docs/how-to/kubernetes.md explains how to install, upgrade and scale.
 
 image:
   # Where you have pushed the image of make release.
@@ -15,7 +15,7 @@ replicas: 3
 copies: 3
 partitions: 1024
 
-# Any other settings of docs/configuration.md. A change restarts the pods one at a time.
+# Any other settings of docs/reference/configuration.md. A change restarts the pods one at a time.
 config:
   log_format: json
 

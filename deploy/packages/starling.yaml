@@ -1,6 +1,6 @@
 # Settings of this node. All nodes of a cluster can have the same file.
 #
-#   every setting:     /usr/share/doc/starling/docs/configuration.md
+#   every setting:     /usr/share/doc/starling/docs/reference/configuration.md
 #   check this file:   starling config check --config /etc/starling/starling.yaml
 #   apply it:          systemctl restart starling
 #
@@ -41,6 +41,6 @@ readiness: rollout
 # memory_limit, leave it unset: the node then chooses a size that fits.
 #cache_bytes: 256MiB
 
-# A daily backup; see backup.md.
+# A daily backup; see docs/how-to/backup.md.
 #backup_targets: [s3://my-backups/starling]
 #backup_every: 24h

@@ -71,7 +71,7 @@ func TestFeaturesAreFrozen(t *testing.T) {
 }
 
 func TestFeaturesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/upgrades.md")
+	page, err := os.ReadFile("../../docs/how-to/upgrades.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestFeaturesAreDocumented(t *testing.T) {
 		permanent := map[bool]string{true: "yes", false: "no"}[Permanent.Has(f)]
 		row := fmt.Sprintf(`\| %d \| .%v. \|.*\| %s \|`, bits.Len64(uint64(f)), f, permanent)
 		if !regexp.MustCompile(row).Match(page) {
-			t.Errorf("docs/upgrades.md lacks the row %s", row)
+			t.Errorf("docs/how-to/upgrades.md lacks the row %s", row)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Package trace records the path of a request from its coordinator to the replicas. A request is
 // traced in two cases. If it is sampled, its spans are exported over OTLP/HTTP. If a user requested
-// a trace, its spans are kept in memory. docs/tracing.md lists the spans.
+// a trace, its spans are kept in memory. docs/how-to/tracing.md lists the spans.
 //
 // Calls to replicas are timed by the caller. Only a forwarded put propagates a [Parent] to another
 // node. That node exports its own spans. It keeps them for [Tracer.Gather] instead of including

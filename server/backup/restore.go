@@ -216,7 +216,7 @@ const (
 	deleted
 )
 
-// decide implements the decision table in docs/backup.md. known reports whether the cluster has any
+// decide implements the decision table in docs/how-to/backup.md. known reports whether the cluster has any
 // record of the key.
 func (r *restoreRun) decide(want, have datatype.View, known bool) outcome {
 	switch {

@@ -221,7 +221,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who rule) *pr
 
 func securityOff() *problem {
 	return &problem{kind: &kindPrecondition, detail: "This node runs without security, so it has no users, tokens or gossip keys. " +
-		"Make certificates with starling cert, and start it with --certs-dir; see docs/security.md."}
+		"Make certificates with starling cert, and start it with --certs-dir; see docs/how-to/security.md."}
 }
 
 // audit records how a request ended that was to change something.

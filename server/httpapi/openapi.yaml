@@ -70,7 +70,7 @@ tags:
   - name: access
     description: Users, their credentials and rights, and gossip keys. While security is off, these answer 409.
   - name: backups
-    description: Backups and restores; docs/backup.md explains them.
+    description: Backups and restores; docs/how-to/backup.md explains them.
   - name: operations
     description: Probes, metrics and this document.
 

@@ -44,7 +44,7 @@ func (f *fleet) start(program string, i int) {
 	f.nodes[i] = start(f.t, name(i), exec.Command(argv[0], argv[1:]...))
 }
 
-// roll restarts some nodes with a program, as docs/upgrades.md says.
+// roll restarts some nodes with a program, as docs/how-to/upgrades.md says.
 func (f *fleet) roll(program string, nodes ...int) {
 	f.t.Helper()
 	for _, i := range nodes {

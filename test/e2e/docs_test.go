@@ -25,12 +25,15 @@ func TestDocumentedCommandsRun(t *testing.T) {
 	}
 	c := share(t)
 	pages := []string{filepath.Join(root, "README.md")}
-	more, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
-	if err != nil {
-		t.Fatal(err)
+	for _, dir := range []string{".", "how-to", "reference", "design"} {
+		more, err := filepath.Glob(filepath.Join(root, "docs", dir, "*.md"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		pages = append(pages, more...)
 	}
 	blocks := 0
-	for _, page := range append(pages, more...) {
+	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -9,17 +9,17 @@ import (
 	"testing"
 )
 
-// The program of docs/go.md is a module of its own, which needs nothing but this one,
+// The program of docs/how-to/go.md is a module of its own, which needs nothing but this one,
 // and prints what the page says.
 func TestProgramOfAnotherModule(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(root, "docs", "go.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "go.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	blocks := regexp.MustCompile("(?s)```(?:go)?\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(blocks) != 3 {
-		t.Fatalf("docs/go.md has %d blocks, want go.mod, main.go, and what that prints", len(blocks))
+		t.Fatalf("docs/how-to/go.md has %d blocks, want go.mod, main.go, and what that prints", len(blocks))
 	}
 	here, err := filepath.Abs(root)
 	if err != nil {

@@ -16,11 +16,11 @@ var pathBlock = regexp.MustCompile("(?s)```sh path\n(.*?)```")
 // port is one of the ports that the page uses: 4710 and up.
 var port = regexp.MustCompile(`\b47([1-8])([0-2])\b`)
 
-// The newcomer's path in docs/operations.md: each command does what the page
+// The newcomer's path in docs/how-to/operations.md: each command does what the page
 // says, in one shell, with ports that are free here.
 func TestOperationsPath(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(filepath.Join(root, "docs", "operations.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "operations.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

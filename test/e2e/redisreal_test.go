@@ -27,9 +27,9 @@ import (
 
 var redisSource = flag.String("redis-source", "", "`directory` with the source of Redis 7.0, whose tests are run")
 
-// redisPage is docs/redis.md, from which these tests take what it promises.
+// redisPage is docs/how-to/redis.md, from which these tests take what it promises.
 func redisPage(t *testing.T) string {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "redis.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "redis.md"))
 	noError(t, err)
 	return string(page)
 }

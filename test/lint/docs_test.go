@@ -2,6 +2,7 @@ package lint
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,6 +21,7 @@ var (
 	codeSpan = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
 	metric   = regexp.MustCompile("`(starling_[a-z_]+)`")
 	function = regexp.MustCompile("\\[`(?:(\\w+)\\.)?(\\w+)`\\]\\(([^)\\s]+\\.go)\\)")
+	docPath  = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
 	target   = regexp.MustCompile(`(?m)^([a-z0-9.-]+):`)
 )
 
@@ -184,6 +186,40 @@ func TestDocumentation(t *testing.T) {
 		if !strings.Contains(read(t, "README.md"), want) {
 			t.Errorf("README.md does not say %q", want)
 		}
+	}
+}
+
+// Comments, messages, scripts and pages refer to documentation by its path from the repository
+// root. Every such path must exist.
+func TestMentionedPagesExist(t *testing.T) {
+	mentions := 0
+	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() {
+			generated := slices.Contains([]string{"bin", "dist", "starling-data"}, name)
+			if generated || d.Name() == "testdata" || name != "." && name != ".ci" && strings.HasPrefix(name, ".") {
+				return fs.SkipDir
+			}
+			return nil
+		}
+		if !d.Type().IsRegular() || strings.HasSuffix(name, "_test.go") {
+			return nil
+		}
+		for _, page := range docPath.FindAllString(read(t, name), -1) {
+			mentions++
+			if _, err := os.Stat(filepath.Join(root, page)); err != nil {
+				t.Errorf("%s mentions %s, which does not exist", name, page)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if mentions == 0 {
+		t.Error("found no mention of any page")
 	}
 }
 

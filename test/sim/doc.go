@@ -1,5 +1,5 @@
 // Package sim runs whole nodes, with Pebble, memberlist and HTTP, in one process and in
-// virtual time. docs/simulation.md is the manual of the simulator that is built on it. The
+// virtual time. docs/design/simulation.md is the manual of the simulator that is built on it. The
 // [Cluster] is for the tests of other packages, too.
 //
 // # The world

@@ -1,5 +1,5 @@
 // Package monitoring has what Prometheus records and alerts on and what Grafana shows. [Files]
-// renders the rules, the dashboards, docs/metrics.md and the list of docs/runbooks; "make
+// renders the rules, the dashboards, docs/reference/metrics.md and the list of docs/runbooks; "make
 // monitoring" writes them. All else there is written by hand: a runbook says what an alert means
 // and what somebody who is called does.
 //

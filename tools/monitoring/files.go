@@ -13,7 +13,7 @@ import (
 // Files renders what the repository has of this package, by path below its root.
 func Files() (map[string][]byte, error) {
 	files := map[string][]byte{
-		"docs/metrics.md":                  reference(),
+		"docs/reference/metrics.md":                  reference(),
 		"docs/runbooks/README.md":          runbookIndex(),
 		"deploy/monitoring/rules.yml":      Rules(DefaultTiming()),
 		"deploy/monitoring/rules_test.yml": RuleTests("rules.yml", Alerts()),
@@ -47,7 +47,7 @@ var labelValue = regexp.MustCompile(`\{\{ \$labels\.([a-z]+) \}\}`)
 // withoutLabels is a summary that speaks of no particular node.
 func withoutLabels(summary string) string { return labelValue.ReplaceAllString(summary, "*$1*") }
 
-// reference is docs/metrics.md.
+// reference is docs/reference/metrics.md.
 func reference() []byte {
 	used := usage()
 	var b bytes.Buffer
@@ -65,7 +65,7 @@ then give nothing, and no error. The shipped rules and panels work either way. F
 Counters of failures are exposed at 0 before they first move, so that a short outage has a rate. The series of a peer go
 when it is removed.
 
-The names, labels and help texts are part of the interface. [deploy/monitoring](../deploy/monitoring/README.md) has rules, alerts and
+The names, labels and help texts are part of the interface. [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and
 dashboards that use them; the last column says which.
 
 | name | type | unit | labels | what it is | used by |
@@ -101,7 +101,7 @@ func usage() map[string][]string {
 		}
 	}
 	for _, a := range Alerts() {
-		add("["+a.Name+"](runbooks/"+a.Name+".md)", a.Expr)
+		add("["+a.Name+"](../runbooks/"+a.Name+".md)", a.Expr)
 	}
 	for _, d := range Dashboards() {
 		for _, p := range d.Panels() {

@@ -1,7 +1,7 @@
 // Package register is the keys of a bucket with conflicts=linearizable. Each is a register of
 // its own, decided by CASPaxos (Rystsov, "CASPaxos: Replicated State Machines without logs",
 // 2018) among the replicas of its partition. The package is pure: no goroutine, clock,
-// randomness or I/O. docs/linearizable.md has the argument for ring changes, purges and losses.
+// randomness or I/O. docs/design/linearizable.md has the argument for ring changes, purges and losses.
 //
 // # An acceptor is an object
 //

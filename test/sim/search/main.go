@@ -1,6 +1,6 @@
 // Search drives the simulator: it builds package sim with a seeded runtime, plays scenarios on
 // all processors, shrinks those that fail, and checks that planted mistakes are caught. It is
-// run by make sim, from the top of the repository. docs/simulation.md is its manual.
+// run by make sim, from the top of the repository. docs/design/simulation.md is its manual.
 package main
 
 import (
@@ -129,7 +129,7 @@ func checkSettings(settings []string) error {
 	for _, setting := range settings {
 		name, value, _ := strings.Cut(setting, "=")
 		if flags.Set(strings.ReplaceAll(name, "_", "-"), value) != nil {
-			return fmt.Errorf("there is no setting %s; see docs/configuration.md", name)
+			return fmt.Errorf("there is no setting %s; see docs/reference/configuration.md", name)
 		}
 	}
 	_, err := config.Load(flags, nil)

@@ -11,7 +11,7 @@ import (
 const (
 	// grace is how long after its timeout an answer may arrive.
 	grace = 250 * time.Millisecond
-	// remembered is how many replaced first tries a key remembers (docs/consistency.md, "Retries").
+	// remembered is how many replaced first tries a key remembers (docs/design/consistency.md, "Retries").
 	remembered = 2
 	never      = time.Duration(math.MaxInt64 / 2)
 )

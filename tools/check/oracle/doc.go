@@ -10,6 +10,6 @@
 //
 // A value that is owed must be shown, unless it may have been replaced by a chain of writes
 // that ends in a value that is shown, a delete or an expiry. A value that an owed write
-// surely replaced must not be. Between "may" and "surely" lies what docs/consistency.md
+// surely replaced must not be. Between "may" and "surely" lies what docs/design/consistency.md
 // leaves open; each such case is a named function in check.go.
 package oracle

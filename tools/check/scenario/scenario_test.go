@@ -53,13 +53,13 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 }
 
 func TestEveryFaultIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/simulation.md")
+	page, err := os.ReadFile("../../../docs/design/simulation.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, kind := range Kinds() {
 		if !regexp.MustCompile("(?m)^\\|[^|]*`" + string(kind) + "[ `]").Match(page) {
-			t.Errorf("the table of faults in docs/simulation.md lacks %s", kind)
+			t.Errorf("the table of faults in docs/design/simulation.md lacks %s", kind)
 		}
 	}
 }

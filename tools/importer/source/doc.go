@@ -1,5 +1,5 @@
 // Package source reads the keys of other stores, and turns them into Starling's terms: a running
-// Riak, and the dumps of Redis, etcd, Consul and DynamoDB. docs/moving-in.md says what becomes of what.
+// Riak, and the dumps of Redis, etcd, Consul and DynamoDB. docs/how-to/moving-in.md says what becomes of what.
 //
 // # Guarantees
 //
