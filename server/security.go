@@ -314,7 +314,7 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 			return err
 		}
 		n.guard.AuditAction(&auth.Caller{From: n.cfg.DataDir, Action: "user recover"}, fmt.Sprintf("admin and token %s for %s", request.ID, request.User), "")
-		n.observer.Acted(fmt.Sprintf("The owner of the disk of %s made %s an admin.", n.cfg.Name, request.User))
+		n.observer.RecordAction(fmt.Sprintf("The owner of the disk of %s made %s an admin.", n.cfg.Name, request.User))
 	}
 	return os.Remove(path)
 }

@@ -10,16 +10,17 @@ import (
 	"starling/server/health/traffic"
 )
 
-// admission bounds the key requests that are served at once, and the bytes of
-// their values. What it refuses costs next to nothing: that is what keeps a
-// node answering under many times the load that it can serve.
+// admission limits the number of concurrent key requests and the total size of their values.
+// Rejecting a request is very cheap, so a node stays responsive under many times the load that it
+// can serve.
 type admission struct {
 	maxRequests, maxBytes int64
 	requests, bytes       atomic.Int64
-	entered               atomic.Uint64 // requests, since the start
+	entered               atomic.Uint64 // total number of requests admitted
 }
 
-// enter takes a place for a request; whoever gets one must call leave.
+// enter acquires a request slot and reports whether it succeeded. If so, the caller must call
+// leave.
 func (a *admission) enter() bool {
 	if a.requests.Add(1) > a.maxRequests {
 		a.requests.Add(-1)
@@ -29,25 +30,26 @@ func (a *admission) enter() bool {
 	return true
 }
 
-// enter takes a place for a request, until it ends.
+// enter acquires a request slot, which q holds until it ends.
 func (s *Server) enter(q *keyRequest) *problem {
-	if isOverLimit(q.r) { // it was counted when it came
-		return refusal(&kindOverloaded, q.op, fmt.Sprintf("The limit of %d connections is reached, and none of them is idle.", s.opts.MaxConnections))
+	if isOverLimit(q.r) { // The rejection was counted when the connection was accepted.
+		return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d connections, and none of them is idle.", s.opts.MaxConnections))
 	}
 	if s.opts.LowMemory() {
-		s.metrics.refuse(refusedBytes)
-		return refusal(&kindOverloaded, q.op, "This node is close to its memory limit. Try another node, or this one later.")
+		s.metrics.countRejection(limitBytes)
+		return rejection(&kindOverloaded, q.op, "This node is close to its memory limit. Try another node, or try again later.")
 	}
 	if q.admitted = s.admission.enter(); !q.admitted {
-		s.metrics.refuse(refusedRequests)
-		return refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d requests at once is reached.", s.opts.MaxInflight))
+		s.metrics.countRejection(limitRequests)
+		return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d concurrent requests.", s.opts.MaxInflight))
 	}
 	return nil
 }
 
-// awaitTurn queues a request, before its body is read, with a cost estimated from its headers.
-func (s *Server) awaitTurn(q *keyRequest) *problem {
-	if s.opts.Admission == nil || q.op == opList { // a listing queues for each page
+// awaitAdmission queues a request before its body is read. The cost of the request is estimated
+// from its headers.
+func (s *Server) awaitAdmission(q *keyRequest) *problem {
+	if s.opts.Admission == nil || q.op == opList { // A listing queues separately for each page.
 		return nil
 	}
 	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
@@ -56,16 +58,16 @@ func (s *Server) awaitTurn(q *keyRequest) *problem {
 	}
 	body := q.r.ContentLength
 	switch {
-	case body > limit: // it is rejected unread
+	case body > limit: // The request will be rejected without reading its body.
 		body = 0
 	case body < 0:
 		body = limit
 	}
 	if q.op != opBatch {
-		q.ticket.ReadOnly = !q.op.write()
+		q.ticket.ReadOnly = !q.op.isWrite()
 		return s.queue(q, body+s.opts.Admission.RowBytes(1))
 	}
-	if body <= smallAnswer { // the batch queues once its operations are known
+	if body <= smallResponseBytes { // The batch queues later, once its operations are known.
 		return nil
 	}
 	return s.queue(q, batchCopies*body)
@@ -80,8 +82,8 @@ func (s *Server) queue(q *keyRequest, n int64) *problem {
 	s.admission.requests.Add(-1)
 	defer s.admission.requests.Add(1)
 	if !q.ticket.Wait(q.r.Context(), n, q.params.timeout) {
-		s.metrics.refuse(refusedBytes)
-		return refusal(&kindOverloaded, q.op, "This node has no room for the request within its memory limit. Try another node, or this one later.")
+		s.metrics.countRejection(limitBytes)
+		return rejection(&kindOverloaded, q.op, "This node does not have enough memory available for the request. Try another node, or try again later.")
 	}
 	return nil
 }
@@ -90,7 +92,7 @@ func (s *Server) queue(q *keyRequest, n int64) *problem {
 func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 	b.admitted = q.ticket.Bytes() >= int64(b.size)
 	q.ticket.Transfer(func() { body, err = b.read() }, func() {
-		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now()) // it fails if the connection has ended
+		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now()) // This fails only if the connection is already closed.
 	})
 	return body, err
 }
@@ -101,18 +103,18 @@ func (q *keyRequest) Write(b []byte) (n int, err error) {
 		return q.recorder.Write(b)
 	}
 	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
-		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now()) // as in receive
+		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now()) // See receive.
 	})
 	return n, err
 }
 
-// leave gives back a place and the bytes that were reserved with it.
+// leave releases a request slot and the bytes that the request reserved.
 func (a *admission) leave(bytes int64) {
 	a.bytes.Add(-bytes)
 	a.requests.Add(-1)
 }
 
-// reserve takes n bytes if they are free.
+// reserve reserves n bytes and reports whether that many were available.
 func (a *admission) reserve(n int64) bool {
 	for {
 		used := a.bytes.Load()
@@ -125,9 +127,9 @@ func (a *admission) reserve(n int64) bool {
 	}
 }
 
-// overdraw takes n bytes if any are free, so that the bound is passed by one
-// answer at most: an answer may be larger than any bound of ours, and must
-// have its turn all the same.
+// overdraw reserves n bytes as long as the limit has not been reached, even if fewer than n are
+// available. A single response may be larger than the limit and must still be served. The limit is
+// exceeded by at most one response.
 func (a *admission) overdraw(n int64) bool {
 	for {
 		used := a.bytes.Load()
@@ -140,28 +142,30 @@ func (a *admission) overdraw(n int64) bool {
 	}
 }
 
-// Enter admits a request of another protocol, unless MaxInflight is reached or memory is low.
-// If it does, [Server.Leave] must follow.
+// Enter reports whether a request of another protocol, such as Redis, is admitted. It returns false
+// if MaxInflight is reached or memory is low. If it returns true, the caller must call
+// [Server.Leave].
 func (s *Server) Enter() bool {
 	if s.opts.LowMemory() {
-		s.metrics.refuse(refusedBytes)
+		s.metrics.countRejection(limitBytes)
 		return false
 	}
 	ok := s.admission.enter()
 	if !ok {
-		s.metrics.refuse(refusedRequests)
+		s.metrics.countRejection(limitRequests)
 	}
 	return ok
 }
 
-// Leave ends a request of another protocol, and adds it to the node's traffic.
+// Leave releases the slot acquired by [Server.Enter] and records r in the node's traffic
+// statistics.
 func (s *Server) Leave(r traffic.Request) {
 	s.admission.leave(0)
 	s.metrics.count(r)
 }
 
-// Hold takes n of MaxInflightBytes for another protocol, unless none are free. A negative n
-// gives them back.
+// Hold reserves n bytes of MaxInflightBytes for a request of another protocol. It returns false if
+// the limit has already been reached. A negative n releases bytes.
 func (s *Server) Hold(n int64) bool {
 	if n < 0 {
 		s.admission.bytes.Add(n)
@@ -169,24 +173,24 @@ func (s *Server) Hold(n int64) bool {
 	}
 	ok := s.admission.overdraw(n)
 	if !ok {
-		s.metrics.refuse(refusedBytes)
+		s.metrics.countRejection(limitBytes)
 	}
 	return ok
 }
 
-// CountRejection counts a request of another protocol that found no room in the admission queue.
-func (s *Server) CountRejection() { s.metrics.refuse(refusedBytes) }
+// CountRejection records that the admission queue rejected a request of another protocol.
+func (s *Server) CountRejection() { s.metrics.countRejection(limitBytes) }
 
-// Pressure says how busy the node is with key requests: 0 idle, 1 as busy as
-// it may be. Work in the background gives way by it.
+// Pressure returns the fraction of request slots in use, from 0 (idle) to 1 (at MaxInflight).
+// Background work slows down as the pressure rises.
 func (s *Server) Pressure() float64 {
 	return min(1, float64(s.admission.requests.Load())/float64(s.admission.maxRequests))
 }
 
-// Admitted counts the key requests that were let in since the start.
+// Admitted returns the number of key requests admitted since the server was created.
 func (s *Server) Admitted() uint64 { return s.admission.entered.Load() }
 
-// reserve takes bytes for the request's value, until the request ends.
+// reserve reserves n bytes until q ends, and reports whether they were available.
 func (s *Server) reserve(q *keyRequest, n int64) bool {
 	if !s.admission.reserve(n) {
 		return false
@@ -195,13 +199,14 @@ func (s *Server) reserve(q *keyRequest, n int64) bool {
 	return true
 }
 
-// smallAnswer is the size up to which an answer is not counted: MaxInflight
-// bounds these well enough.
-const smallAnswer = 64 << 10
+// smallResponseBytes is the size up to which a response does not count towards MaxInflightBytes.
+// MaxInflight already limits the memory used by such responses.
+const smallResponseBytes = 64 << 10
 
-// holdAnswer counts a large answer, until the request ends.
-func (s *Server) holdAnswer(q *keyRequest, n int64) bool {
-	if n <= smallAnswer || q.op == opHead {
+// reserveResponse reserves n bytes for a large response until q ends. It returns false if
+// MaxInflightBytes has been reached.
+func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
+	if n <= smallResponseBytes || q.op == opHead {
 		return true
 	}
 	if !s.admission.overdraw(n) {
@@ -212,22 +217,22 @@ func (s *Server) holdAnswer(q *keyRequest, n int64) bool {
 }
 
 const (
-	// discardBytes is the largest body that is read only to keep the
-	// connection of a refused request.
+	// discardBytes is the size of the largest body that is read and discarded in order to keep the
+	// connection of a rejected request open.
 	discardBytes = 4 << 10
-	// Of any other, at most drainBytes are taken in after the answer, for
-	// drainTime in all and drainPause without a byte.
+	// A larger body is drained after the response has been sent. Draining stops after drainBytes,
+	// after drainTime, or when no data has arrived for drainPause.
 	drainBytes = 64 << 20
 	drainTime  = 10 * time.Second
 	drainPause = time.Second
-	// expectPause takes the place of drainPause where the caller asked for 100
-	// Continue. One who did not get it sends nothing.
+	// expectPause replaces drainPause if the client sent "Expect: 100-continue". Such a client
+	// sends no body unless it has received 100 Continue.
 	expectPause = 100 * time.Millisecond
 )
 
-// refuse answers a request with p. Where a body was announced and not read
-// the connection ends with the answer, so that nobody waits for that body.
-func (q *keyRequest) refuse(p *problem) {
+// reject responds with p. If the request has a large unread body, the connection is closed after
+// the response, so that the response does not have to wait for the body.
+func (q *keyRequest) reject(p *problem) {
 	size := q.r.ContentLength
 	if q.bodyRead || size >= 0 && size <= discardBytes {
 		p.write(q)
@@ -237,24 +242,25 @@ func (q *keyRequest) refuse(p *problem) {
 	p.write(q)
 }
 
-// drain takes in what is still to come of the body of a request that was refused.
-// To close the connection before that would reset it: the caller might lose the
-// answer, and a proxy would take the node for broken and keep everybody from it.
+// drain reads and discards the remaining body of a rejected request. Closing a connection that has
+// unread data resets it. The client could then lose the response, and a proxy could mark the node
+// as failed and stop sending traffic to it.
 func drain(w *recorder, r *http.Request) {
 	if w.status < http.StatusBadRequest || r.ContentLength == 0 {
 		return
 	}
-	rest := restOfBody{body: r.Body, conn: http.NewResponseController(w.ResponseWriter), pause: drainPause, until: time.Now().Add(drainTime)}
+	rest := drainReader{body: r.Body, conn: http.NewResponseController(w.ResponseWriter), pause: drainPause, until: time.Now().Add(drainTime)}
 	if r.Header.Get("Expect") != "" {
 		rest.pause = expectPause
 	}
 	if rest.conn.Flush() == nil {
-		_, _ = io.CopyN(io.Discard, &rest, drainBytes) // the caller may go at any time
+		_, _ = io.CopyN(io.Discard, &rest, drainBytes) // The client may disconnect at any time.
 	}
 }
 
-// restOfBody reads a body until a time, and until nothing comes for a while.
-type restOfBody struct {
+// drainReader reads a body until a deadline passes or no data has arrived for the duration of
+// pause.
+type drainReader struct {
 	body  io.Reader
 	conn  *http.ResponseController
 	pause time.Duration
@@ -262,13 +268,13 @@ type restOfBody struct {
 }
 
 // Read implements [io.Reader].
-func (b *restOfBody) Read(p []byte) (int, error) {
+func (b *drainReader) Read(p []byte) (int, error) {
 	now := time.Now()
 	if !now.Before(b.until) {
 		return 0, io.EOF
 	}
 	if err := b.conn.SetReadDeadline(now.Add(b.pause)); err != nil {
-		return 0, err // without a deadline this could take for ever
+		return 0, err // Without a deadline, the read could block forever.
 	}
 	return b.body.Read(p)
 }

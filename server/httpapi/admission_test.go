@@ -93,8 +93,8 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// TestAdmissionAtOnce: no number of callers passes the bounds together.
-func TestAdmissionAtOnce(t *testing.T) {
+// TestAdmissionLimitsHoldUnderConcurrency: no number of callers passes the bounds together.
+func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
 	a := admission{maxRequests: 5, maxBytes: 100}
 	var callers sync.WaitGroup
 	for range 8 {
@@ -147,7 +147,7 @@ func TestBytesInFlight(t *testing.T) {
 	}
 	f.do("PUT", testKey, strings.Repeat("z", 20_000)).wantProblem(503, "overloaded", "100000 bytes", "Nothing was written")
 	f.do("PUT", testKey, chunked(strings.Repeat("z", 20_000)), "Transfer-Encoding: chunked").wantProblem(503, "overloaded")
-	if n := testutil.ToFloat64(f.server.metrics.refused[refusedBytes]); n != 2 {
+	if n := testutil.ToFloat64(f.server.metrics.rejected[limitBytes]); n != 2 {
 		t.Errorf("%v refusals are counted", n)
 	}
 	close(kv.leave)
@@ -163,9 +163,9 @@ func TestBytesInFlight(t *testing.T) {
 	}
 }
 
-// TestLargeAnswersCount: a read is refused while answers that go out slowly
+// TestLargeResponsesCountTowardsByteLimit: a read is refused while answers that go out slowly
 // use up the bound; small ones and those without a body are not.
-func TestLargeAnswersCount(t *testing.T) {
+func TestLargeResponsesCountTowardsByteLimit(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxValueBytes, o.MaxInflightBytes = 4<<20, 4<<20 })
 	object := func(bytes int) coordinator.GetResult {
 		return coordinator.GetResult{Required: 1, Received: 1, Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}},
@@ -183,12 +183,12 @@ func TestLargeAnswersCount(t *testing.T) {
 		t.Fatal(line, err)
 	}
 	f.kv.mu.Lock()
-	res = object(smallAnswer + 1)
+	res = object(smallResponseBytes + 1)
 	f.kv.mu.Unlock()
 	f.do("GET", testKey, "").wantProblem(503, "overloaded")
 	f.do("HEAD", testKey, "").want(200)
 	f.kv.mu.Lock()
-	res = object(smallAnswer)
+	res = object(smallResponseBytes)
 	f.kv.mu.Unlock()
 	f.do("GET", testKey, "").want(200)
 	if _, err := io.CopyN(io.Discard, r, 16<<20); err != nil {
@@ -198,9 +198,9 @@ func TestLargeAnswersCount(t *testing.T) {
 	f.do("GET", testKey, "").want(200)
 }
 
-// TestRefusedBodies: a refusal does not wait for the body, and keeps the
+// TestRejectionDoesNotWaitForBody: a refusal does not wait for the body, and keeps the
 // connection only where that costs next to nothing.
-func TestRefusedBodies(t *testing.T) {
+func TestRejectionDoesNotWaitForBody(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxInflight = 1; o.KV = newHeldKV(1) })
 	held := f.server.opts.KV.(*heldKV)
 	first := make(chan int, 1)
@@ -258,9 +258,9 @@ func TestRefusedBodies(t *testing.T) {
 	}
 }
 
-// TestRefusedWhileTheBodyComes: who sends all of a request before looking at the
+// TestRejectionDuringUploadDoesNotResetConnection: who sends all of a request before looking at the
 // answer, as proxies do, gets the answer and no reset, whatever it was refused for.
-func TestRefusedWhileTheBodyComes(t *testing.T) {
+func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxInflightBytes = 2 << 20 })
 	body := strings.Repeat("x", 3<<20)
 	inChunks := chunked(body)
@@ -300,9 +300,9 @@ func TestRefusedWhileTheBodyComes(t *testing.T) {
 	}
 }
 
-// TestBoundsOfARefusedBody: what is still to come is taken in for a while, and
+// TestDrainingRejectedBodyIsLimited: what is still to come is taken in for a while, and
 // not from somebody who waits to be asked for it.
-func TestBoundsOfARefusedBody(t *testing.T) {
+func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 	for name, tt := range map[string]struct {
 		head  string
 		pause time.Duration // between two bytes; 0: none is sent
@@ -349,8 +349,8 @@ func TestBoundsOfARefusedBody(t *testing.T) {
 	}
 }
 
-// TestRefusedAfterTheBody: a body that was read is no reason to close.
-func TestRefusedAfterTheBody(t *testing.T) {
+// TestRejectionAfterBodyKeepsConnection: a body that was read is no reason to close.
+func TestRejectionAfterBodyKeepsConnection(t *testing.T) {
 	f := serve(t)
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, rpc.ErrOverloaded
@@ -368,11 +368,11 @@ func TestRefusedAfterTheBody(t *testing.T) {
 	}
 }
 
-// TestAnswerBytes: several values are copied into a document.
-func TestAnswerBytes(t *testing.T) {
+// TestResponseBytes: several values are copied into a document.
+func TestResponseBytes(t *testing.T) {
 	value := object.Sibling{Value: make([]byte, 100)}
 	for n, want := range []int64{0, 100, 400} {
-		if got := answerBytes(slices.Repeat([]object.Sibling{value}, n)); got != want {
+		if got := responseBytes(slices.Repeat([]object.Sibling{value}, n)); got != want {
 			t.Errorf("%d values are counted as %d bytes, want %d", n, got, want)
 		}
 	}

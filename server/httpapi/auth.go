@@ -16,59 +16,66 @@ import (
 )
 
 const (
-	// sessionCookie has a prefix that makes browsers bind it to this host, over HTTPS alone.
+	// sessionCookie is the name of the session cookie. The __Host- prefix makes browsers send it
+	// only to this host, and only over HTTPS.
 	sessionCookie = "__Host-starling"
-	// hAccessAge is on every answer of a node that may have missed a revocation.
+	// hAccessAge is set on every response while the node's access data is stale, which means that
+	// the node may have missed a revocation.
 	hAccessAge = "X-Starling-Access-Age"
 )
 
-// The problems of who is asking.
+// Problem kinds for authentication and authorization failures.
 var (
-	kindUnauthenticated = kind{401, "unauthenticated", "The credentials are missing or not valid", false}
-	kindForbidden       = kind{403, "forbidden", "The caller may not do this", false}
-	kindPlain           = kind{403, "tls-required", "This needs HTTPS", false}
-	kindTries           = kind{429, "too-many-tries", "Too many credentials were wrong", true}
+	kindUnauthenticated = problemKind{401, "unauthenticated", "Credentials are missing or invalid", false}
+	kindForbidden       = problemKind{403, "forbidden", "Permission denied", false}
+	kindTLSRequired     = problemKind{403, "tls-required", "HTTPS is required", false}
+	kindAuthRateLimited = problemKind{429, "too-many-tries", "Too many failed authentication attempts", true}
 )
 
-// rule says who may use a route that is not about the values of keys. Those have [opRights].
-// The OpenAPI document repeats both as x-access, and a test holds the server to that.
-type rule struct {
-	// public routes need no credentials, and ignore them.
+// accessRule specifies who may use a route. Routes that read or write values use [opRights]
+// instead. The OpenAPI document lists both as x-access, and a test checks that the server matches
+// it.
+type accessRule struct {
+	// public is true if the route requires no credentials and ignores any that are sent.
 	public bool
-	// right is needed. If it is empty any user will do, and the handler may ask for more.
+	// right is the permission that the route requires. If it is empty, any user is accepted, and
+	// the handler may do its own checks.
 	right client.Right
-	// named routes refuse a caller without credentials at every level of security. Otherwise
-	// anybody could make themselves an admin while a cluster is being closed.
-	named bool
+	// needsCredentials is true if the route rejects anonymous requests at every security level.
+	// Otherwise, an anonymous client could make itself an admin while security is being enabled on
+	// a cluster.
+	needsCredentials bool
 }
 
 var (
-	forAnyone      = rule{public: true}
-	forUsers       = rule{}
-	forOperators   = rule{right: client.RightOperate}
-	forAdmins      = rule{right: client.RightAdmin}
-	forNamedUsers  = rule{named: true}
-	forNamedAdmins = rule{right: client.RightAdmin, named: true}
+	forAnyone              = accessRule{public: true}
+	forUsers               = accessRule{}
+	forOperators           = accessRule{right: client.RightOperate}
+	forAdmins              = accessRule{right: client.RightAdmin}
+	forAuthenticatedUsers  = accessRule{needsCredentials: true}
+	forAuthenticatedAdmins = accessRule{right: client.RightAdmin, needsCredentials: true}
 )
 
-// opRights are what an operation needs on its key. An increment answers with the count.
-var opRights = [ops][]client.Right{
+// opRights lists the permissions that each operation requires on its key. An increment also
+// requires read permission because it returns the counter's value.
+var opRights = [numOps][]client.Right{
 	opGet: {client.RightRead}, opHead: {client.RightRead}, opPut: {client.RightWrite},
 	opDelete: {client.RightDelete}, opAdd: {client.RightWrite, client.RightRead},
 }
 
-// permit checks an operation on a key, alone or in a batch.
-func (s *Server) permit(q *keyRequest, o op, key string) *problem {
+// checkRights checks that the caller may perform o on key. It is used for both single requests and
+// batch operations.
+func (s *Server) checkRights(q *keyRequest, o op, key string) *problem {
 	for _, right := range opRights[o] {
 		if err := s.opts.Guard.Check(&q.caller, right, q.bucket, key); err != nil {
-			return refused(err)
+			return authProblem(err)
 		}
 	}
 	return nil
 }
 
-// refused is the problem for an error of the guard; nil for nil.
-func refused(err error) *problem {
+// authProblem converts an error from the guard to a problem. It returns nil if err is nil.
+func authProblem(err error) *problem {
 	k := &kindUnauthenticated
 	switch {
 	case err == nil:
@@ -76,43 +83,44 @@ func refused(err error) *problem {
 	case errors.Is(err, auth.ErrForbidden):
 		k = &kindForbidden
 	case errors.Is(err, auth.ErrLimited):
-		k = &kindTries
+		k = &kindAuthRateLimited
 	case errors.Is(err, auth.ErrNotReady):
 		k = &kindNotReady
 	}
 	return &problem{kind: k, detail: err.Error(), audited: true}
 }
 
-// turnAway refuses a caller for a reason that is particular to HTTP.
-func (s *Server) turnAway(c *auth.Caller, k *kind, reason, detail string) *problem {
+// deny rejects a caller for an HTTP-specific reason and records the rejection in the audit log.
+func (s *Server) deny(c *auth.Caller, k *problemKind, reason, detail string) *problem {
 	refusal := &auth.Rejection{Kind: auth.ErrForbidden, Detail: detail, Reason: reason}
 	if k == &kindUnauthenticated {
 		refusal.Kind = auth.ErrUnauthenticated
 	}
-	p := refused(s.opts.Guard.Reject(c, refusal))
+	p := authProblem(s.opts.Guard.Reject(c, refusal))
 	p.kind = k
 	return p
 }
 
-// screen refuses what no route accepts, public or not.
-func (s *Server) screen(r *http.Request, c *auth.Caller) *problem {
+// checkTransport applies the checks that all routes share, including public ones: the URL must not
+// contain credentials, and TLS must be used where it is required.
+func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
 	level := s.opts.Guard.Certs().Level()
 	if level == certs.Off {
 		return nil
 	}
 	if id, found := secretInURL(r.URL); found {
-		return s.turnAway(c, &kindUnauthenticated, strings.TrimSpace("credentials in the URL "+id),
-			"Credentials are not accepted in a URL, because proxies and browsers record URLs. Revoke these, and send new ones in the header Authorization.")
+		return s.deny(c, &kindUnauthenticated, strings.TrimSpace("credentials in the URL "+id),
+			"Credentials are not accepted in a URL, because proxies and browsers log URLs. Revoke these credentials and send new ones in the Authorization header.")
 	}
 	if r.TLS == nil && (level == certs.Require || r.Header["Authorization"] != nil) {
-		return s.turnAway(c, &kindPlain, strings.TrimSpace("no TLS "+auth.FindToken(r.Header.Get("Authorization"))),
-			"Use https:// with this node. If the request had credentials, they have crossed the network in the clear: replace them.")
+		return s.deny(c, &kindTLSRequired, strings.TrimSpace("no TLS "+auth.FindToken(r.Header.Get("Authorization"))),
+			"This node requires https://. If the request included credentials, they were sent unencrypted and should be replaced.")
 	}
 	return nil
 }
 
-// secretInURL looks for a token, whose ID it returns, and for the parameters in which other
-// services take credentials.
+// secretInURL reports whether u contains a token, user information, or a query parameter that other
+// services use for credentials. If it finds a token, it also returns the token's ID.
 func secretInURL(u *url.URL) (id string, found bool) {
 	for _, part := range [...]string{u.Path, u.RawQuery} {
 		if id := auth.FindToken(part); id != "" {
@@ -127,31 +135,32 @@ func secretInURL(u *url.URL) (id string, found bool) {
 	return "", u.User != nil
 }
 
-// identify finds out who sent a request.
+// identify authenticates the request and stores the caller's identity in c.
 func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller) *problem {
 	guard := s.opts.Guard
-	if p := s.screen(r, c); p != nil || guard.Certs() == nil {
+	if p := s.checkTransport(r, c); p != nil || guard.Certs() == nil {
 		return p
 	}
 	if age := guard.Age(); age >= auth.Stale {
 		w.Header().Set(hAccessAge, strconv.Itoa(int(age.Seconds())))
 	}
-	// A browser adds cookies and certificates to the requests of any page. Even a GET is not
-	// harmless: a page could embed a value as a script or an image.
+	// A browser attaches cookies and client certificates to requests made by any web page. Even a
+	// GET must be rejected, because a page could embed a value as a script or an image.
 	if site := r.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" || crossOrigin.Check(r) != nil {
-		return s.turnAway(c, &kindOrigin, "cross-origin request", "A page of another origin must not use this node. Nothing was done.")
+		return s.deny(c, &kindOrigin, "cross-origin request", "Cross-origin requests are not allowed.")
 	}
 	with, ok := credentials(r)
 	if !ok {
-		return s.turnAway(c, &kindUnauthenticated, "malformed Authorization header",
-			`There must be one header Authorization: "Bearer" and a token, or "Basic" and a user and password (RFC 7617).`)
+		return s.deny(c, &kindUnauthenticated, "malformed Authorization header",
+			`Send exactly one Authorization header, with either "Bearer" and a token, or "Basic" and a user name and password (RFC 7617).`)
 	}
 	err := guard.Identify(r.Context(), c, with)
-	s.identified(w, r, c.Method, err == nil)
-	return refused(err)
+	s.recordAuthResult(w, r, c.Method, err == nil)
+	return authProblem(err)
 }
 
-// credentials are those of a request. Without TLS it has none.
+// credentials extracts the credentials from r. It ignores them if r did not use TLS. ok is false if
+// the Authorization header is malformed.
 func credentials(r *http.Request) (with auth.Credentials, ok bool) {
 	if r.TLS == nil {
 		return with, true
@@ -173,29 +182,31 @@ func credentials(r *http.Request) (with auth.Credentials, ok bool) {
 	return with, true
 }
 
-// visit is a request for a route with a [rule], while it is served.
-type visit struct {
+// adminRequest holds the state of a request to a route that has an [accessRule].
+type adminRequest struct {
 	auth.Caller
-	// subject is what the audit log says that the request was about.
+	// subject describes the request in the audit log.
 	subject string
 }
 
-type visitKey struct{}
+type adminRequestKey struct{}
 
-func withVisit(r *http.Request) *http.Request {
-	v := &visit{Caller: auth.Caller{From: r.RemoteAddr, Action: clip(r.Method) + " " + r.Pattern}}
-	return r.WithContext(context.WithValue(r.Context(), visitKey{}, v))
+func withAdminRequest(r *http.Request) *http.Request {
+	v := &adminRequest{Caller: auth.Caller{From: r.RemoteAddr, Action: truncate(r.Method) + " " + r.Pattern}}
+	return r.WithContext(context.WithValue(r.Context(), adminRequestKey{}, v))
 }
 
-func visitOf(r *http.Request) *visit { return r.Context().Value(visitKey{}).(*visit) }
+func adminRequestOf(r *http.Request) *adminRequest {
+	return r.Context().Value(adminRequestKey{}).(*adminRequest)
+}
 
-// authorize applies a route's rule.
-func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who rule) *problem {
-	guard, c := s.opts.Guard, &visitOf(r).Caller
+// authorize authenticates the caller and checks it against the route's access rule.
+func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who accessRule) *problem {
+	guard, c := s.opts.Guard, &adminRequestOf(r).Caller
 	switch {
 	case who.public:
-		return s.screen(r, c)
-	case who.named && guard.Certs() == nil:
+		return s.checkTransport(r, c)
+	case who.needsCredentials && guard.Certs() == nil:
 		return securityOff()
 	case guard.Certs() == nil:
 		return nil
@@ -203,40 +214,42 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who rule) *pr
 	if p := s.identify(w, r, c); p != nil {
 		return p
 	}
-	if who.named && c.Method == "" {
-		return s.turnAway(c, &kindUnauthenticated, "no credentials", "This needs credentials over HTTPS, even while other requests need none.")
+	if who.needsCredentials && c.Method == "" {
+		return s.deny(c, &kindUnauthenticated, "no credentials", "This request requires credentials sent over HTTPS, even if the cluster allows other requests without credentials.")
 	}
-	// The body comes before the verdict, or one that was held back could outlast a revocation.
+	// Read the body before checking permissions. Otherwise a client could pass the check, delay the
+	// body, and complete the request after its permissions were revoked.
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxFieldsBytes+1))
 	if err != nil {
-		return badBody("The body ended or stalled before it was whole.")
+		return badBody("The request body was cut off or timed out.")
 	}
 	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
 	if who.right == "" {
 		_, err := guard.Grants(c)
-		return refused(err)
+		return authProblem(err)
 	}
-	return refused(guard.Check(c, who.right, "", ""))
+	return authProblem(guard.Check(c, who.right, "", ""))
 }
 
 func securityOff() *problem {
-	return &problem{kind: &kindPrecondition, detail: "This node runs without security, so it has no users, tokens or gossip keys. " +
-		"Make certificates with starling cert, and start it with --certs-dir; see docs/how-to/security.md."}
+	return &problem{kind: &kindPrecondition, detail: "Security is disabled on this node, so it has no users, tokens or gossip keys. " +
+		"Create certificates with starling cert, and start the node with --certs-dir; see docs/how-to/security.md."}
 }
 
-// audit records how a request ended that was to change something.
+// audit records the outcome of a mutating request in the audit log.
 func (s *Server) audit(r *http.Request, p *problem) {
-	switch v := visitOf(r); {
+	switch v := adminRequestOf(r); {
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
 	case p == nil:
-		s.opts.Guard.AuditAction(&v.Caller, v.about(r), "")
+		s.opts.Guard.AuditAction(&v.Caller, v.auditSubject(r), "")
 	case !p.audited:
-		s.opts.Guard.AuditAction(&v.Caller, v.about(r), p.kind.slug) // the detail may quote the request
+		s.opts.Guard.AuditAction(&v.Caller, v.auditSubject(r), p.kind.slug) // Log only the slug, because the detail may quote the request.
 	}
 }
 
-// about is what the handler has said, or else the URL: those of changes have no key in them.
-func (v *visit) about(r *http.Request) string {
+// auditSubject returns the subject set by the handler, or the request URL if none was set. The URL
+// is safe to log because the URLs of mutating admin requests contain no keys.
+func (v *adminRequest) auditSubject(r *http.Request) string {
 	if v.subject != "" {
 		return v.subject
 	}

@@ -136,7 +136,7 @@ func (s *secured) wantRefusal(reason string) {
 
 // Every operation of the document is tried by every kind of caller. TestRoutesAreDocumented makes
 // those all routes, so a new one without an x-access, or with another rule, fails here.
-func TestWhoMayUseEachRoute(t *testing.T) {
+func TestAccessRulesOfAllRoutes(t *testing.T) {
 	s := secure(t, certs.Require)
 	const all = "anyone user bucket read write delete list operate admin"
 	revoked := s.user("revoked", time.Hour, "admin")
@@ -193,7 +193,7 @@ func TestWhoMayUseEachRoute(t *testing.T) {
 	}
 }
 
-func TestARefusalDoesNotTellWhetherAKeyExists(t *testing.T) {
+func TestDenialDoesNotRevealKeyExistence(t *testing.T) {
 	s := secure(t, certs.Require)
 	s.ask("PUT", "/v1/buckets/b/keys/here", "v", s.user("writer", time.Hour, "write b")).want(204)
 	for _, who := range []string{"", s.user("reader", time.Hour, "read b/public/")} {
@@ -232,7 +232,7 @@ func (l *sortedKeys) Batch(_ context.Context, ops []coordinator.BatchOp) []coord
 	return make([]coordinator.BatchResult, len(ops))
 }
 
-func TestAnswersHaveOnlyWhatIsGranted(t *testing.T) {
+func TestResponsesAreFilteredByGrants(t *testing.T) {
 	afterPage := make(chan func(), 1)
 	store := &sortedKeys{strings.Fields("a1 a2 a3 b1 d d1 e1"), func() {
 		if len(afterPage) > 0 {
@@ -284,7 +284,7 @@ func TestAnswersHaveOnlyWhatIsGranted(t *testing.T) {
 	}
 }
 
-func TestABodyThatIsHeldBackDoesNotOutlastARevocation(t *testing.T) {
+func TestDelayedBodyCannotBypassRevocation(t *testing.T) {
 	s := secure(t, certs.Require)
 	for _, line := range []string{"PUT /v1/buckets/b/keys/k", "POST /v1/tokens"} {
 		const body = `{"user": "admin"}`
@@ -310,7 +310,7 @@ func TestUsersAndSessions(t *testing.T) {
 	s.ask("PUT", alice, "", root).want(200)
 	s.ask("POST", alice+"/grant", `{"grants": [{"right": "write", "bucket": "b", "prefx": "k"}]}`, root).wantProblem(400, "bad-body")
 	s.ask("POST", alice+"/grant", `{"grants": [{"right": "write", "bucket": "b"}]}`, root).want(200)
-	s.ask("PUT", alice+"/password", `{"password": "short"}`, root).wantProblem(400, "bad-body", "12 to 256")
+	s.ask("PUT", alice+"/password", `{"password": "short"}`, root).wantProblem(400, "bad-body", "between 12 and 256")
 	s.ask("PUT", alice+"/password", password, root).want(200)
 	s.ask("POST", "/v1/tokens", `{"user": "alice@example.com"}`, root).want(200)
 	if tokens := s.ask("GET", "/v1/tokens", "", root).want(200).body; bytes.Contains(tokens, []byte(client.TokenPrefix)) {
@@ -365,7 +365,7 @@ func TestCredentialsInTheWrongPlace(t *testing.T) {
 	}
 }
 
-func TestWhileAClusterIsBeingClosed(t *testing.T) {
+func TestAccessWhileEnablingSecurity(t *testing.T) {
 	s := secure(t, certs.Prefer)
 	const key = "/v1/buckets/b/keys/k"
 	reader := s.user("reader", time.Hour, "read b")
@@ -406,7 +406,7 @@ func TestIdleTLSConnectionsMakeRoom(t *testing.T) {
 	}
 }
 
-func TestStrangersWhoDoNotReadAreBounded(t *testing.T) {
+func TestStalledAnonymousClientsAreLimited(t *testing.T) {
 	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 1 })
 	stranger := s.http.Transport.(*http.Transport).Clone()
 	stranger.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 10} // less than the document
@@ -417,7 +417,7 @@ func TestStrangersWhoDoNotReadAreBounded(t *testing.T) {
 		}
 		return err
 	}
-	s.server.strangerBytes.Add(maxStrangerBytes - streamBytes*3/2)
+	s.server.anonymousBytes.Add(maxAnonymousBytes - streamBytes*3/2)
 	if first, second := get(), get(); first != nil || second == nil {
 		t.Errorf("with room for one request: %v, then %v", first, second)
 	}

@@ -12,12 +12,13 @@ import (
 )
 
 var (
-	kindNoBackup       = kind{404, "backup-not-found", "There is no such backup or job", false}
-	kindTargetRefused  = kind{409, "target-not-allowed", "The target is not among backup_targets", false}
-	kindTargetUnusable = kind{409, "target-unusable", "The target cannot be used", true}
+	kindNoBackup       = problemKind{404, "backup-not-found", "Backup or job not found", false}
+	kindTargetRefused  = problemKind{409, "target-not-allowed", "The target is not listed in backup_targets", false}
+	kindTargetUnusable = problemKind{409, "target-unusable", "The target cannot be used", true}
 )
 
-// backupRoutes are all for admins: they show every bucket, and reach beyond the cluster.
+// backupRoutes registers the backup routes. They all require an admin, because they expose every
+// bucket and access storage outside the cluster.
 func (s *Server) backupRoutes() {
 	s.get("/v1/backups", s.admin(forAdmins, withTarget(s.backups(s.listBackups)), "target"))
 	s.get("/v1/backups/{id}", s.admin(forAdmins, withTarget(s.backups(s.showBackup)), "target"))
@@ -29,24 +30,24 @@ func (s *Server) backupRoutes() {
 func withTarget(h adminHandler) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		if r.URL.Query().Get("target") == "" {
-			return badParameter("target", "The parameter target is missing: a directory of this node, or s3://BUCKET/PREFIX.")
+			return badParameter("target", "The target parameter is required. Specify a directory on this node, or s3://BUCKET/PREFIX.")
 		}
 		return h(w, r)
 	}
 }
 
-// backups wraps what these routes have in common.
+// backups wraps h with the checks that all backup routes share.
 func (s *Server) backups(h adminHandler) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		switch {
 		case crossOrigin.Check(r) != nil:
-			return &problem{kind: &kindOrigin, detail: "A page of another origin must not start or cancel jobs. Nothing changed."}
+			return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot start or cancel backup jobs. Nothing changed."}
 		case s.opts.Cluster.View() == nil:
 			return s.notReady(opAdmin)
 		case s.opts.Backups == nil:
-			return notOffered()
+			return notEnabled()
 		}
-		done, p := s.diagnose()
+		done, p := s.acquireFanOut()
 		if p != nil {
 			return p
 		}
@@ -55,12 +56,12 @@ func (s *Server) backups(h adminHandler) adminHandler {
 	}
 }
 
-// answerBackup sends a document, or says why there is none.
-func (s *Server) answerBackup(w http.ResponseWriter, doc any, err error) *problem {
-	var k *kind
+// respondBackup responds with doc, or returns the problem for err if err is not nil.
+func (s *Server) respondBackup(w http.ResponseWriter, doc any, err error) *problem {
+	var k *problemKind
 	switch {
 	case err == nil:
-		return answerFresh(w, doc)
+		return respondNoStore(w, doc)
 	case errors.Is(err, backup.ErrInvalid):
 		k = &kindInvalid
 	case errors.Is(err, backup.ErrNotFound):
@@ -72,21 +73,21 @@ func (s *Server) answerBackup(w http.ResponseWriter, doc any, err error) *proble
 	default:
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
-	return &problem{kind: k, detail: "Nothing was done: " + plainTextWithin(err, maxFieldsBytes) + "."}
+	return &problem{kind: k, detail: errorSentence(err, backup.ErrInvalid, backup.ErrNotFound)}
 }
 
 func (s *Server) listBackups(w http.ResponseWriter, r *http.Request) *problem {
 	doc, err := s.opts.Backups.List(r.Context(), r.URL.Query().Get("target"))
-	return s.answerBackup(w, doc, err)
+	return s.respondBackup(w, doc, err)
 }
 
 func (s *Server) showBackup(w http.ResponseWriter, r *http.Request) *problem {
 	doc, err := s.opts.Backups.Show(r.Context(), r.URL.Query().Get("target"), pathParam(r, "id"))
-	return s.answerBackup(w, doc, err)
+	return s.respondBackup(w, doc, err)
 }
 
 func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) *problem {
-	return answerFresh(w, s.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node")))
+	return respondNoStore(w, s.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node")))
 }
 
 func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
@@ -100,26 +101,28 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	// A request that lay in the socket of a stopped process has been made elsewhere since.
+	// If the process was paused while the request sat in its socket, the client may have already
+	// retried the request on another node.
 	if _, err := s.opts.Awake(r.Context()); err != nil {
-		return s.answerBackup(w, nil, err)
+		return s.respondBackup(w, nil, err)
 	}
 	q.Keep, q.KeepSeconds = keep.value, keepSeconds.value
 	job, err := s.opts.Backups.Start(r.Context(), q)
 	if err == nil {
 		if !q.DryRun {
-			s.acted(r, "started a backup job: %s", q.Kind)
+			s.recordAction(r, "started a backup job: %s", q.Kind)
 		}
-		request, _ := json.Marshal(q) // for the audit log alone, since it names buckets
-		visitOf(r).subject = "started the job " + job.ID + " " + string(request)
+		// Only the audit log gets the full request, because it contains bucket names.
+		request, _ := json.Marshal(q)
+		adminRequestOf(r).subject = "started the job " + job.ID + " " + string(request)
 	}
-	return s.answerBackup(w, job, err)
+	return s.respondBackup(w, job, err)
 }
 
 func (s *Server) cancelJob(w http.ResponseWriter, r *http.Request) *problem {
 	job, err := s.opts.Backups.Cancel(r.Context(), pathParam(r, "id"))
 	if err == nil {
-		s.acted(r, "canceled the backup job %s", job.ID)
+		s.recordAction(r, "canceled the backup job %s", job.ID)
 	}
-	return s.answerBackup(w, job, err)
+	return s.respondBackup(w, job, err)
 }

@@ -25,47 +25,48 @@ import (
 	"starling/store/version"
 )
 
-// leastBatchBytes is the bound of a batch's body where values are small.
-const leastBatchBytes = 8 << 20
+// minBatchBytes is the size limit of a batch's body when MaxObjectBytes is small.
+const minBatchBytes = 8 << 20
 
 // batchCopies estimates the memory that a batch needs as a multiple of its values' size. Each value
 // exists as raw bytes, in base64, and in the JSON document.
 const batchCopies = 4
 
-// maxBatchBytes bounds the body of a batch: there is room for the largest object
-// in base64. The body and what is decoded from it are held at once.
+// maxBatchBytes returns the size limit of a batch's body, which leaves room for the largest object
+// in base64. It is at most half of MaxInflightBytes, because the body and the decoded values are in
+// memory at the same time.
 func (s *Server) maxBatchBytes() int64 {
-	return min(max(leastBatchBytes, 2*int64(s.opts.MaxObjectBytes)), s.opts.MaxInflightBytes/2)
+	return min(max(minBatchBytes, 2*int64(s.opts.MaxObjectBytes)), s.opts.MaxInflightBytes/2)
 }
 
-// admitBatch decides what can be decided of a batch before its body is read.
+// admitBatch performs the checks on a batch that do not need its body.
 func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/batch"); p != nil {
 		return p
 	}
-	if p = refused(s.opts.Guard.CheckBucket(&q.caller, q.bucket)); p != nil {
+	if p = authProblem(s.opts.Guard.CheckBucket(&q.caller, q.bucket)); p != nil {
 		return p
 	}
 	switch {
 	case crossOrigin.Check(q.r) != nil:
-		return &problem{kind: &kindOrigin, detail: "A page of another origin must not write. Nothing was written."}
+		return &problem{kind: &kindOrigin, detail: "Cross-origin writes are not allowed. Nothing was written."}
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
 	case s.opts.Batches == nil:
-		return notOffered()
+		return notEnabled()
 	case q.r.ContentLength > s.maxBatchBytes():
 		return s.batchTooLarge()
 	}
 	if p = s.enter(q); p != nil {
 		return p
 	}
-	s.lookUp(q)
-	if p = cmp.Or(refuseUnsupported(q.r.Header, q.op), q.readCondition()); p != nil {
+	s.resolveBucket(q)
+	if p = cmp.Or(rejectUnsupportedHeaders(q.r.Header, q.op), q.readCondition()); p != nil {
 		return p
 	}
 	for _, name := range [...]string{hContext, hIdempotencyKey} {
 		if _, ok := q.r.Header[name]; ok {
-			return badHeader(name, name+" is about one key: give it with the operation, as context or idempotency_key.")
+			return badHeader(name, name+" applies to a single key and cannot be used with a batch. Set context or idempotency_key on each operation instead.")
 		}
 	}
 	q.params.timeout = s.opts.DefaultTimeout
@@ -73,8 +74,8 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 	return scope.parse(q.r.URL.RawQuery, &q.params)
 }
 
-// batch carries out a batch: every operation that can be understood, whatever
-// becomes of the others.
+// batch executes a batch. Each valid operation is executed even if other operations are invalid or
+// fail.
 func (s *Server) batch(q *keyRequest) *problem {
 	raws, p := s.readBatch(q)
 	if p != nil {
@@ -87,91 +88,90 @@ func (s *Server) batch(q *keyRequest) *problem {
 	b := batch{s: s, q: q, ops: make([]batchOp, len(raws))}
 	gone := func(o *batchOp) bool { return errors.Is(o.result.Err, replica.ErrGone) }
 	_, p = await(s, q, func(ctx context.Context) (none struct{}, err error) {
-		b.carryOut(ctx, raws, func(*batchOp) bool { return true })
-		if slices.ContainsFunc(b.ops, func(o batchOp) bool { return gone(&o) }) && s.lookUp(q) {
-			b.carryOut(ctx, raws, gone) // once more, in the bucket's next incarnation
+		b.execute(ctx, raws, func(*batchOp) bool { return true })
+		if slices.ContainsFunc(b.ops, func(o batchOp) bool { return gone(&o) }) && s.resolveBucket(q) {
+			b.execute(ctx, raws, gone) // Retry in the bucket's new incarnation.
 		}
 		return none, nil
 	})
 	if p != nil {
 		return p
 	}
-	return b.answer()
+	return b.respond()
 }
 
-// carryOut reads the operations that are due, and carries out those that can be
-// understood.
-func (b *batch) carryOut(ctx context.Context, raws []json.RawMessage, due func(*batchOp) bool) {
-	carried := make([]coordinator.BatchOp, 0, len(raws))
+// execute parses the operations selected by include and executes those that are valid.
+func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include func(*batchOp) bool) {
+	requests := make([]coordinator.BatchOp, 0, len(raws))
 	from := make([]*batchOp, 0, len(raws))
 	for i, raw := range raws {
 		o := &b.ops[i]
-		if !due(o) {
+		if !include(o) {
 			continue
 		}
 		*o = batchOp{stored: b.q.stored}
 		if o.problem = b.parse(o, raw); o.problem == nil {
-			carried, from = append(carried, o.carried), append(from, o)
+			requests, from = append(requests, o.request), append(from, o)
 		}
 	}
-	for i, r := range b.s.opts.Batches.Batch(ctx, carried) {
+	for i, r := range b.s.opts.Batches.Batch(ctx, requests) {
 		from[i].result = r
 	}
 }
 
-// readBatch reads the document down to its operations.
+// readBatch reads the body of a batch and splits it into unparsed operations.
 func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
 	body, p := s.readBatchBody(q)
 	if p != nil {
 		return nil, p
 	}
 	if !utf8.Valid(body) {
-		return nil, badBatch("The document is not UTF-8: give such keys and values as key_base64 and value_base64.")
+		return nil, badBatch("The body is not valid UTF-8. Send binary keys and values as key_base64 and value_base64.")
 	}
 	var doc client.BatchDocument[json.RawMessage]
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&doc); err != nil {
-		return nil, badBatch(`The body must be one JSON object with the one field "operations", a list of objects: ` + jsonFault(err) + ".")
+		return nil, badBatch(`The body must be a JSON object whose only field is "operations", a list of objects: ` + describeJSONError(err) + ".")
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return nil, badBatch("There is something after the JSON object.")
+		return nil, badBatch("The body has extra data after the JSON object.")
 	}
 	if n := len(doc.Operations); n == 0 || n > client.MaxBatch {
-		return nil, badBatch(fmt.Sprintf("The batch has %d operations: 1 to %d are allowed.", n, client.MaxBatch))
+		return nil, badBatch(fmt.Sprintf("The batch has %d operations, but must have between 1 and %d.", n, client.MaxBatch))
 	}
 	return doc.Operations, nil
 }
 
-// jsonFault says what is wrong with JSON, without the names of Go's types.
-func jsonFault(err error) string {
+// describeJSONError describes a JSON decoding error without mentioning Go types.
+func describeJSONError(err error) string {
 	var wrong *json.UnmarshalTypeError
 	if errors.As(err, &wrong) {
 		return fmt.Sprintf("%s is of type %s", cmp.Or(wrong.Field, "it"), wrong.Value)
 	}
-	return plainText(err)
+	return errorText(err)
 }
 
 func badBatch(detail string) *problem {
-	return &problem{kind: &kindBody, detail: detail + " Nothing was done."}
+	return &problem{kind: &kindBody, detail: detail + " No operations were executed."}
 }
 
 func (s *Server) batchTooLarge() *problem {
-	return &problem{kind: &kindValueSize, detail: fmt.Sprintf("The body of a batch may have at most %d bytes. Nothing was done.", s.maxBatchBytes())}
+	return &problem{kind: &kindValueSize, detail: fmt.Sprintf("The batch body exceeds the limit of %d bytes. No operations were executed.", s.maxBatchBytes())}
 }
 
-// readBatchBody reads the body and reserves room for it twice: for what it is
-// decoded to as well.
+// readBatchBody reads the body and reserves twice its size, to account for the decoded values as
+// well.
 func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 	limit := s.maxBatchBytes()
 	b := bodyReader{from: q.r.Body, size: int(q.r.ContentLength), exact: q.r.ContentLength >= 0}
 	if b.exact {
 		if !s.reserve(q, 2*q.r.ContentLength) {
-			return nil, s.crowded(q)
+			return nil, s.bytesOverloaded(q)
 		}
 	} else {
 		b.from, b.size = http.MaxBytesReader(q.ResponseWriter, q.r.Body, limit), int(limit)
-		b.room = func(n int) bool { return s.reserve(q, int64(n)) }
+		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
 	body, err := q.receive(&b)
 	if err == nil && !b.exact && !s.reserve(q, int64(len(body))) {
@@ -185,15 +185,16 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 	case errors.As(err, &over):
 		return nil, s.batchTooLarge()
 	case errors.Is(err, errNoRoom):
-		return nil, s.crowded(q)
+		return nil, s.bytesOverloaded(q)
 	default:
-		return nil, badBatch(fmt.Sprintf("The body ended or stalled after %s, before it was whole.", words.Count(len(body), "byte")))
+		return nil, badBatch(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	}
 }
 
-// batch is one batch while it is served.
+// batch holds the state of a batch request.
 type batch struct {
-	// timeUnknown is the problem of the operations with a TTL, if the node does not know the time.
+	// timeUnknown is set once the node has failed to determine the current time. It is returned for
+	// all later operations that have a TTL.
 	timeUnknown *problem
 
 	s   *Server
@@ -203,38 +204,38 @@ type batch struct {
 
 // batchOp is one operation of a batch.
 type batchOp struct {
-	op  op // opAdmin where it could not be understood
+	op  op // opAdmin if the operation could not be parsed
 	key string
-	// stored is the name that the bucket's objects were stored under when it was
-	// carried out.
+	// stored is the bucket's stored name at the time the operation was executed.
 	stored string
-	// problem, unless nil, is its answer; else carried was done, with this result.
+	// problem is set if the operation was rejected before execution. Otherwise, request was
+	// executed and result holds its outcome.
 	problem *problem
-	carried coordinator.BatchOp
+	request coordinator.BatchOp
 	result  coordinator.BatchResult
 }
 
-func (b *batch) answer() *problem {
+func (b *batch) respond() *problem {
 	doc := client.ResultsDocument{Results: make([]client.ResultDocument, len(b.ops))}
 	for i := range b.ops {
 		a, o := &doc.Results[i], &b.ops[i]
 		switch {
 		case o.problem != nil:
-			fail(a, o.problem)
+			setFailure(a, o.problem)
 		case o.result.Err != nil:
-			fail(a, b.s.problemOf(o.result.Err, o.op.write(), b.q.cluster))
+			setFailure(a, b.s.problemOf(o.result.Err, o.op.isWrite(), b.q.cluster))
 		case o.op == opGet:
-			b.answerGet(a, o, &o.result.Get)
+			b.setGetResult(a, o, &o.result.Get)
 		case o.op == opAdd:
-			b.answerAdd(a, o, &o.result.Put)
+			b.setAddResult(a, o, &o.result.Put)
 		default:
-			b.answerPut(a, o, &o.result.Put)
+			b.setPutResult(a, o, &o.result.Put)
 		}
 		b.s.metrics.countBatched(o.op, a.Status)
 	}
 	body := mustJSON(doc)
-	if !b.s.holdAnswer(b.q, int64(len(body))) {
-		return b.s.crowdedBatch(b.q)
+	if !b.s.reserveResponse(b.q, int64(len(body))) {
+		return b.s.batchResponseOverloaded(b.q)
 	}
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
@@ -243,70 +244,72 @@ func (b *batch) answer() *problem {
 	h["X-Content-Type-Options"] = noSniff
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	b.q.WriteHeader(http.StatusOK)
-	_, _ = b.q.Write(body) // a caller who went away cannot be told
+	_, _ = b.q.Write(body) // A write error means that the client has disconnected.
 	return nil
 }
 
-// crowdedBatch is for answers that there is no room for: the writes are done.
-func (s *Server) crowdedBatch(q *keyRequest) *problem {
-	p := s.crowded(q)
+// batchResponseOverloaded returns the problem for a batch whose response does not fit in
+// MaxInflightBytes. The batch's writes have already been executed.
+func (s *Server) batchResponseOverloaded(q *keyRequest) *problem {
+	p := s.bytesOverloaded(q)
 	maybe := true
 	p.maybeApplied = &maybe
-	p.detail = "There is no room for the answer among those being given." + outcome(true, true)
+	p.detail = "This node does not have enough memory available to send the batch's response." + writeOutcomeText(true, true)
 	return p
 }
 
-func fail(a *client.ResultDocument, p *problem) {
+func setFailure(a *client.ResultDocument, p *problem) {
 	a.Status, a.Problem = p.kind.status, p.doc()
 }
 
-// answerGet says what a GET would.
-func (b *batch) answerGet(a *client.ResultDocument, o *batchOp, res *coordinator.GetResult) {
-	view := b.s.view(&b.q.inBucket, res.Object)
+// setGetResult fills in a with the equivalent of a GET response.
+func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordinator.GetResult) {
+	view := b.s.view(&b.q.bucketInfo, res.Object)
 	live := view.Live
-	b.s.metrics.found(len(live))
+	b.s.metrics.observeSiblings(len(live))
 	seen := res.Object.Vector
 	a.Context = b.seal(o, seen)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
 	switch len(live) {
 	case 0:
-		fail(a, absent())
+		setFailure(a, keyNotFound())
 	case 1:
-		a.Status, a.ETag = http.StatusOK, etagOf(seen, view.made...)
+		a.Status, a.ETag = http.StatusOK, etagOf(seen, view.dots...)
 		a.SiblingDocument = &siblingDocs(live)[0]
 	default:
-		a.Status, a.ETag = http.StatusMultipleChoices, "W/"+etagOf(seen, view.made...)
+		a.Status, a.ETag = http.StatusMultipleChoices, "W/"+etagOf(seen, view.dots...)
 		a.Siblings = siblingDocs(live)
 	}
 }
 
-// answerPut says what a PUT or a DELETE would.
-func (b *batch) answerPut(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
+// setPutResult fills in a with the equivalent of a PUT or DELETE response.
+func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
 	a.Status = http.StatusNoContent
 	a.Context = b.seal(o, res.Context)
 	a.Replicas = replicaCounts(res.Acked, res.Hinted, res.Required)
 	a.Coordinator = nodeName(b.q.cluster, res.Coordinator)
-	if o.op == opPut && b.q.keeps() {
+	if o.op == opPut && b.q.storesValuesVerbatim() {
 		a.ETag = etagOf(res.Context, res.Dot)
 	}
 }
 
-// answerAdd shows the counter as a get does.
-func (b *batch) answerAdd(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
-	b.answerPut(a, o, res)
+// setAddResult fills in a with the result of an increment. The counter has the same form as in a
+// get.
+func (b *batch) setAddResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
+	b.setPutResult(a, o, res)
 	a.Status = http.StatusOK
 	a.SiblingDocument = &siblingDocs([]object.Sibling{{
-		Dot: res.Dot, ModifiedMS: res.ModifiedMS, ExpiresMS: o.carried.Put.Sibling().ExpiresMS,
+		Dot: res.Dot, ModifiedMS: res.ModifiedMS, ExpiresMS: o.request.Put.Sibling().ExpiresMS,
 		ContentType: jsonType[0], Value: fmt.Append(nil, res.Count),
 	}})[0]
 }
 
-// seal is the token of c for the key of an operation.
+// seal returns the context token that encodes c for the key of o.
 func (b *batch) seal(o *batchOp, c version.Vector) string {
 	return sealToken(b.q.cluster.Settings.Secret[:], o.stored, o.key, c)
 }
 
-// countBatched counts an operation of a batch.
+// countBatched records one batch operation in the metrics.
 func (m *metrics) countBatched(o op, status int) {
 	name := o.String()
 	if o == opAdmin {
@@ -315,36 +318,36 @@ func (m *metrics) countBatched(o op, status int) {
 	m.batched.WithLabelValues(name, strconv.Itoa(status)).Inc()
 }
 
-// batchOpNames are the operations of a batch.
+// batchOpNames maps the operation names that a batch accepts to ops.
 var batchOpNames = map[client.OpKind]op{"get": opGet, "put": opPut, "delete": opDelete, "add": opAdd}
 
-// opDocument is an operation as it is read.
+// opDocument is the JSON form of a batch operation.
 type opDocument client.OpDocument
 
-// parse reads one operation. What is wrong with it is what would be wrong with
-// the request for that key alone, or with the document.
+// parse decodes and validates one operation. Apart from JSON errors, it returns the same problems
+// as the equivalent single-key request.
 func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	o.op = opAdmin
 	var doc opDocument
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&doc); err != nil {
-		return badOperation("The operation must be a JSON object of known fields: " + jsonFault(err) + ".")
+		return badOperation("The operation must be a JSON object with only known fields: " + describeJSONError(err) + ".")
 	}
 	known, ok := batchOpNames[doc.Op]
 	if !ok {
-		return field("op", badOperation(fmt.Sprintf("op %q: allowed are get, put, delete and add.", clip(string(doc.Op)))))
+		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete or add.", truncate(string(doc.Op)))))
 	}
-	if o.op = known; replaced(raw, &doc) {
-		return badOperation("A string has half of a surrogate pair, which no UTF-8 can hold: give it in base64.")
+	if o.op = known; hasUnpairedSurrogate(raw, &doc) {
+		return badOperation("A string contains an unpaired surrogate, which is not valid UTF-8. Send the data in base64 instead.")
 	}
-	if name := doc.foreign(o.op); name != "" {
-		return field(name, badOperation(fmt.Sprintf("%s is not for %s.", name, o.op.method())))
+	if name := doc.disallowedField(o.op); name != "" {
+		return withField(name, badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.description())))
 	}
 	if o.key, p = doc.key(); p != nil {
 		return p
 	}
-	if p = b.s.permit(b.q, o.op, o.key); p != nil {
+	if p = b.s.checkRights(b.q, o.op, o.key); p != nil {
 		return p
 	}
 	c, given, p := b.openContext(&doc, o.key)
@@ -364,9 +367,9 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 	cons := b.q.consistency()
 	if cons.Level == coordinator.LevelAny && cons.R == 0 {
-		return badParameter("consistency", `consistency="any": any is for writes; a read takes one, two, three, quorum or all.`)
+		return badParameter("consistency", `Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
-	o.carried.Get = &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c}
+	o.request.Get = &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c}
 	return nil
 }
 
@@ -383,9 +386,9 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	}
 	switch {
 	case doc.Replace && given:
-		return field("replace", badOperation("replace and context are both given."))
+		return withField("replace", badOperation("The fields replace and context cannot be used together."))
 	case given && len(c) == 0 && o.op == opDelete:
-		return field("context", badOperation("A delete by somebody who has seen nothing would delete nothing: leave context out to delete what is there."))
+		return withField("context", badOperation("A delete with an empty context would delete nothing. Omit the context to delete the current values."))
 	case o.op == opDelete:
 		sib.Tombstone = true
 	default:
@@ -394,28 +397,28 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 		}
 	}
 	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
-		put.Consistency.R = 1 // as for a single delete
+		put.Consistency.R = 1 // See paramScope.parse.
 	}
 	if idempotency != "" {
-		if put.Run, put.Age, p = runOf(b.q); p != nil {
+		if put.Run, put.Age, p = parseAttempt(b.q); p != nil {
 			return p
 		}
 	}
-	put.Op, put.ID = datatype.Store(*sib), under(put.If, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl))
-	o.carried.Put = put
+	put.Op, put.ID = datatype.Store(*sib), conditionalOpID(put.If, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl))
+	o.request.Put = put
 	return nil
 }
 
-// parseAdd reads an increment.
+// parseAdd parses an increment.
 func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	switch {
 	case doc.Delta == nil:
-		return field("delta", badOperation("There is no delta."))
+		return withField("delta", badOperation("The field delta is required."))
 	case b.q.params.timeout > maxAddTimeout:
-		return badParameter("timeout", fmt.Sprintf("timeout=%q: a batch with increments may take %s at most. Nothing was added.", b.q.params.timeout, maxAddTimeout))
+		return badParameter("timeout", fmt.Sprintf("Invalid timeout=%q: must be at most %s for a batch with increments. Nothing was added.", b.q.params.timeout, maxAddTimeout))
 	}
-	if p := b.q.uncounted(); p != nil {
-		return field("op", p)
+	if p := b.q.checkCounterMode(); p != nil {
+		return withField("op", p)
 	}
 	idempotency, p := doc.idempotency()
 	if p != nil {
@@ -429,7 +432,7 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	if p != nil {
 		return p
 	}
-	o.carried.Put = &coordinator.Write{
+	o.request.Put = &coordinator.Write{
 		Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(),
 		Mutation: datatype.Mutation{
 			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expiresMS},
@@ -439,7 +442,7 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	return nil
 }
 
-// parseSibling reads what is to be stored.
+// parseSibling parses the value, content type, metadata and TTL of a put into sib.
 func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Duration, p *problem) {
 	if sib.Value, p = doc.value(); p != nil {
 		return 0, p
@@ -448,20 +451,20 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	if doc.ContentType != nil {
 		h.Set("Content-Type", strings.Trim(*doc.ContentType, " \t"))
 	}
-	if sib.ContentType, p = contentType(h); p != nil || !plainHeader(sib.ContentType) {
+	if sib.ContentType, p = contentType(h); p != nil || !isValidHeaderValue(sib.ContentType) {
 		if p == nil {
-			p = badOperation("content_type has a control character.")
+			p = badOperation("The field content_type contains a control character.")
 		}
-		return 0, field("content_type", p)
+		return 0, withField("content_type", p)
 	}
-	if p = b.s.oversized(b.q, sib); p != nil {
+	if p = b.s.checkValueSize(b.q, sib); p != nil {
 		return 0, p
 	}
-	if p = b.q.unfit(sib.Value); p != nil {
-		return 0, field("value", p)
+	if p = b.q.checkValue(sib.Value); p != nil {
+		return 0, withField("value", p)
 	}
 	if sib.Meta, p = doc.metaFields(); p != nil {
-		return 0, field("meta", p)
+		return 0, withField("meta", p)
 	}
 	if ttl, p = doc.ttl(); p != nil {
 		return 0, p
@@ -470,8 +473,8 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	return ttl, p
 }
 
-// expiresMS is [Server.expiresMS] for one operation. If the node does not know the time, only the
-// first operation waits to find out.
+// expiresMS calls [Server.expiresMS] for one operation. If the node cannot determine the current
+// time, only the first operation waits for it, and later ones fail immediately.
 func (b *batch) expiresMS(ttl time.Duration) (int64, *problem) {
 	if b.timeUnknown != nil && cmp.Or(ttl, b.q.record.Properties.TTL) != 0 {
 		return 0, b.timeUnknown
@@ -490,28 +493,29 @@ func (d *opDocument) ttl() (time.Duration, *problem) {
 		return 0, nil
 	}
 	if err := setTTL(nil, &ps, *d.TTL); err != nil {
-		return 0, field("ttl", badOperation(fmt.Sprintf("ttl=%q: %s.", clip(*d.TTL), err)))
+		return 0, withField("ttl", badOperation(fmt.Sprintf("Invalid ttl=%q: %s.", truncate(*d.TTL), err)))
 	}
 	return ps.ttl, nil
 }
 
 func (b *batch) openContext(doc *opDocument, key string) (c version.Vector, given bool, p *problem) {
-	if doc.Context == nil || *doc.Context == "" || *doc.Context == seenNothing {
+	if doc.Context == nil || *doc.Context == "" || *doc.Context == emptyContext {
 		return nil, doc.Context != nil, nil
 	}
 	c, err := b.q.openToken(key, *doc.Context)
 	if err != nil {
-		return c, false, &problem{kind: &kindContext, parameter: "context", detail: "context: " + plainText(err) + "."}
+		return c, false, &problem{kind: &kindContext, parameter: "context", detail: "The context field is invalid: " + errorText(err) + "."}
 	}
 	return c, true, nil
 }
 
-// foreign is the name of a field that the operation does not take; "" for none.
-func (d *opDocument) foreign(o op) string {
+// disallowedField returns the name of the first field that is set but does not apply to o, or "" if
+// there is no such field.
+func (d *opDocument) disallowedField(o op) string {
 	for _, f := range [...]struct {
 		name  string
 		given bool
-		ops   [ops]bool
+		ops   [numOps]bool
 	}{
 		{"value", d.Value != nil, putOp},
 		{"value_base64", d.ValueBase64 != nil, putOp},
@@ -531,31 +535,32 @@ func (d *opDocument) foreign(o op) string {
 }
 
 func (d *opDocument) key() (string, *problem) {
-	key, p := oneOf("key", d.Key, d.KeyBase64)
+	key, p := textOrBase64("key", d.Key, d.KeyBase64)
 	switch {
 	case p != nil:
 		return "", p
 	case len(key) == 0 || len(key) > client.MaxKeyBytes:
-		return "", field("key", &problem{kind: &kindKey, detail: fmt.Sprintf("The key has %d bytes; 1 to %d are allowed.", len(key), client.MaxKeyBytes)})
+		return "", withField("key", &problem{kind: &kindKey, detail: fmt.Sprintf("The key has %d bytes, but must have between 1 and %d.", len(key), client.MaxKeyBytes)})
 	}
 	return string(key), nil
 }
 
-func (d *opDocument) value() ([]byte, *problem) { return oneOf("value", d.Value, d.ValueBase64) }
+func (d *opDocument) value() ([]byte, *problem) { return textOrBase64("value", d.Value, d.ValueBase64) }
 
-// oneOf is a field that is given as text or in base64.
-func oneOf(name string, text, encoded *string) ([]byte, *problem) {
+// textOrBase64 returns the value of a field that can be sent either as text or in base64. Exactly
+// one of the two forms must be set.
+func textOrBase64(name string, text, encoded *string) ([]byte, *problem) {
 	switch {
 	case text == nil && encoded == nil:
-		return nil, field(name, badOperation(fmt.Sprintf("There is no %s and no %s_base64.", name, name)))
+		return nil, withField(name, badOperation(fmt.Sprintf("Either %s or %s_base64 is required.", name, name)))
 	case text != nil && encoded != nil:
-		return nil, field(name, badOperation(fmt.Sprintf("%s and %s_base64 are both given.", name, name)))
+		return nil, withField(name, badOperation(fmt.Sprintf("The fields %s and %s_base64 cannot be used together.", name, name)))
 	case text != nil:
 		return []byte(*text), nil
 	}
 	b, err := base64.StdEncoding.Strict().DecodeString(*encoded)
 	if err != nil {
-		return nil, field(name+"_base64", badOperation(fmt.Sprintf("%s_base64 is not base64 (RFC 4648, with padding).", name)))
+		return nil, withField(name+"_base64", badOperation(fmt.Sprintf("The field %s_base64 is not valid base64 (RFC 4648, with padding).", name)))
 	}
 	return b, nil
 }
@@ -566,28 +571,29 @@ func (d *opDocument) idempotency() (string, *problem) {
 	}
 	v, p := idempotencyKey(http.Header{hIdempotencyKey: {*d.IdempotencyKey}})
 	if p != nil {
-		return "", field("idempotency_key", p)
+		return "", withField("idempotency_key", p)
 	}
 	return v, nil
 }
 
-// metaFields are those that the same names and values as headers would give.
+// metaFields validates and converts the operation's metadata by the same rules as X-Starling-Meta-*
+// headers.
 func (d *opDocument) metaFields() ([]object.Field, *problem) {
 	if len(d.Meta) == 0 {
 		return nil, nil
 	}
 	h := make(http.Header, len(d.Meta))
 	for name, value := range d.Meta {
-		if !isToken(name) || !plainHeader(value) {
-			return nil, badOperation(fmt.Sprintf("meta %q: a name is a header token, and a value has no control characters.", clip(name)))
+		if !isToken(name) || !isValidHeaderValue(value) {
+			return nil, badOperation(fmt.Sprintf("Invalid meta entry %q: the name must be a valid HTTP header name, and the value must not contain control characters.", truncate(name)))
 		}
 		h.Add(hMetaPrefix+name, strings.Trim(value, " \t"))
 	}
 	return metaFields(h)
 }
 
-// plainHeader says whether a header can have this value.
-func plainHeader(v string) bool {
+// isValidHeaderValue reports whether v can be sent as an HTTP header value.
+func isValidHeaderValue(v string) bool {
 	for i := range len(v) {
 		if v[i] < ' ' && v[i] != '\t' || v[i] == 0x7f {
 			return false
@@ -596,9 +602,9 @@ func plainHeader(v string) bool {
 	return true
 }
 
-// replaced says whether decoding put U+FFFD where the document has something
-// else, which would store another key or value than the caller's.
-func replaced(raw json.RawMessage, doc *opDocument) bool {
+// hasUnpairedSurrogate reports whether JSON decoding replaced an invalid escape in raw with U+FFFD.
+// Accepting such an operation would store a different key or value than the client sent.
+func hasUnpairedSurrogate(raw json.RawMessage, doc *opDocument) bool {
 	const mark = "\uFFFD"
 	if !bytes.Contains(raw, []byte(`\u`)) {
 		return false
@@ -616,11 +622,11 @@ func replaced(raw json.RawMessage, doc *opDocument) bool {
 }
 
 func badOperation(detail string) *problem {
-	return &problem{kind: &kindBody, detail: detail + " The other operations are not concerned."}
+	return &problem{kind: &kindBody, detail: detail + " Other operations in the batch are not affected."}
 }
 
-// field says which field of an operation a problem is about.
-func field(name string, p *problem) *problem {
+// withField records in p which field of the operation was invalid, and returns p.
+func withField(name string, p *problem) *problem {
 	p.parameter, p.header = name, ""
 	return p
 }

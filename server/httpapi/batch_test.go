@@ -70,7 +70,7 @@ func wantStatuses(t *testing.T, results []fields, want ...int) {
 	}
 }
 
-func TestBatchSaysWhatSinglesSay(t *testing.T) {
+func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	f := serveBatches(t)
 	results := f.batch("",
 		fields{"op": "put", "key": "a", "value": "apple", "content_type": "text/plain", "meta": fields{"Colour": "red"}, "ttl": "1h"},
@@ -215,18 +215,18 @@ func TestBadBatches(t *testing.T) {
 	f := serveBatches(t)
 	get := `{"op":"get","key":"k"}`
 	for name, body := range map[string]string{
-		"no document":     "",
-		"no JSON":         "{",
-		"a list":          "[" + get + "]",
-		"another field":   `{"operations":[` + get + `],"atomic":true}`,
-		"no operations":   `{"operations":[]}`,
-		"null":            `{"operations":null}`,
-		"an object":       `{"operations":` + get + `}`,
-		"something after": `{"operations":[` + get + `]}{}`,
-		"no UTF-8":        `{"operations":[{"op":"get","key":"` + "\xff" + `"}]}`,
-		"too many":        `{"operations":[` + strings.Repeat(get+",", client.MaxBatch) + get + `]}`,
+		"no document":      "",
+		"no JSON":          "{",
+		"a list":           "[" + get + "]",
+		"another field":    `{"operations":[` + get + `],"atomic":true}`,
+		"no operations":    `{"operations":[]}`,
+		"null":             `{"operations":null}`,
+		"an object":        `{"operations":` + get + `}`,
+		"extra data after": `{"operations":[` + get + `]}{}`,
+		"no UTF-8":         `{"operations":[{"op":"get","key":"` + "\xff" + `"}]}`,
+		"too many":         `{"operations":[` + strings.Repeat(get+",", client.MaxBatch) + get + `]}`,
 	} {
-		f.do("POST", "/v1/buckets/b/batch", body).wantProblem(400, "bad-body", "Nothing was done")
+		f.do("POST", "/v1/buckets/b/batch", body).wantProblem(400, "bad-body", "No operations were executed")
 		if f.kv.calls() > 0 {
 			t.Fatalf("%s: something was carried out", name)
 		}

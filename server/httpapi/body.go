@@ -15,21 +15,21 @@ import (
 	"starling/internal/words"
 )
 
-// maxFieldsBytes bounds a body that says what to do.
+// maxFieldsBytes is the size limit of the JSON body of an admin request.
 const maxFieldsBytes = 4 << 10
 
-// readFields reads a body that is a JSON object of some of these fields, each
-// a *string, a *bool, a *[grantsField] or a *[boundedField], and says which are given; no body is
-// an object without any. What is misspelt, repeated or null is refused: whoever
-// asks for a change must not be misunderstood.
+// readFields decodes a JSON object from the request body into fields, and returns the set of fields
+// that were present. Each value in fields is a pointer, such as a *string, *bool, *[grantsField] or
+// *[boundedField]. An empty body is treated as an empty object. Unknown, duplicate and null fields
+// are rejected, so that a mistake cannot cause an unintended change.
 func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (given map[string]bool, p *problem) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFieldsBytes))
 	var over *http.MaxBytesError
 	switch {
 	case errors.As(err, &over):
-		return nil, badBody(fmt.Sprintf("The body has more than %d bytes.", maxFieldsBytes))
+		return nil, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxFieldsBytes))
 	case err != nil:
-		return nil, badBody(fmt.Sprintf("The body ended or stalled after %s, before it was whole.", words.Count(len(body), "byte")))
+		return nil, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	}
 	given = make(map[string]bool)
 	if len(body) == 0 {
@@ -37,7 +37,7 @@ func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return nil, noObject(fields)
+		return nil, notAnObject(fields)
 	}
 	for d.More() {
 		if p := readField(d, fields, given); p != nil {
@@ -45,17 +45,17 @@ func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (
 		}
 	}
 	if _, err := d.Token(); err != nil { // the closing brace
-		return nil, noObject(fields)
+		return nil, notAnObject(fields)
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return nil, noObject(fields)
+		return nil, notAnObject(fields)
 	}
 	return given, nil
 }
 
-// hasBody reports whether a request that is to have no body has one. What was
-// sent chunked may still be empty: some clients and gateways send every request
-// so.
+// hasBody reports whether the request has a non-empty body. It may consume a byte, so it is only
+// for requests that must not have a body. Some clients and gateways use chunked encoding for every
+// request, even if the body is empty.
 func (q *keyRequest) hasBody() bool {
 	if q.r.ContentLength >= 0 {
 		return q.r.ContentLength > 0
@@ -65,24 +65,24 @@ func (q *keyRequest) hasBody() bool {
 	return !q.bodyRead
 }
 
-// readField reads one name and its value.
+// readField decodes one field name and its value.
 func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *problem {
 	t, err := d.Token()
 	if err != nil {
-		return noObject(fields)
+		return notAnObject(fields)
 	}
-	name, _ := t.(string) // names are strings, or there is an error
+	name, _ := t.(string) // The decoder returns an error for a name that is not a string.
 	into, known := fields[name]
 	switch {
 	case !known:
-		return badBody(fmt.Sprintf("There is no field %q here: allowed are %s.", clip(name), names(fields)))
+		return badBody(fmt.Sprintf("Unknown field %q. Valid fields: %s.", truncate(name), names(fields)))
 	case given[name]:
-		return badBody(fmt.Sprintf("The field %q is given twice.", name))
+		return badBody(fmt.Sprintf("The field %q appears more than once.", name))
 	}
 	given[name] = true
 	var value json.RawMessage
 	if err := d.Decode(&value); err != nil {
-		return noObject(fields)
+		return notAnObject(fields)
 	}
 	if string(value) != "null" && json.Unmarshal(value, into) == nil {
 		return nil
@@ -94,18 +94,18 @@ func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *p
 	case *[]string:
 		wanted = "a list of strings"
 	case *client.Time:
-		wanted = "a time as in RFC 3339"
+		wanted = "an RFC 3339 timestamp"
 	case *grantsField:
-		wanted = "a list of objects with the strings right, bucket and prefix"
+		wanted = "a list of objects with the string fields right, bucket and prefix"
 	case *boundedField:
 		wanted = field.allowed
 	}
-	return badBody(fmt.Sprintf("%q is %s: it must be %s.", name, clip(string(value)), wanted))
+	return badBody(fmt.Sprintf("The field %q is %s, but must be %s.", name, truncate(string(value)), wanted))
 }
 
-// boundedField is a field that is a whole number of a range.
+// boundedField is an integer field whose value must be within a range.
 type boundedField struct {
-	value   int64 // the default until it is read
+	value   int64 // holds the default until the field is decoded
 	allowed string
 	within  func(n int64) bool
 }
@@ -116,13 +116,13 @@ func (f *boundedField) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	if !f.within(f.value) {
-		return errors.New("api: out of bounds")
+		return errors.New("value is out of range")
 	}
 	return nil
 }
 
-func noObject(fields map[string]any) *problem {
-	return badBody("The body must be one JSON object with fields among " + names(fields) + ", or empty.")
+func notAnObject(fields map[string]any) *problem {
+	return badBody("The body must be empty or a single JSON object. Valid fields: " + names(fields) + ".")
 }
 
 func names(fields map[string]any) string {

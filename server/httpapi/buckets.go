@@ -26,36 +26,36 @@ import (
 	"starling/store/version"
 )
 
-// bucketRoute is the path of a bucket itself.
+// bucketRoute is the route of a bucket's properties.
 const bucketRoute = "/v1/buckets/{bucket}"
 
-// Buckets changes what the cluster knows of buckets.
+// Buckets modifies the cluster's bucket registry.
 type Buckets interface {
-	// ChangeBuckets makes of what is known of buckets what change says, durably
-	// here, and returns it; an error of change is returned as it is. change is
-	// given what is known now, and must not modify it. It may be called several times.
-	// Then every other member is told: pending are those that have not confirmed
-	// within two seconds that they obey, and learn of it later.
+	// ChangeBuckets applies change to the current registry, persists the result on this node, and
+	// returns it. change must not modify its argument and may be called several times. An error
+	// from change is returned unwrapped. The new registry is then sent to every other member.
+	// pending lists the members that did not confirm it within two seconds; they receive it later.
 	//
-	// A change that starts a new incarnation can also fail with [bucket.ErrNoQuorum]
-	// or [bucket.ErrNotEmpty], and then never takes effect, or with [bucket.ErrUnconfirmed].
+	// A change that starts a new incarnation can also fail with [bucket.ErrNoQuorum] or
+	// [bucket.ErrNotEmpty], in which case it never takes effect, or with [bucket.ErrUnconfirmed].
 	ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
-	// AcceptLoss makes the keys that are in doubt available again, and counts their partitions.
+	// AcceptLoss makes keys that are in doubt available again. It returns the number of affected
+	// partitions.
 	AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error)
 }
 
-// kindMode is a change of how a bucket's values merge.
-var kindMode = kind{409, "conflicts-differ", "The bucket resolves conflicts in another way", false}
+// kindMode is the problem kind for an unsupported change of a bucket's conflict mode.
+var kindMode = problemKind{409, "conflicts-differ", "The bucket has a different conflict mode", false}
 
-// modeError refuses a change of a declared bucket's mode.
+// modeError reports an attempt to change a declared bucket to an incompatible mode.
 type modeError struct{ from, to datatype.Mode }
 
 func (e *modeError) Error() string {
-	return fmt.Sprintf("api: conflicts=%s cannot become %s", e.from, e.to)
+	return fmt.Sprintf("cannot change conflicts=%s to %s", e.from, e.to)
 }
 
-// compatible: what was written under one mode can be read under the other. Both
-// keep the values as they came; all others merge them, each in its own form.
+// compatible reports whether data written in mode a can be read in mode b. The siblings and LWW
+// modes both store values unchanged. Every other mode has its own format.
 func compatible(a, b datatype.Mode) bool {
 	plain := func(m datatype.Mode) bool { return m == datatype.Siblings || m == datatype.LWW }
 	return a == b || plain(a) && plain(b)
@@ -73,24 +73,23 @@ func bucketDocument(r bucket.Record) client.Bucket {
 	return b
 }
 
-// getBucket answers for every name: a bucket that nobody declared has the
-// defaults.
+// getBucket returns a bucket's properties. It succeeds for any valid name, because an undeclared
+// bucket has the default properties.
 func (s *Server) getBucket(w http.ResponseWriter, r *http.Request) *problem {
 	name, p := parseBucketPath(r.URL, "/v1/buckets/", "")
 	if p != nil {
 		return p
 	}
-	if err := s.opts.Guard.CheckBucket(&visitOf(r).Caller, name); err != nil {
-		return refused(err)
+	if err := s.opts.Guard.CheckBucket(&adminRequestOf(r).Caller, name); err != nil {
+		return authProblem(err)
 	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
-	return answerFresh(w, bucketDocument(s.opts.Cluster.Map().Buckets.Find(name)))
+	return respondNoStore(w, bucketDocument(s.opts.Cluster.Map().Buckets.Find(name)))
 }
 
-// putBucket gives a bucket properties, all of them: those that are not named are
-// the defaults.
+// putBucket replaces all of a bucket's properties. Omitted properties are reset to their defaults.
 func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	name, p := s.bucketToChange(r)
 	if p != nil {
@@ -100,14 +99,15 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	// A value for the key ".." that looks like properties must not change a bucket that is in use.
+	// A PUT of the key ".." can arrive here if the client normalizes the path. Its value must not
+	// change a bucket that is in use, even if it parses as properties.
 	if p := checkConfirm(r, name, "This request replaces all properties of a bucket that may be in use"); p != nil {
 		if !named || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), name, properties) {
 			return p
 		}
 	}
 	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == datatype.Linearizable && !was.Declared {
-		if p := s.mayBecomeLinearizable(r.Context(), was); p != nil {
+		if p := s.checkCanBecomeLinearizable(r.Context(), was); p != nil {
 			return p
 		}
 	}
@@ -126,13 +126,14 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	if changed { // applications may declare their buckets at every start
-		s.opts.Logger.Info("api: bucket declared", "bucket", name, "from", r.RemoteAddr)
-		s.actedOnBucket(r, "declared", name)
+	// Applications may declare their buckets on every start, so log only real changes.
+	if changed {
+		s.opts.Logger.Info("declared bucket", "bucket", name, "from", r.RemoteAddr)
+		s.recordBucketAction(r, "declared", name)
 	}
 	doc := bucketDocument(known)
 	doc.Pending = pending
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 // isHarmlessDeclaration reports whether a bucket already has the given properties, or is undeclared
@@ -144,7 +145,7 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, propert
 		// A change between incompatible modes is rejected later, with a more helpful error.
 		return was.Properties == properties || !compatible(was.Properties.Mode, properties.Mode)
 	case properties.Mode == datatype.Linearizable, s.opts.Lists == nil:
-		return true // mayBecomeLinearizable checks that the bucket is empty.
+		return true // checkCanBecomeLinearizable checks that the bucket is empty.
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -154,22 +155,22 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, propert
 	return err == nil && empty || now.Declared && now.Properties == properties
 }
 
-// dropBucket makes a bucket empty, with the defaults, and says who has not heard
-// of it.
+// dropBucket deletes all keys in a bucket and resets its properties. The response lists the members
+// that have not confirmed the drop yet.
 func (s *Server) dropBucket(w http.ResponseWriter, r *http.Request) *problem {
 	name, p := s.bucketToChange(r)
 	if p != nil {
 		return p
 	}
 	if r.ContentLength != 0 {
-		return badBody("Only a PUT has a body, and a DELETE came with one.")
+		return badBody("A DELETE request must not have a body.")
 	}
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) { return g.Drop(name, s.opts.Self), nil })
 	if p != nil {
 		return p
 	}
-	s.opts.Logger.Info("api: bucket dropped", "bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
-	s.actedOnBucket(r, "dropped", name)
+	s.opts.Logger.Info("dropped bucket", "bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
+	s.recordBucketAction(r, "dropped", name)
 	w.Header()["Cache-Control"] = noStore
 	if len(pending) == 0 {
 		w.WriteHeader(http.StatusNoContent)
@@ -179,26 +180,26 @@ func (s *Server) dropBucket(w http.ResponseWriter, r *http.Request) *problem {
 	return nil
 }
 
-// bucketToChange is the name of a bucket that may be changed.
+// bucketToChange checks that the request can modify a bucket, and returns the bucket's name.
 func (s *Server) bucketToChange(r *http.Request) (string, *problem) {
 	name, p := parseBucketPath(r.URL, "/v1/buckets/", "")
 	switch {
 	case p != nil:
 		return "", p
 	case crossOrigin.Check(r) != nil:
-		return "", &problem{kind: &kindOrigin, detail: "A page of another origin must not change buckets. Nothing changed."}
+		return "", &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change buckets. Nothing changed."}
 	case s.opts.Cluster.View() == nil:
 		return "", s.notReady(opAdmin)
 	case s.opts.Buckets == nil:
-		return "", notOffered()
+		return "", notEnabled()
 	}
 	return name, nil
 }
 
-// changeBucket makes a change of one bucket, and names the members that have not
-// confirmed it in time. It does not end with its caller.
+// changeBucket applies change to one bucket. It returns the new record and the names of the members
+// that did not confirm it in time. The change continues even if the client disconnects.
 func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket.Registry) (bucket.Record, error)) (known bucket.Record, pending []string, _ *problem) {
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return known, nil, p
 	}
@@ -206,7 +207,7 @@ func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket
 	if _, err := s.opts.Awake(r.Context()); err != nil {
 		return known, nil, s.problemOf(err, true, state.Map{})
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout) // to probe, and to prepare
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout) // one timeout each for the probe and prepare phases
 	defer cancel()
 	all, missing, err := s.opts.Buckets.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) {
 		is, err := change(g)
@@ -219,25 +220,24 @@ func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket
 	switch {
 	case errors.As(err, &mode):
 		return known, nil, &problem{kind: &kindMode, detail: fmt.Sprintf(
-			"The bucket %s has conflicts=%s, and what was written to it cannot be read as %s: drop the bucket first, or take another. Nothing changed.",
+			"The bucket %s has conflicts=%s, and its data cannot be read as %s. Drop the bucket first, or use another bucket. Nothing changed.",
 			name, mode.from, mode.to)}
 	case err != nil:
-		return known, nil, s.changeProblem(err, "a GET of the bucket says so.")
+		return known, nil, s.changeProblem(err, "GET the bucket to check.")
 	}
 	return all.Find(name), nodeNames(s.opts.Cluster.Map(), missing), nil
 }
 
-// defaultLevel is the consistency of requests that name none, in a bucket without
-// one.
+// defaultLevel is the consistency level used when neither the request nor the bucket specifies one.
 var defaultLevel = coordinator.LevelQuorum.String()
 
-// propertyScope is what the bounds of properties depend on.
+// propertyScope holds the cluster settings needed to validate bucket properties.
 type propertyScope struct {
-	replicas int // N
+	replicas int // the replication factor, N
 }
 
-// propertySpec is one property of the JSON of a bucket. set is not called for
-// null, which is the default. Its error says what is allowed.
+// propertySpec describes one JSON property of a bucket. set parses the value, or returns an error
+// that describes the valid values. set is not called for null, which selects the default.
 type propertySpec struct {
 	name string
 	set  func(c *propertyScope, p *bucket.Properties, value json.RawMessage) error
@@ -254,24 +254,24 @@ var propertySpecs = []propertySpec{
 	{"max_value_bytes", setMaxValueBytes},
 }
 
-// readProperties reads the body that declares a bucket; no body is an object
-// without any property. What is misspelt or repeated is refused. named reports whether the body
-// names at least one property.
-func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, named bool, _ *problem) {
+// readProperties parses the body of a bucket declaration. An empty body is treated as an empty
+// object. Unknown and duplicate properties are rejected. hasProperties reports whether the body
+// contains at least one property.
+func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, hasProperties bool, _ *problem) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFieldsBytes))
 	var over *http.MaxBytesError
 	switch {
 	case errors.As(err, &over):
-		return p, false, badBody(fmt.Sprintf("The body has more than %d bytes.", maxFieldsBytes))
+		return p, false, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxFieldsBytes))
 	case err != nil:
-		return p, false, badBody(fmt.Sprintf("The body ended or stalled after %s, before it was whole.", words.Count(len(body), "byte")))
+		return p, false, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	case len(body) == 0:
 		return p, false, nil
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	scope, given := &propertyScope{replicas: replicas}, make([]bool, len(propertySpecs))
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return p, false, noProperties()
+		return p, false, notPropertiesObject()
 	}
 	for d.More() {
 		if problem := scope.read(d, &p, given); problem != nil {
@@ -279,56 +279,56 @@ func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p buc
 		}
 	}
 	if _, err := d.Token(); err != nil { // the closing brace
-		return p, false, noProperties()
+		return p, false, notPropertiesObject()
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return p, false, noProperties()
+		return p, false, notPropertiesObject()
 	}
 	if p.Mode == datatype.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
-		return p, false, badBody("A linearizable bucket always takes a majority and keeps one value: leave out consistency, r, w, sloppy and max_siblings.")
+		return p, false, badBody("A linearizable bucket always uses a majority and stores one value per key. Omit consistency, r, w, sloppy and max_siblings.")
 	}
 	return p, slices.Contains(given, true), nil
 }
 
-// read reads one property and its value.
+// read decodes one property name and its value into p.
 func (c *propertyScope) read(d *json.Decoder, p *bucket.Properties, given []bool) *problem {
 	t, err := d.Token()
 	if err != nil {
-		return noProperties()
+		return notPropertiesObject()
 	}
-	name, _ := t.(string) // names are strings, or there is an error
+	name, _ := t.(string) // The decoder returns an error for a name that is not a string.
 	i := slices.IndexFunc(propertySpecs, func(s propertySpec) bool { return s.name == name })
 	switch {
 	case i < 0:
-		return badBody(noProperty(clip(name)))
+		return badBody(unknownPropertyText(truncate(name)))
 	case given[i]:
-		return badBody(fmt.Sprintf("The property %q is given twice.", name))
+		return badBody(fmt.Sprintf("The property %q appears more than once.", name))
 	}
 	given[i] = true
 	var value json.RawMessage
 	if err := d.Decode(&value); err != nil {
-		return noProperties()
+		return notPropertiesObject()
 	}
 	if string(value) == "null" {
 		return nil
 	}
 	if err := propertySpecs[i].set(c, p, value); err != nil {
-		return badBody(fmt.Sprintf("%q is %s: %s.", name, clip(string(value)), err))
+		return badBody(fmt.Sprintf("The property %q cannot be %s: %s.", name, truncate(string(value)), err))
 	}
 	return nil
 }
 
-func noProperty(name string) string {
-	text, names := fmt.Sprintf("There is no property %q.", name), propertyNames()
+func unknownPropertyText(name string) string {
+	text, names := fmt.Sprintf("Unknown property %q.", name), propertyNames()
 	lower := strings.ToLower(name)
 	if likely := words.Nearest(lower, names); words.IsMisspelling(lower, likely) {
 		text += fmt.Sprintf(" Did you mean %q?", likely)
 	}
-	return text + " Allowed are " + strings.Join(names, ", ") + "."
+	return text + " Valid properties: " + strings.Join(names, ", ") + "."
 }
 
-func noProperties() *problem {
-	return badBody("The body must be one JSON object with properties among " + strings.Join(propertyNames(), ", ") + ", or empty.")
+func notPropertiesObject() *problem {
+	return badBody("The body must be empty or a single JSON object. Valid properties: " + strings.Join(propertyNames(), ", ") + ".")
 }
 
 func propertyNames() []string {
@@ -339,13 +339,13 @@ func propertyNames() []string {
 	return names
 }
 
-// errText is the error of a property that is a text.
-var errText = errors.New("it must be a string, or null for the default")
+// errNotString is returned when a string property has a value of another JSON type.
+var errNotString = errors.New("must be a string, or null for the default")
 
 func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) error {
 	var text string
 	if json.Unmarshal(value, &text) != nil {
-		return errText
+		return errNotString
 	}
 	mode, err := datatype.ParseMode(text)
 	if err != nil {
@@ -358,14 +358,14 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 func setBucketLevel(c *propertyScope, p *bucket.Properties, value json.RawMessage) error {
 	var text string
 	if json.Unmarshal(value, &text) != nil {
-		return errText
+		return errNotString
 	}
 	level, err := coordinator.ParseLevel(text)
 	switch {
 	case err != nil || level == coordinator.LevelAny:
-		return errors.New("allowed are one, two, three, quorum and all; any is for single requests")
+		return errors.New("must be one, two, three, quorum or all (any can only be set per request)")
 	case level == coordinator.LevelTwo && c.replicas < 2 || level == coordinator.LevelThree && c.replicas < 3:
-		return fmt.Errorf("this cluster keeps no more than %s of a key", words.Count(c.replicas, "replica"))
+		return fmt.Errorf("this cluster stores only %s of each key", words.Count(c.replicas, "replica"))
 	}
 	p.Level = text
 	return nil
@@ -374,7 +374,7 @@ func setBucketLevel(c *propertyScope, p *bucket.Properties, value json.RawMessag
 func setBucketSloppy(_ *propertyScope, p *bucket.Properties, value json.RawMessage) error {
 	var sloppy bool
 	if json.Unmarshal(value, &sloppy) != nil {
-		return errors.New("it must be true, false, or null for the default")
+		return errors.New("must be true, false, or null for the default")
 	}
 	p.Sloppy = bucket.SloppyFalse
 	if sloppy {
@@ -383,23 +383,23 @@ func setBucketSloppy(_ *propertyScope, p *bucket.Properties, value json.RawMessa
 	return nil
 }
 
-// setCount sets a number from 1 to a bound.
-func setCount(field func(*bucket.Properties) *uint32, most func(*propertyScope) uint64) func(*propertyScope, *bucket.Properties, json.RawMessage) error {
+// setCount returns a setter for an integer property that ranges from 1 to limit.
+func setCount(field func(*bucket.Properties) *uint32, limit func(*propertyScope) uint64) func(*propertyScope, *bucket.Properties, json.RawMessage) error {
 	return func(c *propertyScope, p *bucket.Properties, value json.RawMessage) error {
-		n, err := wholeNumber(value, min(most(c), math.MaxUint32))
+		n, err := parsePositiveInt(value, min(limit(c), math.MaxUint32))
 		*field(p) = uint32(n)
 		return err
 	}
 }
 
 func setMaxValueBytes(_ *propertyScope, p *bucket.Properties, value json.RawMessage) (err error) {
-	p.MaxValueBytes, err = wholeNumber(value, bucket.MaxValueBytes)
+	p.MaxValueBytes, err = parsePositiveInt(value, bucket.MaxValueBytes)
 	return err
 }
 
-func wholeNumber(value json.RawMessage, most uint64) (n uint64, err error) {
-	if json.Unmarshal(value, &n) != nil || n < 1 || n > most {
-		return 0, fmt.Errorf("a whole number from 1 to %d, or null for the default", most)
+func parsePositiveInt(value json.RawMessage, limit uint64) (n uint64, err error) {
+	if json.Unmarshal(value, &n) != nil || n < 1 || n > limit {
+		return 0, fmt.Errorf("must be an integer from 1 to %d, or null for the default", limit)
 	}
 	return n, nil
 }
@@ -407,29 +407,29 @@ func wholeNumber(value json.RawMessage, most uint64) (n uint64, err error) {
 func setBucketTTL(_ *propertyScope, p *bucket.Properties, value json.RawMessage) error {
 	var text string
 	if json.Unmarshal(value, &text) != nil {
-		return errText
+		return errNotString
 	}
-	d, err := time.ParseDuration(text)
+	d, err := words.ParseDuration(text)
 	if err != nil || d < bucket.MinTTL || d > maxTTL {
-		return fmt.Errorf("a duration from %s to %s, such as 1h, or null for none", client.FormatDuration(bucket.MinTTL), client.FormatDuration(maxTTL))
+		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d, or null for no expiry", formatLimit(bucket.MinTTL), formatLimit(maxTTL))
 	}
 	p.TTL = d
 	return nil
 }
 
-// inBucket is what a request knows of its bucket. Callers name a bucket; the
-// objects of each incarnation of it are stored under a name of its own, which
-// this package alone looks up.
-type inBucket struct {
-	// record is what the cluster map has of the bucket, its properties among
-	// that; stored is the name in the store.
+// bucketInfo describes the bucket of a request. Clients refer to a bucket by name, but each
+// incarnation of the bucket stores its objects under a different stored name. This package
+// translates between the two.
+type bucketInfo struct {
+	// record is the bucket's entry in the cluster map, including its properties. stored is the
+	// bucket's name in the store.
 	record bucket.Record
 	stored string
 }
 
-// lookUp finds the request's bucket in the cluster map as it is now, and reports
-// whether the stored name is another than before.
-func (s *Server) lookUp(q *keyRequest) (changed bool) {
+// resolveBucket looks up the request's bucket in the current cluster map. It reports whether the
+// stored name has changed since the previous lookup.
+func (s *Server) resolveBucket(q *keyRequest) (changed bool) {
 	before := q.stored
 	q.cluster = s.opts.Cluster.Map()
 	q.record = q.cluster.Buckets.Find(q.bucket)
@@ -437,58 +437,63 @@ func (s *Server) lookUp(q *keyRequest) (changed bool) {
 	return q.stored != before
 }
 
-// moved reports whether a request that failed with err is to be carried out once
-// more, because its bucket was dropped and goes on under another name. The caller's
-// context is opened again: it is empty if it belongs to the dropped incarnation, but it
-// may come from a node that already knew the new one.
-func (s *Server) moved(q *keyRequest, err error) bool {
-	if !errors.Is(err, replica.ErrGone) || !s.lookUp(q) {
+// retryAfterDrop reports whether a request that failed with err should be retried because its
+// bucket was dropped and now has a new stored name. If so, it decodes the client's context token
+// again. The context is empty if the token belongs to the dropped incarnation, but the token may
+// also come from a node that was already using the new one.
+func (s *Server) retryAfterDrop(q *keyRequest, err error) bool {
+	if !errors.Is(err, replica.ErrGone) || !s.resolveBucket(q) {
 		return false
 	}
 	q.context, _ = q.openToken(q.key, q.token) // without a token, the context is nil
 	return true
 }
 
-// view is what a reader of a key sees.
+// view is the state of a key as it is presented to a client.
 type view struct {
 	datatype.View
-	// made are the versions of Live: that of a merged value stands for all its parts.
-	made []version.Dot
+	// dots identifies the versions in Live. A merged value has a single dot that represents all of
+	// its parts.
+	dots []version.Dot
 }
 
-// view is that of a key in the bucket, now.
-func (s *Server) view(b *inBucket, o object.Object) view {
-	if b.linearizable() { // its owners have decided whether it has expired
+// view returns the client's view of o at the current time, according to the bucket's mode.
+func (s *Server) view(b *bucketInfo, o object.Object) view {
+	if b.linearizable() { // The key's owners have already checked for expiry.
 		return view{datatype.View{Live: o.Siblings}, dotsOf(o.Siblings)}
 	}
 	m, nowMS := b.record.Properties.Mode, s.opts.Now().UnixMilli()
 	v := view{View: datatype.Read(m, o, nowMS)}
-	v.made = dotsOf(v.Live)
+	v.dots = dotsOf(v.Live)
 	return v
 }
 
-// keeps reports whether a value that was put is read as it was written. If not,
-// the answer to the put has no ETag: the writer does not have what that is of.
-func (b *inBucket) keeps() bool { return !b.record.Properties.Mode.Type().MergesValues() }
+// storesValuesVerbatim reports whether a read returns a value exactly as it was written. If not,
+// the response to a put has no ETag, because the ETag would describe a merged value that the client
+// has not seen.
+func (b *bucketInfo) storesValuesVerbatim() bool {
+	return !b.record.Properties.Mode.Type().MergesValues()
+}
 
-// unfit refuses a value that does not fit the bucket's mode.
-func (b *inBucket) unfit(value []byte) *problem {
+// checkValue rejects a value that is not valid for the bucket's mode.
+func (b *bucketInfo) checkValue(value []byte) *problem {
 	m := b.record.Properties.Mode
 	if err := m.Type().Check(value); err != nil {
-		why := strings.TrimPrefix(plainText(err), plainText(datatype.ErrUnfit)+": ") // which is the title
-		return &problem{kind: &kindUnfit, detail: fmt.Sprintf("The bucket has conflicts=%s: %s. Nothing was written.", m, why)}
+		why := strings.TrimPrefix(errorText(err), errorText(datatype.ErrUnfit)+": ") // The prefix only repeats the title.
+		return &problem{kind: &kindInvalidValue, detail: fmt.Sprintf("The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.", m, why)}
 	}
 	return nil
 }
 
-// consistency is what the request asks for, and where it names no level and no
-// number, what its bucket has.
+// consistency returns the consistency settings of the request, using the bucket's defaults for
+// those that the request does not specify.
 func (q *keyRequest) consistency() coordinator.Consistency {
 	return q.params.consistency.In(q.record.Properties)
 }
 
-// expiresMS returns when a value that is written now expires, in Unix milliseconds, or 0 if it never
-// does. A ttl of 0 selects the bucket's default. It fails if the node does not know the time.
+// expiresMS returns the expiry time of a value written now, in Unix milliseconds, or 0 if the value
+// never expires. A ttl of 0 selects the bucket's default. It fails if the node cannot determine the
+// current time.
 func (s *Server) expiresMS(ctx context.Context, q *keyRequest, ttl time.Duration) (int64, error) {
 	if ttl == 0 {
 		ttl = q.record.Properties.TTL
@@ -500,8 +505,8 @@ func (s *Server) expiresMS(ctx context.Context, q *keyRequest, ttl time.Duration
 	return start.Add(ttl).UnixMilli(), err
 }
 
-// valueLimit is the most bytes that a value may have: the node's bound, or the
-// bucket's where that is less.
+// valueLimit returns the maximum value size in bytes, which is the smaller of the node's limit and
+// the bucket's limit.
 func (s *Server) valueLimit(q *keyRequest) int {
 	limit := s.opts.MaxValueBytes
 	if own := q.record.Properties.MaxValueBytes; own > 0 && own < uint64(limit) {
@@ -510,9 +515,10 @@ func (s *Server) valueLimit(q *keyRequest) int {
 	return limit
 }
 
-// bodyLimit is the most bytes that a put may bring. It is valueLimit but for a set or hash of mode
-// redis: Redis clients can grow that to the size of an object, and its export must fit back in.
-// Here it has room for base64; the owner holds what is stored to the exact bound.
+// bodyLimit returns the maximum body size of a put in bytes. This is valueLimit, except for a set
+// or hash in a bucket with conflicts=redis. Redis clients can grow those up to the object size
+// limit, and it must be possible to import them again after an export. Their limit includes room
+// for base64, and the key's owner enforces the exact limit on the stored object.
 func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
 	if q.record.Properties.Mode != datatype.Redis || !crdt.IsDocument(contentType) {
 		return s.valueLimit(q)
@@ -520,14 +526,15 @@ func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
 	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))
 }
 
-// oversized refuses a value beyond bodyLimit, or a hash with a field beyond valueLimit.
-func (s *Server) oversized(q *keyRequest, sib *object.Sibling) *problem {
+// checkValueSize rejects a value that exceeds bodyLimit, or a hash with a field that exceeds
+// valueLimit.
+func (s *Server) checkValueSize(q *keyRequest, sib *object.Sibling) *problem {
 	limit := s.valueLimit(q)
 	if len(sib.Value) <= limit {
 		return nil
 	}
-	if most := s.bodyLimit(q, sib.ContentType); len(sib.Value) > most {
-		return tooLarge(most)
+	if maxBody := s.bodyLimit(q, sib.ContentType); len(sib.Value) > maxBody {
+		return tooLarge(maxBody)
 	}
 	if crdt.Longest(sib.ContentType, sib.Value) > limit {
 		return tooLarge(limit)

@@ -85,7 +85,7 @@ func testDeadline(t *testing.T) context.Context {
 
 const noProps = `{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"sloppy":true,"ttl":null,"max_siblings":null,"max_value_bytes":null}`
 
-func TestABucketIsDeclaredShownAndDropped(t *testing.T) {
+func TestDeclareGetAndDropBucket(t *testing.T) {
 	f, b := serveBuckets(t)
 	f.do("GET", "/v1/buckets", "").want(200).wantBody(`{"buckets":[]}`)
 	f.do("GET", "/v1/buckets/new", "").want(200).wantBody(`{"name":"new","declared":false,"incarnation":0,"properties":` + noProps + `}`)
@@ -139,10 +139,10 @@ func TestPropertiesAreChecked(t *testing.T) {
 	f, b := serveBuckets(t)
 	for body, words := range map[string][]string{
 		`{"conflict":"lww"}`:                         {`"conflict"`, `Did you mean "conflicts"?`},
-		`{"n_val":3}`:                                {`"n_val". Allowed are`},
+		`{"n_val":3}`:                                {`"n_val". Valid properties:`},
 		`{"max_sibling":3}`:                          {`"max_siblings"`},
 		`{"TTL":"1h"}`:                               {`"TTL"`, `"ttl"`},
-		`{"r":1,"r":2}`:                              {`"r"`, "twice"},
+		`{"r":1,"r":2}`:                              {`"r"`, "more than once"},
 		`{"conflicts":"newest"}`:                     {"lww", "counter"},
 		`{"conflicts":1}`:                            {"string"},
 		`{"consistency":"any"}`:                      {"quorum", "any"},
@@ -155,8 +155,8 @@ func TestPropertiesAreChecked(t *testing.T) {
 		`{"w":"1"}`:                                  {"1 to 3"},
 		`{"ttl":3600}`:                               {"string"},
 		`{"ttl":"soon"}`:                             {"1h"},
-		`{"ttl":"999ms"}`:                            {"1s to 87600h"},
-		`{"ttl":"87601h"}`:                           {"1s to 87600h"},
+		`{"ttl":"999ms"}`:                            {"1s to 3650d"},
+		`{"ttl":"87601h"}`:                           {"1s to 3650d"},
 		`{"max_siblings":10001}`:                     {"10000"},
 		`{"max_value_bytes":1073741825}`:             {"1073741824"},
 		`{"max_value_bytes":-1}`:                     {"1 to"},
@@ -182,7 +182,7 @@ func TestPropertiesAreChecked(t *testing.T) {
 }
 
 // Values keep their form for as long as a bucket is not dropped.
-func TestConflictsOfADeclaredBucket(t *testing.T) {
+func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	modes := []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis"}
 	plain := map[string]bool{"siblings": true, "lww": true}
 	f, _ := serveBuckets(t)
@@ -195,7 +195,7 @@ func TestConflictsOfADeclaredBucket(t *testing.T) {
 				again.want(200)
 				continue
 			}
-			again.wantProblem(409, "conflicts-differ", from, to, "drop", "Nothing changed")
+			again.wantProblem(409, "conflicts-differ", from, to, "Drop the bucket", "Nothing changed")
 			f.do("DELETE", "/v1/buckets/"+name+"?confirm="+name, "").want(204)
 			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+to+`"}`).want(200)
 		}
@@ -204,7 +204,7 @@ func TestConflictsOfADeclaredBucket(t *testing.T) {
 
 // A drop that waited in a node that stood still is not made if its client is gone:
 // others may have used the bucket since.
-func TestAChangeThatWasGivenUp(t *testing.T) {
+func TestAbandonedDropIsNotAppliedAfterPause(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f := serve(t, func(o *Options) {
 		o.Buckets = b
@@ -219,7 +219,7 @@ func TestAChangeThatWasGivenUp(t *testing.T) {
 	}
 }
 
-func TestAChangeOfABucketThatFails(t *testing.T) {
+func TestBucketChangeFailure(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.refuse = fmt.Errorf("%w: it is stopping", rpc.ErrNotReady)
 	f.do("DELETE", "/v1/buckets/b?confirm=b", "").wantProblem(503, "not-ready", "Nothing changed")
@@ -234,7 +234,7 @@ func TestAChangeOfABucketThatFails(t *testing.T) {
 
 // What a caller names is looked up: nothing but the bucket's own name is seen,
 // and nothing of an incarnation is read or superseded in another.
-func TestKeysAreKeptByTheStoredName(t *testing.T) {
+func TestKeysUseStoredBucketName(t *testing.T) {
 	f, b := serveBuckets(t)
 	before := f.do("PUT", "/v1/buckets/b/keys/k", "old").want(204).context()
 	b.drop("b")
@@ -280,7 +280,7 @@ func TestKeysAreKeptByTheStoredName(t *testing.T) {
 
 // A bucket that is dropped while a request is on its way: the request is carried
 // out once more, in the next incarnation.
-func TestARequestOverADrop(t *testing.T) {
+func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	seen := f.do("PUT", "/v1/buckets/b/keys/k", "old").want(204).context()
 	gone := fmt.Errorf("%w: b", replica.ErrGone)
@@ -344,7 +344,7 @@ func TestAContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 // A bucket that is dropped in the midst of a batch: what was done before is told
 // as done, with contexts of the bucket that is gone, and the rest is done once
 // more.
-func TestABatchOverADrop(t *testing.T) {
+func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f := serveBatches(t, func(o *Options) { o.Buckets = b })
 	b.cluster = f.cluster
@@ -385,7 +385,7 @@ func TestABatchOverADrop(t *testing.T) {
 	}
 }
 
-func TestAListingOfADroppedBucket(t *testing.T) {
+func TestListDroppedBucket(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f, l := serveLists(t, manyKeys(2), func(o *Options) { o.Buckets = b })
 	b.cluster = f.cluster
@@ -417,7 +417,7 @@ func TestAListingOfADroppedBucket(t *testing.T) {
 	}
 }
 
-func TestABucketsDefaults(t *testing.T) {
+func TestBucketDefaults(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.declare("b", bucket.Properties{Level: "one", R: 3, TTL: time.Hour, MaxValueBytes: 10})
 	const at = "/v1/buckets/b/keys/k"

@@ -12,23 +12,24 @@ import (
 	"starling/server/auth/registry"
 )
 
-// Census counts the keys of buckets; [coordinator.Census] is one.
+// Census counts the keys in buckets. It is implemented by [coordinator.Census].
 type Census interface {
-	// Count must end when its context does.
+	// Count returns one page of per-bucket key counts. It must return when ctx is done.
 	Count(ctx context.Context, req coordinator.CensusRequest) (coordinator.CensusPage, error)
 }
 
-// maxCounts bounds the counts that a node coordinates at once. They have places of their own, so
-// that users cannot take those of operators' requests.
+// maxCounts limits the number of concurrent count requests that a node coordinates. The limit is
+// separate from maxFanOuts, so that ordinary users cannot block operators' requests.
 const maxCounts = 4
 
-// getBuckets lists the buckets that were declared or dropped, and on request all that hold keys.
-// It leaves out those in which the caller has no rights. A count tells of all keys of a bucket,
-// and so does the mere name of an undeclared one: both need the right to list the whole bucket.
+// getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
+// also lists all buckets that contain keys. Buckets in which the caller has no permissions are
+// omitted. A count, and even the name of an undeclared bucket, reveals information about all keys
+// in the bucket, so both require permission to list the whole bucket.
 func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
-	grants, err := s.opts.Guard.Grants(&visitOf(r).Caller)
+	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
 	if err != nil {
-		return refused(err)
+		return authProblem(err)
 	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
@@ -36,7 +37,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 	query := r.URL.Query()
 	after, counted := query.Get("after"), query.Has("count")
 	if after != "" && !validBucket(after) {
-		return badParameter("after", fmt.Sprintf("after=%q: give the next of the previous page, which is the name of a bucket.", clip(after)))
+		return badParameter("after", fmt.Sprintf("Invalid after=%q: must be a bucket name, normally the next field of the previous page.", truncate(after)))
 	}
 	var page coordinator.CensusPage
 	if counted {
@@ -64,26 +65,26 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 		doc.Buckets = append(doc.Buckets, b)
 	}
 	slices.SortFunc(doc.Buckets, func(a, b client.Bucket) int { return strings.Compare(a.Name, b.Name) })
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// count counts the buckets that the caller may list in full.
+// count counts the keys in each bucket that the caller has permission to list completely.
 func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinator.CensusPage, _ *problem) {
 	query := r.URL.Query()
 	how := query.Get("count")
 	req := coordinator.CensusRequest{Patterns: grants.WholeBuckets(client.RightList), After: query.Get("after"), Exact: how == "exact"}
 	switch {
 	case how != "estimate" && how != "exact":
-		return page, badParameter("count", fmt.Sprintf("count=%q: allowed are estimate and exact.", clip(how)))
+		return page, badParameter("count", fmt.Sprintf("Invalid count=%q: must be estimate or exact.", truncate(how)))
 	case s.opts.Census == nil:
-		return page, notOffered()
+		return page, notEnabled()
 	case len(req.Patterns) == 0:
 		return page, nil
 	}
 	defer s.counts.Add(-1)
 	if s.counts.Add(1) > maxCounts {
-		s.metrics.refuse(refusedRequests)
-		return page, refusal(&kindOverloaded, opAdmin, fmt.Sprintf("This node's limit of %d counts at once is reached.", maxCounts))
+		s.metrics.countRejection(limitRequests)
+		return page, rejection(&kindOverloaded, opAdmin, fmt.Sprintf("This node has reached its limit of %d concurrent key counts.", maxCounts))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.MaxTimeout)
 	defer cancel()

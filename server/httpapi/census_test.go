@@ -30,7 +30,7 @@ func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (pa
 	return page, nil
 }
 
-func TestCountsKeepToGrants(t *testing.T) {
+func TestCountsRespectGrants(t *testing.T) {
 	s := secure(t, certs.Require, func(o *Options) { o.Census = namedCensus{"a1", "a3", "b", "c"} })
 	s.declare("a2", bucket.Properties{})
 	s.declare("b", bucket.Properties{})

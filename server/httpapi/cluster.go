@@ -15,26 +15,26 @@ import (
 	"starling/ring"
 )
 
-// layout is the placement of every partition under one cluster map, prepared
-// for answers.
+// layout holds the placement of every partition for one cluster map, in the form used by responses.
 type layout struct {
-	hash uint64 // of the map
+	hash uint64 // hash of the cluster map
 	view *ring.View
-	// owners and pending have for each partition the indices of members in the map.
+	// owners and pending are indexed by partition. Their elements are indices into the map's member
+	// list.
 	owners, pending [][]uint16
-	// owns and waits count partitions by member index.
-	owns, waits []int
+	// ownedCount and pendingCount hold the number of partitions per member, indexed like the map's
+	// member list.
+	ownedCount, pendingCount []int
 }
 
-// layoutCache keeps the layout of the map that was last asked for: with many
-// partitions it takes milliseconds to compute and seldom changes.
+// layoutCache caches the most recently requested layout. With many partitions, a layout takes
+// milliseconds to compute, and it rarely changes.
 type layoutCache struct {
 	mu   sync.Mutex
 	last *layout
 }
 
-// get is the layout of m, whose hash it also tells. A map that makes no ring
-// is an error.
+// get returns the layout of m. It returns an error if no ring can be built from m.
 func (c *layoutCache) get(m state.Map) (*layout, error) {
 	hash := m.Hash()
 	c.mu.Lock()
@@ -55,7 +55,7 @@ func (c *layoutCache) get(m state.Map) (*layout, error) {
 }
 
 func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
-	l := &layout{hash: hash, view: view, owns: make([]int, len(m.Members)), waits: make([]int, len(m.Members))}
+	l := &layout{hash: hash, view: view, ownedCount: make([]int, len(m.Members)), pendingCount: make([]int, len(m.Members))}
 	index := make(map[ring.NodeID]int, len(m.Members))
 	for i, r := range m.Members {
 		index[r.ID] = i
@@ -72,12 +72,12 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 	l.owners, l.pending = make([][]uint16, partitions), make([][]uint16, partitions)
 	for p := range partitions {
 		pl := view.Placement(p)
-		l.owners[p], l.pending[p] = indices(pl.Owners, l.owns), indices(pl.Pending, l.waits)
+		l.owners[p], l.pending[p] = indices(pl.Owners, l.ownedCount), indices(pl.Pending, l.pendingCount)
 	}
 	return l
 }
 
-// hashName is the hash of [ring.Hash] for clients.
+// hashName is the name of the hash function used by [ring.Hash], as reported to clients.
 const hashName = "xxh64"
 
 func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
@@ -96,10 +96,10 @@ func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
 	for i, mem := range m.Members {
 		doc.Members[i] = client.RingMember{
 			Name: mem.Name, ID: mem.ID.String(), HTTP: mem.HTTP, Zone: mem.Zone, Weight: int(mem.Weight),
-			State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID), Owns: l.owns[i],
+			State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID), Owns: l.ownedCount[i],
 		}
 	}
-	// Weak, because liveness may differ under the same map.
+	// The ETag is weak because the members' liveness can change while the map stays the same.
 	etag := `W/"` + doc.MapHash + `"`
 	h := w.Header()
 	h.Set("Etag", etag)
@@ -117,7 +117,7 @@ func (s *Server) getKeyRing(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	// The view comes first: the map that is read after it knows its members.
+	// Read the view before the map, so that the map contains every member of the view.
 	view := s.opts.Cluster.View()
 	if view == nil {
 		return s.notReady(opAdmin)
@@ -143,7 +143,7 @@ func nodeNames(m state.Map, ids []ring.NodeID) []string {
 }
 
 func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
-	statuses, peers, p := s.askMembers(r.Context())
+	statuses, peers, p := s.pollMembers(r.Context())
 	if p != nil {
 		return p
 	}
@@ -153,7 +153,7 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 	if m.Settings.IsZero() {
 		doc.MapHash = hexHash(m.Hash())
 		if err := s.opts.Ready(); err != nil {
-			doc.WaitsFor = plainTextWithin(err, maxReasonBytes)
+			doc.WaitsFor = errorTextWithin(err, maxReasonBytes)
 		}
 	} else {
 		l, err := s.layouts.get(m)
@@ -162,7 +162,7 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 		}
 		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
 		doc.Partitions, doc.Replicas = int(m.Settings.Partitions), int(m.Settings.Replicas)
-		owns, waits = l.owns, l.waits
+		owns, waits = l.ownedCount, l.pendingCount
 		for f := range state.Supported.All() {
 			doc.Features = append(doc.Features, client.Feature{
 				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), Lacking: m.MembersLacking(f),
@@ -178,7 +178,7 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 			InSync: owns[i], Pending: waits[i], Responded: answered, Hints: status.Hints, Peer: peers[mem.ID],
 		}
 		if answered {
-			tell(&doc.Members[i], &status, m)
+			addMemberStatus(&doc.Members[i], &status, m)
 		}
 	}
 	w.Header()["Cache-Control"] = noCache
@@ -186,21 +186,21 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 	return nil
 }
 
-// tell adds what the member says of itself.
-func tell(d *client.Member, status *coordinator.NodeStatus, m state.Map) {
-	d.HintBytes, d.Draining, d.Leaving = &status.HintBytes, &status.Draining, named(m, status.Leaving)
+// addMemberStatus copies a member's self-reported status into d.
+func addMemberStatus(d *client.Member, status *coordinator.NodeStatus, m state.Map) {
+	d.HintBytes, d.Draining, d.Leaving = &status.HintBytes, &status.Draining, replaceNodeIDs(m, status.Leaving)
 	if status.Pending > 0 {
 		d.Transfer = &client.Transfer{Pending: status.Pending, BytesDone: status.TransferDone, BytesTotal: status.TransferTotal}
 	}
 }
 
-// askMembers gathers what the members say of themselves, and how they look
-// from here.
-func (s *Server) askMembers(ctx context.Context) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*client.Peer, *problem) {
+// pollMembers collects the status that each member reports, and this node's connection statistics
+// for each peer.
+func (s *Server) pollMembers(ctx context.Context) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*client.Peer, *problem) {
 	if s.opts.Diagnostics == nil {
 		return nil, nil, nil
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return nil, nil, p
 	}
@@ -219,10 +219,11 @@ func (s *Server) askMembers(ctx context.Context) (map[ring.NodeID]coordinator.No
 	return statuses, peers, nil
 }
 
-// milliseconds are whole microseconds in JSON.
+// milliseconds converts d to fractional milliseconds, truncated to microseconds.
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// hexHash is a 64-bit hash in JSON, whose numbers are too short for it.
+// hexHash formats a 64-bit hash as a hex string, because JSON numbers cannot represent all 64-bit
+// integers.
 func hexHash(h uint64) string { return fmt.Sprintf("%016x", h) }
 
 func writeJSON(w http.ResponseWriter, status int, doc any) {

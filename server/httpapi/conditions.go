@@ -19,19 +19,20 @@ import (
 	"starling/store/version"
 )
 
-// The problems of linearizable buckets.
+// Problem kinds for linearizable buckets.
 var (
-	kindCondition = kind{412, "condition-failed", "The condition does not hold", false}
-	kindForgotten = kind{409, "outcome-forgotten", "The outcome of an earlier try is no longer known", false}
-	kindInDoubt   = kind{503, "in-doubt", "The latest write may have been lost", true}
-	kindContended = kind{503, "contended", "Too many requests compete for the key", true}
+	kindCondition = problemKind{412, "condition-failed", "The condition was not met", false}
+	kindForgotten = problemKind{409, "outcome-forgotten", "The outcome of an earlier attempt is no longer known", false}
+	kindInDoubt   = problemKind{503, "in-doubt", "The latest write may have been lost", true}
+	kindContended = problemKind{503, "contended", "Too many concurrent requests for the key", true}
 )
 
-func (b *inBucket) linearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
+func (b *bucketInfo) linearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
 
-// readCondition reads If-Match and If-None-Match, but for the latter on a read, which asks for a 304.
+// readCondition parses the If-Match and If-None-Match headers into q.condition. It skips
+// If-None-Match on a read, where that header requests a 304 response instead.
 func (q *keyRequest) readCondition() (p *problem) {
-	if q.condition.Match, p = q.readMatch(hIfMatch); p != nil || !q.op.write() {
+	if q.condition.Match, p = q.readMatch(hIfMatch); p != nil || !q.op.isWrite() {
 		return p
 	}
 	q.condition.NoneMatch, p = q.readMatch(hIfNoneMatch)
@@ -44,12 +45,11 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 	case !given:
 		return m, nil
 	case q.op == opBatch:
-		return m, badHeader(name, name+" is about one key. In a bucket with conflicts=linearizable, the context of an operation is its condition.")
+		return m, badHeader(name, name+" applies to a single key and cannot be used with a batch. In a bucket with conflicts=linearizable, each operation's context acts as its condition.")
 	case !q.linearizable():
-		return m, badHeader(name, fmt.Sprintf("%s needs a bucket with conflicts=linearizable, and %s has conflicts=%s: its replicas take writes independently, so no node can check a condition. "+
-			`Create one with "starling bucket create NAME --conflicts linearizable", or give the X-Starling-Context of the last read here.`, name, q.bucket, q.record.Properties.Mode))
-	case q.given && q.op.write():
-		return m, badHeader(name, "In this bucket "+hContext+" is a condition too: give either that or "+name+".")
+		return m, badHeader(name, fmt.Sprintf("%s requires a bucket with conflicts=linearizable, but %s has conflicts=%s. Its replicas accept writes independently, so no node can check a condition. Create a bucket with \"starling bucket create NAME --conflicts linearizable\", or send the X-Starling-Context of your last read instead.", name, q.bucket, q.record.Properties.Mode))
+	case q.hasContext && q.op.isWrite():
+		return m, badHeader(name, hContext+" and "+name+" cannot be used together, because both are conditions in a linearizable bucket.")
 	}
 	list := strings.Join(lines, ",")
 	if list == "*" {
@@ -58,28 +58,30 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 	for item := range strings.SplitSeq(list, ",") {
 		tag, weak := strings.CutPrefix(strings.TrimSpace(item), "W/")
 		if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' || len(m.Versions) == register.MaxVersions {
-			return m, badHeader(name, fmt.Sprintf(`%s takes * or up to %d ETags with their quotes, such as "4294967552".`, name, register.MaxVersions))
+			return m, badHeader(name, fmt.Sprintf(`%s must be * or a list of up to %d quoted ETags, such as "4294967552".`, name, register.MaxVersions))
 		}
 		n, _ := strconv.ParseUint(tag[1:len(tag)-1], 10, 64)
 		if versionTag(register.Ballot(n)) != tag || weak && name == hIfMatch {
-			n = 0 // which matches nothing
+			n = 0 // Version 0 never matches.
 		}
 		m.Versions = append(m.Versions, register.Ballot(n))
 	}
 	return m, nil
 }
 
-// contextCondition is what a write's context asks of a register. Where another bucket would
-// keep a sibling, the write is refused.
-func (b *inBucket) contextCondition(seen version.Vector, given bool) register.Condition {
+// contextCondition returns the condition that a write's context implies in a linearizable bucket:
+// the key must not have changed since the context was read. A write that would create a sibling in
+// another bucket is therefore rejected.
+func (b *bucketInfo) contextCondition(seen version.Vector, given bool) register.Condition {
 	if !given || !b.linearizable() {
 		return register.Condition{}
 	}
 	return register.Unchanged(register.BallotsOf(seen).Accepted)
 }
 
-// under names a write that has a condition: under another one it is another write.
-func under(c register.Condition, op object.OpID) object.OpID {
+// conditionalOpID mixes the condition c into an operation ID, so that writes that differ only in
+// their condition have different IDs.
+func conditionalOpID(c register.Condition, op object.OpID) object.OpID {
 	if !c.Given() {
 		return op
 	}
@@ -94,7 +96,7 @@ func under(c register.Condition, op object.OpID) object.OpID {
 	return object.OpID(sum[:])
 }
 
-// versionTag is the ETag of a register's value.
+// versionTag returns the ETag for version v of a register.
 func versionTag(v register.Ballot) string { return `"` + strconv.FormatUint(uint64(v), 10) + `"` }
 
 func setFence(h http.Header, fence register.Ballot) {
@@ -105,30 +107,30 @@ func setFence(h http.Header, fence register.Ballot) {
 
 func conditionFailed(found *coordinator.ConditionError) *problem {
 	if found.Version == 0 {
-		return &problem{kind: &kindCondition, detail: "The key has no value now. Nothing was written."}
+		return &problem{kind: &kindCondition, detail: "The condition was not met: the key has no value. Nothing was written."}
 	}
 	tag := versionTag(found.Version)
-	return &problem{kind: &kindCondition, etag: tag, fence: found.Fence, detail: "The key now has a value with the ETag " + tag + ". Nothing was written."}
+	return &problem{kind: &kindCondition, etag: tag, fence: found.Fence, detail: "The condition was not met: the key's current ETag is " + tag + ". Nothing was written."}
 }
 
-// mayBecomeLinearizable refuses a bucket that has keys, because they would be left behind in its
-// old incarnation. [Buckets.ChangeBuckets] checks that again with writes suspended; this check spares
-// a bucket that is in use the suspension.
-func (s *Server) mayBecomeLinearizable(ctx context.Context, was bucket.Record) *problem {
+// checkCanBecomeLinearizable rejects a bucket that has keys, because they would be left behind in
+// its old incarnation. [Buckets.ChangeBuckets] repeats the check with writes suspended. Checking
+// here first avoids suspending writes to a bucket that is in use.
+func (s *Server) checkCanBecomeLinearizable(ctx context.Context, was bucket.Record) *problem {
 	if s.opts.Lists == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.StoredName(), coordinator.LevelQuorum)
 	switch now := s.opts.Cluster.Map(); {
-	case now.Buckets.Find(was.Name).Declared: // somebody else was quicker
+	case now.Buckets.Find(was.Name).Declared: // A concurrent request has declared the bucket.
 		return nil
 	case err != nil:
 		return s.problemOf(err, false, now)
 	case !empty:
 		return &problem{kind: &kindMode, detail: fmt.Sprintf(
-			"The bucket %s has keys, and only an empty one can become linearizable: drop it first, or import its export into another. Nothing changed.", was.Name)}
+			"The bucket %s has keys, and only an empty bucket can become linearizable. Drop it first, or export it and import the data into another bucket. Nothing changed.", was.Name)}
 	}
 	return nil
 }
@@ -136,13 +138,13 @@ func (s *Server) mayBecomeLinearizable(ctx context.Context, was bucket.Record) *
 func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 	switch {
 	case crossOrigin.Check(r) != nil:
-		return &problem{kind: &kindOrigin, detail: "A page of another origin must not accept a loss. Nothing changed."}
+		return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot accept data loss. Nothing changed."}
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(opAdmin)
 	case s.opts.Buckets == nil:
-		return notOffered()
+		return notEnabled()
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -154,8 +156,8 @@ func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
 	if partitions > 0 {
-		s.opts.Logger.Warn("api: a loss of data was accepted", "partitions", partitions, "from", r.RemoteAddr)
-		s.acted(r, "accepted the loss in %s", words.Count(partitions, "partition"))
+		s.opts.Logger.Warn("data loss was accepted by an administrator", "partitions", partitions, "from", r.RemoteAddr)
+		s.recordAction(r, "accepted the loss in %s", words.Count(partitions, "partition"))
 	}
-	return answerFresh(w, client.AcceptedLoss{Partitions: partitions, Pending: nodeNames(s.opts.Cluster.Map(), pending)})
+	return respondNoStore(w, client.AcceptedLoss{Partitions: partitions, Pending: nodeNames(s.opts.Cluster.Map(), pending)})
 }

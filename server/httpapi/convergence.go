@@ -18,12 +18,12 @@ import (
 	"starling/ring"
 )
 
-// reportTimeout bounds the wait for what the members say of convergence and
-// repairs: callers give a node three seconds to answer.
+// reportTimeout limits the wait for the members' convergence and repair reports. It must be shorter
+// than the three seconds that clients wait for a response.
 const reportTimeout = 2 * time.Second
 
-// pairsListed says which pairs an answer lists.
-type pairsListed struct{ none, staleOnly bool }
+// pairFilter selects which replica pairs a response lists.
+type pairFilter struct{ none, staleOnly bool }
 
 func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem {
 	query := r.URL.Query()
@@ -35,15 +35,15 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 	if p != nil {
 		return p
 	}
-	// The view comes first: the map that is read after it knows its members.
+	// Read the view before the map, so that the map contains every member of the view.
 	view := s.opts.Cluster.View()
 	if view == nil {
 		return s.notReady(opAdmin)
 	}
 	if s.opts.Convergence == nil {
-		return notOffered()
+		return notEnabled()
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -55,28 +55,29 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 	for node, report := range reports {
 		meter.add(node, &report)
 	}
-	doc := newConvergenceDoc(meter, s.opts.Cluster.Map(), missing, pairsListed{none: !pairs, staleOnly: stale})
+	doc := newConvergenceDoc(meter, s.opts.Cluster.Map(), missing, pairFilter{none: !pairs, staleOnly: stale})
 	doc.Node = s.opts.Name
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// newConvergenceDoc puts names to what a meter has found.
-func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, listed pairsListed) *client.Convergence {
+// newConvergenceDoc builds the response from the merged reports in m, replacing node IDs with
+// names.
+func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, listed pairFilter) *client.Convergence {
 	doc := &client.Convergence{
-		Partitions: len(m.first) - 1, PairsTotal: len(m.pairs), Unreachable: nodeNames(members, m.silent(members, missing)),
-		Bootstrapping: m.filling, Hints: m.hints, Tombstones: m.tombstones, PurgeBlockers: []client.PurgeBlocker{},
+		Partitions: len(m.first) - 1, PairsTotal: len(m.pairs), Unreachable: nodeNames(members, m.unresponsive(members, missing)),
+		Bootstrapping: m.bootstrapping, Hints: m.hints, Tombstones: m.tombstones, PurgeBlockers: []client.PurgeBlocker{},
 	}
 	var oldest time.Duration
 	doc.Stale, doc.Unproven, oldest = m.count()
 	if doc.Unproven == 0 {
 		doc.OldestProofSeconds = seconds(oldest)
 	}
-	if len(m.answered) > 0 && !m.neverScrubbed {
+	if len(m.responded) > 0 && !m.neverScrubbed {
 		doc.VerifiedSecondsAgo = seconds(m.scrubAge)
 	}
 	doc.Converged = doc.Stale == 0 && len(doc.Unreachable) == 0 && doc.Hints == 0 && doc.Bootstrapping == 0
-	for _, b := range m.reasons() {
-		doc.PurgeBlockers = append(doc.PurgeBlockers, client.PurgeBlocker{Node: nodeName(members, b.Node), Reason: named(members, plainText(errors.New(b.Reason)))})
+	for _, b := range m.purgeBlockers() {
+		doc.PurgeBlockers = append(doc.PurgeBlockers, client.PurgeBlocker{Node: nodeName(members, b.Node), Reason: replaceNodeIDs(members, errorText(errors.New(b.Reason)))})
 	}
 	slices.Sort(doc.Unreachable)
 	if !listed.none {
@@ -85,16 +86,16 @@ func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, liste
 	return doc
 }
 
-// list names the pairs, in the order of partition and names.
+// list returns the pairs with member names, sorted by partition and then by name.
 func (m *meter) list(members state.Map, staleOnly bool) []client.ConvergencePair {
 	list := []client.ConvergencePair{}
 	for p := range len(m.first) - 1 {
 		from := len(list)
 		for _, pair := range m.pairs[m.first[p]:m.first[p+1]] {
-			if staleOnly && pair.holds() {
+			if staleOnly && pair.hasValidProof() {
 				continue
 			}
-			d := client.ConvergencePair{Partition: p, A: nodeName(members, pair.a), B: nodeName(members, pair.b), Holds: pair.holds()}
+			d := client.ConvergencePair{Partition: p, A: nodeName(members, pair.a), B: nodeName(members, pair.b), Holds: pair.hasValidProof()}
 			if d.A > d.B {
 				d.A, d.B = d.B, d.A
 			}
@@ -108,68 +109,73 @@ func (m *meter) list(members state.Map, staleOnly bool) []client.ConvergencePair
 	return list
 }
 
-// seconds are whole milliseconds in JSON.
+// seconds converts d to fractional seconds, truncated to milliseconds.
 func seconds(d time.Duration) *float64 {
 	s := float64(d.Milliseconds()) / 1000
 	return &s
 }
 
-// boolParameter is the value of a parameter that is true or false.
-func boolParameter(query map[string][]string, name string, missing bool) (bool, *problem) {
+// boolParameter parses a boolean query parameter. It returns defaultValue if the parameter is
+// absent.
+func boolParameter(query map[string][]string, name string, defaultValue bool) (bool, *problem) {
 	if len(query[name]) == 0 {
-		return missing, nil
+		return defaultValue, nil
 	}
 	switch value := query[name][0]; value {
 	case "true", "false":
 		return value == "true", nil
 	default:
-		return false, badParameter(name, fmt.Sprintf("%s=%q: allowed are true and false.", name, clip(value)))
+		return false, badParameter(name, fmt.Sprintf("Invalid %s=%q: must be true or false.", name, truncate(value)))
 	}
 }
 
-// meter merges what the members report into one statement about every pair of
-// owners. A pair is reported by both of its owners: the younger proof of the
-// two counts, and it holds only where both say so, because each may know of
-// something that has happened since and the other does not.
+// meter merges the members' anti-entropy reports into one result for each pair of owners. A proof
+// is a comparison that found the two replicas equal. Both owners report on a pair, and the more
+// recent of their proofs is used. The proof is valid only if both owners confirm it, because either
+// may have seen a later change that the other has not.
 //
-// Merging is commutative and associative: the order of the reports, and of the
-// pairs within one, does not matter.
+// Merging is commutative and associative, so the order of the reports and of the pairs in a report
+// does not matter.
 type meter struct {
-	// pairs are those of the settled owners of every partition, in the order
-	// of partition, a, b; those of partition p begin at first[p].
+	// pairs holds every pair of in-sync owners, sorted by partition, a and b. The pairs of
+	// partition p start at index first[p].
 	pairs []meterPair
 	first []int
-	// answered are the members that have reported.
-	answered map[ring.NodeID]bool
-	blockers []purge.Blocker
-	// tombstones, hints and filling are sums over the members.
+	// responded is the set of members that have sent a report.
+	responded map[ring.NodeID]bool
+	blockers  []purge.Blocker
+	// tombstones, hints and bootstrapping are totals over all members.
 	tombstones, hints int64
-	filling           int
-	// scrubAge is the oldest among the members, and neverScrubbed is true if one of them has none.
+	bootstrapping     int
+	// scrubAge is the age of the oldest scrub among the members. neverScrubbed is true if any
+	// member has never completed a scrub.
 	scrubAge      time.Duration
 	neverScrubbed bool
 }
 
-// meterPair is what is known of two owners of a partition, a before b.
+// meterPair is the merged state of two owners of a partition. a sorts before b.
 type meterPair struct {
 	partition int
 	a, b      ring.NodeID
-	// vouched: a, b have reported the pair; void: one of them did not vouch
-	// for a proof.
-	vouched [2]bool
-	void    bool
-	// proven: one of them has found the two equal; age is the time since.
+	// reported records whether a and b, respectively, have reported on the pair. invalidated is
+	// true if either of them reported that it has no valid proof.
+	reported    [2]bool
+	invalidated bool
+	// proven is true if either owner has ever found the replicas equal. age is the time since the
+	// most recent such comparison.
 	proven bool
 	age    time.Duration
 }
 
-// holds: both owners vouch for a proof.
-func (p *meterPair) holds() bool { return p.proven && !p.void && p.vouched[0] && p.vouched[1] }
+// hasValidProof reports whether both owners confirm that the replicas are equal.
+func (p *meterPair) hasValidProof() bool {
+	return p.proven && !p.invalidated && p.reported[0] && p.reported[1]
+}
 
-// newMeter knows every pair, and nothing of any.
+// newMeter returns a meter that contains every pair of owners in view, with no reports yet.
 func newMeter(view *ring.View) *meter {
 	partitions := view.Ring().Config().Partitions
-	m := &meter{first: make([]int, partitions+1), answered: make(map[ring.NodeID]bool)}
+	m := &meter{first: make([]int, partitions+1), responded: make(map[ring.NodeID]bool)}
 	for p := range partitions {
 		owners := slices.SortedFunc(slices.Values(view.Placement(p).Owners), ring.NodeID.Compare)
 		for i, a := range owners {
@@ -182,25 +188,26 @@ func newMeter(view *ring.View) *meter {
 	return m
 }
 
-// add merges one member's report. Pairs that are none by this node's view are
-// passed over: those of its own view, which nobody then vouches for, tell.
+// add merges one member's report. It ignores pairs that do not exist in this node's view. A
+// disagreement about the ring is still detected, because the pairs that do exist in this view
+// remain unconfirmed.
 func (m *meter) add(node ring.NodeID, r *antientropy.Report) {
-	m.answered[node] = true
+	m.responded[node] = true
 	for i := range r.Pairs {
-		said := &r.Pairs[i]
-		if p, side := m.find(int(said.Partition), node, said.Peer); p != nil {
-			p.hear(side, said)
+		reported := &r.Pairs[i]
+		if p, side := m.find(int(reported.Partition), node, reported.Peer); p != nil {
+			p.merge(side, reported)
 		}
 	}
 	m.blockers = append(m.blockers, r.Blockers...)
 	m.tombstones += r.Tombstones
 	m.hints += r.Hints
-	m.filling += r.Filling
+	m.bootstrapping += r.Filling
 	m.scrubAge, m.neverScrubbed = max(m.scrubAge, r.ScrubAge), m.neverScrubbed || r.ScrubAge == 0
 }
 
-// find answers the pair of node and peer, and which of the two node is; nil
-// where there is no such pair.
+// find returns the pair of node and peer in a partition, or nil if there is no such pair. side is 0
+// if node is the pair's a, and 1 if it is b.
 func (m *meter) find(partition int, node, peer ring.NodeID) (p *meterPair, side int) {
 	a, b := node, peer
 	if node.Compare(peer) > 0 {
@@ -217,37 +224,36 @@ func (m *meter) find(partition int, node, peer ring.NodeID) (p *meterPair, side 
 	return nil, 0
 }
 
-// hear takes what one owner says.
-func (p *meterPair) hear(side int, said *antientropy.Pair) {
-	p.vouched[side] = true
-	p.void = p.void || !said.Proven || !said.Holds
-	if age := max(0, said.Age); said.Proven && (!p.proven || age < p.age) {
+// merge adds one owner's report to p.
+func (p *meterPair) merge(side int, report *antientropy.Pair) {
+	p.reported[side] = true
+	p.invalidated = p.invalidated || !report.Proven || !report.Holds
+	if age := max(0, report.Age); report.Proven && (!p.proven || age < p.age) {
 		p.proven, p.age = true, age
 	}
 }
 
-// silent are the members that have not reported, in the order of their IDs:
-// those that could not be asked and, whatever the asker says, all of the map
-// but those that have left for good.
-func (m *meter) silent(members state.Map, missing []ring.NodeID) []ring.NodeID {
+// unresponsive returns the members that have not sent a report, sorted by ID. It considers both the
+// nodes in missing and all members of the map, and excludes removed members.
+func (m *meter) unresponsive(members state.Map, missing []ring.NodeID) []ring.NodeID {
 	silent := slices.Clone(missing)
 	for _, mem := range members.Members {
 		silent = append(silent, mem.ID)
 	}
 	silent = slices.DeleteFunc(silent, func(id ring.NodeID) bool {
 		mem, _ := members.Member(id)
-		return m.answered[id] || mem.State == state.Removed
+		return m.responded[id] || mem.State == state.Removed
 	})
 	slices.SortFunc(silent, ring.NodeID.Compare)
 	return slices.Compact(silent)
 }
 
-// count answers how many pairs do not hold, how many of these were never
-// proven, and the age of the oldest proof.
+// count returns the number of pairs without a valid proof, the number of those that have never been
+// proven equal, and the age of the oldest proof.
 func (m *meter) count() (stale, unproven int, oldest time.Duration) {
 	for i := range m.pairs {
 		p := &m.pairs[i]
-		if !p.holds() {
+		if !p.hasValidProof() {
 			stale++
 		}
 		if !p.proven {
@@ -258,9 +264,10 @@ func (m *meter) count() (stale, unproven int, oldest time.Duration) {
 	return stale, unproven, oldest
 }
 
-// reasons are the blockers, sorted, each with one reason: every member names
-// those that it met with the keys that it leads the purge of.
-func (m *meter) reasons() []purge.Blocker {
+// purgeBlockers returns the nodes that block tombstone purging, sorted, with one reason per node.
+// Several members may report the same node, because each member reports the blockers for the keys
+// whose purge it leads.
+func (m *meter) purgeBlockers() []purge.Blocker {
 	sorted := slices.SortedFunc(slices.Values(m.blockers), func(a, b purge.Blocker) int {
 		return cmp.Or(a.Node.Compare(b.Node), cmp.Compare(a.Reason, b.Reason))
 	})
@@ -268,7 +275,7 @@ func (m *meter) reasons() []purge.Blocker {
 }
 
 func (s *Server) getRepair(w http.ResponseWriter, r *http.Request) *problem {
-	done, p := s.askRepair()
+	done, p := s.beginRepairRequest()
 	if p != nil {
 		return p
 	}
@@ -277,19 +284,19 @@ func (s *Server) getRepair(w http.ResponseWriter, r *http.Request) *problem {
 	defer cancel()
 	statuses := s.opts.Convergence.RepairStatuses(ctx)
 	m := s.opts.Cluster.Map()
-	s.writeRepair(w, http.StatusOK, repairStatus(statuses, m, wantedMembers(m)))
+	s.writeRepair(w, http.StatusOK, repairStatus(statuses, m, currentMembers(m)))
 	return nil
 }
 
-// startRepair has this node, and all members unless the query says otherwise,
-// compare the pairs that it means.
+// startRepair starts comparing the replica pairs selected by the query. The repair runs on all
+// members, or only on this node if local=true.
 func (s *Server) startRepair(w http.ResponseWriter, r *http.Request) *problem {
 	query := r.URL.Query()
 	local, p := boolParameter(query, "local", false)
 	if p != nil {
 		return p
 	}
-	done, p := s.askRepair()
+	done, p := s.beginRepairRequest()
 	if p != nil {
 		return p
 	}
@@ -306,8 +313,8 @@ func (s *Server) startRepair(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
-	s.acted(r, "started a repair")
-	wanted := wantedMembers(m)
+	s.recordAction(r, "started a repair")
+	wanted := currentMembers(m)
 	if local {
 		wanted = []ring.NodeID{s.opts.Self}
 	}
@@ -315,31 +322,32 @@ func (s *Server) startRepair(w http.ResponseWriter, r *http.Request) *problem {
 	return nil
 }
 
-// askRepair takes a place to ask the members about repairs.
-func (s *Server) askRepair() (done func(), p *problem) {
+// beginRepairRequest checks that repairs are available and acquires a fan-out slot. The caller must
+// call done to release the slot.
+func (s *Server) beginRepairRequest() (done func(), p *problem) {
 	if s.opts.Cluster.View() == nil {
 		return nil, s.notReady(opAdmin)
 	}
 	if s.opts.Convergence == nil {
-		return nil, notOffered()
+		return nil, notEnabled()
 	}
-	return s.diagnose()
+	return s.acquireFanOut()
 }
 
-// repairRequest is what the query means; without parameters every pair.
+// repairRequest parses the query of a repair. An empty query selects all pairs.
 func repairRequest(m state.Map, query map[string][]string) (antientropy.RepairRequest, *problem) {
 	var req antientropy.RepairRequest
 	if values := query["partition"]; len(values) > 0 {
 		n, err := strconv.ParseUint(values[0], 10, 32)
 		partition := uint32(n)
 		if err != nil || partition >= m.Settings.Partitions {
-			return req, badParameter("partition", fmt.Sprintf("partition=%q: a whole number from 0 to %d.", clip(values[0]), m.Settings.Partitions-1))
+			return req, badParameter("partition", fmt.Sprintf("Invalid partition=%q: must be an integer from 0 to %d.", truncate(values[0]), m.Settings.Partitions-1))
 		}
 		req.Partition = &partition
 	}
 	if values := query["bucket"]; len(values) > 0 {
 		if !validBucket(values[0]) {
-			return req, badParameter("bucket", fmt.Sprintf("bucket=%q: 1 to %d of the characters A-Z a-z 0-9 . _ -", clip(values[0]), client.MaxBucketBytes))
+			return req, badParameter("bucket", fmt.Sprintf("Invalid bucket=%q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", truncate(values[0]), client.MaxBucketBytes))
 		}
 		req.Bucket = values[0]
 	}
@@ -348,15 +356,15 @@ func repairRequest(m state.Map, query map[string][]string) (antientropy.RepairRe
 			return mem.State != state.Removed && (mem.Name == values[0] || mem.ID.String() == values[0])
 		})
 		if i < 0 {
-			return req, &problem{kind: &kindNoNode, detail: fmt.Sprintf("There is no member %q.", clip(values[0]))}
+			return req, &problem{kind: &kindNoNode, detail: fmt.Sprintf("The cluster has no member %q.", truncate(values[0]))}
 		}
 		req.Node = m.Members[i].ID
 	}
 	return req, nil
 }
 
-// wantedMembers are those that a question to all is for.
-func wantedMembers(m state.Map) []ring.NodeID {
+// currentMembers returns the IDs of all members that have not been removed.
+func currentMembers(m state.Map) []ring.NodeID {
 	var wanted []ring.NodeID
 	for _, mem := range m.Members {
 		if mem.State != state.Removed {
@@ -366,7 +374,8 @@ func wantedMembers(m state.Map) []ring.NodeID {
 	return wanted
 }
 
-// repairStatus lists the wanted members by name.
+// repairStatus combines the statuses of the wanted members, sorted by name. Members without a
+// status are listed as unreachable.
 func repairStatus(statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map, wanted []ring.NodeID) *client.RepairStatus {
 	doc := &client.RepairStatus{Members: []client.MemberRepair{}, Unreachable: []string{}}
 	for _, id := range wanted {

@@ -123,27 +123,27 @@ func TestConvergenceOrder(t *testing.T) {
 	}
 }
 
-// TestConvergenceRefused: by a parameter, before joining, without the part of
+// TestConvergenceErrors: by a parameter, before joining, without the part of
 // the node that knows, and when too many ask.
-func TestConvergenceRefused(t *testing.T) {
+func TestConvergenceErrors(t *testing.T) {
 	f := serve(t)
-	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "is not enabled")
 	c := &fakeConvergence{t: t}
 	f = serve(t, func(o *Options) { o.Convergence = c })
 	for query, want := range map[string]struct{ parameter, says string }{
 		"pairs=yes":              {"pairs", `"yes"`},
-		"pairs=":                 {"pairs", "true and false"},
+		"pairs=":                 {"pairs", "true or false"},
 		"stale=1":                {"stale", `"1"`},
-		"node=n1":                {"node", "takes pairs, stale"},
-		"stale=true&stale=false": {"stale", "twice"},
+		"node=n1":                {"node", "accepts pairs, stale"},
+		"stale=true&stale=false": {"stale", "more than once"},
 	} {
 		if doc := f.do("GET", "/v1/convergence?"+query, "").wantProblem(400, "bad-parameter", want.says); doc["parameter"] != want.parameter {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
 		}
 	}
 	f.do("POST", "/v1/convergence", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
-	for range maxDiagnoses {
-		f.server.diagnoses <- struct{}{}
+	for range maxFanOuts {
+		f.server.fanOuts <- struct{}{}
 	}
 	for method, path := range map[string]string{"GET": "/v1/convergence", "HEAD": "/v1/convergence", "POST": "/v1/repair"} {
 		a := f.do(method, path, "").want(503).wantHeader("Retry-After", "1")
@@ -152,10 +152,10 @@ func TestConvergenceRefused(t *testing.T) {
 		}
 	}
 	f.do("GET", "/v1/repair", "").wantProblem(503, "overloaded", "limit of 64 ")
-	for range maxDiagnoses {
-		<-f.server.diagnoses
+	for range maxFanOuts {
+		<-f.server.fanOuts
 	}
-	for range maxDiagnoses + 1 { // each gives its place back
+	for range maxFanOuts + 1 { // each gives its place back
 		f.do("GET", "/v1/convergence", "").want(200)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
@@ -257,7 +257,7 @@ func TestMeter(t *testing.T) {
 		for n, report := range r {
 			m.add(nodeID(n), report)
 		}
-		got := newConvergenceDoc(m, members, tc.missing, pairsListed{})
+		got := newConvergenceDoc(m, members, tc.missing, pairFilter{})
 		if text := pairText(got.Pairs); !slices.Equal(text, tc.pairs) {
 			t.Errorf("%s: pairs %q, want %q", name, text, tc.pairs)
 		}
@@ -285,7 +285,7 @@ func TestMeter(t *testing.T) {
 }
 
 // A member that has left for good is not asked for.
-func TestMeterWithoutTheRemoved(t *testing.T) {
+func TestMeterIgnoresRemovedMembers(t *testing.T) {
 	members := testMap()
 	gone, _ := members.Member(nodeID(5))
 	gone.State = state.Removed
@@ -294,14 +294,14 @@ func TestMeterWithoutTheRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc := newConvergenceDoc(newMeter(view), members, []ring.NodeID{nodeID(5)}, pairsListed{})
+	doc := newConvergenceDoc(newMeter(view), members, []ring.NodeID{nodeID(5)}, pairFilter{})
 	if want := []string{"n1", "n2", "n3", "n4"}; !slices.Equal(doc.Unreachable, want) {
 		t.Errorf("unreachable are %v, want %v", doc.Unreachable, want)
 	}
 }
 
-// TestMeterOfOne: a node alone has no pairs, and nothing to differ from.
-func TestMeterOfOne(t *testing.T) {
+// TestMeterWithSingleNode: a node alone has no pairs, and nothing to differ from.
+func TestMeterWithSingleNode(t *testing.T) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 4, Replicas: 3, HashVersion: state.HashVersion}}
 	mem, _ := testMap().Member(nodeID(1))
 	mem.InSync = state.FullBits(4)
@@ -312,7 +312,7 @@ func TestMeterOfOne(t *testing.T) {
 	}
 	meter := newMeter(view)
 	meter.add(nodeID(1), &antientropy.Report{})
-	doc := newConvergenceDoc(meter, m, nil, pairsListed{})
+	doc := newConvergenceDoc(meter, m, nil, pairFilter{})
 	if !doc.Converged || doc.OldestProofSeconds == nil || *doc.OldestProofSeconds != 0 || doc.Pairs == nil || len(doc.Pairs) != 0 || doc.Partitions != 4 {
 		t.Errorf("%+v", doc)
 	}
@@ -387,7 +387,7 @@ func TestMeterOrder(t *testing.T) {
 			for _, id := range nodes {
 				m.add(id, reports[id])
 			}
-			doc := newConvergenceDoc(m, members, nil, pairsListed{})
+			doc := newConvergenceDoc(m, members, nil, pairFilter{})
 			if first == nil {
 				first = doc
 			} else if !reflect.DeepEqual(first, doc) {
@@ -447,7 +447,7 @@ func TestRepairStatus(t *testing.T) {
 	if !reflect.DeepEqual(doc, want) {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
-	f.do("GET", "/v1/repair?node=n1", "").wantProblem(400, "bad-parameter", "takes none")
+	f.do("GET", "/v1/repair?node=n1", "").wantProblem(400, "bad-parameter", "accepts no parameters")
 }
 
 func TestRepairStart(t *testing.T) {
@@ -487,26 +487,26 @@ func TestRepairStart(t *testing.T) {
 	}
 }
 
-func TestRepairRefused(t *testing.T) {
+func TestRepairErrors(t *testing.T) {
 	f := serve(t)
-	f.do("GET", "/v1/repair", "").wantProblem(503, "not-ready", "does not offer")
-	f.do("POST", "/v1/repair", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", "/v1/repair", "").wantProblem(503, "not-ready", "is not enabled")
+	f.do("POST", "/v1/repair", "").wantProblem(503, "not-ready", "is not enabled")
 	c := &fakeConvergence{t: t}
 	f = serve(t, func(o *Options) { o.Convergence = c })
 	gone, _ := f.cluster.Map().Member(nodeID(5))
 	gone.State = state.Removed
 	f.cluster.set(t, f.cluster.Map().With(gone))
 	for query, want := range map[string]struct{ parameter, says string }{
-		"partition=16":            {"partition", `"16": a whole number from 0 to 15`},
+		"partition=16":            {"partition", `"16": must be an integer from 0 to 15`},
 		"partition=-1":            {"partition", "0 to 15"},
 		"partition=":              {"partition", "0 to 15"},
 		"partition=1.0":           {"partition", "0 to 15"},
 		"partition=4294967296":    {"partition", "0 to 15"},
 		"bucket=":                 {"bucket", "A-Z a-z"},
 		"bucket=a%2Fb":            {"bucket", `"a/b"`},
-		"local=yes":               {"local", "true and false"},
-		"target=n1":               {"target", "takes partition, bucket, node, local"},
-		"partition=1&partition=1": {"partition", "twice"},
+		"local=yes":               {"local", "true or false"},
+		"target=n1":               {"target", "accepts partition, bucket, node, local"},
+		"partition=1&partition=1": {"partition", "more than once"},
 	} {
 		if doc := f.do("POST", "/v1/repair?"+query, "").wantProblem(400, "bad-parameter", want.says); doc["parameter"] != want.parameter {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
@@ -525,10 +525,10 @@ func TestRepairRefused(t *testing.T) {
 		slug   string
 		says   string
 	}{
-		{antientropy.ErrNotRunning, 503, "not-ready", "Nothing happened"},
+		{antientropy.ErrNotRunning, 503, "not-ready", "Try another node"},
 		{fmt.Errorf("node: %w", antientropy.ErrRepairRunning), 409, "repair-running", "Wait for it"},
-		{fmt.Errorf("%w: 15 of 8", antientropy.ErrNoPartition), 400, "invalid-request", "It said: no such partition: 15 of 8."},
-		{context.DeadlineExceeded, 504, "deadline-exceeded", "deadline"},
+		{fmt.Errorf("%w: 15 of 8", antientropy.ErrNoPartition), 400, "invalid-request", "Cause: no such partition: 15 of 8."},
+		{context.DeadlineExceeded, 504, "deadline-exceeded", "timed out"},
 		{errors.New("secret"), 500, "internal", "log"},
 	} {
 		c.err = tc.err

@@ -1,68 +1,61 @@
-// Package httpapi is the public HTTP API of a node: it turns requests into calls
-// of a [KV], results into answers and errors into problem documents (RFC
-// 9457). The embedded OpenAPI document (/openapi.yaml) describes every route,
-// parameter, header and status; the tests hold every request and answer of
-// theirs against it.
+// Package httpapi implements a node's public HTTP API. It translates requests into calls to a [KV],
+// and errors into problem documents (RFC 9457). The embedded OpenAPI document, served at
+// /openapi.yaml, describes every route, parameter, header and status. The tests validate all of
+// their requests and responses against it.
 //
 // # Guarantees
 //
-//   - An answer to every request: what the caller did wrong is a 400 that
-//     names the parameter or header and what is allowed, never ignored; what
-//     the cluster could not do says whether anything may have been applied.
-//     A 500 is a defect of this node and is logged, without its text being
-//     told to the caller.
-//   - Requests over MaxInflight, values for which MaxInflightBytes has no
-//     room, requests before the node has joined and values known to be too
-//     large are refused before their body is read, and the body is not waited
-//     for. What is refused for now bears a Retry-After. What still comes of the
-//     body is taken in after the answer, within bounds, so that no reset
-//     destroys it.
-//   - With Options.Admission, a large request first waits for its turn, also before
-//     its body is read. The wait counts towards its timeout.
-//   - Fairness between clients by construction: of each connection one
-//     request at a time is looked at (HTTP/1.1, no pipelining), so that a
-//     client's share is that of its connections. Addresses are not told
-//     apart: behind a proxy, and on loopback, all clients have the same.
+//   - Every request receives a response. Invalid input is never ignored: it results in a 400 that
+//     names the parameter or header and its valid values. If the cluster fails to complete a write,
+//     the response states whether the write may have been applied. A 500 indicates a fault in this
+//     node. Its cause is logged but not sent to the client.
+//   - A request is rejected before its body is read if it exceeds MaxInflight or MaxInflightBytes,
+//     if the node has not joined a cluster, or if its value is known to be too large. Temporary
+//     rejections include Retry-After. A limited amount of the remaining body is drained after the
+//     response, so that a connection reset does not discard the response.
+//   - If Options.Admission is set, a large request waits in a queue before its body is read. The
+//     wait counts towards its timeout.
+//   - Clients are served fairly. With HTTP/1.1, the server handles one request per connection at a
+//     time, so a client's share is proportional to its number of connections. Client addresses are
+//     not used, because all clients have the same address behind a proxy or on loopback.
 //
 // # Requirements
 //
-//   - [Lists] that end with their context.
-//   - A [KV] that respects the deadline of its context and keeps neither the
-//     key nor the value's slice changed: this package never touches a value
-//     again after the KV has it, because a store may keep the slice.
-//   - [Diagnostics], [Hints], [Convergence] and [Topology] that answer within
-//     the deadline of their context, or at once where they get none; a [Pace]
-//     that does so always.
-//   - A [Cluster] whose Map and View are cheap: they are read once a request.
+//   - [Lists] must return when the context is done.
+//   - [KV] must respect the context's deadline and must not modify the key or the value. This
+//     package never accesses a value after passing it to the KV, because the store may retain the
+//     slice.
+//   - [Diagnostics], [Hints], [Convergence] and [Topology] must return by the context's deadline.
+//     Methods without a context, including all methods of [Pace], must not block.
+//   - The Map and View methods of [Cluster] must be cheap, because they are called for every
+//     request.
 //
 // # Invariants
 //
-//  1. A key is the escaped path after /keys/, percent-decoded exactly once;
-//     it is never cleaned, so "..", "//" and %2F are part of the key.
-//  2. Every answer that knows what the caller has now seen of a key bears the
-//     sealed context: 200, 204, 300, 304, 404 and 406.
-//  3. A write, and a change of the members, runs under its own deadline and
-//     never under the cancellation of the request: a caller who goes away does
-//     not leave a write half replicated. Reads end with their caller.
-//  4. An ETag is equal only if the vector and the versions shown are, or those
-//     that what is shown was merged of: an expired sibling changes it although
-//     the vector stays. A put has none where it is merged with others.
-//  5. No key request outlives its deadline by 100 ms, whatever the KV does: the
-//     handler answers without it. The request keeps its place in MaxInflight, and its
-//     bytes, until the KV comes back.
-//  6. A request has one answer, by its handler.
-//  7. The values of the requests being served, large answers included, take
-//     at most MaxInflightBytes, and one answer more.
-//  8. Label values of metrics come from fixed sets, never from a request.
-//  9. A change of the members is asked for once, after it was planned and only
-//     if that succeeded; what has been made is answered and not asked for again,
-//     and a page of another origin cannot ask for any.
-//  10. The KV knows buckets by the names that their objects are stored under,
-//     callers by those that they gave them. The cluster map tells one from the
-//     other when a request is admitted, and once more where the KV says that the
-//     bucket is gone; a context is sealed with the stored name, so none of a
-//     bucket that was dropped covers anything in its next incarnation.
+//  1. A key is the escaped path after /keys/, percent-decoded exactly once. The path is never
+//     cleaned, so "..", "//" and %2F are part of the key.
+//  2. Every response that reflects the state of a key (200, 204, 300, 304, 404 and 406) includes a
+//     context token.
+//  3. Writes and membership changes run under their own deadline and are not canceled with the
+//     request, so a client that disconnects does not leave a write partially replicated. Reads are
+//     canceled with the request.
+//  4. Two ETags are equal only if both the version vectors and the returned versions (or the
+//     versions that they were merged from) are equal. When a sibling expires, the ETag changes even
+//     though the vector does not. A put has no ETag if its value is merged with others.
+//  5. A key request receives a response within 100 ms of its deadline, even if the KV has not
+//     returned. The request keeps its MaxInflight slot and its reserved bytes until the KV returns.
+//  6. Each request has exactly one response, which is written by its handler.
+//  7. The values of in-flight requests, including large responses, use at most MaxInflightBytes
+//     plus the size of one response.
+//  8. Metric label values come from fixed sets, never from a request.
+//  9. A membership change is submitted once, and only after it has been planned successfully. A
+//     change that has already been made is reported as successful and is not submitted again.
+//     Cross-origin requests cannot change the membership.
+//  10. The KV identifies buckets by their stored names, and clients by their declared names. The
+//     name is translated using the cluster map when a request is admitted, and again if the KV
+//     reports that the bucket was dropped. A context token is bound to the stored name, so a token
+//     from a dropped bucket supersedes nothing in the next incarnation.
 //
-// The interface follows section 4.1 of the Dynamo paper (DeCandia et al.,
-// 2007): get returns all siblings and a context, put takes the context back.
+// The interface follows section 4.1 of the Dynamo paper (DeCandia et al., 2007): get returns all
+// siblings and a context, and put takes that context.
 package httpapi

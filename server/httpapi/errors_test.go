@@ -154,8 +154,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestPlainText: error texts are cut to something that can be shown.
-func TestPlainText(t *testing.T) {
+// TestErrorText: error texts are cut to something that can be shown.
+func TestErrorText(t *testing.T) {
 	for _, tt := range [][2]string{
 		{"coordinator: peer unreachable: dial", "peer unreachable: dial"},
 		{"rpc: coordinator: outcome unknown: a: b", "outcome unknown: a: b"},
@@ -164,7 +164,7 @@ func TestPlainText(t *testing.T) {
 		{strings.Repeat("é", 200), strings.Repeat("é", 100) + "…"},
 		{"x" + strings.Repeat("é", 200), "x" + strings.Repeat("é", 99) + "…"},
 	} {
-		if got := plainText(errors.New(tt[0])); got != tt[1] {
+		if got := errorText(errors.New(tt[0])); got != tt[1] {
 			t.Errorf("%q: %q, want %q", tt[0], got, tt[1])
 		}
 	}

@@ -21,33 +21,34 @@ import (
 )
 
 const (
-	// maxDiagnoses bounds the requests that ask other members, each of which
-	// is many.
-	maxDiagnoses = 64
+	// maxFanOuts limits the number of concurrent admin requests that contact other members. Each of
+	// them causes many RPCs.
+	maxFanOuts = 64
 	// statusTimeout bounds the wait for the members' statuses.
 	statusTimeout = time.Second
 )
 
-// diagnose takes a place among those who ask other members; done gives it back.
-func (s *Server) diagnose() (done func(), p *problem) {
+// acquireFanOut acquires one of the maxFanOuts slots. On success, the caller must call done to
+// release it.
+func (s *Server) acquireFanOut() (done func(), p *problem) {
 	select {
-	case s.diagnoses <- struct{}{}:
-		return func() { <-s.diagnoses }, nil
+	case s.fanOuts <- struct{}{}:
+		return func() { <-s.fanOuts }, nil
 	default:
-		s.metrics.refuse(refusedRequests)
-		return nil, refusal(&kindOverloaded, opAdmin, fmt.Sprintf("This node's limit of %d questions to the other members at once is reached.", maxDiagnoses))
+		s.metrics.countRejection(limitRequests)
+		return nil, rejection(&kindOverloaded, opAdmin, fmt.Sprintf("This node has reached its limit of %d concurrent requests that query other members.", maxFanOuts))
 	}
 }
 
-// notOffered answers for what the node was made without.
-func notOffered() *problem {
-	return refusal(&kindNotReady, opAdmin, "This node does not offer that.")
+// notEnabled returns the problem for a feature that the server was created without.
+func notEnabled() *problem {
+	return rejection(&kindNotReady, opAdmin, "This feature is not enabled on this node.")
 }
 
-// keyName names a key in a document.
+// keyName returns the JSON representation of a bucket and key.
 func keyName(bucket, key string) client.KeyName {
 	d := client.KeyName{Bucket: bucket}
-	encoding, text := textOf([]byte(key))
+	encoding, text := encodeText([]byte(key))
 	d.Key = text
 	if encoding != "utf-8" {
 		d.KeyEncoding = encoding
@@ -60,16 +61,16 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	if p != nil {
 		return p
 	}
-	if err := s.opts.Guard.Check(&visitOf(r).Caller, client.RightList, bucket, key); err != nil {
-		return refused(err)
+	if err := s.opts.Guard.Check(&adminRequestOf(r).Caller, client.RightList, bucket, key); err != nil {
+		return authProblem(err)
 	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
 	if s.opts.Diagnostics == nil {
-		return notOffered()
+		return notEnabled()
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -84,12 +85,12 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	}
 	doc := client.Explanation{
 		KeyName: keyName(bucket, key), Node: s.opts.Name, Partition: e.Partition, Agree: e.Agree,
-		Verdict: verdict(&e, record.Properties.Mode, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
+		Verdict: summarize(&e, record.Properties.Mode, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
 	}
 	for i := range e.Replicas {
 		doc.Replicas[i] = explainNode(&e.Replicas[i], m)
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedReplica {
@@ -98,14 +99,14 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 		Vector: map[string]uint64{}, Siblings: []client.ExplainedSibling{}, HeldFor: []client.HeldFor{},
 	}
 	if r.Err != nil {
-		d.Error = named(m, causeText(r.Err))
+		d.Error = replaceNodeIDs(m, causeText(r.Err))
 		return d
 	}
 	shown := r.Reply.Copy
 	if shown.Hash == 0 && len(r.Reply.Hints) > 0 {
 		shown, d.Hinted = r.Reply.Hints[0].Copy, true
 	}
-	d.Hash = copyHash(shown.Hash)
+	d.Hash = replicaHash(shown.Hash)
 	if b := register.BallotsOf(shown.Vector); b.Promised != 0 {
 		d.Promised, d.Accepted = b.Promised.String(), b.Accepted.String()
 	} else {
@@ -118,7 +119,7 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 	}
 	d.Hints = len(r.Reply.Hints)
 	for _, h := range r.Reply.Hints {
-		d.HeldFor = append(d.HeldFor, client.HeldFor{Node: nodeName(m, h.For), Hash: copyHash(h.Copy.Hash)})
+		d.HeldFor = append(d.HeldFor, client.HeldFor{Node: nodeName(m, h.For), Hash: replicaHash(h.Copy.Hash)})
 	}
 	if r.Role != coordinator.RoleFallback {
 		d.Leaf = &client.Leaf{Number: r.Reply.Leaf, Keys: r.Reply.LeafKeys, Sum: hexHash(r.Reply.LeafSum)}
@@ -134,42 +135,44 @@ func explainValue(s coordinator.SiblingInfo) client.ExplainedSibling {
 	return v
 }
 
-// copyHash is an object's hash; empty for the object that is not there.
-func copyHash(h uint64) string {
+// replicaHash formats an object's hash. It returns "" for 0, which means that the replica does not
+// have the object.
+func replicaHash(h uint64) string {
 	if h == 0 {
 		return ""
 	}
 	return hexHash(h)
 }
 
-// verdict says in a sentence what an explanation comes to, for the person who
-// has to decide whether something is wrong.
-func verdict(e *coordinator.Explanation, mode datatype.Mode, m state.Map) string {
-	v := verdictOf{e: e, mode: mode, m: m}
+// summarize describes an explanation in one sentence, to help an operator decide whether the key's
+// replicas are healthy.
+func summarize(e *coordinator.Explanation, mode datatype.Mode, m state.Map) string {
+	v := summaryBuilder{e: e, mode: mode, m: m}
 	v.compareOwners()
 	v.compareOthers()
-	v.namePromises()
+	v.describeHints()
 	if mode == datatype.Linearizable {
-		v.countBackers()
+		v.describeBallot()
 	}
 	return strings.Join(v.clauses, "; ")
 }
 
-type verdictOf struct {
+type summaryBuilder struct {
 	e       *coordinator.Explanation
 	mode    datatype.Mode
 	m       state.Map
 	clauses []string
-	// newest is what the others are compared with; nil if nobody answered.
+	// newest is the version that other replicas are compared with. It is nil if no owner responded.
 	newest *coordinator.Copy
 }
 
-func (v *verdictOf) say(format string, args ...any) {
+func (v *summaryBuilder) addClause(format string, args ...any) {
 	v.clauses = append(v.clauses, fmt.Sprintf(format, args...))
 }
 
-// compareOwners says how many owners hold the newest version, and what that is.
-func (v *verdictOf) compareOwners() {
+// compareOwners finds the newest version and adds a clause that describes it and counts the owners
+// that have it.
+func (v *summaryBuilder) compareOwners() {
 	owners, answered, same := 0, 0, 0
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
@@ -190,24 +193,25 @@ func (v *verdictOf) compareOwners() {
 	}
 	switch {
 	case answered == 0:
-		v.say("none of %d owners answered", owners)
+		v.addClause("none of %d owners responded", owners)
 	case v.newest.Hash == 0:
-		v.say("%d of %d owners %s no version", same, owners, words.Form(same, "holds", "hold"))
+		v.addClause("%d of %d owners %s no version", same, owners, words.Form(same, "holds", "hold"))
 	case same == answered:
-		v.say("%d of %d owners %s the same version%s", same, owners, words.Form(same, "holds", "hold"), describe(v.newest.Siblings, v.mode))
+		v.addClause("%d of %d owners %s the same version%s", same, owners, words.Form(same, "holds", "hold"), describeVersion(v.newest.Siblings, v.mode))
 	default:
-		v.say("%d of %d owners %s version %s%s", same, owners, words.Form(same, "holds", "hold"), copyHash(v.newest.Hash), describe(v.newest.Siblings, v.mode))
+		v.addClause("%d of %d owners %s version %s%s", same, owners, words.Form(same, "holds", "hold"), replicaHash(v.newest.Hash), describeVersion(v.newest.Siblings, v.mode))
 	}
 }
 
-// describe adds what is unusual about a version. Several stored values are called
-// siblings only in the mode in which a reader gets them all.
-func describe(stored []coordinator.SiblingInfo, mode datatype.Mode) string {
+// describeVersion returns a suffix that describes anything unusual about a version, such as a
+// delete or multiple values. Multiple values are called siblings only in the mode that returns all
+// of them to the client.
+func describeVersion(stored []coordinator.SiblingInfo, mode datatype.Mode) string {
 	if mode == datatype.LWW && len(stored) > 1 {
 		winner := slices.MaxFunc(stored, func(s, t coordinator.SiblingInfo) int {
 			return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
 		})
-		return describe([]coordinator.SiblingInfo{winner}, mode) + ", with " + words.Count(len(stored)-1, "earlier write") + " that lost to the last"
+		return describeVersion([]coordinator.SiblingInfo{winner}, mode) + ", with " + words.Count(len(stored)-1, "earlier write") + " that lost to the last"
 	}
 	live, expired := 0, false
 	for _, s := range stored {
@@ -232,9 +236,9 @@ func describe(stored []coordinator.SiblingInfo, mode datatype.Mode) string {
 	}
 }
 
-// compareOthers says who did not answer and who holds another version. It calls
-// nobody down: other members may reach a node that this one does not.
-func (v *verdictOf) compareOthers() {
+// compareOthers adds a clause for each replica that did not respond or that has a different
+// version. It does not call a node down, because other members may still be able to reach it.
+func (v *summaryBuilder) compareOthers() {
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
 		if r.Role == coordinator.RoleFallback {
@@ -246,22 +250,23 @@ func (v *verdictOf) compareOthers() {
 		}
 		switch c := &r.Reply.Copy; {
 		case errors.Is(r.Err, store.ErrCorrupt):
-			v.say("%s cannot read its copy", name)
+			v.addClause("%s cannot read its replica", name)
 		case r.Err != nil:
-			v.say("%s did not answer", name)
+			v.addClause("%s did not respond", name)
 		case v.newest == nil || c.Hash == v.newest.Hash:
 		case c.Hash == 0:
-			v.say("%s holds no version", name)
+			v.addClause("%s holds no version", name)
 		case v.newest.Vector.Descends(c.Vector):
-			v.say("%s holds an older version", name)
+			v.addClause("%s holds an older version", name)
 		default:
-			v.say("%s holds a version that has seen other writes", name)
+			v.addClause("%s holds a concurrent version", name)
 		}
 	}
 }
 
-// countBackers says whether the latest proposal for a register is known to be chosen.
-func (v *verdictOf) countBackers() {
+// describeBallot adds a clause that states whether a register's latest proposal is known to be
+// chosen.
+func (v *summaryBuilder) describeBallot() {
 	var latest register.Ballot
 	for _, r := range v.e.Replicas {
 		latest = max(latest, register.BallotsOf(r.Reply.Copy.Vector).Accepted)
@@ -278,16 +283,17 @@ func (v *verdictOf) countBackers() {
 	switch {
 	case latest == 0:
 	case 2*others < owners:
-		v.say("ballot %v is chosen", latest)
+		v.addClause("ballot %v is chosen", latest)
 	default:
-		v.say("ballot %v may not be chosen yet: the next request for the key settles that", latest)
+		v.addClause("ballot %v may not be chosen yet: the next request for the key will decide it", latest)
 	}
 }
 
-// namePromises says who holds hints for whom.
-func (v *verdictOf) namePromises() {
+// describeHints adds a clause for each node that has hints waiting, naming the nodes that hold
+// them.
+func (v *summaryBuilder) describeHints() {
 	holders := map[ring.NodeID][]string{}
-	var targets []ring.NodeID // in the order of the ring
+	var targets []ring.NodeID // in ring order
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
 		if r.Err != nil {
@@ -302,6 +308,6 @@ func (v *verdictOf) namePromises() {
 	}
 	for _, id := range targets {
 		names := holders[id]
-		v.say("%s %s a hint for %s", strings.Join(names, ", "), words.Form(len(names), "holds", "hold"), nodeName(v.m, id))
+		v.addClause("%s %s a hint for %s", strings.Join(names, ", "), words.Form(len(names), "holds", "hold"), nodeName(v.m, id))
 	}
 }

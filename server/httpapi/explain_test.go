@@ -123,7 +123,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestSummarize(t *testing.T) {
 	owner, pending, fallback, outgoing := coordinator.RoleOwner, coordinator.RolePending, coordinator.RoleFallback, coordinator.RoleOutgoing
 	deleted, expired, siblings := version2, version2, version2
 	deleted.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true}}
@@ -132,28 +132,28 @@ func TestVerdict(t *testing.T) {
 	nothing := coordinator.Copy{}
 	for want, replicas := range map[string][]coordinator.ExplainedReplica{
 		"3 of 3 owners hold the same version":                                                         {node(1, owner, version2), node(2, owner, version2), node(3, owner, version2), node(4, fallback, nothing)},
-		"1 of 2 owners holds the same version; n2 cannot read its copy":                               {node(1, owner, version2), {Node: nodeID(2), Role: owner, Err: store.ErrCorrupt}},
+		"1 of 2 owners holds the same version; n2 cannot read its replica":                            {node(1, owner, version2), {Node: nodeID(2), Role: owner, Err: store.ErrCorrupt}},
 		"3 of 3 owners hold no version":                                                               {node(1, owner, nothing), node(2, owner, nothing), node(3, owner, nothing)},
 		"1 of 1 owners holds the same version, a delete":                                              {node(1, owner, deleted)},
 		"1 of 1 owners holds the same version, expired":                                               {node(1, owner, expired)},
 		"2 of 2 owners hold the same version, with 2 siblings":                                        {node(1, owner, siblings), node(2, owner, siblings)},
-		"2 of 3 owners hold the same version; n4 did not answer; n5 holds a hint for n4":              {node(1, owner, version2), silent(4, owner), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
-		"2 of 3 owners hold the same version; n4 did not answer; n1, n5 hold a hint for n4":           {node(1, owner, version2, hintFor(4, version1)), silent(4, owner), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
-		"1 of 3 owners holds version 0000000000000022; n1 holds an older version; n3 did not answer":  {node(1, owner, version1), node(2, owner, version2), silent(3, owner)},
+		"2 of 3 owners hold the same version; n4 did not respond; n5 holds a hint for n4":             {node(1, owner, version2), silent(4, owner), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
+		"2 of 3 owners hold the same version; n4 did not respond; n1, n5 hold a hint for n4":          {node(1, owner, version2, hintFor(4, version1)), silent(4, owner), node(3, owner, version2), node(5, fallback, nothing, hintFor(4, version2))},
+		"1 of 3 owners holds version 0000000000000022; n1 holds an older version; n3 did not respond": {node(1, owner, version1), node(2, owner, version2), silent(3, owner)},
 		"2 of 3 owners hold version 0000000000000022; n1 holds no version":                            {node(1, owner, nothing), node(2, owner, version2), node(3, owner, version2)},
-		"1 of 2 owners holds version 0000000000000022; n2 holds a version that has seen other writes": {node(1, owner, version2), node(2, owner, versionB)},
-		"none of 2 owners answered; n1 did not answer; n2 did not answer; n5 holds a hint for n1":     {silent(1, owner), silent(2, owner), node(5, fallback, nothing, hintFor(1, version1))},
-		"1 of 1 owners holds the same version; pending n2 did not answer; outgoing n3 holds an older version": {
+		"1 of 2 owners holds version 0000000000000022; n2 holds a concurrent version":                 {node(1, owner, version2), node(2, owner, versionB)},
+		"none of 2 owners responded; n1 did not respond; n2 did not respond; n5 holds a hint for n1":  {silent(1, owner), silent(2, owner), node(5, fallback, nothing, hintFor(1, version1))},
+		"1 of 1 owners holds the same version; pending n2 did not respond; outgoing n3 holds an older version": {
 			node(1, owner, version2), silent(2, pending), node(3, outgoing, version1), silent(4, fallback)},
 	} {
-		if got := verdict(&coordinator.Explanation{Replicas: replicas}, datatype.Siblings, testMap()); got != want {
+		if got := summarize(&coordinator.Explanation{Replicas: replicas}, datatype.Siblings, testMap()); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
 }
 
 // A bucket that resolves conflicts stores several values too, but has no siblings.
-func TestVerdictByMode(t *testing.T) {
+func TestSummarizeByMode(t *testing.T) {
 	values := []coordinator.SiblingInfo{{ModifiedMS: 1}, {ModifiedMS: 2}, {ModifiedMS: 3}}
 	for _, tt := range []struct {
 		mode   datatype.Mode
@@ -178,13 +178,13 @@ func TestVerdictByMode(t *testing.T) {
 	}
 }
 
-// TestExplainRefused: before joining, without diagnostics, by an error, and
+// TestExplainErrors: before joining, without diagnostics, by an error, and
 // when too many ask.
-func TestExplainRefused(t *testing.T) {
+func TestExplainErrors(t *testing.T) {
 	f := serve(t)
-	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready", "is not enabled")
 	err := error(rpc.ErrNotReady)
-	entered, leave := make(chan struct{}, maxDiagnoses), make(chan struct{})
+	entered, leave := make(chan struct{}, maxFanOuts), make(chan struct{})
 	d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
 		if err == nil {
 			entered <- struct{}{}
@@ -200,15 +200,15 @@ func TestExplainRefused(t *testing.T) {
 	f.do("GET", "/v1/explain/b/k", "").wantProblem(504, "deadline-exceeded")
 	err = nil
 	done := make(chan int)
-	for range maxDiagnoses {
+	for range maxFanOuts {
 		go func() { done <- f.do("GET", "/v1/explain/b/k", "").status }()
 	}
-	for range maxDiagnoses {
+	for range maxFanOuts {
 		<-entered
 	}
 	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "overloaded", "limit of 64 ")
 	close(leave)
-	for range maxDiagnoses {
+	for range maxFanOuts {
 		if status := <-done; status != 200 {
 			t.Errorf("one that was let in was answered %d", status)
 		}
@@ -260,11 +260,11 @@ func TestClusterHealth(t *testing.T) {
 	}
 }
 
-// TestNamed: IDs in the texts of errors give way to names, where there is one.
-func TestNamed(t *testing.T) {
+// TestReplaceNodeIDs: IDs in the texts of errors give way to names, where there is one.
+func TestReplaceNodeIDs(t *testing.T) {
 	m := testMap()
 	text := fmt.Sprintf("%s and %s, x%s", nodeID(3), nodeID(9), nodeID(3))
-	if got, want := named(m, text), fmt.Sprintf("n3 and %s, x%s", nodeID(9), nodeID(3)); got != want {
+	if got, want := replaceNodeIDs(m, text), fmt.Sprintf("n3 and %s, x%s", nodeID(9), nodeID(3)); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	f := serve(t)
@@ -281,5 +281,5 @@ func TestNamed(t *testing.T) {
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
 		return coordinator.GetResult{}, fmt.Errorf("%w: %s", rpc.ErrUnreachable, nodeID(5))
 	}
-	f.do("GET", testKey, "").wantProblem(503, "unreachable", "It said: peer unreachable: n5.")
+	f.do("GET", testKey, "").wantProblem(503, "unreachable", "Cause: peer unreachable: n5.")
 }

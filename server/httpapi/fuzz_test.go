@@ -99,7 +99,7 @@ func FuzzRequest(f *testing.F) {
 		w := httptest.NewRecorder()
 		s.Handler().ServeHTTP(w, req)
 		switch {
-		case w.Code >= 500 && !strings.Contains(w.Body.String(), "does not offer"):
+		case w.Code >= 500 && !strings.Contains(w.Body.String(), "is not enabled"):
 			t.Fatalf("%q: %d %s", raw, w.Code, w.Body)
 		case w.Code >= 400:
 			var doc client.Problem

@@ -18,7 +18,7 @@ import (
 	"starling/store/version"
 )
 
-// The headers of this API, in canonical form.
+// Header names used by the API, in canonical form.
 const (
 	hContext        = "X-Starling-Context"
 	hReplicas       = "X-Starling-Replicas"
@@ -33,28 +33,28 @@ const (
 	hIdempotencyAge = "Idempotency-Age"
 )
 
-// seenNothing is the context of a caller who has seen nothing of a key.
-const seenNothing = "none"
+// emptyContext is the context token that a client sends if it has not seen any version of the key.
+const emptyContext = "none"
 
-// Bounds of what is kept with a value.
+// Limits on the metadata of a write.
 const (
 	maxContentTypeBytes    = client.MaxContentTypeBytes
 	maxMetaFields          = client.MaxMetaFields
 	maxMetaNameBytes       = client.MaxMetaNameBytes
 	maxMetaBytes           = client.MaxMetaBytes
 	maxIdempotencyKeyBytes = 255
-	// maxIdempotencyAge bounds how long ago the first request may have been.
+	// maxIdempotencyAge is the largest accepted value of the Idempotency-Age header.
 	maxIdempotencyAge = 24 * time.Hour
 )
 
 const defaultContentType = "application/octet-stream"
 
-// Header values that never change. They are shared by all answers; nothing
-// may modify them.
+// Constant header values. The slices are shared by all responses and must not be modified.
 var (
-	noSniff     = []string{"nosniff"}
-	sandbox     = []string{"default-src 'none'; sandbox"} // stored values are untrusted: they must not run in a browser
-	noCache     = []string{"no-cache"}                    // an eventually consistent answer is checked before it is used again
+	noSniff = []string{"nosniff"}
+	sandbox = []string{"default-src 'none'; sandbox"} // Stored values are untrusted and must not run in a browser.
+	// Caches must revalidate an eventually consistent response before reusing it.
+	noCache     = []string{"no-cache"}
 	noStore     = []string{"no-store"}
 	varyAccept  = []string{"Accept"}
 	problemType = []string{"application/problem+json"}
@@ -63,8 +63,8 @@ var (
 	closeConnection = []string{"close"}
 )
 
-// one is the value of a header that may be given once; "" when it is absent.
-func one(h http.Header, name string) (string, *problem) {
+// singleHeader returns the value of a header that must not be repeated, or "" if it is absent.
+func singleHeader(h http.Header, name string) (string, *problem) {
 	values := h[name]
 	switch len(values) {
 	case 0:
@@ -72,54 +72,56 @@ func one(h http.Header, name string) (string, *problem) {
 	case 1:
 		return values[0], nil
 	default:
-		return "", badHeader(name, name+" is given more than once.")
+		return "", badHeader(name, name+" appears more than once.")
 	}
 }
 
-// refuseUnsupported refuses headers that would change what a request means
-// and that this store cannot honour. To ignore them would be worse.
-func refuseUnsupported(h http.Header, o op) *problem {
+// rejectUnsupportedHeaders rejects standard headers that change the meaning of a request but that
+// Starling does not support. Ignoring them would silently do something other than the client
+// intended.
+func rejectUnsupportedHeaders(h http.Header, o op) *problem {
 	if _, ok := h["If-Unmodified-Since"]; ok {
-		return badHeader("If-Unmodified-Since", "If-Unmodified-Since is not supported: clocks do not order writes. Use If-Match, in a bucket with conflicts=linearizable.")
+		return badHeader("If-Unmodified-Since", "If-Unmodified-Since is not supported, because writes are not ordered by time. Use If-Match in a bucket with conflicts=linearizable.")
 	}
 	if o != opPut {
 		return nil
 	}
 	if _, ok := h["Content-Range"]; ok {
-		return badHeader("Content-Range", "Content-Range is not supported: a value is written as a whole.")
+		return badHeader("Content-Range", "Content-Range is not supported. Write the whole value.")
 	}
 	for _, v := range h["Content-Encoding"] {
 		if !strings.EqualFold(v, "identity") {
-			return badHeader("Content-Encoding", "Content-Encoding is not supported: it would not be kept with the value. Leave it out and name the encoding in Content-Type.")
+			return badHeader("Content-Encoding", "Content-Encoding is not supported, because it is not stored with the value. Omit the header and indicate the encoding in Content-Type.")
 		}
 	}
 	return nil
 }
 
-// contentType is the type to keep with a value.
+// contentType validates and returns the content type to store with a value.
 func contentType(h http.Header) (string, *problem) {
-	v, p := one(h, "Content-Type")
+	v, p := singleHeader(h, "Content-Type")
 	switch {
 	case p != nil:
 		return "", p
 	case v == "":
 		return defaultContentType, nil
 	case len(v) > maxContentTypeBytes:
-		return "", badHeader("Content-Type", fmt.Sprintf("Content-Type has %d bytes; at most %d are kept.", len(v), maxContentTypeBytes))
+		return "", badHeader("Content-Type", fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), maxContentTypeBytes))
 	case !isMediaType(v) || !utf8.ValidString(v):
-		return "", badHeader("Content-Type", fmt.Sprintf("Content-Type %q is not a media type such as text/plain; charset=utf-8.", clip(v)))
+		return "", badHeader("Content-Type", fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.", truncate(v)))
 	}
 	return v, nil
 }
 
-// isMediaType checks type "/" subtype; what follows a semicolon is free.
+// isMediaType reports whether v has the form type/subtype. Parameters after a semicolon are not
+// checked.
 func isMediaType(v string) bool {
 	essence, _, _ := strings.Cut(v, ";")
 	typ, subtype, ok := strings.Cut(strings.TrimRight(essence, " \t"), "/")
 	return ok && isToken(typ) && isToken(subtype)
 }
 
-// isToken reports whether s is a token of RFC 9110, section 5.6.2.
+// isToken reports whether s is a token as defined in RFC 9110, section 5.6.2.
 func isToken(s string) bool {
 	for i := range len(s) {
 		c := s[i]
@@ -130,7 +132,7 @@ func isToken(s string) bool {
 	return s != ""
 }
 
-// metaFields are the X-Starling-Meta- headers, by lower-case name, sorted.
+// metaFields returns the X-Starling-Meta-* headers as fields with lower-case names, sorted by name.
 func metaFields(h http.Header) ([]object.Field, *problem) {
 	var fields []object.Field
 	total := 0
@@ -139,37 +141,37 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 			continue
 		}
 		if len(values) != 1 {
-			return nil, badHeader(clip(name), clip(name)+" is given more than once.")
+			return nil, badHeader(truncate(name), truncate(name)+" appears more than once.")
 		}
 		f := object.Field{Name: strings.ToLower(name[len(hMetaPrefix):]), Value: values[0]}
 		if f.Name == "" || len(f.Name) > maxMetaNameBytes {
-			return nil, badHeader(clip(name), fmt.Sprintf("What follows %s must have 1 to %d bytes.", hMetaPrefix, maxMetaNameBytes))
+			return nil, badHeader(truncate(name), fmt.Sprintf("The name after %s must have 1 to %d bytes.", hMetaPrefix, maxMetaNameBytes))
 		}
 		if !utf8.ValidString(f.Value) {
-			return nil, badHeader(name, name+" is not UTF-8.")
+			return nil, badHeader(name, name+" is not valid UTF-8.")
 		}
 		fields = append(fields, f)
 		total += len(f.Name) + len(f.Value)
 	}
 	if len(fields) > maxMetaFields {
-		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("There are %d %s* headers; at most %d are kept.", len(fields), hMetaPrefix, maxMetaFields))
+		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The request has %d %s* headers, but the limit is %d.", len(fields), hMetaPrefix, maxMetaFields))
 	}
 	if total > maxMetaBytes {
-		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The names and values of the %s* headers have %d bytes together; at most %d are kept.", hMetaPrefix, total, maxMetaBytes))
+		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The names and values of the %s* headers total %d bytes, but the limit is %d.", hMetaPrefix, total, maxMetaBytes))
 	}
 	slices.SortFunc(fields, func(a, b object.Field) int { return strings.Compare(a.Name, b.Name) })
 	return fields, nil
 }
 
-// idempotencyKey is the caller's name for a write; "" when there is none.
+// idempotencyKey validates and returns the Idempotency-Key header, or "" if it is absent.
 func idempotencyKey(h http.Header) (string, *problem) {
 	if _, ok := h[hIdempotencyKey]; !ok {
 		if _, ok := h[hIdempotencyAge]; ok {
-			return "", badHeader(hIdempotencyAge, fmt.Sprintf("%s says since when a write with an %s may have been sent, and that is missing: give both, or neither.", hIdempotencyAge, hIdempotencyKey))
+			return "", badHeader(hIdempotencyAge, fmt.Sprintf("%s requires an %s header. Send both, or neither.", hIdempotencyAge, hIdempotencyKey))
 		}
 		return "", nil
 	}
-	v, p := one(h, hIdempotencyKey)
+	v, p := singleHeader(h, hIdempotencyKey)
 	if p != nil {
 		return "", p
 	}
@@ -183,13 +185,12 @@ func idempotencyKey(h http.Header) (string, *problem) {
 	return v, nil
 }
 
-// runOf says whether a write with an idempotency key may have been carried out
-// before, and how long ago that began: what a write replaces that gives no context
-// must not be newer than its first run. Where the caller does not tell, any such
-// write may be a repetition.
-func runOf(q *keyRequest) (run object.Attempt, age time.Duration, _ *problem) {
+// parseAttempt uses the Idempotency-Age header to determine whether a write is a retry, and how
+// long ago its first attempt began. A retried blind write must not replace values that are newer
+// than its first attempt. If the header is absent, the write is treated as a possible retry.
+func parseAttempt(q *keyRequest) (run object.Attempt, age time.Duration, _ *problem) {
 	h := q.r.Header
-	v, p := one(h, hIdempotencyAge)
+	v, p := singleHeader(h, hIdempotencyAge)
 	if p != nil {
 		return 0, 0, p
 	}
@@ -200,20 +201,20 @@ func runOf(q *keyRequest) (run object.Attempt, age time.Duration, _ *problem) {
 	age = time.Duration(ms) * time.Millisecond
 	switch {
 	case err != nil || age > maxIdempotencyAge:
-		return 0, 0, badHeader(hIdempotencyAge, fmt.Sprintf("%s is how many milliseconds ago the first request with this %s was sent: 0 for the first, at most %d.",
+		return 0, 0, badHeader(hIdempotencyAge, fmt.Sprintf("%s must be the number of milliseconds since the first request with this %s was sent: 0 for the first request, and at most %d.",
 			hIdempotencyAge, hIdempotencyKey, maxIdempotencyAge.Milliseconds()))
 	case age == 0:
 		return object.AttemptFirst, 0, nil
 	}
-	return object.AttemptRetry, age + time.Since(q.start), nil // the body may have been long on its way
+	return object.AttemptRetry, age + time.Since(q.start), nil // Include the time spent receiving the body.
 }
 
-// operationID names a write. With an idempotency key it is the same for every
-// repetition of the same write, whichever node takes it, and differs for any
-// other; without one every request is a write of its own.
+// operationID returns the ID of a write. With an idempotency key, the ID is a hash of the request,
+// so every retry has the same ID on any node and different writes have different IDs. Without an
+// idempotency key, the ID is random.
 func operationID(idempotencyKey, bucket, key string, seen version.Vector, sib *object.Sibling, ttl time.Duration) (id object.OpID) {
 	if idempotencyKey == "" {
-		_, _ = rand.Read(id[:]) // it never fails
+		_, _ = rand.Read(id[:]) // rand.Read never fails.
 		return id
 	}
 	h := sha256.New()
@@ -233,12 +234,13 @@ func operationID(idempotencyKey, bucket, key string, seen version.Vector, sib *o
 		tail[8] = 1
 	}
 	h.Write(tail[:])
-	h.Write(sib.Value) // last, so that it needs no length
+	h.Write(sib.Value) // The value is last, so it needs no length prefix.
 	copy(id[:], h.Sum(nil))
 	return id
 }
 
-// hashPart adds one part with its length, so that two lists of parts differ.
+// hashPart writes s to h with a length prefix, so that different sequences of strings produce
+// different input.
 func hashPart(h hash.Hash, s string) {
 	var n [4]byte
 	binary.BigEndian.PutUint32(n[:], uint32(len(s)))
@@ -246,8 +248,8 @@ func hashPart(h hash.Hash, s string) {
 	h.Write([]byte(s))
 }
 
-// prefersRepresentation reports whether a Prefer header asks for a receipt
-// (RFC 7240). Of two contradicting preferences the first counts.
+// prefersRepresentation reports whether the Prefer header (RFC 7240) requests a receipt in the
+// response body. If it has conflicting preferences, the first one is used.
 func prefersRepresentation(h http.Header) bool {
 	for _, line := range h["Prefer"] {
 		for item := range strings.SplitSeq(line, ",") {
@@ -262,48 +264,50 @@ func prefersRepresentation(h http.Header) bool {
 	return false
 }
 
-// httpTime is a Unix time in milliseconds as headers have it: whole seconds.
+// httpTime formats a Unix time in milliseconds as an HTTP date, which has a resolution of one
+// second.
 func httpTime(ms int64) string { return time.UnixMilli(ms).UTC().Format(http.TimeFormat) }
 
-// timeOf is a Unix time in milliseconds in a document.
+// timeOf converts a Unix time in milliseconds to a [client.Time].
 func timeOf(ms int64) client.Time { return client.Time{Time: time.UnixMilli(ms)} }
 
-// form is how an answer is represented.
-type form uint8
+// responseFormat is the result of content negotiation.
+type responseFormat uint8
 
 const (
-	formNone form = iota
-	formJSON
-	formOther
+	formatNone responseFormat = iota
+	formatJSON
+	formatOther
 )
 
 var (
-	multipartForm = accepted{typ: "multipart", subtype: "mixed"}
-	linesForm     = accepted{typ: "application", subtype: "x-ndjson"}
+	multipartMedia = weightedType{typ: "multipart", subtype: "mixed"}
+	ndjsonMedia    = weightedType{typ: "application", subtype: "x-ndjson"}
 )
 
-// negotiate picks JSON or another media type by Accept (RFC 9110, section 12.5.1).
-// JSON is the default, and what a bare */* gets. The other is for a caller who names it
-// without JSON, at a weight no lower than that of JSON, or who excludes JSON.
-func negotiate(accept []string, other accepted) form {
+// negotiate chooses between JSON and another media type based on the Accept header (RFC 9110,
+// section 12.5.1). JSON is the default, and is also chosen for a bare */*. The other type is chosen
+// if the client lists it specifically with a weight at least as high as JSON's, or accepts it and
+// excludes JSON.
+func negotiate(accept []string, other weightedType) responseFormat {
 	if len(accept) == 0 {
-		return formJSON
+		return formatJSON
 	}
-	json := accepted{typ: "application", subtype: "json"}
-	offer(accept, &json, &other)
+	json := weightedType{typ: "application", subtype: "json"}
+	applyAccept(accept, &json, &other)
 	named := other.precision == precisionFull || other.precision == precisionType && other.typ != json.typ
 	switch {
 	case other.q > 0 && (named && other.q >= json.q || json.q == 0):
-		return formOther
+		return formatOther
 	case json.q > 0:
-		return formJSON
+		return formatJSON
 	default:
-		return formNone
+		return formatNone
 	}
 }
 
-// offer weighs media types by all ranges of Accept.
-func offer(accept []string, types ...*accepted) {
+// applyAccept sets the weight of each of types from the media ranges in the Accept header.
+func applyAccept(accept []string, types ...*weightedType) {
 	for _, line := range accept {
 		for item := range strings.SplitSeq(line, ",") {
 			mediaRange, q, ok := parseRange(item)
@@ -311,13 +315,14 @@ func offer(accept []string, types ...*accepted) {
 				continue
 			}
 			for _, t := range types {
-				t.offer(mediaRange, q)
+				t.applyRange(mediaRange, q)
 			}
 		}
 	}
 }
 
-// The more precise media range decides.
+// Precision levels of a media range. The most precise matching range determines a media type's
+// weight.
 const (
 	precisionNone = iota
 	precisionAny  // */*
@@ -325,14 +330,14 @@ const (
 	precisionFull // type/subtype
 )
 
-// accepted is the weight of one media type, by the most precise range so far.
-type accepted struct {
+// weightedType is a media type with the weight of the most precise matching range seen so far.
+type weightedType struct {
 	typ, subtype string
 	precision    int
 	q            float64
 }
 
-func (a *accepted) offer(mediaRange string, q float64) {
+func (a *weightedType) applyRange(mediaRange string, q float64) {
 	typ, subtype, _ := strings.Cut(mediaRange, "/")
 	precision := precisionNone
 	switch {
@@ -348,8 +353,8 @@ func (a *accepted) offer(mediaRange string, q float64) {
 	}
 }
 
-// parseRange reads one item of Accept: a media range and its weight from 0 to
-// 1, by default 1. Other parameters are of no account here.
+// parseRange parses one element of an Accept header into a media range and a weight from 0 to 1.
+// The default weight is 1. Other parameters are ignored.
 func parseRange(item string) (mediaRange string, q float64, ok bool) {
 	mediaRange, rest, _ := strings.Cut(item, ";")
 	mediaRange = strings.TrimSpace(mediaRange)

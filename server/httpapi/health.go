@@ -11,21 +11,21 @@ import (
 	"starling/server/health/traffic"
 )
 
-// Observer judges the cluster's health, and remembers its recent past.
+// Observer evaluates the cluster's health and keeps its recent history.
 type Observer interface {
-	// Health asks all members, and judges. It takes four seconds at most.
+	// Health polls all members and evaluates their reports. It returns within four seconds.
 	Health(ctx context.Context) (client.Health, error)
 	History() client.History
 	Events() client.Events
-	// Acted records a change that an operator made, in one sentence.
-	Acted(text string)
+	// RecordAction adds an event for a change made by an operator. text is a single sentence.
+	RecordAction(text string)
 }
 
 func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Observer == nil {
-		return notOffered()
+		return notEnabled()
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -34,42 +34,44 @@ func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// remembered answers with a document that the observer has at hand.
-func remembered[T any](o Observer, doc func(Observer) T) adminHandler {
+// observerHandler returns a handler that responds with the result of doc(o).
+func observerHandler[T any](o Observer, doc func(Observer) T) adminHandler {
 	return func(w http.ResponseWriter, _ *http.Request) *problem {
 		if o == nil {
-			return notOffered()
+			return notEnabled()
 		}
-		return answerFresh(w, doc(o))
+		return respondNoStore(w, doc(o))
 	}
 }
 
-// acted enters a change that a request has made in the list of events, and describes it
-// for the audit log. The text goes on from "Somebody".
-func (s *Server) acted(r *http.Request, format string, args ...any) {
-	v := visitOf(r)
+// recordAction adds an event for a change made by r, and sets the request's subject in the audit
+// log. The formatted text is a verb phrase, such as "started a repair", that follows the user's
+// name.
+func (s *Server) recordAction(r *http.Request, format string, args ...any) {
+	v := adminRequestOf(r)
 	v.subject = fmt.Sprintf(format, args...)
 	if s.opts.Observer != nil {
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
-		s.opts.Observer.Acted(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "Somebody"), host, v.subject))
+		s.opts.Observer.RecordAction(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "An anonymous user"), host, v.subject))
 	}
 }
 
-// actedOnBucket is acted for a bucket. With security only the audit log names it, because every
-// operator sees the events, whatever buckets it may know of.
-func (s *Server) actedOnBucket(r *http.Request, verb, name string) {
+// recordBucketAction is like recordAction for a change to a bucket. If security is enabled, only
+// the audit log includes the bucket's name, because events are visible to operators who may have no
+// access to the bucket.
+func (s *Server) recordBucketAction(r *http.Request, verb, name string) {
 	if s.opts.Guard.Certs() == nil {
-		s.acted(r, "%s the bucket %s", verb, name)
+		s.recordAction(r, "%s the bucket %s", verb, name)
 		return
 	}
-	s.acted(r, "%s a bucket", verb)
-	visitOf(r).subject = verb + " the bucket " + name
+	s.recordAction(r, "%s a bucket", verb)
+	adminRequestOf(r).subject = verb + " the bucket " + name
 }
 
-// Traffic counts the requests for keys since the server was made.
+// Traffic returns the key request counters, accumulated since the server was created.
 func (s *Server) Traffic() (c traffic.Counts) {
 	for i := range c {
 		c[i] = s.metrics.traffic[i].Load()
@@ -77,7 +79,7 @@ func (s *Server) Traffic() (c traffic.Counts) {
 	return c
 }
 
-// Connections counts the open client connections, and says how many there may be.
+// Connections returns the number of open client connections and their limit.
 func (s *Server) Connections() (open, limit int) {
 	return int(s.open.count.Load()), s.opts.MaxConnections
 }

@@ -89,9 +89,9 @@ func TestBucketNames(t *testing.T) {
 	}
 }
 
-// TestRefusedRequests: everything that is wrong with a request has its
+// TestInvalidRequests: everything that is wrong with a request has its
 // documented answer, says what, and never reaches the KV.
-func TestRefusedRequests(t *testing.T) {
+func TestInvalidRequests(t *testing.T) {
 	const limit = 4096
 	f := serve(t, func(o *Options) { o.MaxValueBytes = limit })
 	secret := f.cluster.Map().Settings.Secret
@@ -113,7 +113,7 @@ func TestRefusedRequests(t *testing.T) {
 		words                      []string
 	}{
 		{"empty key", "GET", "/v1/buckets/b/keys/", "", nil, 400, "bad-key", []string{"0 bytes"}},
-		{"key of 1025 bytes", "GET", "/v1/buckets/b/keys/" + strings.Repeat("k", 1025), "", nil, 400, "bad-key", []string{"1025 bytes", "1 to 1024"}},
+		{"key of 1025 bytes", "GET", "/v1/buckets/b/keys/" + strings.Repeat("k", 1025), "", nil, 400, "bad-key", []string{"1025 bytes", "between 1 and 1024"}},
 		{"key of 1025 bytes, escaped", "PUT", "/v1/buckets/b/keys/" + strings.Repeat("%00", 1025), "v", nil, 400, "bad-key", []string{"1025"}},
 		{"empty key of the ring", "GET", "/v1/ring/b/", "", nil, 400, "bad-key", nil},
 		{"empty bucket of the ring", "GET", "/v1/ring//k", "", nil, 400, "bad-bucket", nil},
@@ -130,21 +130,21 @@ func TestRefusedRequests(t *testing.T) {
 		{"unknown method, unknown path", "BREW", "/tea", "", nil, 404, "no-such-resource", nil},
 		{"put to the ring", "PUT", "/v1/ring", "v", nil, 405, "method-not-allowed", []string{"GET, HEAD, OPTIONS"}},
 
-		{"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter", []string{`"foo"`, "a GET takes consistency, r, pr, sloppy, timeout, previous, conflicts"}},
+		{"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter", []string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, previous, conflicts"}},
 		{"unknown parameter without value", "GET", key + "?foo", "", nil, 400, "bad-parameter", []string{`"foo"`}},
 		{"empty name", "GET", key + "?=1", "", nil, 400, "bad-parameter", nil},
 		{"case matters", "GET", key + "?R=1", "", nil, 400, "bad-parameter", []string{`"R"`}},
-		{"parameter twice", "GET", key + "?r=1&r=1", "", nil, 400, "bad-parameter", []string{`"r"`, "twice"}},
-		{"parameter twice, escaped", "GET", key + "?r=1&%72=2", "", nil, 400, "bad-parameter", []string{`"r"`, "twice"}},
+		{"parameter twice", "GET", key + "?r=1&r=1", "", nil, 400, "bad-parameter", []string{`"r"`, "more than once"}},
+		{"parameter twice, escaped", "GET", key + "?r=1&%72=2", "", nil, 400, "bad-parameter", []string{`"r"`, "more than once"}},
 		{"semicolon", "GET", key + "?r=1;pr=1", "", nil, 400, "bad-parameter", []string{"malformed"}},
 		{"bad escape in a value", "GET", key + "?r=%zz", "", nil, 400, "bad-parameter", []string{`"r"`}},
 		{"bad escape in a name", "GET", key + "?%zz=1", "", nil, 400, "bad-parameter", nil},
 		{"long unknown name", "GET", key + "?" + strings.Repeat("x", 5000) + "=1", "", nil, 400, "bad-parameter", nil},
-		{"w on a read", "GET", key + "?w=1", "", nil, 400, "bad-parameter", []string{`"w"`, "a GET takes"}},
+		{"w on a read", "GET", key + "?w=1", "", nil, 400, "bad-parameter", []string{`"w"`, "a GET accepts"}},
 		{"pw on a read", "HEAD", key + "?pw=1", "", nil, 400, "", nil},
 		{"ttl on a read", "GET", key + "?ttl=1h", "", nil, 400, "bad-parameter", nil},
-		{"r on a put", "PUT", key + "?r=1", "v", nil, 400, "bad-parameter", []string{"a PUT takes consistency, w, pw, sloppy, timeout, ttl, expires_at, conflicts"}},
-		{"r on a delete with a context", "DELETE", key + "?r=1", "", []string{withContext(good)}, 400, "bad-parameter", []string{"a DELETE takes consistency, w, pw"}},
+		{"r on a put", "PUT", key + "?r=1", "v", nil, 400, "bad-parameter", []string{"a PUT accepts consistency, w, pw, sloppy, timeout, ttl, expires_at, conflicts"}},
+		{"r on a delete with a context", "DELETE", key + "?r=1", "", []string{withContext(good)}, 400, "bad-parameter", []string{"a DELETE accepts consistency, w, pw"}},
 		{"ttl on a delete", "DELETE", key + "?ttl=1h", "", nil, 400, "bad-parameter", nil},
 		{"w=9", "PUT", key + "?w=9", "v", nil, 400, "bad-parameter", []string{`w="9"`, "1 to 3"}},
 		{"w=4 of 3", "PUT", key + "?w=4", "v", nil, 400, "bad-parameter", []string{"1 to 3"}},
@@ -159,21 +159,21 @@ func TestRefusedRequests(t *testing.T) {
 		{"unknown level", "GET", key + "?consistency=most", "", nil, 400, "bad-parameter", []string{"one, two, three, quorum, all"}},
 		{"level in capitals", "GET", key + "?consistency=ONE", "", nil, 400, "bad-parameter", nil},
 		{"empty level", "PUT", key + "?consistency=", "v", nil, 400, "bad-parameter", nil},
-		{"any is for writes", "GET", key + "?consistency=any", "", nil, 400, "bad-parameter", []string{"any is for writes"}},
-		{"sloppy=yes", "PUT", key + "?sloppy=yes", "v", nil, 400, "bad-parameter", []string{"true and false"}},
+		{"any is for writes", "GET", key + "?consistency=any", "", nil, 400, "bad-parameter", []string{"any applies only to writes"}},
+		{"sloppy=yes", "PUT", key + "?sloppy=yes", "v", nil, 400, "bad-parameter", []string{"true or false"}},
 		{"sloppy=1", "GET", key + "?sloppy=1", "", nil, 400, "bad-parameter", nil},
 		{"timeout without unit", "GET", key + "?timeout=5", "", nil, 400, "bad-parameter", []string{"750ms"}},
 		{"timeout zero", "GET", key + "?timeout=0s", "", nil, 400, "bad-parameter", nil},
 		{"timeout negative", "GET", key + "?timeout=-1s", "", nil, 400, "bad-parameter", nil},
-		{"timeout too long", "GET", key + "?timeout=61s", "", nil, 400, "bad-parameter", []string{"1m0s"}},
+		{"timeout too long", "GET", key + "?timeout=61s", "", nil, 400, "bad-parameter", []string{"1ms to 1m,"}},
 		{"timeout overflows", "GET", key + "?timeout=9999999999999h", "", nil, 400, "bad-parameter", nil},
-		{"ttl in days", "PUT", key + "?ttl=1d", "v", nil, 400, "bad-parameter", nil},
+		{"ttl in weeks", "PUT", key + "?ttl=1w", "v", nil, 400, "bad-parameter", nil},
 		{"ttl zero", "PUT", key + "?ttl=0s", "v", nil, 400, "bad-parameter", nil},
 		{"ttl under a millisecond", "PUT", key + "?ttl=999us", "v", nil, 400, "bad-parameter", nil},
-		{"ttl over ten years", "PUT", key + "?ttl=87601h", "v", nil, 400, "bad-parameter", []string{"87600h"}},
+		{"ttl over ten years", "PUT", key + "?ttl=87601h", "v", nil, 400, "bad-parameter", []string{"3650d"}},
 		{"conflicts that the bucket has not", "PUT", key + "?conflicts=lww", "v", nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings"}},
 		{"unknown conflicts", "GET", key + "?conflicts=none", "", nil, 400, "bad-parameter", []string{"siblings"}},
-		{"parameter where there are none", "GET", "/v1/cluster?x=1", "", nil, 400, "bad-parameter", []string{`"x"`, "takes none"}},
+		{"parameter where there are none", "GET", "/v1/cluster?x=1", "", nil, 400, "bad-parameter", []string{`"x"`, "accepts no parameters"}},
 		{"parameter of a probe", "GET", "/healthz?verbose", "", nil, 400, "bad-parameter", nil},
 
 		{"context that is none", "PUT", key, "v", []string{withContext("not a token!")}, 400, "bad-context", []string{"base64url"}},
@@ -197,7 +197,7 @@ func TestRefusedRequests(t *testing.T) {
 		{"content type without subtype", "PUT", key, "v", []string{"Content-Type: text/; a=b"}, 400, "bad-header", nil},
 		{"content type not UTF-8", "PUT", key, "v", []string{"Content-Type: text/plain; a=\xff"}, 400, "bad-header", nil},
 		{"content type twice", "PUT", key, "v", []string{"Content-Type: a/b", "Content-Type: a/b"}, 400, "bad-header", nil},
-		{"too much metadata", "PUT", key, "v", meta(33, "x"), 400, "bad-header", []string{"33", "at most 32"}},
+		{"too much metadata", "PUT", key, "v", meta(33, "x"), 400, "bad-header", []string{"33", "the limit is 32"}},
 		{"metadata too large", "PUT", key, "v", meta(3, strings.Repeat("x", 3000)), 400, "bad-header", []string{"9006 bytes", "8192"}},
 		{"metadata name too long", "PUT", key, "v", []string{"X-Starling-Meta-" + strings.Repeat("n", 65) + ": x"}, 400, "bad-header", []string{"1 to 64"}},
 		{"metadata without name", "PUT", key, "v", []string{"X-Starling-Meta-: x"}, 400, "bad-header", []string{"1 to 64"}},
@@ -253,8 +253,8 @@ func chunked(body string) string {
 	return b.String() + "0\r\n\r\n"
 }
 
-// TestBeforeTheHandlers: what net/http refuses by itself, as documented.
-func TestBeforeTheHandlers(t *testing.T) {
+// TestRequestsRejectedByNetHTTP: what net/http refuses by itself, as documented.
+func TestRequestsRejectedByNetHTTP(t *testing.T) {
 	f := serve(t)
 	for request, status := range map[string]int{
 		"GET /v1/buckets/b/keys/%zz HTTP/1.1\r\nHost: x\r\n\r\n":                                            400,
@@ -385,6 +385,6 @@ func TestLevelsAboveN(t *testing.T) {
 	m.Settings.Replicas = 2
 	f.cluster.set(t, m)
 	f.do("GET", "/v1/buckets/b/keys/k?consistency=two", "").want(404)
-	f.do("GET", "/v1/buckets/b/keys/k?consistency=three", "").wantProblem(400, "bad-parameter", "no more than 2")
+	f.do("GET", "/v1/buckets/b/keys/k?consistency=three", "").wantProblem(400, "bad-parameter", "only 2 replicas")
 	f.do("PUT", "/v1/buckets/b/keys/k?w=3", "v").wantProblem(400, "bad-parameter", "1 to 2")
 }

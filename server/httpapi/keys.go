@@ -18,7 +18,7 @@ import (
 	"starling/store/version"
 )
 
-// keyRequest is one request about the value of a key while it is served.
+// keyRequest holds the state of a request that reads or writes keys.
 type keyRequest struct {
 	recorder
 	r      *http.Request
@@ -26,35 +26,38 @@ type keyRequest struct {
 	caller auth.Caller
 
 	bucket, key string
-	cluster     state.Map // as it was when the bucket was looked up
-	inBucket
+	cluster     state.Map // the cluster map at the time the bucket was resolved
+	bucketInfo
 	params params
-	// context is what the caller has seen; given tells an empty token from none.
-	context version.Vector
-	given   bool
+	// context is the causal context sent by the client. hasContext distinguishes an empty context
+	// from an absent one.
+	context    version.Vector
+	hasContext bool
 	// token is the context as the client sent it.
 	token string
-	// condition is what the request asks of a register.
+	// condition is the precondition of a request in a linearizable bucket.
 	condition register.Condition
 
-	delta int64         // of an increment
-	age   time.Duration // of a write's first run, where this may be another
+	delta int64         // the amount of an increment
+	age   time.Duration // time since the first attempt, if the write may be a retry
 
 	start time.Time
-	label int // of the metrics
-	// admitted: the request has a place, and reserved bytes with it.
+	label int // consistency label for metrics
+	// admitted is true while the request holds a slot. reserved is the number of bytes to release
+	// along with the slot.
 	admitted bool
 	reserved int64
-	bodyRead bool // to its end
+	bodyRead bool // the body has been read completely
 	ticket   admit.Ticket
 }
 
-// keyHandler is the handler of one key.
-func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.admit, s.carryOut) }
+// keyHandler returns the handler for operation o on a single key.
+func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.admit, s.execute) }
 
-// valueHandler is the one handler between the router and the KV. admit decides
-// all that can be decided before the body is read.
-func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) http.HandlerFunc {
+// valueHandler returns a handler with the steps that all requests to the KV share: authentication,
+// tracing, admission control, metrics and panic recovery. admit performs the checks that do not
+// need the body, and execute serves the request.
+func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q := &keyRequest{recorder: recorder{ResponseWriter: w}, r: r, op: o, start: time.Now(), label: labelNone, ticket: s.opts.Admission.Ticket()}
 		defer s.finish(&q.recorder, r)
@@ -68,10 +71,10 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 		}()
 		defer func() {
 			if v := recover(); v != nil {
-				s.panicked(&q.recorder, r, v)
+				s.handlePanic(&q.recorder, r, v)
 			}
 		}()
-		s.askToClose(w, r)
+		s.maybeCloseConnection(w, r)
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
 		p := s.identify(w, r, &q.caller)
 		if p == nil {
@@ -81,17 +84,17 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 			p = admit(q)
 		}
 		if p == nil {
-			p = s.awaitTurn(q)
+			p = s.awaitAdmission(q)
 		}
 		if p == nil {
 			q.label = q.params.label(q.consistency().Level)
-			p = carryOut(q)
+			p = execute(q)
 		}
 		if p != nil {
 			if p.audited {
-				s.stranger(&q.recorder, r)
+				s.limitAnonymous(&q.recorder, r)
 			}
-			q.refuse(p)
+			q.reject(p)
 		}
 	}
 }
@@ -99,12 +102,12 @@ func (s *Server) valueHandler(o op, admit, carryOut func(*keyRequest) *problem) 
 // admit checks a request for a single key.
 func (s *Server) admit(q *keyRequest) *problem { return s.admitKey(q, q.r.URL) }
 
-// admitKey is admit for the key that a URL has in its path.
+// admitKey is like admit, but takes the bucket and key from the path of u.
 func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if q.bucket, q.key, p = parseKeyPath(u, "/v1/buckets/", "/keys/"); p != nil {
 		return p
 	}
-	if p = s.permit(q, q.op, q.key); p != nil {
+	if p = s.checkRights(q, q.op, q.key); p != nil {
 		return p
 	}
 	if s.opts.Cluster.View() == nil {
@@ -113,8 +116,8 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if p = s.enter(q); p != nil {
 		return p
 	}
-	s.lookUp(q)
-	if p = refuseUnsupported(q.r.Header, q.op); p != nil {
+	s.resolveBucket(q)
+	if p = rejectUnsupportedHeaders(q.r.Header, q.op); p != nil {
 		return p
 	}
 	if p = q.openContext(); p != nil {
@@ -131,17 +134,17 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if q.r.URL.RawQuery != "" {
 		scope := paramScope{
 			op: q.op, replicas: int(q.cluster.Settings.Replicas), maxTimeout: longest,
-			mode: q.record.Properties.Mode, readsFirst: q.op == opDelete && !q.given,
+			mode: q.record.Properties.Mode, readsFirst: q.op == opDelete && !q.hasContext,
 		}
 		if p = scope.parse(q.r.URL.RawQuery, &q.params); p != nil {
 			return p
 		}
 	}
 	if q.op != opPut && q.op != opAdd && q.hasBody() {
-		return &problem{kind: &kindBody, detail: fmt.Sprintf("Only a PUT and an increment have a body, and %s came with one.", q.op.method())}
+		return &problem{kind: &kindBody, detail: fmt.Sprintf("The request must not have a body, because it is %s.", q.op.description())}
 	}
 	if q.params.previous && q.record.Properties.Mode != datatype.LWW {
-		return badParameter("previous", fmt.Sprintf("previous=%q: only buckets with conflicts=lww keep what lost; this one has %s.", "true", q.record.Properties.Mode))
+		return badParameter("previous", fmt.Sprintf("Invalid previous=%q: only buckets with conflicts=lww keep overwritten concurrent values, and this bucket has conflicts=%s.", "true", q.record.Properties.Mode))
 	}
 	return nil
 }
@@ -149,79 +152,79 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 func (s *Server) notReady(o op) *problem {
 	detail := "This node has not joined its cluster yet."
 	if err := s.opts.Ready(); err != nil {
-		detail = "This node has not joined its cluster yet: " + plainTextWithin(err, maxReasonBytes) + "."
+		detail = "This node has not joined its cluster yet: " + errorTextWithin(err, maxReasonBytes) + "."
 	}
-	return refusal(&kindNotReady, o, detail+" Try another node, or this one later.")
+	return rejection(&kindNotReady, o, detail+" Try another node, or try again later.")
 }
 
-// refusal is a problem of a request that was not begun.
-func refusal(k *kind, o op, detail string) *problem {
+// rejection returns the problem for a request that was rejected before it had any effect.
+func rejection(k *problemKind, o op, detail string) *problem {
 	maybe := false
-	return &problem{kind: k, detail: detail + outcome(o.write(), maybe), maybeApplied: &maybe}
+	return &problem{kind: k, detail: detail + writeOutcomeText(o.isWrite(), maybe), maybeApplied: &maybe}
 }
 
-// crowded is the refusal of bytes that are not free.
-func (s *Server) crowded(q *keyRequest) *problem {
-	s.metrics.refuse(refusedBytes)
-	return refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d bytes for the values of requests being served is reached.", s.opts.MaxInflightBytes))
+// bytesOverloaded counts a request that exceeds MaxInflightBytes and returns its problem.
+func (s *Server) bytesOverloaded(q *keyRequest) *problem {
+	s.metrics.countRejection(limitBytes)
+	return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.", s.opts.MaxInflightBytes))
 }
 
-// carryOut carries out a request for a single key.
-func (s *Server) carryOut(q *keyRequest) *problem {
-	if q.op.write() {
+// execute serves a read or write of a single key.
+func (s *Server) execute(q *keyRequest) *problem {
+	if q.op.isWrite() {
 		return s.write(q)
 	}
 	return s.read(q)
 }
 
-// openContext reads the token that the caller was given with an earlier answer.
+// openContext verifies and decodes the X-Starling-Context header, which holds a token from an
+// earlier response.
 func (q *keyRequest) openContext() *problem {
-	token, p := one(q.r.Header, hContext)
+	token, p := singleHeader(q.r.Header, hContext)
 	if p != nil {
 		return p
 	}
-	if token == "" || token == seenNothing {
-		_, q.given = q.r.Header[hContext]
-		q.given = q.given && (token != "" || q.op != opDelete)
-		if q.given && q.op == opDelete {
-			return &problem{kind: &kindContext, header: hContext, detail: "A DELETE by somebody who has seen nothing would delete nothing. " +
-				"Leave X-Starling-Context out to delete what is there, or give that of the answer which showed what is to go."}
+	if token == "" || token == emptyContext {
+		_, q.hasContext = q.r.Header[hContext]
+		q.hasContext = q.hasContext && (token != "" || q.op != opDelete)
+		if q.hasContext && q.op == opDelete {
+			return &problem{kind: &kindContext, header: hContext, detail: "A DELETE with an empty context would delete nothing. Omit X-Starling-Context to delete the current values, or send the context of the read that returned the values to delete."}
 		}
 		return nil
 	}
 	c, err := q.openToken(q.key, token)
 	if err != nil {
 		return &problem{kind: &kindContext, header: hContext,
-			detail: "X-Starling-Context: " + plainText(err) + "."}
+			detail: "X-Starling-Context is invalid: " + errorText(err) + "."}
 	}
-	q.context, q.token, q.given = c, token, true
+	q.context, q.token, q.hasContext = c, token, true
 	return nil
 }
 
-// seal is the token of c for this key.
+// seal returns the context token that encodes c for the request's key.
 func (q *keyRequest) seal(c version.Vector) string { return q.sealToken(q.key, c) }
 
-// overdueGrace is how long after its deadline a request may still be answered by the
-// KV, which knows most about it.
+// overdueGrace is how long await waits for the KV after the deadline. The KV's own error is more
+// informative than a generic timeout.
 const overdueGrace = 50 * time.Millisecond
 
-// await has the KV do work, and once more if the request has moved to the bucket's next
-// incarnation. It waits until shortly after the request's deadline, whatever the KV does;
-// a problem is then the answer. A request that the KV is still working on keeps its place
-// in MaxInflight, and its bytes, until that ends.
+// await runs work on a worker goroutine and returns its result. It retries once if the bucket was
+// dropped and has a new incarnation. If work has not returned shortly after the request's deadline,
+// await returns a timeout problem. The request then keeps its MaxInflight slot and its reserved
+// bytes until work returns.
 func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem) {
 	var none T
-	if q.bodyRead || q.ticket.Waited > 0 { // which may have been held back until after a revocation
-		if p := s.permit(q, q.op, q.key); p != nil {
+	if q.bodyRead || q.ticket.Waited > 0 { // Permissions may have been revoked while the request was waiting.
+		if p := s.checkRights(q, q.op, q.key); p != nil {
 			return none, p
 		}
 	}
 	deadline := time.Now().Add(q.params.timeout - q.ticket.Waited)
 	ctx, cancel := context.WithDeadline(q.r.Context(), deadline)
-	done := make(chan worked[T], 1)
+	done := make(chan workResult[T], 1)
 	s.workers.Go(workers.Func(func() {
 		defer cancel()
-		w := worked[T]{panicked: true}
+		w := workResult[T]{panicked: true}
 		defer func() {
 			if v := recover(); v != nil {
 				s.reportPanic(q.r, v)
@@ -229,7 +232,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 			done <- w
 		}()
 		w.res, w.err = work(ctx)
-		for s.moved(q, w.err) { // Concurrent declarations can start several incarnations in a row.
+		for s.retryAfterDrop(q, w.err) { // Concurrent declarations can start several incarnations in a row.
 			w.res, w.err = work(ctx)
 		}
 		w.panicked = false
@@ -254,36 +257,36 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	}(q.reserved, q.ticket)
 	q.ticket = admit.Ticket{}
 	s.metrics.overdue.Inc()
-	write := q.op.write()
-	return none, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The deadline passed before this node finished." + outcome(write, write)}
+	write := q.op.isWrite()
+	return none, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The request timed out before this node finished processing it." + writeOutcomeText(write, write)}
 }
 
-// worked is what came of the KV's work.
-type worked[T any] struct {
+// workResult is the outcome of the function run by await.
+type workResult[T any] struct {
 	res      T
 	err      error
 	panicked bool
 }
 
-func (w *worked[T]) problem(s *Server, q *keyRequest) *problem {
+func (w *workResult[T]) problem(s *Server, q *keyRequest) *problem {
 	switch {
 	case w.panicked:
-		return failed()
+		return internalProblem()
 	case w.err != nil:
-		return s.problemOf(w.err, q.op.write(), q.cluster)
+		return s.problemOf(w.err, q.op.isWrite(), q.cluster)
 	}
 	return nil
 }
 
-// parseKeyPath takes bucket and key from prefix{bucket}middle{key…}. The path
-// is taken as it came, which is what the router matched: URL.EscapedPath
-// would write a path with unescaped non-ASCII bytes anew, its %2F as slashes.
+// parseKeyPath extracts the bucket and key from a path of the form prefix{bucket}middle{key…}. It
+// uses the raw path, as the router does. URL.EscapedPath is not suitable: it re-encodes a path that
+// contains unescaped non-ASCII bytes, which turns %2F into a slash.
 func parseKeyPath(u *url.URL, prefix, middle string) (bucket, key string, _ *problem) {
 	rawBucket, rawKey, _ := strings.Cut(strings.TrimPrefix(rawPath(u), prefix), middle)
 	bucket, err := url.PathUnescape(rawBucket)
 	if err != nil || !validBucket(bucket) {
 		return "", "", &problem{kind: &kindBucket,
-			detail: fmt.Sprintf("The bucket %q is not 1 to %d of the characters A-Z a-z 0-9 . _ -", clip(rawBucket), client.MaxBucketBytes)}
+			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", truncate(rawBucket), client.MaxBucketBytes)}
 	}
 	key, err = url.PathUnescape(rawKey)
 	if err != nil {
@@ -291,7 +294,7 @@ func parseKeyPath(u *url.URL, prefix, middle string) (bucket, key string, _ *pro
 	}
 	if key == "" || len(key) > client.MaxKeyBytes {
 		return "", "", &problem{kind: &kindKey,
-			detail: fmt.Sprintf("The key has %d bytes after percent-decoding; 1 to %d are allowed.", len(key), client.MaxKeyBytes)}
+			detail: fmt.Sprintf("The key has %d bytes after percent-decoding, but must have between 1 and %d.", len(key), client.MaxKeyBytes)}
 	}
 	return bucket, key, nil
 }

@@ -11,16 +11,16 @@ import (
 	"starling/internal/waittest"
 )
 
-// TestDeadlineIsKept: a KV that neither looks at its context nor returns does
+// TestDeadlineIsEnforcedWhenKVHangs: a KV that neither looks at its context nor returns does
 // not keep the caller waiting. Its requests count until it does.
-func TestDeadlineIsKept(t *testing.T) {
+func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 	kv := newHeldKV(8)
 	f := serve(t, func(o *Options) { o.KV, o.MaxInflight = kv, 3 })
 	for i, method := range []string{"GET", "PUT", "DELETE"} {
 		start := time.Now()
 		a := f.do(method, testKey+"?timeout=150ms", "")
 		took := time.Since(start)
-		doc := a.wantProblem(504, "deadline-exceeded", "deadline passed")
+		doc := a.wantProblem(504, "deadline-exceeded", "timed out")
 		if write := method != "GET"; doc["maybe_applied"] != write {
 			t.Errorf("%s: %v", method, doc)
 		}
@@ -52,7 +52,7 @@ func TestDeadlineIsKept(t *testing.T) {
 
 // A KV that comes back at the very moment when the deadline is answered is no second
 // answer.
-func TestOneAnswerAtTheDeadline(t *testing.T) {
+func TestSingleResponseAtDeadline(t *testing.T) {
 	kv := &memoryKV{now: time.Now}
 	f := serve(t, func(o *Options) { o.KV = lateKV{kv} })
 	for range 20 {

@@ -19,105 +19,105 @@ import (
 	"starling/store/object"
 )
 
-// listRoute is the path of the keys of a bucket.
+// listRoute is the route that lists a bucket's keys.
 const listRoute = "/v1/buckets/{bucket}/keys"
 
-// Lists gives pages of the keys of a bucket; [coordinator.Lister] is one.
+// Lists lists the keys of a bucket in pages. It is implemented by [coordinator.Lister].
 type Lists interface {
-	// List must end when its context does.
+	// List returns one page of keys. It must return when ctx is done.
 	List(ctx context.Context, req coordinator.ListRequest) (coordinator.ListPage, error)
 }
 
 const (
-	// maxListings bounds the pages that are gathered at once; the requests for
-	// further ones wait.
+	// maxListings limits the number of pages that are fetched concurrently. Further requests wait.
 	maxListings = 32
-	// What a page counts for among MaxInflightBytes, from before it is gathered
-	// until it was sent.
+	// listBytes and listValueBytes are the bytes of MaxInflightBytes reserved for a page without
+	// and with values. They are held from before the page is fetched until it has been sent.
 	listBytes      = 512 << 10
 	listValueBytes = 2 * coordinator.MaxListBytes
 )
 
-// listing is a request for keys while it is served.
+// listing holds the state of a request that lists keys.
 type listing struct {
 	*keyRequest
 	want listParams
-	form form
+	form responseFormat
 }
 
-// listKeys answers GET of the keys of a bucket.
+// listKeys handles a GET request for a bucket's keys.
 func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	var l listing
 	admit := func(q *keyRequest) *problem {
 		l.keyRequest = q
 		return s.admitListing(&l)
 	}
-	carryOut := func(*keyRequest) *problem {
-		if l.form == formOther {
+	execute := func(*keyRequest) *problem {
+		if l.form == formatOther {
 			return s.streamKeys(&l)
 		}
-		return s.answerKeys(&l)
+		return s.respondKeys(&l)
 	}
-	s.valueHandler(opList, admit, carryOut)(w, r)
+	s.valueHandler(opList, admit, execute)(w, r)
 }
 
-// admitListing decides all that can be decided before anything is read.
+// admitListing performs the checks on a listing that precede reading any keys.
 func (s *Server) admitListing(q *listing) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
 	}
 	if _, err := s.opts.Guard.Listable(&q.caller, q.bucket, "", false); err != nil {
-		return refused(err)
+		return authProblem(err)
 	}
 	switch {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
 	case s.opts.Lists == nil:
-		return notOffered()
+		return notEnabled()
 	}
 	if p = s.enter(q.keyRequest); p != nil {
 		return p
 	}
-	s.lookUp(q.keyRequest)
-	if q.form = negotiate(q.r.Header["Accept"], linesForm); q.form == formNone {
-		return &problem{kind: &kindNoAccepted, detail: "Keys come as application/json or application/x-ndjson; Accept allows neither."}
+	s.resolveBucket(q.keyRequest)
+	if q.form = negotiate(q.r.Header["Accept"], ndjsonMedia); q.form == formatNone {
+		return &problem{kind: &kindNotAcceptable, detail: "The Accept header must allow application/json or application/x-ndjson."}
 	}
 	q.params.timeout, q.want.limit = s.opts.DefaultTimeout, defaultListLimit
-	most := coordinator.MaxListLimit
-	if q.form == formOther {
-		q.want.limit, most = 0, maxStreamLimit
+	maxLimit := coordinator.MaxListLimit
+	if q.form == formatOther {
+		q.want.limit, maxLimit = 0, maxStreamLimit
 	}
 	scope := listScope{
 		paramScope: paramScope{op: opList, replicas: int(q.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout},
-		maxLimit:   most, common: &q.params,
+		maxLimit:   maxLimit, common: &q.params,
 	}
 	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
 		return p
 	}
 	if q.hasBody() {
-		return &problem{kind: &kindBody, detail: "Only a PUT has a body, and a GET came with one."}
+		return &problem{kind: &kindBody, detail: "A GET request must not have a body."}
 	}
 	return nil
 }
 
-// parseBucketPath takes the bucket from prefix{bucket}suffix; see [parseKeyPath].
+// parseBucketPath extracts the bucket from a path of the form prefix{bucket}suffix. See
+// [parseKeyPath].
 func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 	raw := strings.TrimSuffix(strings.TrimPrefix(rawPath(u), prefix), suffix)
 	bucket, err := url.PathUnescape(raw)
 	if err != nil || !validBucket(bucket) {
 		return "", &problem{kind: &kindBucket,
-			detail: fmt.Sprintf("The bucket %q is not 1 to %d of the characters A-Z a-z 0-9 . _ -", clip(raw), client.MaxBucketBytes)}
+			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", truncate(raw), client.MaxBucketBytes)}
 	}
 	return bucket, nil
 }
 
-// page gathers the next page of at most limit keys. What it holds of the bytes
-// of all requests is given back by release.
-func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
-	// Asked for each page, so that a revocation ends a stream.
+// fetchPage returns the next page of at most limit keys. On success, the caller must call release
+// to free the bytes reserved for the page.
+func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
+	// Check permissions for every page, so that a revocation ends a running stream.
 	prefixes, err := s.opts.Guard.Listable(&q.caller, q.bucket, q.want.prefix, q.want.values)
 	if err != nil {
-		return coordinator.ListPage{}, nil, refused(err)
+		return coordinator.ListPage{}, nil, authProblem(err)
 	}
 	held := int64(listBytes)
 	if q.want.values {
@@ -133,13 +133,13 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 		defer func() { <-s.listings }()
 	case <-ctx.Done():
 		if q.r.Context().Err() != nil {
-			return coordinator.ListPage{}, nil, s.problemOf(ctx.Err(), false, q.cluster) // the caller has gone
+			return coordinator.ListPage{}, nil, s.problemOf(ctx.Err(), false, q.cluster) // The client has disconnected.
 		}
-		s.metrics.refuse(refusedRequests)
-		return coordinator.ListPage{}, nil, refusal(&kindOverloaded, q.op, fmt.Sprintf("This node's limit of %d listings at once is reached.", maxListings))
+		s.metrics.countRejection(limitRequests)
+		return coordinator.ListPage{}, nil, rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d concurrent listings.", maxListings))
 	}
 	if !s.admission.overdraw(held) {
-		return coordinator.ListPage{}, nil, s.crowded(q.keyRequest)
+		return coordinator.ListPage{}, nil, s.bytesOverloaded(q.keyRequest)
 	}
 	q.reserved += held
 	release = func() {
@@ -154,7 +154,7 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 		})
 	}
 	page, err := list()
-	for s.moved(q.keyRequest, err) {
+	for s.retryAfterDrop(q.keyRequest, err) {
 		page, err = list()
 	}
 	if err != nil {
@@ -164,9 +164,9 @@ func (s *Server) page(q *listing, after string, limit int) (_ coordinator.ListPa
 	return page, release, nil
 }
 
-// answerKeys answers with one page.
-func (s *Server) answerKeys(q *listing) *problem {
-	page, release, p := s.page(q, q.want.after, q.want.limit)
+// respondKeys responds with one page of keys.
+func (s *Server) respondKeys(q *listing) *problem {
+	page, release, p := s.fetchPage(q, q.want.after, q.want.limit)
 	if p != nil {
 		return p
 	}
@@ -177,7 +177,7 @@ func (s *Server) answerKeys(q *listing) *problem {
 			doc.Keys = append(doc.Keys, key)
 		}
 	}
-	doc.Next, doc.NextBase64 = eitherText(page.Next)
+	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
 	s.setListHeaders(q)
 	writeJSON(q, http.StatusOK, doc)
 	return nil
@@ -192,8 +192,8 @@ func (s *Server) setListHeaders(q *listing) {
 	h.Set(hCoordinator, s.opts.Name)
 }
 
-// streamKeys answers with a line for each key, page by page, until the last key
-// or the limit. What fails after the first line is the last line.
+// streamKeys responds with one JSON line per key, fetching pages until it reaches the last key or
+// the limit. An error that occurs after the response has started is sent as the last line.
 func (s *Server) streamKeys(q *listing) *problem {
 	conn := http.NewResponseController(q.ResponseWriter)
 	after, left := q.want.after, q.want.limit
@@ -203,16 +203,16 @@ func (s *Server) streamKeys(q *listing) *problem {
 		if q.want.limit > 0 {
 			limit = min(limit, left)
 		}
-		// Between its pages a stream may take longer than a request may. Errors
-		// mean that the writer has no connection.
+		// A stream may run for longer than a normal request, so extend the deadlines for each page.
+		// These calls fail only if the writer has no connection.
 		until := time.Now().Add(q.params.timeout + writeSlack)
 		_, _ = conn.SetReadDeadline(until), conn.SetWriteDeadline(until)
-		page, release, p := s.page(q, after, limit)
+		page, release, p := s.fetchPage(q, after, limit)
 		switch {
 		case p != nil && !begun:
 			return p
 		case p != nil:
-			_, _ = q.Write(errorLine(p)) // the caller may have gone
+			_, _ = q.Write(errorLine(p)) // The client may have disconnected.
 			return nil
 		case !begun:
 			s.setListHeaders(q)
@@ -223,7 +223,7 @@ func (s *Server) streamKeys(q *listing) *problem {
 		err := s.sendLines(q, &page)
 		release()
 		if err = errors.Join(err, conn.Flush()); err != nil {
-			return nil // the caller has gone
+			return nil // The client has disconnected.
 		}
 		after, left = page.Next, left-len(page.Entries)
 		switch {
@@ -237,7 +237,7 @@ func (s *Server) streamKeys(q *listing) *problem {
 }
 
 func (s *Server) stoppingProblem() *problem {
-	return refusal(&kindNotReady, opList, "This node is stopping. Go on behind the last key at another node.")
+	return rejection(&kindNotReady, opList, "This node is stopping. Resume the listing on another node, starting after the last key received.")
 }
 
 // sendLines writes a line for each key of a page.
@@ -261,10 +261,10 @@ func (s *Server) sendLines(q *listing, page *coordinator.ListPage) error {
 	return err
 }
 
-// lineBufferBytes is how much of a page is encoded before it is written.
+// lineBufferBytes is the amount of encoded output that sendLines buffers before writing it.
 const lineBufferBytes = 64 << 10
 
-// errorLine is the line by which a stream ends that failed.
+// errorLine returns the last line of a stream that failed with p.
 func errorLine(p *problem) []byte {
 	return append(mustJSON(struct {
 		Error *client.Problem `json:"error"`
@@ -272,31 +272,31 @@ func errorLine(p *problem) []byte {
 }
 
 const (
-	// defaultListLimit is how many keys a page has where the caller does not say.
+	// defaultListLimit is the page size if the request has no limit parameter.
 	defaultListLimit = 100
-	// maxStreamLimit bounds the keys of a stream of lines, which has all of them
-	// where the caller does not say.
+	// maxStreamLimit is the largest limit that a streamed listing accepts. Without a limit, a
+	// stream returns all keys.
 	maxStreamLimit = 1_000_000_000
 )
 
-// listParams are the query parameters that listings alone have.
+// listParams holds the query parameters that are specific to listings.
 type listParams struct {
 	prefix, after string
-	// limit is the most keys; 0: all.
+	// limit is the maximum number of keys to return, or 0 for no limit.
 	limit  int
 	values bool
 }
 
-// listScope is what the bounds of the parameters depend on.
+// listScope holds the state needed to parse the parameters of a listing.
 type listScope struct {
 	paramScope
 	maxLimit int
-	// common are the parameters that other requests have too.
+	// common receives the parameters that listings share with other requests.
 	common *params
 }
 
-// listSpecs are the parameters: those that a read of a key has too, of which
-// fallbacks are no part, and those of listings alone.
+// listSpecs lists the query parameters of a listing. It omits the read parameters that concern
+// fallbacks, because listings do not use fallbacks.
 var listSpecs = []struct {
 	name string
 	set  func(c *listScope, p *listParams, value string) error
@@ -310,12 +310,12 @@ var listSpecs = []struct {
 	{"timeout", setCommon(setTimeout)},
 }
 
-// setCommon sets a parameter that other requests have too.
+// setCommon adapts the setter of a shared parameter for use in listSpecs.
 func setCommon(set func(*paramScope, *params, string) error) func(*listScope, *listParams, string) error {
 	return func(c *listScope, _ *listParams, value string) error { return set(&c.paramScope, c.common, value) }
 }
 
-// parse reads a query; common and p hold the defaults.
+// parse parses query into c.common and p, which must already hold the defaults.
 func (c *listScope) parse(query string, p *listParams) *problem {
 	seen := 0
 	for pair := range strings.SplitSeq(query, "&") {
@@ -328,14 +328,14 @@ func (c *listScope) parse(query string, p *listParams) *problem {
 		}
 		i := findListSpec(name)
 		if i < 0 {
-			return badParameter(name, fmt.Sprintf("There is no parameter %q here: keys are listed by %s.", name, listSpecNames()))
+			return badParameter(name, fmt.Sprintf("Unknown parameter %q. A listing accepts %s.", name, listSpecNames()))
 		}
 		if seen&(1<<i) != 0 {
-			return badParameter(name, fmt.Sprintf("The parameter %q is given twice.", name))
+			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		}
 		seen |= 1 << i
 		if err := listSpecs[i].set(c, p, value); err != nil {
-			return badParameter(name, fmt.Sprintf("%s=%q: %s.", name, clip(value), err))
+			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
 	return nil
@@ -358,10 +358,11 @@ func listSpecNames() string {
 	return strings.Join(names, ", ")
 }
 
-// setListKey takes any bytes that a key may begin with, or be.
+// setListKey sets a parameter that holds a key or a key prefix. Any bytes are valid, up to the
+// maximum key length.
 func setListKey(field *string, value string) error {
 	if len(value) > client.MaxKeyBytes {
-		return fmt.Errorf("it has %d bytes after percent-decoding, and a key has %d at most", len(value), client.MaxKeyBytes)
+		return fmt.Errorf("it has %d bytes after percent-decoding, but the limit is %d", len(value), client.MaxKeyBytes)
 	}
 	*field = value
 	return nil
@@ -370,7 +371,7 @@ func setListKey(field *string, value string) error {
 func setLimit(c *listScope, p *listParams, value string) error {
 	n, err := strconv.Atoi(value)
 	if err != nil || n < 1 || n > c.maxLimit || value[0] == '+' {
-		return fmt.Errorf("a whole number from 1 to %d", c.maxLimit)
+		return fmt.Errorf("must be an integer from 1 to %d", c.maxLimit)
 	}
 	p.limit = n
 	return nil
@@ -378,19 +379,19 @@ func setLimit(c *listScope, p *listParams, value string) error {
 
 func setValues(_ *listScope, p *listParams, value string) error {
 	if value != "true" && value != "false" {
-		return fmt.Errorf("allowed are true and false")
+		return fmt.Errorf("must be true or false")
 	}
 	p.values = value == "true"
 	return nil
 }
 
-// ndjsonType is the type of a stream of lines.
+// ndjsonType is the content type of a streamed listing.
 const ndjsonType = "application/x-ndjson"
 
-// listedKey describes a key of a page; not ok: its value has expired since the
-// page was gathered.
+// listedKey returns the JSON representation of a listed key. ok is false if the key's value has
+// expired since the page was fetched.
 func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument, ok bool) {
-	doc.Key, doc.KeyBase64 = eitherText(e.Ref.Key)
+	doc.Key, doc.KeyBase64 = splitTextOrBase64(e.Ref.Key)
 	if !q.want.values {
 		return doc, true
 	}
@@ -399,7 +400,7 @@ func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument,
 		o = register.Shown(o)
 	}
 	doc.Context = q.sealToken(e.Ref.Key, o.Vector)
-	live := siblingDocs(s.view(&q.inBucket, o).Live)
+	live := siblingDocs(s.view(&q.bucketInfo, o).Live)
 	if len(live) == 1 {
 		doc.SiblingDocument = &live[0]
 	} else {
@@ -408,8 +409,9 @@ func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument,
 	return doc, len(live) > 0
 }
 
-// eitherText is text where it is UTF-8, and else in base64.
-func eitherText(s string) (text, encoded string) {
+// splitTextOrBase64 returns s as text if it is valid UTF-8, and base64-encoded otherwise. The other
+// result is empty.
+func splitTextOrBase64(s string) (text, encoded string) {
 	if utf8.ValidString(s) {
 		return s, ""
 	}

@@ -271,19 +271,19 @@ func TestListStreamIsSentPageByPage(t *testing.T) {
 	<-ended
 }
 
-func TestListRefusals(t *testing.T) {
+func TestListErrors(t *testing.T) {
 	f, l := serveLists(t, manyKeys(3))
 	for query, want := range map[string][2]string{
 		"limit=0":                             {"limit", "1 to 1000"},
 		"limit=1001":                          {"limit", "1 to 1000"},
 		"limit=%2B5":                          {"limit", "1 to 1000"},
 		"limit=":                              {"limit", "1 to 1000"},
-		"limit=1&limit=2":                     {"limit", "twice"},
-		"values=yes":                          {"values", "true and false"},
-		"consistency=any":                     {"consistency", "for writes"},
+		"limit=1&limit=2":                     {"limit", "more than once"},
+		"values=yes":                          {"values", "true or false"},
+		"consistency=any":                     {"consistency", "only to writes"},
 		"consistency=some":                    {"consistency", "quorum"},
 		"r=4":                                 {"r", "1 to 3"},
-		"timeout=1h":                          {"timeout", "1ms to 1m0s"},
+		"timeout=1h":                          {"timeout", "1ms to 1m,"},
 		"prefix=" + strings.Repeat("p", 1025): {"prefix", "1025 bytes"},
 		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
 		"sloppy=true":                         {"sloppy", "prefix, after, limit, values, consistency, r, timeout"},
@@ -307,7 +307,7 @@ func TestListRefusals(t *testing.T) {
 	l.onList = func(context.Context, int) error {
 		return &coordinator.QuorumError{Op: "list", Required: 2, Timeout: true}
 	}
-	f.list("/v1/buckets/b/keys", "").wantProblem(504, "deadline-exceeded", "answered the read")
+	f.list("/v1/buckets/b/keys", "").wantProblem(504, "deadline-exceeded", "responded to the read")
 	f = serve(t)
 	f.list("/v1/buckets/b/keys", "").wantProblem(503, "not-ready")
 }
@@ -331,16 +331,16 @@ func TestListingsWaitForEachOther(t *testing.T) {
 }
 
 func TestNegotiateList(t *testing.T) {
-	for accept, want := range map[string]form{
-		"": formJSON, "*/*": formJSON, "application/json": formJSON, "application/*": formJSON, "text/html": formNone,
-		"application/x-ndjson": formOther, "application/x-ndjson, */*": formOther, "application/x-ndjson;q=0.5, application/json": formJSON,
-		"application/json;q=0, application/*": formOther, "application/x-ndjson;q=0, */*": formJSON,
+	for accept, want := range map[string]responseFormat{
+		"": formatJSON, "*/*": formatJSON, "application/json": formatJSON, "application/*": formatJSON, "text/html": formatNone,
+		"application/x-ndjson": formatOther, "application/x-ndjson, */*": formatOther, "application/x-ndjson;q=0.5, application/json": formatJSON,
+		"application/json;q=0, application/*": formatOther, "application/x-ndjson;q=0, */*": formatJSON,
 	} {
 		var header []string
 		if accept != "" {
 			header = []string{accept}
 		}
-		if got := negotiate(header, linesForm); got != want {
+		if got := negotiate(header, ndjsonMedia); got != want {
 			t.Errorf("%q: %d, want %d", accept, got, want)
 		}
 	}

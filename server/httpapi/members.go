@@ -15,25 +15,25 @@ import (
 	"starling/ring"
 )
 
-// planTimeout bounds what is asked of the members for a plan, changeTimeout
-// the change itself. Clients wait longer than for both.
+// Timeouts for planning a membership change, for checking whether a node is safe to stop, and for
+// applying a change. Clients wait longer than planTimeout and changeTimeout combined.
 const (
 	planTimeout   = reportTimeout
 	safetyTimeout = 10 * time.Second
 	changeTimeout = 2 * time.Second
 )
 
-// crossOrigin tells the requests that a browser sends on behalf of a page of
-// somebody else: a form may post here, but must not change the members.
+// crossOrigin detects requests that a browser sends on behalf of another site. For example, any web
+// page can submit a form to this node, and such a request must not change the membership.
 var crossOrigin http.CrossOriginProtection
 
-// changeMembers has members leave, removed or replaced.
+// changeMembers returns the handler for a leave, remove or replace request.
 func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		if crossOrigin.Check(r) != nil {
-			return &problem{kind: &kindOrigin, detail: "A page of another origin must not change the members. Nothing changed."}
+			return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change the cluster membership. Nothing changed."}
 		}
-		if p := s.topologyOffered(); p != nil {
+		if p := s.checkTopologyAvailable(); p != nil {
 			return p
 		}
 		m := s.opts.Cluster.Map()
@@ -41,8 +41,8 @@ func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 		if p != nil {
 			return p
 		}
-		visitOf(r).subject = req.describe(m) // even if it fails
-		done, p := s.diagnose()
+		adminRequestOf(r).subject = req.describe(m) // Set this early, so that failed requests are audited with it too.
+		done, p := s.acquireFanOut()
 		if p != nil {
 			return p
 		}
@@ -51,17 +51,17 @@ func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 		if p != nil {
 			return p
 		}
-		s.opts.Logger.Info("api: change of the members", "kind", kind, "node", req.Node, "by", req.By, "force", req.Force, "from", r.RemoteAddr)
-		s.acted(r, "%s", req.describe(m))
+		s.opts.Logger.Info("changed cluster membership", "kind", kind, "node", req.Node, "by", req.By, "force", req.Force, "from", r.RemoteAddr)
+		s.recordAction(r, "%s", req.describe(m))
 		m = s.opts.Cluster.Map()
-		mem, _ := m.Member(req.Node) // a record never goes
+		mem, _ := m.Member(req.Node) // Member records are never deleted.
 		w.Header()["Cache-Control"] = noStore
 		writeJSON(w, http.StatusAccepted, client.Change{Node: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Plan: *plan})
 		return nil
 	}
 }
 
-// describe says what somebody did who made the change.
+// describe returns a verb phrase for the event list and the audit log, such as "removed n3".
 func (req ChangeRequest) describe(m state.Map) (text string) {
 	switch name := nodeName(m, req.Node); req.Kind {
 	case ChangeLeave:
@@ -77,20 +77,19 @@ func (req ChangeRequest) describe(m state.Map) (text string) {
 	return text
 }
 
-// topologyOffered is the answer where this node cannot say or change anything
-// about the members; nil where it can.
-func (s *Server) topologyOffered() *problem {
+// checkTopologyAvailable returns a problem if this node cannot serve membership requests.
+func (s *Server) checkTopologyAvailable() *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
 	if s.opts.Topology == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	return nil
 }
 
-// changeRequest is what the body means. A member that is to leave is by
-// default this node.
+// changeRequest parses the body of a membership change. For a leave, the member defaults to this
+// node.
 func (s *Server) changeRequest(w http.ResponseWriter, r *http.Request, kind ChangeKind, m state.Map) (req ChangeRequest, p *problem) {
 	req = ChangeRequest{Kind: kind, Node: s.opts.Self}
 	var node, by string
@@ -115,13 +114,13 @@ func (s *Server) changeRequest(w http.ResponseWriter, r *http.Request, kind Chan
 			return req, p
 		}
 		if req.By == req.Node {
-			return req, badBody(fmt.Sprintf("\"node\" and \"by\" are both %s: the member that takes the place must be another.", nodeName(m, req.By)))
+			return req, badBody(fmt.Sprintf("\"node\" and \"by\" are both %s, but a member cannot replace itself.", nodeName(m, req.By)))
 		}
 	}
 	return req, nil
 }
 
-// memberField is the member that a field of a body names.
+// memberField resolves the member named in a field of the request body.
 func memberField(m state.Map, field, name string) (ring.NodeID, *problem) {
 	if name == "" {
 		return ring.NodeID{}, badBody(fmt.Sprintf("%q must be the name or ID of a member.", field))
@@ -129,28 +128,28 @@ func memberField(m state.Map, field, name string) (ring.NodeID, *problem) {
 	return findMember(m, name)
 }
 
-// findMember is the member with a name or ID.
+// findMember returns the ID of the member with the given name or ID.
 func findMember(m state.Map, name string) (ring.NodeID, *problem) {
 	mem, err := m.Find(name)
 	if err != nil {
-		text := plainTextWithin(err, maxReasonBytes)
+		text := errorTextWithin(err, maxReasonBytes)
 		return ring.NodeID{}, &problem{kind: &kindNoNode, detail: strings.ToUpper(text[:1]) + text[1:] + "."}
 	}
 	return mem.ID, nil
 }
 
-// change plans a change, then makes it. One that has been made before is not
-// asked for again: states only move forward, so what the map says of them
-// stays true, however old the map is. It is where force is to give up what was
-// found to be lost after the change.
+// change plans a membership change and then applies it. A change that m already reflects is not
+// applied again. This is safe even if m is stale, because member states only move forward. The
+// exception is a repeated removal with force, which is applied in order to abandon partitions that
+// were found to be lost after the first removal.
 func (s *Server) change(ctx context.Context, req ChangeRequest, m state.Map) (*client.Plan, *problem) {
-	c := proposed(req, m)
-	again := made(req, m)
-	if again {
+	c := topologyChange(req, m)
+	alreadyApplied := isApplied(req, m)
+	if alreadyApplied {
 		c = topology.Change{}
 	}
 	plan, p := s.plan(ctx, c)
-	if p != nil || again && !givesUp(req, m) {
+	if p != nil || alreadyApplied && !abandonsLostPartitions(req, m) {
 		return plan, p
 	}
 	if _, err := s.opts.Awake(ctx); err != nil {
@@ -159,13 +158,13 @@ func (s *Server) change(ctx context.Context, req ChangeRequest, m state.Map) (*c
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 	if err := s.opts.Topology.Change(ctx, req); err != nil {
-		return nil, s.changeProblem(err, "/v1/cluster shows the members as they are. To ask again does no harm.")
+		return nil, s.changeProblem(err, "check /v1/cluster. It is safe to repeat the request.")
 	}
 	return plan, nil
 }
 
-// made reports whether the members are as the change would have them.
-func made(req ChangeRequest, m state.Map) bool {
+// isApplied reports whether m already reflects the change in req.
+func isApplied(req ChangeRequest, m state.Map) bool {
 	mem, _ := m.Member(req.Node)
 	switch req.Kind {
 	case ChangeLeave:
@@ -177,15 +176,15 @@ func made(req ChangeRequest, m state.Map) bool {
 	}
 }
 
-// givesUp reports whether partitions that nobody holds are to be given up by a
-// removal that was not marked as forced.
-func givesUp(req ChangeRequest, m state.Map) bool {
+// abandonsLostPartitions reports whether req adds force to an earlier unforced removal while some
+// partitions have no replica left.
+func abandonsLostPartitions(req ChangeRequest, m state.Map) bool {
 	mem, _ := m.Member(req.Node)
 	return req.Force && !mem.Forced && len(m.LostPartitions()) > 0
 }
 
-// proposed is the change that a request asks for.
-func proposed(req ChangeRequest, m state.Map) topology.Change {
+// topologyChange converts req to a [topology.Change].
+func topologyChange(req ChangeRequest, m state.Map) topology.Change {
 	switch req.Kind {
 	case ChangeLeave:
 		return topology.Change{Leave: []ring.NodeID{req.Node}}
@@ -197,55 +196,56 @@ func proposed(req ChangeRequest, m state.Map) topology.Change {
 	}
 }
 
-// changeProblem tells what err means for a change of the cluster map; lookup says
-// how to find out whether it was made.
-func (s *Server) changeProblem(err error, lookup string) *problem {
+// changeProblem converts an error from a cluster map change to a problem. If the change may have
+// been applied, advice is appended to tell the client what to do next.
+func (s *Server) changeProblem(err error, advice string) *problem {
 	p := s.problemOf(err, false, s.opts.Cluster.Map())
 	if p.kind.status < 500 {
 		return p
 	}
-	row := rowOf(err)
-	maybe := row == nil || row.open
+	row := findErrorMapping(err)
+	maybe := row == nil || row.ambiguous
 	p.maybeApplied = &maybe
 	if maybe {
-		p.detail += " The change may have been made: " + lookup
+		p.detail += " The change may have been made: " + advice
 	} else {
 		p.detail += " Nothing changed."
 	}
 	return p
 }
 
-// maxListed bounds the partitions that a problem lists.
+// maxListed limits the number of partitions listed in a problem.
 const maxListed = 1000
 
-// preconditionProblem is a change that the state of the cluster forbids.
+// preconditionProblem returns the problem for a membership change that the cluster's current state
+// does not allow.
 func preconditionProblem(pre *PreconditionError, m state.Map) *problem {
-	detail := named(m, pre.Reason) + "."
+	detail := replaceNodeIDs(m, pre.Reason) + "."
 	if n := len(pre.Lost); n > 0 {
-		detail += fmt.Sprintf(" %s would be left without a complete copy.", words.Count(n, "partition"))
+		detail += fmt.Sprintf(" %s would be left without an in-sync replica.", words.Count(n, "partition"))
 	}
 	if n := len(pre.AtRisk); n > 0 {
-		detail += fmt.Sprintf(" %s would keep fewer complete copies than a quorum.", words.Count(n, "partition"))
+		detail += fmt.Sprintf(" %s would have fewer in-sync replicas than a quorum.", words.Count(n, "partition"))
 	}
 	if len(pre.Lost)+len(pre.AtRisk) > 0 {
-		detail += ` With "force": true it is done all the same, and what other copies lack is gone for good.`
+		detail += ` Set "force": true to proceed anyway; data that no other replica has will be lost permanently.`
 	}
 	return &problem{kind: &kindPrecondition, detail: detail + " Nothing changed.",
 		lost: pre.Lost[:min(len(pre.Lost), maxListed)], atRisk: pre.AtRisk[:min(len(pre.AtRisk), maxListed)]}
 }
 
-// planParams are the query parameters of a plan. Each may be repeated.
+// planParams lists the query parameters of a plan request. Each may be repeated.
 var planParams = []string{"leave", "remove", "join", "replace", "weight", "zone"}
 
 func (s *Server) getPlan(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.topologyOffered(); p != nil {
+	if p := s.checkTopologyAvailable(); p != nil {
 		return p
 	}
 	c, p := parseChange(s.opts.Cluster.Map(), r.URL.Query())
 	if p != nil {
 		return p
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -254,10 +254,10 @@ func (s *Server) getPlan(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// plan asks what a change would move, before it is made.
+// plan computes the data movement that c would cause, without applying c.
 func (s *Server) plan(ctx context.Context, c topology.Change) (*client.Plan, *problem) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -275,7 +275,7 @@ func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
 	doc := &client.Plan{
 		Nodes: make([]client.NodePlan, len(p.Nodes)), Partitions: p.Partitions, Replicas: p.Replicas, Bytes: p.Bytes, Seconds: p.Seconds, BusySeconds: p.BusySeconds,
 		SurvivesBefore: client.FaultTolerance(p.SurvivesBefore), SurvivesAfter: client.FaultTolerance(p.SurvivesAfter),
-		LostPartitions: listed(p.Lost), AtRiskPartitions: listed(p.AtRisk), UnreachablePartitions: listed(p.Unreachable), Warnings: make([]string, len(p.Warnings)),
+		LostPartitions: nonNil(p.Lost), AtRiskPartitions: nonNil(p.AtRisk), UnreachablePartitions: nonNil(p.Unreachable), Warnings: make([]string, len(p.Warnings)),
 	}
 	for i := range p.Nodes {
 		n := &p.Nodes[i]
@@ -288,27 +288,28 @@ func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
 		}
 	}
 	for i, text := range p.Warnings {
-		doc.Warnings[i] = named(m, text)
+		doc.Warnings[i] = replaceNodeIDs(m, text)
 	}
 	return doc
 }
 
-// listed is a list in JSON, which is never null.
-func listed[T any](list []T) []T {
+// nonNil returns list, or an empty slice if list is nil, so that it is encoded as [] instead of
+// null.
+func nonNil[T any](list []T) []T {
 	if list == nil {
 		return []T{}
 	}
 	return list
 }
 
-// parseChange is the change that the parameters of a plan mean.
+// parseChange parses the query parameters of a plan request into a change.
 func parseChange(m state.Map, query map[string][]string) (c topology.Change, p *problem) {
 	pr := changeParser{m: m}
 	pr.c.Weights, pr.c.Zones = make(map[ring.NodeID]uint32), make(map[ring.NodeID]string)
 	count := 0
 	for _, name := range planParams {
 		if count += len(query[name]); count > ring.MaxMembers {
-			return c, badParameter(name, fmt.Sprintf("The limit of %d changes in one plan is exceeded.", ring.MaxMembers))
+			return c, badParameter(name, fmt.Sprintf("A plan can include at most %d changes.", ring.MaxMembers))
 		}
 		for _, value := range query[name] {
 			if p := pr.add(name, value); p != nil {
@@ -319,7 +320,7 @@ func parseChange(m state.Map, query map[string][]string) (c topology.Change, p *
 	return pr.c, nil
 }
 
-// changeParser gathers a change from parameters.
+// changeParser accumulates a change from query parameters.
 type changeParser struct {
 	m state.Map
 	c topology.Change
@@ -338,31 +339,31 @@ func (pr *changeParser) add(name, value string) *problem {
 		}
 		return p
 	}
-	// What comes after the first colon may have others.
+	// The part after the first colon may contain more colons.
 	member, rest, ok := strings.Cut(value, ":")
 	switch name {
 	case "replace":
 		if !ok || rest == "" {
-			return badForm(name, value, "DEAD:NEW, a member and the name of what takes its place")
+			return badFormat(name, value, "DEAD:NEW, where DEAD is a member and NEW is the name of its replacement")
 		}
 		id, p := memberParameter(pr.m, name, value, member)
 		pr.c.Replace = append(pr.c.Replace, topology.Replacement{Dead: id, Successor: topology.NewMember{Name: rest}})
 		return p
 	case "zone":
 		if !ok {
-			return badForm(name, value, "MEMBER:ZONE")
+			return badFormat(name, value, "MEMBER:ZONE")
 		}
 		return setOnce(pr.m, pr.c.Zones, name, value, member, rest)
 	default:
 		weight, valid := parseWeight(rest)
 		if !ok || !valid {
-			return badForm(name, value, fmt.Sprintf("MEMBER:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
+			return badFormat(name, value, fmt.Sprintf("MEMBER:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
 		}
 		return setOnce(pr.m, pr.c.Weights, name, value, member, weight)
 	}
 }
 
-// join takes NAME, NAME:ZONE or NAME:ZONE:WEIGHT.
+// join parses NAME, NAME:ZONE or NAME:ZONE:WEIGHT and adds the new member to the change.
 func (pr *changeParser) join(value string) *problem {
 	parts := strings.SplitN(value, ":", 3)
 	n := topology.NewMember{Name: parts[0]}
@@ -376,28 +377,29 @@ func (pr *changeParser) join(value string) *problem {
 		valid = valid && ok
 	}
 	if !valid {
-		return badForm("join", value, fmt.Sprintf("NAME, NAME:ZONE or NAME:ZONE:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
+		return badFormat("join", value, fmt.Sprintf("NAME, NAME:ZONE or NAME:ZONE:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
 	}
 	pr.c.Join = append(pr.c.Join, n)
 	return nil
 }
 
-// memberParameter is the member that the value of a parameter names.
+// memberParameter resolves the member called name. param and value are used in the error message.
 func memberParameter(m state.Map, param, value, name string) (ring.NodeID, *problem) {
 	if name == "" {
-		return ring.NodeID{}, badForm(param, value, "the name or ID of a member")
+		return ring.NodeID{}, badFormat(param, value, "the name or ID of a member")
 	}
 	return findMember(m, name)
 }
 
-// setOnce notes what a member is to have.
+// setOnce stores to in the map entry of the named member. It rejects a second value for the same
+// member.
 func setOnce[T any](m state.Map, into map[ring.NodeID]T, param, value, name string, to T) *problem {
 	id, p := memberParameter(m, param, value, name)
 	if p != nil {
 		return p
 	}
 	if _, twice := into[id]; twice {
-		return badParameter(param, fmt.Sprintf("%s=%q: it is given twice for %s.", param, clip(value), nodeName(m, id)))
+		return badParameter(param, fmt.Sprintf("Invalid %s=%q: the parameter appears more than once for %s.", param, truncate(value), nodeName(m, id)))
 	}
 	into[id] = to
 	return nil
@@ -408,12 +410,12 @@ func parseWeight(s string) (weight uint32, ok bool) {
 	return uint32(n), err == nil && n >= 1 && n <= ring.MaxWeight
 }
 
-func badForm(param, value, form string) *problem {
-	return badParameter(param, fmt.Sprintf("%s=%q: wanted is %s.", param, clip(value), form))
+func badFormat(param, value, form string) *problem {
+	return badParameter(param, fmt.Sprintf("Invalid %s=%q: must be %s.", param, truncate(value), form))
 }
 
 func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.topologyOffered(); p != nil {
+	if p := s.checkTopologyAvailable(); p != nil {
 		return p
 	}
 	m, id := s.opts.Cluster.Map(), s.opts.Self
@@ -423,7 +425,7 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 			return p
 		}
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -437,7 +439,7 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	doc := client.Safety{Node: nodeName(m, id), Safe: safety.Safe, Reasons: []client.SafetyReason{}, Findings: append([]client.Finding{}, findings...)}
 	for _, r := range safety.Reasons {
-		doc.Reasons = append(doc.Reasons, client.SafetyReason{Kind: r.Kind, Partitions: r.Partitions, Detail: named(m, r.Detail)})
+		doc.Reasons = append(doc.Reasons, client.SafetyReason{Kind: r.Kind, Partitions: r.Partitions, Detail: replaceNodeIDs(m, r.Detail)})
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }

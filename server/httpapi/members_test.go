@@ -126,9 +126,9 @@ func TestChange(t *testing.T) {
 	}
 }
 
-// TestChangeOfTheGone: who has left for good leaves no more; a replacement by
+// TestChangeOfRemovedMember: who has left for good leaves no more; a replacement by
 // another than the successor is for the topology to refuse.
-func TestChangeOfTheGone(t *testing.T) {
+func TestChangeOfRemovedMember(t *testing.T) {
 	f, top := serveTopology(t)
 	gone, _ := f.cluster.Map().Member(nodeID(3))
 	gone.State, gone.Successor = state.Removed, nodeID(5)
@@ -146,9 +146,9 @@ func TestChangeOfTheGone(t *testing.T) {
 	}
 }
 
-// TestForceAgain: a removal that was made is asked for again where force is to
+// TestRepeatRemovalWithForce: a removal that was made is asked for again where force is to
 // give up what nobody holds, and not where it was given up already.
-func TestForceAgain(t *testing.T) {
+func TestRepeatRemovalWithForce(t *testing.T) {
 	for _, tc := range []struct {
 		name, body     string
 		lost, forced   bool
@@ -180,12 +180,12 @@ func TestForceAgain(t *testing.T) {
 	}
 }
 
-// TestChangeRefused: what is wrong with a request is named, and nothing is
+// TestInvalidMembershipChanges: what is wrong with a request is named, and nothing is
 // planned or changed.
-func TestChangeRefused(t *testing.T) {
+func TestInvalidMembershipChanges(t *testing.T) {
 	f := serve(t)
 	for _, path := range []string{"leave", "remove", "replace"} {
-		f.do("POST", "/v1/cluster/"+path, `{}`).wantProblem(503, "not-ready", "does not offer")
+		f.do("POST", "/v1/cluster/"+path, `{}`).wantProblem(503, "not-ready", "is not enabled")
 		f.do("GET", "/v1/cluster/"+path, "").wantProblem(405, "method-not-allowed", "POST")
 	}
 	f, top := serveTopology(t)
@@ -193,52 +193,52 @@ func TestChangeRefused(t *testing.T) {
 		path, body string
 		says       []string
 	}{
-		{"leave", `{"node":"n3","force":true}`, []string{`no field "force"`, "allowed are node."}},
-		{"remove", `{"name":"n3"}`, []string{`no field "name"`, "allowed are force, node."}},
-		{"replace", `{"Node":"n3"}`, []string{`no field "Node"`, "allowed are by, force, node."}},
-		{"remove", `{"node":"n3","node":"n4"}`, []string{`"node" is given twice`}},
-		{"leave", `{"node":null}`, []string{`"node" is null: it must be a string`}},
+		{"leave", `{"node":"n3","force":true}`, []string{`Unknown field "force"`, "Valid fields: node."}},
+		{"remove", `{"name":"n3"}`, []string{`Unknown field "name"`, "Valid fields: force, node."}},
+		{"replace", `{"Node":"n3"}`, []string{`Unknown field "Node"`, "Valid fields: by, force, node."}},
+		{"remove", `{"node":"n3","node":"n4"}`, []string{`"node" appears more than once`}},
+		{"leave", `{"node":null}`, []string{`"node" is null, but must be a string`}},
 		{"leave", `{"node":""}`, []string{`"node" must be the name or ID`}},
-		{"leave", `{"node":3}`, []string{`"node" is 3: it must be a string`}},
-		{"leave", `{"node":["n3"]}`, []string{`it must be a string`}},
-		{"remove", `{"node":"n3","force":"yes"}`, []string{`"force" is "yes": it must be true or false`}},
-		{"remove", `{"node":"n3","force":null}`, []string{`it must be true or false`}},
+		{"leave", `{"node":3}`, []string{`"node" is 3, but must be a string`}},
+		{"leave", `{"node":["n3"]}`, []string{`but must be a string`}},
+		{"remove", `{"node":"n3","force":"yes"}`, []string{`"force" is "yes", but must be true or false`}},
+		{"remove", `{"node":"n3","force":null}`, []string{`but must be true or false`}},
 		{"remove", `{}`, []string{`"node" must be the name or ID`}},
 		{"remove", ``, []string{`"node" must be the name or ID`}},
 		{"replace", `{"node":"n3"}`, []string{`"by" must be the name or ID`}},
 		{"replace", `{"node":"n3","by":"` + nodeID(3).String() + `"}`, []string{"both n3"}},
-		{"remove", `["n3"]`, []string{"one JSON object with fields among force, node"}},
-		{"remove", `"n3"`, []string{"one JSON object"}},
-		{"remove", `node=n3`, []string{"one JSON object"}},
-		{"remove", ` `, []string{"one JSON object"}},
-		{"remove", `{"node":"n3"`, []string{"one JSON object"}},
-		{"remove", `{"node":`, []string{"one JSON object"}},
-		{"remove", `{"node":"n3",}`, []string{"one JSON object"}},
-		{"remove", `{"node":"n3"}{"force":true}`, []string{"one JSON object"}},
-		{"remove", `{"node":"n3"} n4`, []string{"one JSON object"}},
-		{"leave", `{"node":"` + strings.Repeat("n", maxFieldsBytes) + `"}`, []string{"more than 4096 bytes"}},
+		{"remove", `["n3"]`, []string{"a single JSON object. Valid fields: force, node"}},
+		{"remove", `"n3"`, []string{"a single JSON object"}},
+		{"remove", `node=n3`, []string{"a single JSON object"}},
+		{"remove", ` `, []string{"a single JSON object"}},
+		{"remove", `{"node":"n3"`, []string{"a single JSON object"}},
+		{"remove", `{"node":`, []string{"a single JSON object"}},
+		{"remove", `{"node":"n3",}`, []string{"a single JSON object"}},
+		{"remove", `{"node":"n3"}{"force":true}`, []string{"a single JSON object"}},
+		{"remove", `{"node":"n3"} n4`, []string{"a single JSON object"}},
+		{"leave", `{"node":"` + strings.Repeat("n", maxFieldsBytes) + `"}`, []string{"limit of 4096 bytes"}},
 	} {
 		f.do("POST", "/v1/cluster/"+tc.path, tc.body).wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
 	}
 	f.raw("POST /v1/cluster/remove HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 99\r\n\r\n{\"node\":\"n3\"}").wantProblem(400, "bad-body", "after 13 bytes")
-	f.do("POST", "/v1/cluster/leave?node=n3", "").wantProblem(400, "bad-parameter", "takes none")
+	f.do("POST", "/v1/cluster/leave?node=n3", "").wantProblem(400, "bad-parameter", "accepts no parameters")
 	f.do("POST", "/v1/cluster/leave", `{"node":"n9"}`).wantProblem(404, "no-such-node", `"n9"`, "n1 (", "n5 (")
 	f.do("POST", "/v1/cluster/replace", `{"node":"n3","by":"n9"}`).wantProblem(404, "no-such-node", `"n9"`)
 	for _, header := range []string{"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: http://elsewhere.example", "Origin: null"} {
 		f.do("POST", "/v1/cluster/leave", "", header).wantProblem(403, "cross-origin", "Nothing changed")
 	}
-	for range maxDiagnoses {
-		f.server.diagnoses <- struct{}{}
+	for range maxFanOuts {
+		f.server.fanOuts <- struct{}{}
 	}
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).wantProblem(503, "overloaded", "limit of 64 ")
-	for range maxDiagnoses {
-		<-f.server.diagnoses
+	for range maxFanOuts {
+		<-f.server.fanOuts
 	}
 	if top.planned != nil || top.changed != nil {
 		t.Errorf("planned %+v, changed %+v", top.planned, top.changed)
 	}
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`, "Origin: http://starling").want(202)
-	for range maxDiagnoses + 1 { // each gives its place back
+	for range maxFanOuts + 1 { // each gives its place back
 		f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).want(202)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
@@ -260,9 +260,9 @@ func TestPrecondition(t *testing.T) {
 	}{
 		{&PreconditionError{Reason: "n3 is alive: have it leave"}, 0, 0, "n3 is alive: have it leave. Nothing changed."},
 		{&PreconditionError{Reason: nodeID(4).String() + " is down too", Lost: []int{3}}, 1, 0,
-			`n4 is down too. 1 partition would be left without a complete copy. With "force": true it is done all the same, and what other copies lack is gone for good. Nothing changed.`},
+			`n4 is down too. 1 partition would be left without an in-sync replica. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
 		{&PreconditionError{Reason: "n4 is down too", Lost: many, AtRisk: []int{7, 9}}, 1000, 2,
-			`n4 is down too. 1200 partitions would be left without a complete copy. 2 partitions would keep fewer complete copies than a quorum. With "force": true it is done all the same, and what other copies lack is gone for good. Nothing changed.`},
+			`n4 is down too. 1200 partitions would be left without an in-sync replica. 2 partitions would have fewer in-sync replicas than a quorum. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
 	} {
 		top.refuse = fmt.Errorf("node: %w", tc.err)
 		doc := f.do("POST", "/v1/cluster/remove", `{"node":"n3"}`).wantProblem(409, "precondition")
@@ -388,31 +388,31 @@ func TestPlanParameters(t *testing.T) {
 	}
 }
 
-func TestPlanRefused(t *testing.T) {
+func TestPlanErrors(t *testing.T) {
 	f := serve(t)
-	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "is not enabled")
 	f, top := serveTopology(t)
 	for query, want := range map[string]struct{ parameter, says string }{
-		"leaves=n3":                     {"leaves", "takes leave, remove, join, replace, weight, zone"},
+		"leaves=n3":                     {"leaves", "accepts leave, remove, join, replace, weight, zone"},
 		"join=":                         {"join", "NAME:ZONE:WEIGHT with a weight from 1 to 10000"},
 		"join=:eu":                      {"join", `":eu"`},
 		"join=n6:eu:0":                  {"join", "1 to 10000"},
 		"join=n6:eu:10001":              {"join", "1 to 10000"},
 		"join=n6:eu:":                   {"join", "1 to 10000"},
 		"join=n6:eu:1:2":                {"join", "1 to 10000"},
-		"weight=n1":                     {"weight", `"n1": wanted is MEMBER:WEIGHT`},
+		"weight=n1":                     {"weight", `"n1": must be MEMBER:WEIGHT`},
 		"weight=n1:0":                   {"weight", "1 to 10000"},
 		"weight=n1:%2B5":                {"weight", "1 to 10000"},
-		"weight=n1:1&weight=n1:2":       {"weight", "given twice for n1"},
+		"weight=n1:1&weight=n1:2":       {"weight", "more than once for n1"},
 		"remove=":                       {"remove", "the name or ID of a member"},
 		"replace=:n6":                   {"replace", "the name or ID of a member"},
 		"weight=:5":                     {"weight", "the name or ID of a member"},
 		"zone=:":                        {"zone", "the name or ID of a member"},
 		"zone=n1":                       {"zone", "MEMBER:ZONE"},
-		"zone=n1:a&zone=n1:a":           {"zone", "given twice for n1"},
+		"zone=n1:a&zone=n1:a":           {"zone", "more than once for n1"},
 		"replace=n4":                    {"replace", "DEAD:NEW"},
 		"replace=n4:":                   {"replace", "DEAD:NEW"},
-		strings.Repeat("&join=x", 1025): {"join", "limit of 1024 changes"},
+		strings.Repeat("&join=x", 1025): {"join", "at most 1024 changes"},
 	} {
 		if doc := f.do("GET", "/v1/cluster/plan?"+query, "").wantProblem(400, "bad-parameter", want.says); doc["parameter"] != want.parameter {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
@@ -422,18 +422,18 @@ func TestPlanRefused(t *testing.T) {
 		f.do("GET", "/v1/cluster/plan?"+query, "").wantProblem(404, "no-such-node", "n1 (")
 	}
 	f.do("POST", "/v1/cluster/plan", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
-	for range maxDiagnoses {
-		f.server.diagnoses <- struct{}{}
+	for range maxFanOuts {
+		f.server.fanOuts <- struct{}{}
 	}
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "overloaded", "limit of 64 ")
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "overloaded", "limit of 64 ")
-	for range maxDiagnoses {
-		<-f.server.diagnoses
+	for range maxFanOuts {
+		<-f.server.fanOuts
 	}
 	if top.planned != nil {
 		t.Errorf("planned %+v", top.planned)
 	}
-	for range maxDiagnoses + 1 { // each gives its place back
+	for range maxFanOuts + 1 { // each gives its place back
 		f.do("GET", "/v1/cluster/plan", "").want(200)
 	}
 	top.err = fmt.Errorf("node: %w: n3 is removed already", topology.ErrChange)
@@ -441,14 +441,14 @@ func TestPlanRefused(t *testing.T) {
 	top.err = errors.New("secret")
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(500, "internal", "log")
 	top.err = context.DeadlineExceeded
-	f.do("GET", "/v1/cluster/plan", "").wantProblem(504, "deadline-exceeded", "deadline")
+	f.do("GET", "/v1/cluster/plan", "").wantProblem(504, "deadline-exceeded", "timed out")
 	f.cluster.m, f.cluster.view = state.Map{}, nil
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "not joined")
 }
 
 func TestSafeToStop(t *testing.T) {
 	f := serve(t)
-	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "is not enabled")
 	f, top := serveTopology(t)
 	top.safety = topology.Safety{Safe: true}
 	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(`{"node":"n1","safe":true,"reasons":[],"findings":[]}`)
@@ -466,8 +466,8 @@ func TestSafeToStop(t *testing.T) {
 	}
 	f.do("GET", "/v1/cluster/safe-to-stop?node=n9", "").wantProblem(404, "no-such-node", `"n9"`, "n1 (")
 	f.do("GET", "/v1/cluster/safe-to-stop?node=", "").wantProblem(400, "bad-parameter", "name or ID")
-	f.do("GET", "/v1/cluster/safe-to-stop?node=n1&node=n2", "").wantProblem(400, "bad-parameter", "twice")
-	f.do("GET", "/v1/cluster/safe-to-stop?name=n1", "").wantProblem(400, "bad-parameter", "takes node")
+	f.do("GET", "/v1/cluster/safe-to-stop?node=n1&node=n2", "").wantProblem(400, "bad-parameter", "more than once")
+	f.do("GET", "/v1/cluster/safe-to-stop?name=n1", "").wantProblem(400, "bad-parameter", "accepts node")
 	f.do("POST", "/v1/cluster/safe-to-stop", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
 	top.err = errors.New("secret")
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(500, "internal", "log")

@@ -14,7 +14,7 @@ import (
 	"starling/server/health/traffic"
 )
 
-// op is what a request asks for, the "op" label of the metrics.
+// op is the type of a request. It is used as the "op" label in metrics.
 type op uint8
 
 const (
@@ -25,24 +25,25 @@ const (
 	opAdd
 	opBatch
 	opList
-	opAdmin // everything that is not about the keys of a bucket
-	ops
+	opAdmin // any request that does not access keys
+	numOps
 )
 
-var opNames = [ops]string{"get", "head", "put", "delete", "add", "batch", "list", "admin"}
+var opNames = [numOps]string{"get", "head", "put", "delete", "add", "batch", "list", "admin"}
 
-// String is the op's label.
+// String returns the op's metric label.
 func (o op) String() string { return opNames[o] }
 
-// write reports whether the op changes a key.
-func (o op) write() bool { return o == opPut || o == opDelete || o == opAdd || o == opBatch }
+// isWrite reports whether the op can modify keys.
+func (o op) isWrite() bool { return o == opPut || o == opDelete || o == opAdd || o == opBatch }
 
-// The consistency labels: those of the levels, one for requests that gave
-// numbers, one for requests that have no consistency or were refused early.
+// Values of the "consistency" label, in addition to the consistency levels. labelNumbers is for
+// requests that specify explicit replica counts. labelNone is for requests that have no consistency
+// level or were rejected early.
 const (
 	labelNumbers = int(coordinator.LevelAny) + 1
 	labelNone    = int(coordinator.LevelAny) + 2
-	labels       = int(coordinator.LevelAny) + 3
+	numLabels    = int(coordinator.LevelAny) + 3
 )
 
 func labelName(l int) string {
@@ -56,35 +57,35 @@ func labelName(l int) string {
 	}
 }
 
-// Why something was refused, the "bound" label.
+// Values of the "bound" label, which identifies the limit that caused a rejection.
 const (
-	refusedRequests = iota
-	refusedBytes
-	refusedConnections
-	refusals
+	limitRequests = iota
+	limitBytes
+	limitConnections
+	numLimits
 )
 
-var refusalNames = [refusals]string{"requests", "bytes", "connections"}
+var limitNames = [numLimits]string{"requests", "bytes", "connections"}
 
-// metrics are the numbers of the HTTP API. The handles of requests are found
-// once and kept: looking one up costs more than counting.
+// metrics holds the Prometheus metrics of the HTTP API. Request counters are cached in handles,
+// because looking up a counter by its labels costs more than incrementing it.
 type metrics struct {
 	requests  *prometheus.CounterVec
-	handles   [ops][labels][maxStatus - minStatus]atomic.Pointer[prometheus.Counter]
-	durations [ops]histogram
-	refused   [refusals]prometheus.Counter
-	// idleClosed counts idle connections that made room for others.
+	handles   [numOps][numLabels][maxStatus - minStatus]atomic.Pointer[prometheus.Counter]
+	durations [numOps]histogram
+	rejected  [numLimits]prometheus.Counter
+	// idleClosed counts idle connections that were closed to make room for new ones.
 	idleClosed prometheus.Counter
 	overdue    prometheus.Counter
 	panics     prometheus.Counter
 	siblings   prometheus.Histogram
 	// batched counts the operations of batches; see countBatched.
 	batched *prometheus.CounterVec
-	// traffic is what the node reports to the others.
+	// traffic holds the counters that this node reports to other members.
 	traffic [len(traffic.Counts{})]atomic.Uint64
 }
 
-// histogram is what the handles of a histogram are.
+// histogram is a Prometheus histogram that supports exemplars.
 type histogram interface {
 	prometheus.Observer
 	prometheus.ExemplarObserver
@@ -96,10 +97,10 @@ const minStatus, maxStatus = 200, 512
 func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "starling_http_requests_total", Help: "Requests answered, by operation, consistency asked for and status.",
+			Name: "starling_http_requests_total", Help: "HTTP requests served, by operation, requested consistency and status code.",
 		}, []string{"op", "consistency", "code"}),
 		overdue: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "starling_http_overdue_total", Help: "Key requests answered at their deadline although the node was still working on them.",
+			Name: "starling_http_overdue_total", Help: "Key requests that received a timeout response while the node was still processing them.",
 		}),
 		idleClosed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "starling_http_idle_connections_closed_total", Help: "Idle connections closed to make room for new ones.",
@@ -108,28 +109,28 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			Name: "starling_http_panics_total", Help: "Requests whose handler panicked.",
 		}),
 		siblings: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "starling_http_siblings_per_read", Help: "Live siblings that a read found, 0 for an absent key.",
+			Name: "starling_http_siblings_per_read", Help: "Number of live siblings found per read; 0 if the key has no value.",
 			Buckets:                     []float64{0, 1, 2, 3, 5, 10, 20, 50, 100},
 			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 		}),
 	}
 	m.batched = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_http_batch_operations_total", Help: "Operations of batches, by operation and status.",
+		Name: "starling_http_batch_operations_total", Help: "Operations in batch requests, by operation and status code.",
 	}, []string{"op", "code"})
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "starling_http_request_duration_seconds", Help: "Time from reading the request header to writing the response.",
 		Buckets:                     []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"op"})
-	for o := range ops {
+	for o := range numOps {
 		m.durations[o] = durations.WithLabelValues(o.String()).(histogram)
 	}
-	m.expectFailures()
+	m.initFailureCounters()
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_http_refused_total", Help: "Key requests and connections refused because a limit was reached.",
+		Name: "starling_http_refused_total", Help: "Key requests and connections rejected because a limit was reached.",
 	}, []string{"bound"})
-	for i, name := range refusalNames {
-		m.refused[i] = refused.WithLabelValues(name)
+	for i, name := range limitNames {
+		m.rejected[i] = refused.WithLabelValues(name)
 	}
 	gauge := func(name, help string, v *atomic.Int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(v.Load()) })
@@ -140,11 +141,11 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	for _, c := range []prometheus.Collector{
 		m.requests, durations, refused, m.idleClosed, m.overdue, m.panics, m.siblings, m.batched,
 		gauge("starling_http_inflight_requests", "Key requests in progress.", &s.admission.requests),
-		gauge("starling_http_inflight_bytes", "Bytes of values that requests in progress hold.", &s.admission.bytes),
+		gauge("starling_http_inflight_bytes", "Bytes of values held by requests in progress.", &s.admission.bytes),
 		gauge("starling_http_connections", "Open connections.", &s.open.count),
-		bound("starling_http_inflight_requests_limit", "Limit of key requests in progress; more are refused.", int64(s.opts.MaxInflight)),
-		bound("starling_http_inflight_limit_bytes", "Limit of the bytes of values that requests in progress hold; more requests are refused.", s.opts.MaxInflightBytes),
-		bound("starling_http_connections_limit", "Limit of open connections. The longest idle one makes room for a new one; if none is idle, more are refused.", int64(s.opts.MaxConnections)),
+		limitGauge("starling_http_inflight_requests_limit", "Maximum number of key requests in progress. Further requests are rejected.", int64(s.opts.MaxInflight)),
+		limitGauge("starling_http_inflight_limit_bytes", "Maximum bytes of values held by requests in progress. Further requests are rejected.", s.opts.MaxInflightBytes),
+		limitGauge("starling_http_connections_limit", "Maximum number of open connections. At the limit, a new connection replaces the longest-idle one, or is rejected if none is idle.", int64(s.opts.MaxConnections)),
 	} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
@@ -153,23 +154,25 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	return m, nil
 }
 
-// bound is a gauge of a bound, for what is bounded to be compared with.
-func bound(name, help string, limit int64) prometheus.Collector {
+// limitGauge returns a constant gauge that exports a limit, so that dashboards can compare usage
+// with it.
+func limitGauge(name, help string, limit int64) prometheus.Collector {
 	g := prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
 	g.Set(float64(limit))
 	return g
 }
 
-// expectFailures exposes the counters of failed requests at 0. A counter that first appears
-// at its final value has no rate, which would hide a short outage.
-func (m *metrics) expectFailures() {
+// initFailureCounters exports the counters of failed requests with the value 0. Prometheus cannot
+// compute a rate for a counter that first appears at its final value, so a short outage would
+// otherwise be invisible.
+func (m *metrics) initFailureCounters() {
 	for o := range opAdmin {
 		codes := []string{"500", "503", "504"}
-		if o.write() {
+		if o.isWrite() {
 			codes = append(codes, "507")
 		}
 		for _, code := range codes {
-			for label := range labels {
+			for label := range numLabels {
 				m.requests.WithLabelValues(o.String(), labelName(label), code)
 			}
 			if _, ok := batchOpNames[client.OpKind(o.String())]; ok {
@@ -179,7 +182,7 @@ func (m *metrics) expectFailures() {
 	}
 }
 
-// count adds a request to the traffic.
+// count records a request in the traffic counters.
 func (m *metrics) count(r traffic.Request) {
 	if r.Write {
 		m.traffic[traffic.Writes].Add(1)
@@ -194,22 +197,22 @@ func (m *metrics) count(r traffic.Request) {
 	}
 }
 
-// refuse counts a request or a connection that is beyond a bound.
-func (m *metrics) refuse(bound int) {
-	m.refused[bound].Inc()
+// countRejection records that a request or connection was rejected because of the given limit.
+func (m *metrics) countRejection(bound int) {
+	m.rejected[bound].Inc()
 	m.traffic[traffic.Refused].Add(1)
 }
 
-// found counts a read by its live siblings.
-func (m *metrics) found(siblings int) {
+// observeSiblings records the number of live siblings that a read found.
+func (m *metrics) observeSiblings(siblings int) {
 	m.siblings.Observe(float64(siblings))
 	if siblings > traffic.ManySiblings {
 		m.traffic[traffic.Crowded].Add(1)
 	}
 }
 
-// observe counts one request that was answered with status. h has the headers of the
-// request: its trace, if it bears one, becomes the exemplar of its duration.
+// observe records a completed request. If the request headers h include a trace ID, it is attached
+// to the duration as an exemplar.
 func (m *metrics) observe(o op, label, status int, took time.Duration, h http.Header) {
 	if status < minStatus || status >= maxStatus {
 		status = 500
@@ -223,7 +226,7 @@ func (m *metrics) observe(o op, label, status int, took time.Duration, h http.He
 	}
 	(*c).Inc()
 	if o != opAdmin {
-		m.count(traffic.Request{Write: o.write(), Bulk: o == opBatch || o == opList, Failed: status >= http.StatusInternalServerError, Took: took})
+		m.count(traffic.Request{Write: o.isWrite(), Bulk: o == opBatch || o == opList, Failed: status >= http.StatusInternalServerError, Took: took})
 	}
 	if p := trace.ParseParent(h["Traceparent"]); p.Span != 0 {
 		m.durations[o].ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": p.Trace.String()})

@@ -89,8 +89,8 @@ func TestAddOfAnyKey(t *testing.T) {
 	f.do("GET", "/v1/buckets/b/keys/x/add", "").want(200).wantBody("1") // a key as any other
 }
 
-// TestRefusedAdds: what is wrong with an increment is said, and nothing is done.
-func TestRefusedAdds(t *testing.T) {
+// TestInvalidIncrements: what is wrong with an increment is said, and nothing is done.
+func TestInvalidIncrements(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.declare("plain", bucket.Properties{})
 	f.declare("max", bucket.Properties{Mode: datatype.Max})
@@ -104,7 +104,7 @@ func TestRefusedAdds(t *testing.T) {
 		f.do("POST", addPath, body).wantProblem(400, "bad-body", `{"delta": N}`, "Nothing was added")
 	}
 	f.do("POST", addPath, delta(1), "Content-Length: 50").wantProblem(400, "bad-body", "11 bytes")
-	f.do("POST", addPath, delta(1), withContext(seen)).wantProblem(400, "bad-header", "takes no X-Starling-Context")
+	f.do("POST", addPath, delta(1), withContext(seen)).wantProblem(400, "bad-header", "must not include X-Starling-Context")
 	f.do("POST", addPath, delta(1), withContext("")).wantProblem(400, "bad-header")
 	f.do("POST", addPath, delta(1), "If-Match: *").wantProblem(400, "bad-header")
 	f.do("POST", addPath, delta(1), "Idempotency-Key:").wantProblem(400, "bad-header")
@@ -113,8 +113,8 @@ func TestRefusedAdds(t *testing.T) {
 	f.do("POST", "/v1/buckets/a:b/keys/k/add", delta(1)).wantProblem(400, "bad-bucket")
 	f.do("POST", "/v1/buckets/b/keys/"+strings.Repeat("k", 1025)+"/add", delta(1)).wantProblem(400, "bad-key", "1025")
 	for query, words := range map[string]string{
-		"r=1": "an increment takes consistency, w, pw, sloppy, timeout, ttl, conflicts", "previous=true": "previous", "w=4": "1 to 3", "timeout=10001ms": "10s",
-		"ttl=0s": "1h", "ttl=87601h": "87600h", "conflicts=lww": "conflicts=counter",
+		"r=1": "an increment accepts consistency, w, pw, sloppy, timeout, ttl, conflicts", "previous=true": "previous", "w=4": "1 to 3", "timeout=10001ms": "10s",
+		"ttl=0s": "1h", "ttl=87601h": "3650d", "conflicts=lww": "conflicts=counter",
 	} {
 		f.do("POST", addPath+"?"+query, delta(1)).wantProblem(400, "bad-parameter", words)
 	}
@@ -137,9 +137,9 @@ func TestRefusedAdds(t *testing.T) {
 	f.do("POST", addPath, delta(1)).wantHeader("Retry-After", "1").wantProblem(503, "counter-busy", "all nodes are up")
 }
 
-// TestAddsAreToldApart: an increment is the same as another by its idempotency
+// TestIncrementOperationIDs: an increment is the same as another by its idempotency
 // key and all that it says.
-func TestAddsAreToldApart(t *testing.T) {
+func TestIncrementOperationIDs(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.declare("c", bucket.Properties{Mode: datatype.Counter})
 	const idem = "Idempotency-Key: click 7"
@@ -166,9 +166,9 @@ func TestAddsAreToldApart(t *testing.T) {
 	}
 }
 
-// TestAnIncrementKnowsOfItsCaller, as every write; its deadline is short enough for a
+// TestIncrementSeesClientDisconnect, as every write; its deadline is short enough for a
 // repetition to come in time.
-func TestAnIncrementKnowsOfItsCaller(t *testing.T) {
+func TestIncrementSeesClientDisconnect(t *testing.T) {
 	f := serveMode(t, datatype.Counter, func(o *Options) { o.DefaultTimeout = 30 * time.Second })
 	for query, want := range map[string]time.Duration{"": 10 * time.Second, "?timeout=7s": 7 * time.Second} {
 		ctx, leave := context.WithCancel(context.Background())
@@ -209,8 +209,8 @@ func TestAddIntoABucketThatWasDropped(t *testing.T) {
 	}
 }
 
-// TestValuesThatDoNotFit: a mode refuses what it cannot merge, and says why.
-func TestValuesThatDoNotFit(t *testing.T) {
+// TestModeRejectsInvalidValues: a mode refuses what it cannot merge, and says why.
+func TestModeRejectsInvalidValues(t *testing.T) {
 	for m, values := range map[datatype.Mode]map[string]string{
 		datatype.Max:       {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
 		datatype.Min:       {"[1]": "a JSON number", "\xff": "UTF-8"},
@@ -293,7 +293,7 @@ func TestLastWriteWins(t *testing.T) {
 		t.Errorf("%s", lost.body)
 	}
 	f.do("HEAD", testKey+"?previous=true", "").want(200).wantBody("")
-	f.do("GET", testKey+"?previous=yes", "").wantProblem(400, "bad-parameter", "true and false")
+	f.do("GET", testKey+"?previous=yes", "").wantProblem(400, "bad-parameter", "true or false")
 	f.do("PUT", testKey+"?previous=true", "v").wantProblem(400, "bad-parameter", "previous")
 	r := f.batch("?conflicts=lww", fields{"op": "get", "key": "k"})
 	if wantStatuses(t, r, 200); r[0]["value"] != "three" || r[0]["etag"] != a.header.Get("Etag") {
@@ -386,7 +386,7 @@ func TestTTLOfABucket(t *testing.T) {
 	f.do("PUT", testKey, "v").want(204)
 	f.do("PUT", testKey+"2?ttl=1ms", "v").want(204)
 	f.do("PUT", testKey+"3?ttl=87600h", "v").want(204)
-	f.do("PUT", testKey+"4?ttl=87600h1ns", "v").wantProblem(400, "bad-parameter", "87600h")
+	f.do("PUT", testKey+"4?ttl=87600h1ns", "v").wantProblem(400, "bad-parameter", "3650d")
 	f.do("PUT", testKey+"4?ttl=999us", "v").wantProblem(400, "bad-parameter", "1ms")
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
 	f.do("HEAD", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")

@@ -21,32 +21,33 @@ import (
 	"starling/ring"
 )
 
-// Host is what this node says of itself and of its ways to the others, for
-// `starling doctor` and `starling diag`.
+// Host provides information about this node and its connectivity to other members, for `starling
+// doctor` and `starling diag`.
 type Host interface {
-	// Report is how this process was built and started: what identifies the node
-	// and its clock are left out.
+	// Report describes how this process was built and started. The caller fills in the node's
+	// identity and the current time.
 	Report() client.Node
-	// Reach tries the ways to every other member that is not removed, and
-	// returns when all have answered or ctx ends.
+	// Reach probes every other member that has not been removed. It returns when all of them have
+	// responded or ctx is done.
 	Reach(ctx context.Context) []Reachability
 }
 
-// Reachability is how this node reaches a member just now: by a packet of
-// failure detection (UDP), and by a request of its own (RPC).
+// Reachability is the result of probing one member, both with a failure detector packet (UDP) and
+// with an RPC.
 type Reachability struct {
 	Node     ring.NodeID
-	Alive    bool // as far as the failure detector knows
-	UDP, RPC Way
+	Alive    bool // according to the failure detector
+	UDP, RPC ProbeResult
 }
 
-// Way is one way to a member. Took is meant where Err is nil.
-type Way struct {
+// ProbeResult is the result of one probe. Took is the round-trip time, and is valid only if Err is
+// nil.
+type ProbeResult struct {
 	Took time.Duration
 	Err  error
 }
 
-// clusterID is empty before the node has joined.
+// clusterID returns the cluster's ID in hex, or "" if the node has not joined a cluster.
 func clusterID(settings state.Settings) string {
 	if settings.IsZero() {
 		return ""
@@ -56,77 +57,78 @@ func clusterID(settings state.Settings) string {
 
 func (s *Server) getHost(w http.ResponseWriter, _ *http.Request) *problem {
 	if s.opts.Host == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	doc := s.opts.Host.Report()
 	doc.Name, doc.ID, doc.ClusterID = s.opts.Name, s.opts.Self.String(), clusterID(s.opts.Cluster.Map().Settings)
 	doc.Now = client.Time{Time: s.opts.Wall()}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// reachTimeout bounds the look at the ways to the others.
+// reachTimeout limits the time spent probing other members.
 const reachTimeout = 2 * time.Second
 
 func (s *Server) getReach(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Host == nil {
-		return notOffered()
+		return notEnabled()
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
 	ctx, cancel := context.WithTimeout(r.Context(), reachTimeout)
 	defer cancel()
-	ways := s.opts.Host.Reach(ctx)
+	results := s.opts.Host.Reach(ctx)
 	m := s.opts.Cluster.Map()
-	doc := client.Reach{Node: s.opts.Name, Peers: make([]client.PeerReach, len(ways))}
-	for i, way := range ways {
-		doc.Peers[i] = client.PeerReach{Name: nodeName(m, way.Node), ID: way.Node.String(), Alive: way.Alive, UDP: wayOf(way.UDP, m), RPC: wayOf(way.RPC, m)}
+	doc := client.Reach{Node: s.opts.Name, Peers: make([]client.PeerReach, len(results))}
+	for i, way := range results {
+		doc.Peers[i] = client.PeerReach{Name: nodeName(m, way.Node), ID: way.Node.String(), Alive: way.Alive, UDP: probeDocument(way.UDP, m), RPC: probeDocument(way.RPC, m)}
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-func wayOf(way Way, m state.Map) client.PingResult {
-	if way.Err != nil {
-		return client.PingResult{Error: named(m, plainText(way.Err))}
+func probeDocument(probe ProbeResult, m state.Map) client.PingResult {
+	if probe.Err != nil {
+		return client.PingResult{Error: replaceNodeIDs(m, errorText(probe.Err))}
 	}
-	return client.PingResult{OK: true, RoundTripMS: milliseconds(way.Took)}
+	return client.PingResult{OK: true, RoundTripMS: milliseconds(probe.Took)}
 }
 
-// paceRoute is the path of the pace of transfers.
+// paceRoute is the route of the transfer rate limit.
 const paceRoute = "/v1/node/pace"
 
-// How long a pace lasts that is set for a while. It always ends by itself, so that
-// one that is forgotten does no lasting harm.
+// Default and maximum duration of a rate limit override. An override always expires, so that a
+// forgotten one does no lasting harm.
 const (
 	defaultPaceSeconds = 60 * 60
 	maxPaceSeconds     = int64(client.MaxPaceFor / time.Second)
 )
 
-// Pace is the pace of this node's transfers, in bytes per second, which an administrator
-// may change for a while: an [antientropy.Limit].
+// Pace controls the rate limit of this node's transfers, in bytes per second. An operator can
+// override the limit temporarily. It is implemented by [antientropy.Limit].
 type Pace interface {
-	// Setting is what holds when nobody has changed it.
+	// Setting returns the configured limit, which applies when there is no override.
 	Setting() int64
-	// Now is the pace in force, and until when that is; zero for the setting.
+	// Now returns the current limit and the time at which the override expires. until is zero if
+	// there is no override.
 	Now() (bytesPerSecond int64, until time.Time)
-	// Change has transfers go at a rate until a time; 0 holds them.
+	// Change overrides the limit until the given time. A limit of 0 pauses transfers.
 	Change(bytesPerSecond int64, until time.Time)
-	// Reset goes back to the setting.
+	// Reset removes the override.
 	Reset()
 }
 
 func (s *Server) getPace(w http.ResponseWriter, _ *http.Request) *problem {
 	if s.opts.Pace == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	return s.writePace(w)
 }
 
-// putPace changes the pace for a while.
+// putPace temporarily overrides the transfer rate limit.
 func (s *Server) putPace(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.paceToChange(r); p != nil {
+	if p := s.checkPaceChange(r); p != nil {
 		return p
 	}
 	rate, seconds, p := readPace(w, r)
@@ -135,45 +137,46 @@ func (s *Server) putPace(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	until := s.opts.Now().Add(time.Duration(seconds) * time.Second)
 	s.opts.Pace.Change(rate, until)
-	s.opts.Logger.Info("api: pace of transfers changed", "bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
-	s.acted(r, "limited the transfers of %s to %s/s for %s", s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
+	s.opts.Logger.Info("changed transfer rate limit", "bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
+	s.recordAction(r, "limited the transfers of %s to %s/s for %s", s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
 	return s.writePace(w)
 }
 
-// deletePace goes back to the setting.
+// deletePace restores the configured transfer rate limit.
 func (s *Server) deletePace(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.paceToChange(r); p != nil {
+	if p := s.checkPaceChange(r); p != nil {
 		return p
 	}
 	if r.ContentLength != 0 {
-		return badBody("Only a PUT has a body, and a DELETE came with one.")
+		return badBody("A DELETE request must not have a body.")
 	}
 	s.opts.Pace.Reset()
-	s.opts.Logger.Info("api: pace of transfers is back to the setting", "from", r.RemoteAddr)
-	s.acted(r, "reset the pace of the transfers of %s", s.opts.Name)
+	s.opts.Logger.Info("reset transfer rate limit to the configured value", "from", r.RemoteAddr)
+	s.recordAction(r, "reset the transfer rate limit of %s", s.opts.Name)
 	return s.writePace(w)
 }
 
-// paceToChange is the answer where the pace may not be changed; nil where it may.
-func (s *Server) paceToChange(r *http.Request) *problem {
+// checkPaceChange returns a problem if the request cannot change the transfer rate limit.
+func (s *Server) checkPaceChange(r *http.Request) *problem {
 	if crossOrigin.Check(r) != nil {
-		return &problem{kind: &kindOrigin, detail: "A page of another origin must not change the pace of transfers. Nothing changed."}
+		return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change the transfer rate limit. Nothing changed."}
 	}
 	if s.opts.Pace == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	return nil
 }
 
-// readPace is the rate that a body asks for, and for how long.
+// readPace parses the rate, in bytes per second, and the duration of an override from the request
+// body.
 func readPace(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *problem) {
 	rateField := boundedField{
-		allowed: fmt.Sprintf("0, which holds the transfers, or a whole number from %d to %d", client.MinPace, client.MaxPace),
+		allowed: fmt.Sprintf("0 to pause transfers, or an integer from %d to %d", client.MinPace, client.MaxPace),
 		within:  func(n int64) bool { return n == 0 || n >= client.MinPace && n <= client.MaxPace },
 	}
 	secondsField := boundedField{
 		value:   defaultPaceSeconds,
-		allowed: fmt.Sprintf("a whole number from 1 to %d", maxPaceSeconds),
+		allowed: fmt.Sprintf("an integer from 1 to %d", maxPaceSeconds),
 		within:  func(n int64) bool { return n >= 1 && n <= maxPaceSeconds },
 	}
 	given, p := readFields(w, r, map[string]any{"bytes_per_second": &rateField, "seconds": &secondsField})
@@ -181,20 +184,20 @@ func readPace(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *p
 		return 0, 0, p
 	}
 	if !given["bytes_per_second"] {
-		return 0, 0, badBody(fmt.Sprintf("%q is missing: it must be %s.", "bytes_per_second", rateField.allowed))
+		return 0, 0, badBody(fmt.Sprintf("The field %q is required and must be %s.", "bytes_per_second", rateField.allowed))
 	}
 	return rateField.value, secondsField.value, nil
 }
 
-// writePace answers with the pace in force.
+// writePace responds with the current transfer rate limit.
 func (s *Server) writePace(w http.ResponseWriter) *problem {
 	rate, until := s.opts.Pace.Now()
-	return answerFresh(w, client.Pace{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.Pace.Setting(), Held: rate == 0, Until: client.Time{Time: until}})
+	return respondNoStore(w, client.Pace{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.Pace.Setting(), Held: rate == 0, Until: client.Time{Time: until}})
 }
 
 func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
 	if s.opts.Hints == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	m := s.opts.Cluster.Map()
 	doc := client.Hints{Node: s.opts.Name, Targets: []client.HintTarget{}}
@@ -203,19 +206,19 @@ func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
 		doc.Bytes += t.Bytes
 		doc.Targets = append(doc.Targets, client.HintTarget{
 			Target: nodeName(m, t.Node), ID: t.Node.String(), Hints: t.Hints, Bytes: t.Bytes,
-			State: t.State.String(), Delivered: t.Delivered, LastError: named(m, plainText(errors.New(t.LastError))),
+			State: t.State.String(), Delivered: t.Delivered, LastError: replaceNodeIDs(m, errorText(errors.New(t.LastError))),
 		})
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// replayHints begins the delivery of the hints for one target, or for all.
+// replayHints starts delivering the hints for one target, or for all targets.
 func (s *Server) replayHints(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Hints == nil {
-		return notOffered()
+		return notEnabled()
 	}
 	m := s.opts.Cluster.Map()
-	target, p := s.target(m, r.URL.Query())
+	target, p := s.hintTarget(m, r.URL.Query())
 	if p != nil {
 		return p
 	}
@@ -228,9 +231,9 @@ func (s *Server) replayHints(w http.ResponseWriter, r *http.Request) *problem {
 	return nil
 }
 
-// target is the node that the query means: the one with this name or ID, a
-// member or one that something is kept for; without a name the zero ID.
-func (s *Server) target(m state.Map, query map[string][]string) (ring.NodeID, *problem) {
+// hintTarget resolves the target parameter, which is the name or ID of a member or of another node
+// for which hints are stored. It returns the zero ID if the parameter is absent.
+func (s *Server) hintTarget(m state.Map, query map[string][]string) (ring.NodeID, *problem) {
 	if len(query["target"]) == 0 {
 		return ring.NodeID{}, nil
 	}
@@ -245,7 +248,7 @@ func (s *Server) target(m state.Map, query map[string][]string) (ring.NodeID, *p
 			return t.Node, nil
 		}
 	}
-	return ring.NodeID{}, &problem{kind: &kindNoNode, detail: fmt.Sprintf("There is no member %q, and this node keeps nothing for one of that name.", clip(name))}
+	return ring.NodeID{}, &problem{kind: &kindNoNode, detail: fmt.Sprintf("The cluster has no member %q, and this node has no hints for a node with that name.", truncate(name))}
 }
 
 // document is the OpenAPI 3.1 description of this API.
@@ -262,15 +265,16 @@ func getDocument(w http.ResponseWriter, _ *http.Request) *problem {
 	return nil
 }
 
-// getLive says whether the process makes progress.
+// getLive serves the liveness probe, which checks that the process is making progress.
 func (s *Server) getLive(w http.ResponseWriter, _ *http.Request) *problem {
-	return s.health(w, "ok", s.opts.Live(), &kindNotLive)
+	return s.respondProbe(w, "ok", s.opts.Live(), &kindNotLive)
 }
 
-// getReady says whether the node has joined and is not draining. It does not
-// depend on a quorum: a node without one must keep telling its clients so.
+// getReady serves the readiness probe, which checks that the node has joined and is not draining.
+// Readiness does not depend on a quorum, because a node without a quorum must stay reachable in
+// order to report that to its clients.
 func (s *Server) getReady(w http.ResponseWriter, _ *http.Request) *problem {
-	return s.health(w, "ready", s.ready(), &kindNotReady)
+	return s.respondProbe(w, "ready", s.ready(), &kindNotReady)
 }
 
 func (s *Server) ready() error {
@@ -281,11 +285,11 @@ func (s *Server) ready() error {
 	return err
 }
 
-func (s *Server) health(w http.ResponseWriter, status string, err error, k *kind) *problem {
+func (s *Server) respondProbe(w http.ResponseWriter, status string, err error, k *problemKind) *problem {
 	if err != nil {
-		return &problem{kind: k, detail: plainTextWithin(err, maxReasonBytes)}
+		return &problem{kind: k, detail: errorTextWithin(err, maxReasonBytes)}
 	}
-	return answerFresh(w, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
+	return respondNoStore(w, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
 }
 
 func (s *Server) getMetrics() adminHandler {
@@ -296,21 +300,21 @@ func (s *Server) getMetrics() adminHandler {
 	}
 }
 
-// Bounds of the seconds of a CPU profile.
+// Default and maximum duration of a CPU profile, in seconds.
 const (
 	defaultProfileSeconds = 10
 	maxProfileSeconds     = 30
 )
 
-// cpuProfile is the name of the profile that takes time. The others show what
-// is, or what was since the start.
+// cpuProfile is the name of the CPU profile, which is sampled over a period. All other profiles are
+// snapshots or are cumulative since the process started.
 const cpuProfile = "profile"
 
-// getProfile answers a profile in the format of the pprof tool; debug=1 or 2 asks
-// for text of those that have it.
+// getProfile responds with a profile in pprof format. debug=1 or debug=2 selects a text format, for
+// profiles that have one.
 func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) *problem {
 	if !s.opts.Profiles {
-		return notOffered()
+		return notEnabled()
 	}
 	name, query := chi.URLParam(r, "profile"), r.URL.Query()
 	seconds, p := intParam(query.Get("seconds"), "seconds", defaultProfileSeconds, 1, maxProfileSeconds)
@@ -327,11 +331,11 @@ func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	profile := pprof.Lookup(name)
 	if profile == nil {
-		return &problem{kind: &kindNoRoute, detail: "There is no such profile: profile (of the CPU), heap, allocs, goroutine, mutex, block and threadcreate are there."}
+		return &problem{kind: &kindNoRoute, detail: "Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, mutex, block and threadcreate."}
 	}
 	w.Header().Set("Content-Type", profileType(debug))
 	w.Header()["X-Content-Type-Options"] = noSniff
-	_ = profile.WriteTo(w, debug) // the caller has gone
+	_ = profile.WriteTo(w, debug) // A write error means that the client has disconnected.
 	return nil
 }
 
@@ -342,11 +346,12 @@ func profileType(debug int) string {
 	return "application/octet-stream"
 }
 
-// sampleCPU profiles for a while, or until the caller goes. There is one at a time.
+// sampleCPU records a CPU profile for the duration d, or until the client disconnects. Only one CPU
+// profile can run at a time.
 func (s *Server) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Duration) *problem {
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {
-		return refusal(&kindOverloaded, opAdmin, "This node is being profiled for another caller already.")
+		return rejection(&kindOverloaded, opAdmin, "A CPU profile is already being recorded on this node.")
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -361,14 +366,15 @@ func (s *Server) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Durati
 	return nil
 }
 
-// intParam reads a parameter that may be left out.
-func intParam(text, name string, def, least, most int) (int, *problem) {
+// intParam parses an optional integer parameter in the range [lo, hi]. It returns def if text is
+// empty.
+func intParam(text, name string, def, lo, hi int) (int, *problem) {
 	if text == "" {
 		return def, nil
 	}
 	n, err := strconv.Atoi(text)
-	if err != nil || n < least || n > most {
-		return 0, badParameter(name, fmt.Sprintf("%s=%s: a whole number from %d to %d is allowed.", name, text, least, most))
+	if err != nil || n < lo || n > hi {
+		return 0, badParameter(name, fmt.Sprintf("Invalid %s=%s: must be an integer from %d to %d.", name, text, lo, hi))
 	}
 	return n, nil
 }

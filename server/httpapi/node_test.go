@@ -43,7 +43,7 @@ func TestHost(t *testing.T) {
 	if !reflect.DeepEqual(doc, want) || len(doc.ClusterID) != 32 || !bytes.Contains(a.body, []byte(`"started":"1970-01-01T00:00:01.000Z","now":"1970-01-01T00:00:05.678Z"`)) {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
-	f.do("GET", "/v1/node?x=1", "").wantProblem(400, "bad-parameter", "takes none")
+	f.do("GET", "/v1/node?x=1", "").wantProblem(400, "bad-parameter", "accepts no parameters")
 	serve(t).do("GET", "/v1/node", "").want(503)
 }
 
@@ -51,7 +51,7 @@ func TestReach(t *testing.T) {
 	h := &fakeHost{}
 	f := serve(t, func(o *Options) { o.Host = h })
 	f.do("GET", "/v1/node/peers", "").want(200).wantBody(`{"node":"n1","peers":[]}`)
-	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: Way{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: Way{Took: 420 * time.Microsecond}}}
+	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: ProbeResult{Took: 420 * time.Microsecond}}}
 	var doc client.Reach
 	f.do("GET", "/v1/node/peers", "").want(200).decode(&doc)
 	want := client.Reach{Node: "n1", Peers: []client.PeerReach{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.PingResult{Error: doc.Peers[0].UDP.Error}, RPC: client.PingResult{OK: true, RoundTripMS: 0.42}}}}
@@ -135,24 +135,24 @@ func TestPace(t *testing.T) {
 	if want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}; !slices.Equal(pace.calls, want) {
 		t.Errorf("called %v, want %v", pace.calls, want)
 	}
-	for _, says := range []string{"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "back to the setting"} {
+	for _, says := range []string{"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "reset transfer rate limit"} {
 		if !strings.Contains(log.String(), says) {
 			t.Errorf("the log does not say %q: %s", says, log.String())
 		}
 	}
 }
 
-// TestPaceRefused: what is wrong and what is allowed is named, and nothing is
+// TestInvalidPaceRequests: what is wrong and what is allowed is named, and nothing is
 // changed.
-func TestPaceRefused(t *testing.T) {
+func TestInvalidPaceRequests(t *testing.T) {
 	f, pace := servePace(t)
-	const rates, spans = "0, which holds the transfers, or a whole number from 65536 to 68719476736", "a whole number from 1 to 86400"
+	const rates, spans = "0 to pause transfers, or an integer from 65536 to 68719476736", "an integer from 1 to 86400"
 	for _, tc := range []struct {
 		body string
 		says []string
 	}{
-		{``, []string{`"bytes_per_second" is missing`, rates}},
-		{`{"seconds":60}`, []string{`"bytes_per_second" is missing`, rates}},
+		{``, []string{`"bytes_per_second" is required`, rates}},
+		{`{"seconds":60}`, []string{`"bytes_per_second" is required`, rates}},
 		{`{"bytes_per_second":-1}`, []string{`"bytes_per_second" is -1`, rates}},
 		{`{"bytes_per_second":65535}`, []string{`"bytes_per_second" is 65535`, rates}},
 		{`{"bytes_per_second":68719476737}`, []string{`"bytes_per_second" is 68719476737`, rates}},
@@ -164,14 +164,14 @@ func TestPaceRefused(t *testing.T) {
 		{`{"bytes_per_second":0,"seconds":86401}`, []string{`"seconds" is 86401`, spans}},
 		{`{"bytes_per_second":0,"seconds":null}`, []string{`"seconds" is null`, spans}},
 		{`{"bytes_per_second":0,"seconds":"1h"}`, []string{`"seconds" is "1h"`, spans}},
-		{`{"bytes_per_second":0,"for":60}`, []string{`no field "for"`, "allowed are bytes_per_second, seconds."}},
-		{`{"bytes_per_second":0,"bytes_per_second":65536}`, []string{`"bytes_per_second" is given twice`}},
-		{`[0]`, []string{"one JSON object with fields among bytes_per_second, seconds"}},
+		{`{"bytes_per_second":0,"for":60}`, []string{`Unknown field "for"`, "Valid fields: bytes_per_second, seconds."}},
+		{`{"bytes_per_second":0,"bytes_per_second":65536}`, []string{`"bytes_per_second" appears more than once`}},
+		{`[0]`, []string{"a single JSON object. Valid fields: bytes_per_second, seconds"}},
 	} {
 		f.do("PUT", paceRoute, tc.body, "Content-Type: application/json").wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
 	}
-	f.do("DELETE", paceRoute, `{}`).wantProblem(400, "bad-body", "Only a PUT has a body")
-	f.do("PUT", paceRoute+"?seconds=60", `{"bytes_per_second":0}`).wantProblem(400, "bad-parameter", "takes none")
+	f.do("DELETE", paceRoute, `{}`).wantProblem(400, "bad-body", "must not have a body")
+	f.do("PUT", paceRoute+"?seconds=60", `{"bytes_per_second":0}`).wantProblem(400, "bad-parameter", "accepts no parameters")
 	f.do("POST", paceRoute, `{}`).wantProblem(405, "method-not-allowed", "DELETE, GET, HEAD, OPTIONS, PUT")
 	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin", "Nothing changed")
 	f.do("DELETE", paceRoute, "", "Origin: http://elsewhere.example").wantProblem(403, "cross-origin", "Nothing changed")
@@ -179,9 +179,9 @@ func TestPaceRefused(t *testing.T) {
 		t.Errorf("called %v", pace.calls)
 	}
 	f = serve(t)
-	f.do("GET", paceRoute, "").wantProblem(503, "not-ready", "does not offer")
-	f.do("DELETE", paceRoute, "").wantProblem(503, "not-ready", "does not offer")
-	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Content-Type: application/json").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", paceRoute, "").wantProblem(503, "not-ready", "is not enabled")
+	f.do("DELETE", paceRoute, "").wantProblem(503, "not-ready", "is not enabled")
+	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Content-Type: application/json").wantProblem(503, "not-ready", "is not enabled")
 }
 
 // fakeHints keeps numbers of hints.
@@ -222,7 +222,7 @@ func TestHints(t *testing.T) {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
 	f.do("HEAD", "/v1/hints", "").want(200)
-	f.do("GET", "/v1/hints?target=n4", "").wantProblem(400, "bad-parameter", "takes none")
+	f.do("GET", "/v1/hints?target=n4", "").wantProblem(400, "bad-parameter", "accepts no parameters")
 }
 
 func TestReplay(t *testing.T) {
@@ -249,8 +249,8 @@ func TestReplay(t *testing.T) {
 	h.replayed = nil
 	f.do("POST", "/v1/hints/replay?target=n7", "").wantProblem(404, "no-such-node", `"n7"`)
 	f.do("POST", "/v1/hints/replay?target=", "").wantProblem(404, "no-such-node", `""`)
-	f.do("POST", "/v1/hints/replay?target=n4&target=n2", "").wantProblem(400, "bad-parameter", "twice")
-	f.do("POST", "/v1/hints/replay?for=n4", "").wantProblem(400, "bad-parameter", "takes target")
+	f.do("POST", "/v1/hints/replay?target=n4&target=n2", "").wantProblem(400, "bad-parameter", "more than once")
+	f.do("POST", "/v1/hints/replay?for=n4", "").wantProblem(400, "bad-parameter", "accepts target")
 	f.do("GET", "/v1/hints/replay", "").wantProblem(405, "method-not-allowed", "POST")
 	f.do("POST", "/v1/hints", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
 	if h.replayed != nil {
@@ -265,6 +265,6 @@ func TestReplay(t *testing.T) {
 // TestWithoutHints: a node that was made without them says so.
 func TestWithoutHints(t *testing.T) {
 	f := serve(t)
-	f.do("GET", "/v1/hints", "").wantProblem(503, "not-ready", "does not offer")
-	f.do("POST", "/v1/hints/replay", "").wantProblem(503, "not-ready", "does not offer")
+	f.do("GET", "/v1/hints", "").wantProblem(503, "not-ready", "is not enabled")
+	f.do("POST", "/v1/hints/replay", "").wantProblem(503, "not-ready", "is not enabled")
 }

@@ -4,51 +4,47 @@ info:
   version: "1"
   summary: A leaderless, eventually consistent key-value store.
   description: |
-    Any node takes any request. A key may have several values at once, its
-    *siblings*, when writes did not know of each other; nothing is dropped
-    behind a writer's back.
+    Any node can serve any request. Concurrent writes to a key are all kept, so a key may have
+    several values at once, called *siblings*.
 
-    **Buckets** may be declared to do otherwise with such writes, by
-    `conflicts`: to show the newest (`lww`), or to make one value of all, the
-    largest or smallest number (`max`, `min`), the union of arrays (`union`), the
-    merge of objects (`json-merge`), or the sum of increments (`counter`).
-    A bucket with `redis` holds the keys of the Redis protocol.
-    In one that is `linearizable` the owners of a key agree on every read and
-    write, whatever consistency is asked for, and writes may have conditions.
+    **Buckets** can resolve concurrent writes in other ways, selected by the `conflicts`
+    property: return the newest value (`lww`), the largest or smallest number (`max`, `min`),
+    the union of arrays (`union`), the merge of objects (`json-merge`), or the sum of increments
+    (`counter`). A `redis` bucket holds the keys of the Redis protocol. In a `linearizable`
+    bucket, a key's owners agree on every read and write regardless of the requested
+    consistency, and writes may be conditional.
 
-    **The context.** Every answer about a key bears an `X-Starling-Context`
-    that stands for what the caller has now seen. Pass it back with the next
-    write of that key: the write then replaces exactly that. A write without a
-    context replaces all that is there, seen or not. A context is opaque, bound to
-    its key, and must be passed on unchanged.
+    **Context.** Every response about a key includes an `X-Starling-Context` header, which
+    identifies the versions that the client has seen. Send it with the next write to that key,
+    and the write replaces exactly those versions. A write without a context replaces all
+    current values, whether or not the client has seen them. A context is opaque, is valid only
+    for its key, and must be sent unchanged.
 
-    **Keys** are the rest of the path, percent-decoded once: `a/b` and `a%2Fb`
-    are the key `a/b`, `a%252Fb` is the key `a%2Fb`. Nothing is cleaned, so
-    `..` and `//` are part of a key. OpenAPI has no notation for a path
-    parameter with slashes: `{key}` takes all the rest of the path.
+    **Keys** are the rest of the path, percent-decoded once: `a/b` and `a%2Fb` are the key
+    `a/b`, and `a%252Fb` is the key `a%2Fb`. The path is not cleaned, so `..` and `//` are part
+    of a key. OpenAPI has no notation for a path parameter with slashes, so read `{key}` as the
+    whole rest of the path.
 
-    **Errors** are problem documents (RFC 9457) with a stable `type`. Unknown,
-    repeated or malformed query parameters are refused, never ignored. Two
-    answers come from the HTTP layer before any route is looked at and are
-    plain text: 400 to what is no HTTP or no URL, such as a malformed
-    percent-escape, and 431 to a header of more than 128 KiB. An unknown path is
-    a 404 problem, a method that a path does not take a 405 problem with
-    `Allow`. `OPTIONS` of any path, and of `*`, is answered 204 with `Allow`; that
-    of `/` and `*` is a 503 problem while `/readyz` is one, as some load balancers
-    ask so whether a node takes requests.
+    **Errors** are problem documents (RFC 9457) with a stable `type`. Unknown, repeated or
+    malformed query parameters are rejected, never ignored. Two errors come from the HTTP layer
+    and are plain text: 400 for a request or URL that cannot be parsed, such as a malformed
+    percent-escape, and 431 for a header larger than 128 KiB. An unknown path returns a 404
+    problem, and an unsupported method returns a 405 problem with `Allow`. `OPTIONS` on any
+    path, or on `*`, returns 204 with `Allow`. Because some load balancers use it as a health
+    check, `OPTIONS` on `/` and `*` returns a 503 problem whenever `/readyz` does.
 
-    A **refusal** may come before the body was sent. What is still sent is taken
-    in for some seconds, 64 MiB at most, so that the answer is not lost.
+    A node may **reject** a request before its body has been sent. It then reads and discards up
+    to 64 MiB of the body for a few seconds, so that the response is not lost.
 
-    **Access.** A node with `security: require` speaks HTTPS only, and needs
-    credentials. The `x-access` of each operation says whose: `anyone` needs none,
-    `user` is any user, `bucket` is one with any right in that bucket, and the other
-    words are rights, of which the caller needs all. `admin` has every right. Each
-    operation of a batch is checked by itself, and a listing has only the keys that
-    the caller may list, and with `values=true` read. `X-Starling-Trace` needs
-    `operate`. `OPTIONS` needs no credentials. A node that has not compared
-    revocations with a majority of the members for 15 seconds adds
-    `X-Starling-Access-Age`, in seconds, to every answer that depends on them.
+    **Access.** A node with `security: require` accepts only HTTPS and requires credentials.
+    Each operation's `x-access` says who may call it: `anyone` needs no credentials, `user` is
+    any user, and `bucket` is a user with any right in that bucket. The other values are rights,
+    and the caller needs all that are listed. `admin` includes every right. Each operation in a
+    batch is checked separately. A listing includes only the keys that the caller may list and,
+    with `values=true`, read. `X-Starling-Trace` requires `operate`. `OPTIONS` needs no
+    credentials. If a node has not synchronized revocations with a majority of the members for
+    15 seconds, it adds `X-Starling-Access-Age`, in seconds, to every response that depends on
+    them.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -64,11 +60,13 @@ tags:
   - name: keys
     description: Values and their siblings.
   - name: buckets
-    description: What buckets differ in.
+    description: Bucket properties.
   - name: cluster
     description: Members and placement.
   - name: access
-    description: Users, their credentials and rights, and gossip keys. While security is off, these answer 409.
+    description: |
+      Users, credentials, rights and gossip keys. These operations return 409 while security is
+      disabled.
   - name: backups
     description: Backups and restores; docs/how-to/backup.md explains them.
   - name: operations
@@ -81,11 +79,11 @@ paths:
       tags: [operations]
       x-access: [anyone]
       security: []
-      summary: The console, a page for people.
+      summary: Open the web console.
       description: |
-        It shows the cluster as this node sees it, and the values of single keys,
-        by the other resources of this document. Its files are in the node;
-        nothing is loaded from elsewhere.
+        The console shows the cluster from this node's point of view, and the values of
+        individual keys, using the API in this document. All of its assets are served by the
+        node.
       responses:
         '200': {$ref: '#/components/responses/Console'}
         '304': {$ref: '#/components/responses/ConsoleUnchanged'}
@@ -120,7 +118,7 @@ paths:
       tags: [operations]
       x-access: [anyone]
       security: []
-      summary: A file of the console.
+      summary: Get an asset of the web console.
       responses:
         '200': {$ref: '#/components/responses/Console'}
         '304': {$ref: '#/components/responses/ConsoleUnchanged'}
@@ -149,23 +147,23 @@ paths:
       - name: count
         in: query
         description: |
-          Adds every bucket that holds keys, and `usage`. With `estimate`, large
-          buckets are extrapolated from a sample; `exact` reads all their values.
-          Either may take up to the node's `max_timeout`.
+          Also lists every bucket that has keys, and adds `usage`. `estimate` extrapolates large
+          buckets from a sample, and `exact` reads all their values. Either may take up to the
+          node's `max_timeout`.
         schema: {type: string, enum: [estimate, exact]}
       - name: after
         in: query
-        description: The `next` of the previous page.
+        description: The `next` field of the previous page.
         schema: {type: string, maxLength: 64}
     get:
       operationId: listBuckets
       tags: [buckets]
       x-access: [user]
-      summary: The buckets, and on request how much they hold.
+      summary: List buckets, optionally with their sizes.
       description: |
-        Without `count`, the node answers by itself, with the buckets that were
-        declared or dropped. With it, one owner of every partition is asked. Only
-        buckets in which the caller may `list` all keys are counted.
+        Without `count`, the node lists the declared and dropped buckets without contacting
+        other nodes. With `count`, it queries one owner of every partition. Only buckets in
+        which the caller may `list` all keys are counted.
       responses:
         '200': {$ref: '#/components/responses/Buckets'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -197,8 +195,8 @@ paths:
       operationId: getBucket
       tags: [buckets]
       x-access: [bucket]
-      summary: The properties of a bucket.
-      description: Every bucket has some; one that was never declared has the defaults.
+      summary: Get a bucket's properties.
+      description: A bucket that has never been declared has the default properties.
       responses:
         '200': {$ref: '#/components/responses/Bucket'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -224,16 +222,15 @@ paths:
       operationId: putBucket
       tags: [buckets]
       x-access: [admin]
-      summary: Declare a bucket, or give it other properties.
+      summary: Declare a bucket or replace its properties.
       description: |
-        The body has all that the bucket is to differ in: what is not named, or
-        is null, is the default. `conflicts` of a declared bucket can only change
-        between `siblings` and `lww`; else the answer is a 409: drop the bucket
-        first. The change is durable at the node that answers, and in force at
-        every member that is not in `pending`; these learn of it later.
-        Only an empty bucket can become `linearizable`, which takes no
-        `consistency`, `r`, `w` or `max_siblings`, and cannot be `sloppy`.
-        That change needs every member, and otherwise gets a 503.
+        Properties that are omitted or null are reset to their defaults. In a declared bucket,
+        `conflicts` can change only between `siblings` and `lww`. Any other change returns 409,
+        and requires dropping the bucket first. When the response is sent, the change is durable
+        on this node and in effect on every member that is not listed in `pending`. Those
+        members receive it later. Only an empty bucket can become `linearizable`, and it cannot
+        have `consistency`, `r`, `w` or `max_siblings`, or be `sloppy`. That change returns 503
+        unless every member is reachable.
       parameters:
         - name: confirm
           in: query
@@ -259,21 +256,20 @@ paths:
       operationId: dropBucket
       tags: [buckets]
       x-access: [admin]
-      summary: Drop a bucket with all that is in it.
+      summary: Drop a bucket and all of its keys.
       description: |
-        From the answer on the bucket is empty and has the defaults. It may be
-        used at once, and declared again. Its keys are deleted in the background.
+        Once the response is sent, the bucket is empty and has the default properties. It can be
+        used or declared again immediately. Its old keys are deleted in the background.
 
-        204 says that every member has confirmed. 200 names those that have not:
-        they are down or out of reach, learn of the drop when they are back, before
-        they serve where any other member is in reach, and bring nothing back.
-        Writes that happen at the same time are in the bucket that goes or in the
-        empty one. Contexts of before stand for nothing in it.
+        204 means that every member has confirmed the drop. 200 lists the members that have not,
+        because they are down or unreachable. They receive the drop when they return (before
+        serving requests, if they can reach any other member) and do not bring old keys back. A
+        concurrent write goes either to the dropped bucket or to the new, empty one. Contexts
+        from before the drop cover nothing in the new bucket.
 
-        A drop needs a majority of the owners of every partition, and otherwise gets
-        a 503. If `maybe_applied` is false, the drop never takes effect. If it is true,
-        writes to the bucket may be suspended until this node is reachable again or
-        the drop is repeated.
+        A drop requires a majority of the owners of every partition, and otherwise returns 503.
+        If `maybe_applied` is false, the drop never takes effect. If it is true, writes to the
+        bucket may be suspended until this node is reachable again or the drop is repeated.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -294,26 +290,23 @@ paths:
       operationId: listKeys
       tags: [keys]
       x-access: [list]
-      summary: The keys of a bucket in byte order, page by page or as a stream.
+      summary: List a bucket's keys in byte order, in pages or as a stream.
       description: |
-        Keys that are deleted or expired are not listed. As many owners of every
-        part of the bucket are read as `consistency` or `r` says, so that a listing
-        sees what a read of each key at that consistency would see, but for one
-        thing: nodes that stand in for owners have no say in which keys there
-        are. With too few owners in reach the answer is 503, and a write that
-        fallbacks alone have taken is listed when an owner has it.
+        Deleted and expired keys are not listed. For each partition, the listing reads as many
+        owners as `consistency` or `r` requires. It therefore sees the same data as a read of
+        each key at that consistency, except that it does not use fallback nodes to find keys.
+        If too few owners are reachable, it returns 503. A write that only fallbacks have
+        accepted is listed once an owner has received it.
 
-        A page takes a bounded amount of work. It may have fewer keys than
-        `limit`, or none, where many keys were deleted: as long as it is not
-        `complete`, `next` is the `after` of the page that follows. Pages are read
-        one after the other, so a key that is written or deleted meanwhile may be
-        listed or not; one that stays is listed once.
+        The work done for each page is limited, so a page may have fewer keys than `limit`, or
+        none, if many keys were deleted. Until `complete` is true, pass `next` as `after` to get
+        the following page. A listing is not a snapshot: a key that is written or deleted during
+        the listing may or may not appear. Every other key appears exactly once.
 
-        With `Accept: application/x-ndjson` the answer is a stream with one object
-        a line, as those in `keys`, up to the last key or to `limit`. `timeout` is
-        then that of each page. A stream that fails ends with the line
-        `{"error": …}`, which has the problem document, and may be gone on with
-        behind its last key.
+        With `Accept: application/x-ndjson`, the response is a stream with one object per line,
+        in the same form as the elements of `keys`, up to the last key or to `limit`. `timeout`
+        then applies to each page. A stream that fails ends with the line `{"error": …}`, which
+        contains a problem document. It can be resumed after the last key received.
       parameters:
         - $ref: '#/components/parameters/listPrefix'
         - $ref: '#/components/parameters/listAfter'
@@ -344,17 +337,16 @@ paths:
       x-access: [read]
       summary: Read the value of a key, or its siblings.
       description: |
-        `Accept` matters only for siblings: `application/json` is the default;
-        `multipart/mixed` is for a caller who names it, at no lower weight.
-        A single value is served with the `Content-Type` that it was stored
-        with, and with headers that keep it from running in a browser.
-        A value that has expired is not there.
+        `Accept` applies only to siblings. The default is `application/json`, and
+        `multipart/mixed` is used if the client lists it with at least the same weight. A single
+        value is returned with its stored `Content-Type`, and with headers that prevent it from
+        running in a browser. An expired value is treated as absent.
 
-        In a bucket whose `conflicts` merge the value is what all concurrent
-        values make, a counter its count as a JSON number. Siblings are only
-        those that do not fit, from before the bucket was declared so. With
-        `conflicts=lww` it is the newest; `previous=true` asks, in place of it,
-        for those that lost.
+        If the bucket's `conflicts` mode merges values, the response is the merge of all
+        concurrent values, and a counter is returned as a JSON number. Such a bucket has
+        siblings only if values written before it was declared cannot be merged. With
+        `conflicts=lww`, the response is the newest value, and `previous=true` returns the
+        values that lost instead.
       parameters:
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
@@ -418,19 +410,19 @@ paths:
       x-access: [write]
       summary: Write a value.
       description: |
-        Without `X-Starling-Context` the value replaces what is there. With one it
-        replaces what that has seen and becomes a sibling of everything else. With `conflicts=lww` it is read from then on,
-        and everything else is kept for a while as what lost; in a bucket whose
-        `conflicts` merge it is merged with everything else. `Content-Type` (at most 256 bytes, default
-        `application/octet-stream`) and `X-Starling-Meta-*` headers (at most 32,
-        names of 1 to 64 bytes, 8 KiB together, UTF-8; names are kept in lower
-        case) are kept with the value and given back with it. A merged value is
-        always read as `application/json`.
+        Without `X-Starling-Context`, the value replaces the current values. With a context, it
+        replaces the versions that the context covers and becomes a sibling of any others. With
+        `conflicts=lww`, the new value wins, and the others remain available for a while through
+        `previous=true`. If the bucket's `conflicts` mode merges values, the new value is merged
+        with the others. `Content-Type` (at most 256 bytes, default `application/octet-stream`)
+        and `X-Starling-Meta-*` headers (at most 32, names of 1 to 64 bytes, 8 KiB in total,
+        UTF-8; names are stored in lower case) are stored and returned with the value. A merged
+        value is always returned as `application/json`.
 
-        With `conflicts=linearizable` a context is a condition, that the key is
-        unchanged, as `If-Match` and `If-None-Match` are. Other buckets refuse these two.
-        `If-Unmodified-Since`, `Content-Range` and
-        `Content-Encoding` are refused, because they could not be honoured.
+        With `conflicts=linearizable`, a context is a condition that the key has not changed,
+        and `If-Match` and `If-None-Match` are supported. Other buckets reject these two
+        headers. `If-Unmodified-Since`, `Content-Range` and `Content-Encoding` are not supported
+        and are always rejected.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/w'
@@ -449,9 +441,9 @@ paths:
         - $ref: '#/components/parameters/prefer'
       requestBody:
         description: |
-          The value: any bytes, also none, up to the node's bound (1 MiB unless
-          configured), with a Content-Length or chunked. A value known to be too
-          large is refused before its body is read.
+          The value, which may be any bytes or empty, up to the node's limit (1 MiB by default).
+          It may be sent with a Content-Length or chunked. A value that is known to be too large
+          is rejected before the body is read.
         required: false
         content:
           '*/*': {}
@@ -475,16 +467,15 @@ paths:
       operationId: deleteKey
       tags: [keys]
       x-access: [delete]
-      summary: Delete what the caller has seen.
+      summary: Delete a key's values.
       description: |
-        With a context the delete replaces what that has seen. Without one it
-        first reads the key at the same consistency and deletes what it found;
-        only then are `r` and `pr` allowed, and `consistency=any` reads one
-        replica. A delete that is concurrent with a write loses: the value
-        stays, and in a bucket whose `conflicts` merge, all that it was made of;
-        with `conflicts=lww` or `redis` the later of the two wins, even if the delete
-        found nothing. Deleting what is not there
-        succeeds. A counter begins again at 0.
+        With a context, the delete removes the versions that the context covers. Without a
+        context, it first reads the key at the same consistency and deletes the versions that it
+        finds. `r` and `pr` are allowed only in that case, and `consistency=any` reads one
+        replica. If a delete is concurrent with a write, the written value survives, including
+        all of its parts in a bucket that merges values. With `conflicts=lww` or `redis`, the
+        later of the two wins instead, even if the delete found nothing. Deleting an absent key
+        succeeds. A deleted counter restarts at 0.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
@@ -523,24 +514,24 @@ paths:
       x-access: [read, write]
       summary: Add to a counter.
       description: |
-        For buckets with `conflicts=counter`; in others the answer is 422. A
-        counter that is not there begins at 0. Increments from everywhere all
-        count, in whatever order they reach the replicas, each once. It takes no
-        context. An owner of the key must be in reach: none stands in for all.
+        Requires a bucket with `conflicts=counter`; other buckets return 422. A new counter
+        starts at 0. Every increment is counted exactly once, in whatever order it reaches the
+        replicas. An increment takes no context. At least one owner of the key must be
+        reachable; fallbacks are not enough.
 
-        Who gets no answer, or one with `maybe_applied`, may repeat a request that
-        had an `Idempotency-Key`, with the same key, `delta` and `ttl`: it counts
-        once if the repetition has ended within 30 minutes of when the first
-        request began. Later it may count again. `timeout` is 10 s at most here.
-        More than half of the key's owners must answer, since they know which
-        increments were counted.
+        If a request with an `Idempotency-Key` gets no response, or an error with
+        `maybe_applied`, it can be retried with the same idempotency key, `delta` and `ttl`. It
+        is counted once, provided that the retry ends within 30 minutes of the start of the
+        first request. A later retry may be counted again. `timeout` is limited to 10 s. A
+        majority of the key's owners must respond, because they record which increments have
+        been counted.
 
-        Without an `Idempotency-Key` the cluster tries the increment once and
-        remembers nothing of it: one owner is enough, and there is no safe
-        repetition where `maybe_applied` is true.
+        Without an `Idempotency-Key`, the increment is attempted once and is not recorded for
+        deduplication. One owner is enough, but the request cannot safely be retried if
+        `maybe_applied` is true.
 
-        With a `ttl`, or that of the bucket, all of the counter lasts as long as
-        its latest increment.
+        If the request or the bucket has a `ttl`, the whole counter expires with its latest
+        increment.
       parameters:
         - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/writeConsistency'
@@ -561,7 +552,7 @@ paths:
               required: [delta]
               additionalProperties: false
               properties:
-                delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: What is added; it may be negative.}
+                delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount to add. It may be negative.}
             example: {delta: 1}
       responses:
         '200': {$ref: '#/components/responses/Counted'}
@@ -585,22 +576,21 @@ paths:
       x-access: [bucket]
       summary: Read and write many keys of a bucket.
       description: |
-        At most 1000 operations, in a document of 8 MiB or eight times the largest
-        value, whichever is more. It is **not atomic**: each operation is what
-        the same request for its key alone would be, with its own outcome, and
-        some may be done while others are not. They run beside each other, in no
-        order: two puts of one key are concurrent. The answer is 200 whatever
-        became of them; each result has the `status` that the single request
-        would have had. An operation that is wrong is a 400 of its own, a
-        document that cannot be read a 400 for all, with nothing done.
+        A batch has at most 1000 operations. Its body is limited to 8 MiB or eight times the
+        maximum value size, whichever is larger. A batch is **not atomic**: each operation
+        behaves like the equivalent single-key request, and some may succeed while others fail.
+        Operations run concurrently and in no particular order, so two puts to the same key are
+        concurrent writes. The response is 200 regardless of their outcomes, and each result has
+        the `status` that the single request would have returned. An invalid operation gets its
+        own 400. If the body cannot be parsed, the whole batch fails with 400 and nothing is
+        executed.
 
-        The query parameters are those of single requests and hold for every
-        operation: `w` and `pw` for writes, `r` and `pr` for reads. Contexts and
-        idempotency keys are given with the operations. With increments among
-        them `timeout` is 10s at most.
+        The query parameters are the same as for single requests and apply to every operation:
+        `w` and `pw` to writes, `r` and `pr` to reads. Contexts and idempotency keys are set per
+        operation. If the batch has increments, `timeout` is limited to 10s.
 
-        What is read in one batch is bounded by about 16 MiB: gets beyond that
-        are 413, `batch-answer-too-large`, and can be asked for in another one.
+        One batch reads at most about 16 MiB. Further gets fail with 413,
+        `batch-answer-too-large`, and can be repeated in another batch.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
@@ -638,13 +628,13 @@ paths:
       operationId: getRing
       tags: [cluster]
       x-access: [user]
-      summary: The placement of every partition.
+      summary: Get the placement of every partition.
       description: |
-        All that a client needs to send a request to an owner of its key: the
-        partition of a key is the top log2(`partitions`) bits of the XXH64 (seed
-        0) of the bucket, a zero byte and the key. Where the bucket was dropped,
-        its name is followed by `~` and its incarnation in base 36. Any node takes
-        any request: who does not look that up loses a hop.
+        Returns everything that a client needs to send a request directly to an owner of its
+        key. A key's partition is the top log2(`partitions`) bits of the XXH64 hash (seed 0) of
+        the bucket name, a zero byte and the key. If the bucket has been dropped, its name is
+        followed by `~` and its incarnation in base 36. This is optional: any node can serve any
+        request, at the cost of one extra hop.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
@@ -681,7 +671,7 @@ paths:
       operationId: getKeyRing
       tags: [cluster]
       x-access: [user]
-      summary: Where a key is kept, whether it exists or not.
+      summary: Get the nodes that store a key, whether or not the key exists.
       responses:
         '200': {$ref: '#/components/responses/KeyRing'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -709,10 +699,10 @@ paths:
       operationId: getCluster
       tags: [cluster]
       x-access: [operate]
-      summary: The members, as this node knows them.
+      summary: List the cluster's members, as seen by this node.
       description: |
-        A node that has not joined yet answers with an empty `cluster_id`. Every
-        member is asked how it is and has a fraction of a second to answer.
+        A node that has not joined yet returns an empty `cluster_id`. Each member is polled for
+        its status and has a fraction of a second to respond.
       responses:
         '200': {$ref: '#/components/responses/Cluster'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -740,13 +730,12 @@ paths:
       operationId: planChange
       tags: [cluster]
       x-access: [operate]
-      summary: What a change of the members would move, and what it does to safety.
+      summary: Preview the data movement and fault tolerance of a membership change.
       description: |
-        Nothing is changed. All parameters together are one change; each may be
-        repeated. Without any the answer is what earlier changes still have to
-        move. A member goes by its name or ID, and one whose name has a colon by
-        its ID where something follows. What cannot be done is a 409 that says
-        why.
+        This request changes nothing. All parameters together form one change, and each may be
+        repeated. Without parameters, the response shows the data that earlier changes still
+        have to move. A member is identified by name or ID. Use the ID if the name contains a
+        colon and is followed by another part. An impossible change returns 409 with the reason.
       parameters:
         - $ref: '#/components/parameters/planLeave'
         - $ref: '#/components/parameters/planRemove'
@@ -794,7 +783,7 @@ paths:
       operationId: getSafety
       tags: [cluster]
       x-access: [operate]
-      summary: Whether a member may be stopped without anybody missing it.
+      summary: Check whether a member can be stopped without affecting clients.
       parameters:
         - $ref: '#/components/parameters/stopNode'
       responses:
@@ -830,11 +819,11 @@ paths:
       operationId: leaveCluster
       tags: [cluster]
       x-access: [admin]
-      summary: Have a member hand on all that it holds and go.
+      summary: Make a member transfer its data and leave the cluster.
       description: |
-        The answer comes when the member is known to leave; what it holds moves
-        after that, and when all of it has the member is removed and its process
-        ends. For one that leaves or is removed already nothing is done.
+        The response is sent once the member is marked as leaving. Its data is then transferred,
+        after which the member is removed and its process exits. The request has no effect if
+        the member is already leaving or removed.
       requestBody:
         required: false
         content:
@@ -843,7 +832,7 @@ paths:
               type: object
               additionalProperties: false
               properties:
-                node: {type: string, minLength: 1, description: 'The name or ID of the member; by default the node that is asked, which a caller who may try again elsewhere should not rely on.'}
+                node: {type: string, minLength: 1, description: 'The member''s name or ID. The default is the node that receives the request, so always set it if the request may be retried on another node.'}
             example: {node: n3}
       responses:
         '202': {$ref: '#/components/responses/Changed'}
@@ -862,12 +851,12 @@ paths:
       operationId: removeMember
       tags: [cluster]
       x-access: [admin]
-      summary: Take a dead member out of the cluster, for ever.
+      summary: Permanently remove a dead member.
       description: |
-        Its store never comes back. What it held is copied from the others to
-        where it now belongs. It is refused where a partition would be left
-        without a complete copy, unless `force` is set. For a member that is
-        removed already nothing is done.
+        The member's store can never rejoin the cluster. Its partitions are copied from the
+        remaining replicas to their new owners. Unless `force` is set, the request is rejected
+        if a partition would be left without an in-sync replica. It has no effect if the member
+        is already removed.
       requestBody:
         required: true
         content:
@@ -878,7 +867,7 @@ paths:
               additionalProperties: false
               properties:
                 node: {type: string, minLength: 1, description: The name or ID of the member.}
-                force: {type: boolean, default: false, description: Whether to remove it although data is lost with it.}
+                force: {type: boolean, default: false, description: Remove the member even if data would be lost.}
             example: {node: n4}
       responses:
         '202': {$ref: '#/components/responses/Changed'}
@@ -897,11 +886,11 @@ paths:
       operationId: replaceMember
       tags: [cluster]
       x-access: [admin]
-      summary: Take a dead member out and give its place to another.
+      summary: Replace a dead member with another member.
       description: |
-        What the dead member was to hold goes to the other, which must have
-        joined; no other partition moves. It is refused as a removal is. Where
-        it has been done already nothing is done.
+        The replacement, which must already have joined, takes over the dead member's
+        partitions. No other partitions move. The request is rejected in the same cases as a
+        removal. Repeating it has no effect.
       requestBody:
         required: true
         content:
@@ -912,8 +901,8 @@ paths:
               additionalProperties: false
               properties:
                 node: {type: string, minLength: 1, description: The name or ID of the dead member.}
-                by: {type: string, minLength: 1, description: The name or ID of the member that takes its place.}
-                force: {type: boolean, default: false, description: Whether to replace it although data is lost with it.}
+                by: {type: string, minLength: 1, description: The name or ID of the replacement.}
+                force: {type: boolean, default: false, description: Replace the member even if data would be lost.}
             example: {node: n4, by: n6}
       responses:
         '202': {$ref: '#/components/responses/Changed'}
@@ -932,14 +921,14 @@ paths:
       operationId: acceptLoss
       tags: [cluster]
       x-access: [admin]
-      summary: Serve keys again that may have lost writes.
+      summary: Resume serving keys that may have lost writes.
       description: |
-        Where a partition has lost two owners at once, its keys in linearizable
-        buckets answer `in-doubt`. Where most owners, or the only one, have lost their
-        write-ahead log, the keys of all buckets do. Keys that were damaged at all their
-        replicas answer with an error too. After this they go on from what is left, which may
-        be older; later writes get higher versions than all that were lost. If
-        nothing is in doubt, nothing is done.
+        If a partition loses two owners at once, its keys in linearizable buckets return
+        `in-doubt`. If a majority of its owners, or its only owner, lose their write-ahead logs,
+        its keys in all buckets do. Keys that are damaged on all replicas also return an error.
+        This request makes such keys available again with the remaining data, which may be out
+        of date. Later writes get higher versions than any lost write. The request has no effect
+        if nothing is in doubt.
       responses:
         '200': {$ref: '#/components/responses/AcceptedLoss'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -957,10 +946,10 @@ paths:
       operationId: explainKey
       tags: [cluster]
       x-access: [list]
-      summary: What every replica and fallback holds for a key, and whether they agree.
+      summary: Show the version of a key on every replica and fallback, and whether they agree.
       description: |
-        Every owner, pending, outgoing and fallback node of the key is asked.
-        One that does not answer is part of the answer. Values are not shown.
+        Queries every owner, pending, outgoing and fallback node of the key. Nodes that do not
+        respond are listed with an error. Values are not included.
       responses:
         '200': {$ref: '#/components/responses/Explanation'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -990,7 +979,7 @@ paths:
       operationId: getHost
       tags: [operations]
       x-access: [operate]
-      summary: How this process was built and started, its settings, and its clock.
+      summary: Get this node's build information, settings and clock.
       responses:
         '200': {$ref: '#/components/responses/Host'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1018,9 +1007,8 @@ paths:
       operationId: getReach
       tags: [operations]
       x-access: [operate]
-      summary: How this node reaches every other member just now.
-      description: |
-        By a packet of failure detection (UDP), and by a request between nodes.
+      summary: Test this node's connectivity to every other member.
+      description: Each member is probed with a failure detector packet (UDP) and with an RPC.
       responses:
         '200': {$ref: '#/components/responses/Reach'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1048,7 +1036,7 @@ paths:
       operationId: getPace
       tags: [operations]
       x-access: [operate]
-      summary: The pace at which this node transfers partitions.
+      summary: Get this node's rate limit for partition transfers.
       responses:
         '200': {$ref: '#/components/responses/Pace'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1074,12 +1062,11 @@ paths:
       operationId: putPace
       tags: [operations]
       x-access: [operate]
-      summary: Have this node transfer partitions at another pace for a while, or hold them.
+      summary: Temporarily change this node's transfer rate limit, or pause transfers.
       description: |
-        For the hours in which clients need all that a node has. It ends by
-        itself, and with the process: then the setting
-        (`transfer_bytes_per_second`) is in force again. What is held is whole
-        again later; nothing is lost. Another PUT takes the place of the last.
+        Use this when clients need the node's full capacity. The override ends when it expires
+        or the process exits, and `transfer_bytes_per_second` then applies again. Pausing
+        transfers delays recovery but loses no data. Each PUT replaces the previous override.
       requestBody:
         required: true
         content:
@@ -1090,11 +1077,11 @@ paths:
               additionalProperties: false
               properties:
                 bytes_per_second:
-                  description: 0 holds the transfers.
+                  description: 0 pauses transfers.
                   oneOf:
                     - {type: integer, const: 0}
                     - {type: integer, minimum: 65536, maximum: 68719476736}
-                seconds: {type: integer, minimum: 1, maximum: 86400, default: 3600, description: How long that is in force.}
+                seconds: {type: integer, minimum: 1, maximum: 86400, default: 3600, description: How long the override lasts.}
             example: {bytes_per_second: 0, seconds: 7200}
       responses:
         '200': {$ref: '#/components/responses/Pace'}
@@ -1108,8 +1095,8 @@ paths:
       operationId: resetPace
       tags: [operations]
       x-access: [operate]
-      summary: Have this node transfer partitions at the pace of its setting again.
-      description: Where it does so already nothing is done.
+      summary: Restore this node's configured transfer rate limit.
+      description: Has no effect if there is no override.
       responses:
         '200': {$ref: '#/components/responses/Pace'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1124,11 +1111,11 @@ paths:
       operationId: getProfile
       tags: [operations]
       x-access: [operate]
-      summary: A profile of this process, for the pprof tool.
+      summary: Get a pprof profile of this process.
       description: |
-        `profile` samples the CPU and is answered when that is over, for one caller
-        at a time; the others show what is. The node may be set not to serve them
-        (profiles_enabled): then it is a 503.
+        `profile` samples the CPU and responds when sampling ends. Only one CPU profile can run
+        at a time. The other profiles are returned immediately. If profiles_enabled is false,
+        the response is 503.
       parameters:
         - name: profile
           in: path
@@ -1141,7 +1128,9 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 30, default: 10}
         - name: debug
           in: query
-          description: '1 or 2: as text, in more or less detail. Not for `profile`.'
+          description: |
+            1 or 2 selects a text format, with different levels of detail. Does not apply to
+            `profile`.
           schema: {type: integer, minimum: 0, maximum: 2, default: 0}
       responses:
         '200': {$ref: '#/components/responses/Profile'}
@@ -1169,7 +1158,9 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 30, default: 10}
         - name: debug
           in: query
-          description: '1 or 2: as text, in more or less detail. Not for `profile`.'
+          description: |
+            1 or 2 selects a text format, with different levels of detail. Does not apply to
+            `profile`.
           schema: {type: integer, minimum: 0, maximum: 2, default: 0}
       responses:
         '200': {$ref: '#/components/responses/Profile'}
@@ -1186,11 +1177,11 @@ paths:
       operationId: getHealth
       tags: [operations]
       x-access: [operate]
-      summary: What is wrong with the cluster, since when, and what to do.
+      summary: Get the cluster's current problems, with their start times and remedies.
       description: |
-        The node asks every member for its report, and judges. That takes
-        milliseconds, and some seconds when a member has just fallen silent.
-        The status is 200 whatever the judgement is: load balancers use /readyz.
+        The node collects a report from every member and evaluates them. This normally takes
+        milliseconds, or a few seconds if a member has just stopped responding. The status is
+        200 even if the cluster is unhealthy, so load balancers should use /readyz.
       responses:
         '200': {$ref: '#/components/responses/Health'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1218,10 +1209,10 @@ paths:
       operationId: getHistory
       tags: [operations]
       x-access: [operate]
-      summary: The client traffic of the last hour, of the cluster and of each node.
+      summary: Get the last hour of client traffic, for the cluster and for each node.
       description: |
-        Every node keeps it in memory for all members, and one that starts takes
-        it over from another.
+        Every node keeps the history of all members in memory. A starting node copies it from
+        another member.
       responses:
         '200': {$ref: '#/components/responses/History'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1249,11 +1240,11 @@ paths:
       operationId: getEvents
       tags: [operations]
       x-access: [operate]
-      summary: What has happened lately, newest first.
+      summary: List recent events, newest first.
       description: |
-        Every node keeps the latest 125 events of each kind in memory, and one that
-        starts takes them over from another. It is no audit log: a node that is cut
-        off misses events, and all are lost when all nodes are down at once.
+        Every node keeps the latest 125 events of each kind in memory, and a starting node
+        copies them from another member. This is not an audit log: a partitioned node misses
+        events, and all events are lost if all nodes are down at once.
       responses:
         '200': {$ref: '#/components/responses/Events'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1281,7 +1272,7 @@ paths:
       operationId: getHints
       tags: [operations]
       x-access: [operate]
-      summary: The writes that this node keeps for others.
+      summary: List the hints that this node stores for other nodes.
       responses:
         '200': {$ref: '#/components/responses/Hints'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1335,11 +1326,11 @@ paths:
       operationId: getTrace
       tags: [operations]
       x-access: [operate]
-      summary: The way of one request to the replicas, as far as it has come.
+      summary: Get the trace of a request, which may still be running.
       description: |
-        The request was caught after a PUT of this path, or came to this node
-        with the name in `X-Starling-Trace`. A node keeps its last 32 traces.
-        They contain no keys or values.
+        A request is traced if it follows a PUT to this path, or if it is sent to this node with
+        the name in `X-Starling-Trace`. A node keeps its last 32 traces. Traces contain no keys
+        or values.
       responses:
         '200': {$ref: '#/components/responses/Trace'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1369,10 +1360,10 @@ paths:
       operationId: replayHints
       tags: [operations]
       x-access: [operate]
-      summary: Deliver now what this node keeps for others.
+      summary: Deliver this node's hints now.
       description: |
-        Hints are delivered unaided once their target is back; this asks for it
-        at once. The answer does not wait for the delivery.
+        Hints are delivered automatically when their target is back. This request starts
+        delivery immediately, and does not wait for it to finish.
       parameters:
         - name: target
           in: query
@@ -1394,15 +1385,14 @@ paths:
       operationId: getConvergence
       tags: [operations]
       x-access: [operate]
-      summary: When the replicas were last proven equal, and what stands in the way.
+      summary: Check whether the replicas have converged, and what prevents it.
       description: |
-        Owners of a partition compare it with each other all the time. Every
-        member is asked for its proofs and has two seconds to answer.
-        `converged` is true only if every member answered,
-        every pair of owners of every partition holds, no hint waits for its
-        target, and no partition is being filled. It says that the replicas
-        were equal when they were last compared, not that no write is on its
-        way.
+        The owners of a partition continuously compare their replicas. A comparison that finds
+        two replicas equal is called a proof. This request collects the proofs from every
+        member, waiting up to two seconds. `converged` is true only if every member responded,
+        every pair of owners has a valid proof, no hints are pending, and no partition is
+        bootstrapping. It means that the replicas were equal when last compared, not that no
+        writes are in flight.
       parameters:
         - $ref: '#/components/parameters/pairs'
         - $ref: '#/components/parameters/stale'
@@ -1436,7 +1426,7 @@ paths:
       operationId: getRepair
       tags: [operations]
       x-access: [operate]
-      summary: How far the last repair of every member is.
+      summary: Get the progress of every member's latest repair.
       responses:
         '200': {$ref: '#/components/responses/Repair'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1464,29 +1454,30 @@ paths:
       x-access: [operate]
       summary: Compare replicas now.
       description: |
-        Replicas are compared and made equal unaided; this makes the pairs of
-        owners that are meant due at once, without parameters all of them. The
-        answer does not wait for the end. A node repairs one thing at a time;
-        a member other than the one asked that is at an earlier repair goes on
-        with that, and is listed with it.
+        Replicas are compared and repaired automatically. This request schedules the selected
+        pairs of owners immediately, or all pairs if there are no parameters. It does not wait
+        for the repair to finish. A node runs one repair at a time. If another member is still
+        running an earlier repair, it continues, and the response lists that repair.
       parameters:
         - name: partition
           in: query
-          description: The number of the one partition that is meant.
+          description: Repair only this partition.
           schema: {type: integer, minimum: 0, maximum: 65535}
         - name: bucket
           in: query
-          description: The bucket that is meant. Its keys are in all partitions, so all are compared.
+          description: |
+            The bucket to repair. Its keys are spread over all partitions, so all partitions are
+            compared.
           schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
           example: carts
         - name: node
           in: query
-          description: The name or ID of the member whose pairs are meant.
+          description: Repair only the pairs that include the member with this name or ID.
           schema: {type: string}
           example: n3
         - name: local
           in: query
-          description: Whether only this node is to begin, not every member.
+          description: Start the repair only on this node, instead of on every member.
           schema: {type: string, enum: ['true', 'false'], default: 'false'}
       responses:
         '202': {$ref: '#/components/responses/RepairBegun'}
@@ -1552,7 +1543,7 @@ paths:
       operationId: getSession
       tags: [access]
       x-access: [user]
-      summary: Who this node takes the caller for, and what it may do.
+      summary: Get the caller's identity and rights.
       responses:
         '200': {$ref: '#/components/responses/Session'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1580,8 +1571,9 @@ paths:
       x-access: [user]
       summary: Exchange a password or a token for a session cookie.
       description: |
-        The session lasts 12 hours at most, and ends with that password or token. Every
-        node accepts it. A password or token opens 256 a week at most: it is meant for browsers.
+        A session lasts at most 12 hours, and ends if its password or token is revoked. Every
+        node accepts it. Sessions are intended for browsers, so one password or token can open
+        at most 256 per week.
       responses:
         '200': {$ref: '#/components/responses/Session'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1645,7 +1637,7 @@ paths:
       operationId: createUser
       tags: [access]
       x-access: [admin]
-      summary: Add a user without rights. One that exists stays as it is.
+      summary: Create a user with no rights. An existing user is not changed.
       responses:
         '200': {$ref: '#/components/responses/User'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1660,9 +1652,8 @@ paths:
       operationId: removeUser
       tags: [access]
       x-access: [admin]
-      summary: End a user with its grants, password, tokens, sessions and certificates.
-      description: |
-        None of them returns if the name is used again. The last admin cannot be removed.
+      summary: Delete a user and its grants, password, tokens, sessions and certificates.
+      description: They are not restored if the name is reused. The last admin cannot be deleted.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -1684,9 +1675,10 @@ paths:
       operationId: setPassword
       tags: [access]
       x-access: [admin]
-      summary: Set a password, and end the sessions of the old one.
+      summary: Set a password, and end the sessions opened with the old one.
       description: |
-        Besides admins, users who authenticate with their password may change it.
+        Admins can set any password. Other users can change their own if they authenticate with
+        their current password.
       requestBody:
         required: true
         content:
@@ -1713,7 +1705,7 @@ paths:
       operationId: removePassword
       tags: [access]
       x-access: [admin]
-      summary: End a user's password and its sessions.
+      summary: Remove a user's password and end its sessions.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -1735,7 +1727,7 @@ paths:
       operationId: grant
       tags: [access]
       x-access: [admin]
-      summary: Give a user rights, all of them or none.
+      summary: Atomically grant rights to a user.
       requestBody:
         required: true
         content:
@@ -1761,9 +1753,8 @@ paths:
       operationId: revoke
       tags: [access]
       x-access: [admin]
-      summary: Take grants back, exactly as they were given.
-      description: |
-        A revocation wins against a grant that was made without knowing of it.
+      summary: Revoke grants. Each must match an existing grant exactly.
+      description: A revocation takes precedence over a concurrent grant.
       requestBody:
         required: true
         content:
@@ -1789,7 +1780,7 @@ paths:
       operationId: listBackups
       tags: [backups]
       x-access: [admin]
-      summary: The backups in a target, as this node sees it.
+      summary: List the backups in a target, as seen by this node.
       responses:
         '200': {$ref: '#/components/responses/Backups'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1827,7 +1818,7 @@ paths:
       operationId: getBackup
       tags: [backups]
       x-access: [admin]
-      summary: A backup with its buckets.
+      summary: Get a backup and its buckets.
       responses:
         '200': {$ref: '#/components/responses/Backup'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1859,9 +1850,9 @@ paths:
       operationId: listBackupJobs
       tags: [backups]
       x-access: [admin]
-      summary: The running and the latest jobs of all members.
+      summary: List the running and recent jobs of all members.
       parameters:
-        - {name: node, in: query, description: Ask only the member with this name., schema: {type: string}, example: n1}
+        - {name: node, in: query, description: Query only the member with this name., schema: {type: string}, example: n1}
       responses:
         '200': {$ref: '#/components/responses/BackupJobs'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1876,7 +1867,7 @@ paths:
       x-access: [admin]
       summary: The headers of a GET, without the body.
       parameters:
-        - {name: node, in: query, description: Ask only the member with this name., schema: {type: string}, example: n1}
+        - {name: node, in: query, description: Query only the member with this name., schema: {type: string}, example: n1}
       responses:
         '200': {$ref: '#/components/responses/BackupJobs'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1889,10 +1880,11 @@ paths:
       operationId: startBackupJob
       tags: [backups]
       x-access: [admin]
-      summary: Have this node take, verify, prune or restore a backup.
+      summary: Start a job on this node to create, verify, prune or restore a backup.
       description: |
-        The answer does not wait for the job. A node runs four at a time. If it is
-        running the same verify, prune or restore already, it answers with that one.
+        The response does not wait for the job to finish. A node runs at most four jobs at a
+        time. If it is already running an identical verify, prune or restore job, it returns
+        that job.
       requestBody:
         required: true
         content:
@@ -1922,7 +1914,7 @@ paths:
       operationId: cancelBackupJob
       tags: [backups]
       x-access: [admin]
-      summary: Tell a job to stop. What it has done stays.
+      summary: Cancel a job. Work that it has completed is not undone.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -1940,7 +1932,7 @@ paths:
       operationId: listTokens
       tags: [access]
       x-access: [admin]
-      summary: The tokens that are not revoked, without their secrets.
+      summary: List the tokens that have not been revoked, without their secrets.
       responses:
         '200': {$ref: '#/components/responses/Tokens'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1968,7 +1960,7 @@ paths:
       operationId: createToken
       tags: [access]
       x-access: [admin]
-      summary: Make a token with a user's rights. Only this answer shows it.
+      summary: Create a token with a user's rights. The secret appears only in this response.
       requestBody:
         required: true
         content:
@@ -1979,7 +1971,7 @@ paths:
               additionalProperties: false
               properties:
                 user: {type: string}
-                seconds: {type: integer, minimum: 1, maximum: 315360000, default: 7776000, description: Its lifetime.}
+                seconds: {type: integer, minimum: 1, maximum: 315360000, default: 7776000, description: The token's lifetime.}
                 note: {type: string, maxLength: 128}
             example: {user: alice, seconds: 3600, note: nightly export}
       responses:
@@ -2006,7 +1998,7 @@ paths:
       operationId: revokeToken
       tags: [access]
       x-access: [admin]
-      summary: End a token and its sessions.
+      summary: Revoke a token and end its sessions.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -2026,7 +2018,7 @@ paths:
       operationId: listRevocations
       tags: [access]
       x-access: [admin]
-      summary: The certificates that the cluster refuses.
+      summary: List revoked certificates.
       responses:
         '200': {$ref: '#/components/responses/Revocations'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2063,7 +2055,7 @@ paths:
       operationId: revokeCertificate
       tags: [access]
       x-access: [admin]
-      summary: Refuse a client's or a node's certificate for good.
+      summary: Permanently revoke a client or node certificate.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -2082,7 +2074,7 @@ paths:
       operationId: getKeyring
       tags: [access]
       x-access: [operate]
-      summary: The keys that encrypt gossip, without their secrets.
+      summary: List the gossip encryption keys, without their secrets.
       responses:
         '200': {$ref: '#/components/responses/Keyring'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2110,7 +2102,7 @@ paths:
       operationId: rotateKeyring
       tags: [access]
       x-access: [admin]
-      summary: Replace the gossip key while the cluster serves.
+      summary: Rotate the gossip key without downtime.
       responses:
         '200': {$ref: '#/components/responses/Keyring'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2128,7 +2120,7 @@ paths:
       tags: [operations]
       x-access: [anyone]
       security: []
-      summary: Whether the process makes progress.
+      summary: Check that the process is making progress.
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2156,11 +2148,11 @@ paths:
       tags: [operations]
       x-access: [anyone]
       security: []
-      summary: Whether the node has joined and is not draining.
+      summary: Check that the node has joined and is not draining.
       description: |
-        It does not depend on a quorum. A node that drains is not ready and
-        serves all the same; its answers bear `Connection: close`. The setting
-        `readiness` decides about a node that leaves, or has met no other member yet.
+        Readiness does not depend on a quorum. A draining node is not ready, but still serves
+        requests, with `Connection: close`. The `readiness` setting determines whether a node is
+        ready while it is leaving, or before it has contacted another member.
       responses:
         '200': {$ref: '#/components/responses/Probe'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2188,7 +2180,7 @@ paths:
       tags: [operations]
       x-access: [operate]
       summary: Metrics for Prometheus.
-      description: Native histograms are in the protobuf form only.
+      description: Native histograms are available only in the protobuf format.
       responses:
         '200': {$ref: '#/components/responses/Metrics'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2242,7 +2234,7 @@ components:
     token: {type: http, scheme: bearer, description: From `POST /v1/tokens`.}
     password: {type: http, scheme: basic}
     session: {type: apiKey, in: cookie, name: __Host-starling, description: From `POST /v1/session`.}
-    certificate: {type: mutualTLS, description: Its common name is the user.}
+    certificate: {type: mutualTLS, description: The certificate's common name is the user name.}
   parameters:
     confirm:
       name: confirm
@@ -2256,7 +2248,9 @@ components:
       name: target
       in: query
       required: true
-      description: A directory of the node, or `s3://BUCKET/PREFIX`, within its `backup_targets`.
+      description: |
+        A directory on the node, or `s3://BUCKET/PREFIX`. It must be within the node's
+        `backup_targets`.
       schema: {type: string}
       example: /mnt/backups
     user:
@@ -2269,13 +2263,13 @@ components:
     trace:
       name: X-Starling-Trace
       in: header
-      description: Trace this request, and keep it at this node as `/v1/trace/{name}`.
+      description: Trace this request. The trace is available from this node at `/v1/trace/{name}`.
       schema: {$ref: '#/components/schemas/TraceName'}
     bucket:
       name: bucket
       in: path
       required: true
-      description: A namespace of keys. It needs no creation.
+      description: A namespace for keys. It does not have to be created before use.
       schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
       example: carts
     key:
@@ -2288,47 +2282,45 @@ components:
     listPrefix:
       name: prefix
       in: query
-      description: What the keys begin with, at most 1024 bytes after percent-decoding.
+      description: List only keys with this prefix. At most 1024 bytes after percent-decoding.
       schema: {type: string, maxLength: 1024}
       example: user/
     listAfter:
       name: after
       in: query
       description: |
-        Only keys that are greater in byte order are listed: a key, or the `next`
-        of a page; at most 1024 bytes after percent-decoding.
+        List only keys that sort after this value in byte order. Pass a key, or the `next` field
+        of a page. At most 1024 bytes after percent-decoding.
       schema: {type: string, maxLength: 1024}
       example: user/42
     listLimit:
       name: limit
       in: query
       description: |
-        The most keys of a page, 1 to 1000; by default 100. For a stream, the most
-        keys of all of it, 1 to 1000000000; by default all.
+        The maximum number of keys in a page, from 1 to 1000 (default 100). For a stream, the
+        maximum total number of keys, from 1 to 1000000000 (default unlimited).
       schema: {type: integer, minimum: 1, maximum: 1000000000}
     listValues:
       name: values
       in: query
-      description: Whether the values come with the keys. A page ends at about 4 MiB.
+      description: Include the values. A page is then limited to about 4 MiB.
       schema: {type: string, enum: ['true', 'false'], default: 'false'}
     readConsistency:
       name: consistency
       in: query
-      description: |
-        How many replicas must answer: 1, 2, 3, a majority, or all of the
-        key's owners.
+      description: 'How many replicas must respond: 1, 2, 3, a majority, or all of the key''s owners.'
       schema: {type: string, enum: [one, two, three, quorum, all], default: quorum}
     writeConsistency:
       name: consistency
       in: query
       description: |
-        How many replicas must have the write on disk: 1, 2, 3, a majority, or
-        all of the key's owners. `any` is content with one copy, wherever it is.
+        How many replicas must have the write on disk: 1, 2, 3, a majority, or all of the key's
+        owners. `any` requires one durable copy on any node.
       schema: {type: string, enum: [one, two, three, quorum, all, any], default: quorum}
     r:
       name: r
       in: query
-      description: Replicas that must answer, 1 to N. It wins over `consistency`.
+      description: The number of replicas that must respond, from 1 to N. Overrides `consistency`.
       schema: {type: integer, minimum: 1, maximum: 7}
     pr:
       name: pr
@@ -2338,7 +2330,9 @@ components:
     w:
       name: w
       in: query
-      description: Replicas that must acknowledge, 1 to N. It wins over `consistency`.
+      description: |
+        The number of replicas that must acknowledge the write, from 1 to N. Overrides
+        `consistency`.
       schema: {type: integer, minimum: 1, maximum: 7}
     pw:
       name: pw
@@ -2349,39 +2343,36 @@ components:
       name: sloppy
       in: query
       description: |
-        Whether other nodes may stand in for owners that are down. The default is
-        the bucket's `sloppy` property, or true with `consistency=any`.
+        Whether fallback nodes may be used in place of owners that are down. The default is the
+        bucket's `sloppy` property, or true with `consistency=any`.
       schema: {type: string, enum: ['true', 'false']}
     timeout:
       name: timeout
       in: query
       description: |
-        How long the request may take once it has been read, as a Go duration
-        from 1ms to the node's bound (60s unless configured).
+        How long the request may take after it has been read, from 1ms to the node's limit (60s
+        by default).
       schema: {$ref: '#/components/schemas/Duration'}
       example: 750ms
     addTimeout:
       name: timeout
       in: query
       description: |
-        How long the request may take once it has been read, as a Go duration
-        from 1ms to 10s, or to the node's bound where that is less.
+        How long the request may take after it has been read, from 1ms to 10s or the node's
+        limit, whichever is lower.
       schema: {$ref: '#/components/schemas/Duration'}
       example: 750ms
     previous:
       name: previous
       in: query
       description: |
-        Whether the values that lost are asked for, in place of the one that won:
-        the last three at most, each for 10 minutes after the write that won over
-        it. For buckets with `conflicts=lww`.
+        Return the values that lost to the last write, instead of the winning value. Up to three
+        are kept, each for 10 minutes after it was superseded. Requires `conflicts=lww`.
       schema: {type: string, enum: ['true', 'false'], default: 'false'}
     ttl:
       name: ttl
       in: query
-      description: |
-        How long the value is read before it expires, as a Go duration from 1ms
-        to 87600h (ten years).
+      description: The time until the value expires, from 1ms to 3650d. For example, 90s, 12h or 30d.
       schema: {$ref: '#/components/schemas/Duration'}
       example: 1h
     expiresAt:
@@ -2397,30 +2388,29 @@ components:
       name: conflicts
       in: query
       description: |
-        What the caller takes the bucket's `conflicts` for. Where the bucket has
-        another one the answer is 400, and nothing is done.
+        The `conflicts` mode that the client expects the bucket to have. If the bucket has a
+        different mode, the request fails with 400 and has no effect.
       schema: {type: string, enum: [siblings, lww, max, min, union, json-merge, counter, redis, linearizable]}
     sessionContext:
       name: X-Starling-Context
       in: header
       description: |
-        A promise to ask for: nothing older than what this context has seen.
-        If no replica that can be reached has it, the answer is 412.
+        Requires the result to be at least as new as this context. If no reachable replica is
+        that up to date, the response is 412.
       schema: {$ref: '#/components/schemas/Context'}
     writeContext:
       name: X-Starling-Context
       in: header
       description: |
-        What the write replaces: a token of an earlier answer about this key, or
-        `none` (or nothing) from a writer who has seen nothing, which replaces
-        nothing. Without this header a write replaces what is there, seen or not. A
-        DELETE with `none` is refused, for it would delete nothing; with an empty
-        one it deletes what is there.
+        The versions that the write replaces. Send the token from an earlier response for this
+        key, or `none` (or an empty value) to replace nothing. Without this header, the write
+        replaces all current values. A DELETE with `none` is rejected, because it would delete
+        nothing. A DELETE with an empty value deletes all current values.
       schema: {type: string, pattern: '^[A-Za-z0-9_~-]*$'}
     ifNoneMatch:
       name: If-None-Match
       in: header
-      description: Entity tags that the caller has, or `*`; compared weakly.
+      description: Entity tags that the client already has, or `*`. Weak comparison is used.
       schema: {type: string}
       example: '"9a1c5b7de0442f13"'
     ifMatch:
@@ -2439,29 +2429,27 @@ components:
       name: Idempotency-Key
       in: header
       description: |
-        A name for this write, chosen by the caller. A repetition with the same
-        key, value, context, `Content-Type`, metadata and ttl is the same write,
-        whatever node takes it: it does not become a sibling of itself, does not
-        come back after it was replaced, and an increment counts once (for how long
-        is said there).
+        A client-chosen identifier for this write. A retry with the same key, value, context,
+        `Content-Type`, metadata and ttl is treated as the same write on any node. It does not
+        become a sibling of itself or reappear after being replaced. A retried increment is
+        counted once, within the time limit described for increments.
       schema: {type: string, pattern: '^[ -~]{1,255}$'}
     idempotencyAge:
       name: Idempotency-Age
       in: header
       description: |
-        How many milliseconds ago the first request with this `Idempotency-Key` was
-        sent, 0 for that one. A write without a context replaces nothing that is newer
-        than its first request. Where this is not said, each request may be a
-        repetition: it then asks all owners first and, while one of them does not
-        answer, leaves values of the last minute as they are. Without an
-        `Idempotency-Key` it is refused.
-        A repeated delete deletes what was there before its first request, and leaves
-        what came more than a second after it.
+        The number of milliseconds since the first request with this `Idempotency-Key` was sent,
+        or 0 for the first request. A write without a context does not replace values that are
+        newer than its first request. If the header is absent, the request is treated as a
+        possible retry: it first queries all owners and, if one does not respond, keeps the
+        values written in the last minute. The header is rejected without an `Idempotency-Key`.
+        A retried delete removes the values that existed before its first request, and keeps
+        those written more than a second after it.
       schema: {type: integer, minimum: 0, maximum: 86400000}
     prefer:
       name: Prefer
       in: header
-      description: '`return=representation` asks for a receipt (RFC 7240).'
+      description: '`return=representation` requests a receipt (RFC 7240).'
       schema: {type: string}
       example: return=representation
     pairs:
@@ -2472,18 +2460,18 @@ components:
     stale:
       name: stale
       in: query
-      description: Whether only pairs that do not hold are listed.
+      description: List only the pairs that have no valid proof.
       schema: {type: string, enum: ['true', 'false'], default: 'false'}
     planLeave:
       name: leave
       in: query
-      description: A member that is to hand on what it holds and go.
+      description: A member that would transfer its data and leave.
       schema: {type: array, items: {type: string}}
       example: [n3]
     planRemove:
       name: remove
       in: query
-      description: A dead member that is to be taken out.
+      description: A dead member that would be removed.
       schema: {type: array, items: {type: string}}
       example: [n4]
     planJoin:
@@ -2496,38 +2484,38 @@ components:
       name: replace
       in: query
       description: |
-        DEAD:NEW, a dead member and the name of what takes its place: a new
-        member, or one that has joined.
+        DEAD:NEW, where DEAD is a dead member and NEW is the name of its replacement, which may
+        be a new or an existing member.
       schema: {type: array, items: {type: string}}
       example: ['n4:n6']
     planWeight:
       name: weight
       in: query
-      description: MEMBER:WEIGHT, the weight from 1 to 10000 that a member is to have.
+      description: MEMBER:WEIGHT, a member and its new weight, from 1 to 10000.
       schema: {type: array, items: {type: string}}
       example: ['n1:200']
     planZone:
       name: zone
       in: query
-      description: MEMBER:ZONE, the zone that a member is to be in; it may be empty.
+      description: MEMBER:ZONE, a member and its new zone, which may be empty.
       schema: {type: array, items: {type: string}}
       example: ['n1:eu']
     stopNode:
       name: node
       in: query
-      description: The name or ID of the member; by default the node that is asked.
+      description: The member's name or ID. The default is the node that receives the request.
       schema: {type: string}
       example: n3
 
   headers:
     Context:
-      description: What the caller has now seen of the key.
+      description: Identifies the versions of the key that the client has now seen.
       required: true
       schema: {$ref: '#/components/schemas/Context'}
     Replicas:
       description: |
-        Replicas that acknowledged the write or answered the read; those of
-        them that other nodes stood in for, with hints; and how many had to.
+        The number of replicas that acknowledged the write or responded to the read, the number
+        of fallbacks that did so using hints, and the number required.
       required: true
       schema: {type: string, pattern: '^acked=[0-9]+ hinted=[0-9]+ required=[0-9]+$'}
       example: acked=2 hinted=1 required=2
@@ -2536,25 +2524,29 @@ components:
       required: true
       schema: {type: string}
     ETag:
-      description: A digest of the context and of the values shown.
+      description: A digest of the context and the returned values.
       required: true
       schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
     ValueETag:
-      description: A digest of the context and of the values shown; missing with `previous=true`.
+      description: A digest of the context and the returned values. Omitted with `previous=true`.
       schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
     PutETag:
-      description: A digest of the context and of the value; missing where the bucket's `conflicts` merge, as what was written may not be what is read.
+      description: |
+        A digest of the context and the value. Omitted if the bucket merges values, because a
+        read may return a different value than was written.
       schema: {type: string, pattern: '^"([0-9a-f]{16}|[0-9]+)"$'}
     Version:
       description: With `conflicts=linearizable` every ETag is the value's version, a number that only grows. Missing if the key has no value.
       schema: {type: string, pattern: '^"[0-9]+"$'}
     Fence:
       description: |
-        With `conflicts=linearizable`, the version since which the key has had these
-        bytes without a break: the fencing number of a lease. It has up to 64 bits.
+        With `conflicts=linearizable`, the version since which the key has continuously had this
+        value. It can be used as the fencing token of a lease. It has up to 64 bits.
       schema: {type: string, pattern: '^[0-9]+$'}
     ValueModified:
-      description: When the value, or the newest of what it was made of, was written; missing with `previous=true`.
+      description: |
+        When the value, or the newest part of a merged value, was written. Omitted with
+        `previous=true`.
       schema: {type: string}
     LastModified:
       description: When the value, or the newest sibling, was written.
@@ -2564,7 +2556,7 @@ components:
       description: When a value with a ttl expires (RFC 3339).
       schema: {type: string, format: date-time}
     CacheControl:
-      description: Answers are checked again before they are used again, or not kept at all.
+      description: Caches must revalidate the response, or must not store it.
       required: true
       schema: {type: string, enum: [no-cache, no-store]}
     NoSniff:
@@ -2575,7 +2567,7 @@ components:
       required: true
       schema: {type: string}
     ConsolePolicy:
-      description: The browser runs and shows the console's own files alone.
+      description: Restricts the browser to the console's own files.
       required: true
       schema: {type: string}
     NoReferrer:
@@ -2589,7 +2581,7 @@ components:
       required: true
       schema: {type: string, const: Accept}
     RetryAfter:
-      description: Seconds after which it may be worth while to try again.
+      description: The number of seconds to wait before retrying.
       required: true
       schema: {type: integer, minimum: 1}
     PreferenceApplied:
@@ -2616,8 +2608,8 @@ components:
         application/x-ndjson: {}
     Value:
       description: |
-        The value, with the `Content-Type` and `X-Starling-Meta-*` that were
-        stored with it. With `previous=true` a document with the values that lost.
+        The value, with its stored `Content-Type` and `X-Starling-Meta-*` headers. With
+        `previous=true`, a document that lists the values that lost.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
@@ -2634,7 +2626,7 @@ components:
           examples:
             value: {summary: A value., value: 2 apples}
             previous:
-              summary: What lost.
+              summary: The values that lost.
               value:
                 context: AQMAAQIDBAUGBwgFCQoLDA0ODxAHAA
                 previous:
@@ -2665,7 +2657,7 @@ components:
               - {dot: '08090a0b0c0d0e0f:7', content_type: image/png, modified: '2026-11-02T10:00:00.125Z', encoding: base64, value: iVBORw==}
         multipart/mixed: {}
     KeyNotModified:
-      description: The caller has what there is.
+      description: The client already has the current version.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
@@ -2726,7 +2718,7 @@ components:
           schema: {$ref: '#/components/schemas/Count'}
           example: {bucket: visits, key: home, value: 42, dot: '000102030405060f:5', acked: 2, hinted: 0, required: 2, coordinator: n1}
     BatchResults:
-      description: What became of each operation, in their order.
+      description: The result of each operation, in request order.
       headers:
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -2735,7 +2727,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/BatchResults'}
     Deleted:
-      description: What the caller had seen is deleted at the required replicas.
+      description: The delete is on disk at the required replicas.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
@@ -2760,12 +2752,12 @@ components:
             owners: [[0], [0]]
             pending: [[], []]
     RingNotModified:
-      description: The placement is the one that the caller has.
+      description: The client already has the current placement.
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
     KeyRing:
-      description: Where the key is kept.
+      description: The nodes that store the key.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2782,7 +2774,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Cluster'}
     Plan:
-      description: What the change would move.
+      description: The data that the change would move.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2805,7 +2797,7 @@ components:
             unreachable_partitions: []
             warnings: []
     Safety:
-      description: Whether the member may be stopped, and why not.
+      description: Whether the member can be stopped and, if not, why.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2820,9 +2812,9 @@ components:
               - {kind: quorum, partitions: 12, detail: '12 partitions would have fewer than 2 of their 3 owners: n4 is down.'}
     Changed:
       description: |
-        The change is made and on its way to all members; /v1/cluster shows how
-        far the data is. The plan is what had to move when it was made; where it
-        had been made before, what is still to move.
+        The change has been applied and is propagating to all members. /v1/cluster shows the
+        progress of the transfers. The plan is the data movement at the time of the change or,
+        for a repeated request, the movement that remains.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2830,7 +2822,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Changed'}
     Explanation:
-      description: What every node that has to do with the key holds.
+      description: The state of the key on each of its replicas and fallbacks.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2843,7 +2835,7 @@ components:
             node: n1
             partition: 417
             agree: false
-            verdict: 2 of 3 owners hold the same version; n4 did not answer; n2 holds a hint for n4
+            verdict: 2 of 3 owners hold the same version; n4 did not respond; n2 holds a hint for n4
             replicas:
               - node: n1
                 role: owner
@@ -2876,7 +2868,7 @@ components:
                 held_for: [{node: n4, hash: 3b5d5c3712955042}]
                 error: ''
     Hints:
-      description: The hints that the node keeps, by the node that they are for.
+      description: The hints stored on this node, grouped by target.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2890,7 +2882,7 @@ components:
             targets:
               - {target: n4, id: 000102030405060708090a0b0c0d0e0f, hints: 120, bytes: 61440, state: waiting, delivered: 0, last_error: peer unreachable}
     Host:
-      description: This process.
+      description: Information about this process.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2913,7 +2905,7 @@ components:
               - {name: durability, value: sync, source: default}
               - {name: zone, value: rack-1, source: env STARLING_ZONE}
     Reach:
-      description: The ways to the other members.
+      description: The result of probing each other member.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2925,7 +2917,7 @@ components:
             peers:
               - {name: n2, id: 000102030405060708090a0b0c0d0e0f, alive: true, udp: {ok: false, round_trip_ms: 0, error: no answer to a packet}, rpc: {ok: true, round_trip_ms: 0.42, error: ''}}
     Pace:
-      description: The pace in force.
+      description: The current transfer rate limit.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2953,7 +2945,7 @@ components:
           schema: {$ref: '#/components/schemas/Replay'}
           example: {pending: 120}
     Convergence:
-      description: What is proven of every pair of owners.
+      description: The comparison status of every pair of owners.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -2999,7 +2991,9 @@ components:
               - {node: n3, id: 1, running: true, started: '2026-11-02T10:00:00.004Z', pairs_done: 200, pairs_total: 512, keys_shipped: 0, bytes_shipped: 0, unreachable: [n4]}
             unreachable: [n4]
     RepairBegun:
-      description: The pairs are due. The members that could be asked, as they begin.
+      description: |
+        The repair has been scheduled. The body has the initial status of each member that
+        responded.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3021,7 +3015,7 @@ components:
               - {node: n2, pass: 1, running: false, bytes_done: 1073741824, bytes_total: 1073741824, damaged_files: 1, repairing: true, keys_lost: false, verified_seconds_ago: 17.25}
             unreachable: [n3]
     Health:
-      description: What is wrong with the cluster, since when, and what to do.
+      description: Get the cluster's current problems, with their start times and remedies.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3029,7 +3023,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Health'}
     History:
-      description: The client traffic of the last hour, of the cluster and of each node.
+      description: Get the last hour of client traffic, for the cluster and for each node.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3037,7 +3031,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/History'}
     Events:
-      description: What has happened lately, newest first.
+      description: List recent events, newest first.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3045,7 +3039,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Events'}
     Probe:
-      description: All is well.
+      description: The probe succeeded.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3054,7 +3048,7 @@ components:
           schema: {$ref: '#/components/schemas/Probe'}
           example: {status: ok, node: n1, version: 0.1.0}
     Metrics:
-      description: All metrics of the node, as text or, if `Accept` asks for it, OpenMetrics or protobuf.
+      description: All of the node's metrics, as text or, depending on `Accept`, as OpenMetrics or protobuf.
       headers:
         Vary:
           schema: {type: string}
@@ -3085,7 +3079,7 @@ components:
         text/javascript: {}
         image/svg+xml: {}
     ConsoleUnchanged:
-      description: The file is the one that If-None-Match names.
+      description: The file matches If-None-Match.
       headers:
         Content-Security-Policy: {$ref: '#/components/headers/ConsolePolicy'}
         Referrer-Policy: {$ref: '#/components/headers/NoReferrer'}
@@ -3095,9 +3089,8 @@ components:
 
     BadRequest:
       description: |
-        The request is wrong: `bad-bucket`, `bad-key`, `bad-parameter`,
-        `bad-header`, `bad-context`, `bad-body` or `invalid-request`. Nothing
-        happened.
+        The request is invalid and had no effect: `bad-bucket`, `bad-key`, `bad-parameter`,
+        `bad-header`, `bad-context`, `bad-body` or `invalid-request`.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3108,14 +3101,13 @@ components:
             type: /problems/bad-parameter
             title: A query parameter is not valid
             status: 400
-            detail: 'w="9": a whole number from 1 to 3, the replicas of a key.'
+            detail: 'Invalid w="9": must be an integer from 1 to 3, the number of replicas.'
             retryable: false
             parameter: w
     KeyNotFound:
       description: |
-        `key-not-found`: the key has no value. The context still says what a
-        later write replaces: a key that was deleted has one that covers the
-        delete.
+        `key-not-found`: the key has no value. The response still has a context for a later
+        write. If the key was deleted, the context covers the delete.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
@@ -3142,7 +3134,9 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     NoSuchNode:
-      description: '`no-such-node`: no member has this name or ID, nor, where hints are asked for, is one kept for it.'
+      description: |
+        `no-such-node`: no member has this name or ID. For hint requests, no hints are stored
+        for such a node either.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3150,7 +3144,9 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     NoSuchTrace:
-      description: '`no-such-resource`: the name is unknown here, no request came in time, or newer traces took its place.'
+      description: |
+        `no-such-resource`: this node has no trace with that name. Either no request arrived in
+        time, newer traces have replaced it, or the name was never used.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3185,8 +3181,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Backup'}
     BackupJobs:
-      description: |
-        The jobs, oldest first. A node forgets them when it restarts.
+      description: The jobs, oldest first. A node's list is cleared when it restarts.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3194,8 +3189,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/BackupJobs'}
     BackupJob:
-      description: |
-        The job, as it is now.
+      description: The job's current state.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3203,8 +3197,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/BackupJob'}
     NoSuchBackup:
-      description: |
-        `backup-not-found`: there is no such backup, bucket in it, or job.
+      description: '`backup-not-found`: the backup, the bucket in the backup, or the job does not exist.'
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3213,9 +3206,9 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     TargetRefused:
       description: |
-        `target-not-allowed`: it is not within `backup_targets`. `target-unusable`:
-        the storage, the credentials or the key do not work. `feature-off`: some
-        members run a release without backups.
+        `target-not-allowed`: the target is not within `backup_targets`. `target-unusable`: the
+        storage, the credentials or the key do not work. `feature-off`: some members run a
+        release that does not support backups.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3223,7 +3216,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     RepairRunning:
-      description: '`repair-running`: the repair that was asked of this node before has not ended.'
+      description: '`repair-running`: this node is still running an earlier repair.'
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3232,8 +3225,8 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     Precondition:
       description: |
-        `precondition`: the state of the cluster forbids the change; `detail`
-        says why. A removal that would cost data names the partitions. Nothing
+        `precondition`: the cluster's state does not allow the change, and `detail` explains
+        why. If a removal would lose data, the response lists the affected partitions. Nothing
         has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3245,7 +3238,7 @@ components:
             type: /problems/precondition
             title: The cluster does not allow this change now
             status: 409
-            detail: 'n4 has the last copies. 2 partitions would be left without a complete copy. With "force": true it is done all the same, and what other copies lack is gone for good. Nothing changed.'
+            detail: 'n4 has the last replicas. 2 partitions would be left without an in-sync replica. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.'
             retryable: true
             lost_partitions: [17, 803]
     Buckets:
@@ -3263,7 +3256,7 @@ components:
               buckets:
                 type: array
                 items: {$ref: '#/components/schemas/Bucket'}
-              next: {type: string, description: 'The `after` of the next page; missing on the last. A page counts up to 10,000 buckets.'}
+              next: {type: string, description: 'Pass this as `after` to get the next page. Omitted on the last page. A page counts up to 10,000 buckets.'}
     Bucket:
       description: A bucket.
       headers:
@@ -3296,7 +3289,7 @@ components:
                 items: {type: string}
           example: {pending: [n2]}
     AcceptedLoss:
-      description: Nothing is in doubt any more.
+      description: No keys are in doubt any more.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3307,7 +3300,7 @@ components:
             required: [partitions]
             additionalProperties: false
             properties:
-              partitions: {type: integer, minimum: 0, description: How many were in doubt.}
+              partitions: {type: integer, minimum: 0, description: The number of partitions that were in doubt.}
               pending: {$ref: '#/components/schemas/PendingMembers'}
     BucketGone:
       description: The bucket is empty, and every member has confirmed it.
@@ -3315,9 +3308,9 @@ components:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
     ConflictsDiffer:
       description: |
-        `conflicts-differ`: what was written under the bucket's present `conflicts`
-        cannot be read under the new one. `feature-off`: some members run a release
-        without such buckets. Nothing has changed.
+        `conflicts-differ`: data written in the bucket's current `conflicts` mode cannot be read
+        in the new mode. `feature-off`: some members run a release that does not support the
+        mode. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3337,9 +3330,9 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     Forbidden:
       description: |
-        `forbidden`: the caller's grants do not cover this, whether or not the key exists.
-        `tls-required`: the request came over plain HTTP. `cross-origin`: a browser sent it
-        for a page of another origin. Nothing has changed.
+        `forbidden`: the caller's grants do not allow the request, whether or not the key
+        exists. `tls-required`: the request used plain HTTP. `cross-origin`: a browser sent the
+        request on behalf of another site. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3348,8 +3341,8 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     TooManyTries:
       description: |
-        `too-many-tries`: too many credentials from this address, or passwords for this
-        user, were wrong lately.
+        `too-many-tries`: there have been too many recent failed authentication attempts from
+        this address or for this user.
       headers:
         Retry-After: {required: true, schema: {type: integer}}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3358,8 +3351,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     NoSuchRecord:
-      description: |
-        `no-such-resource`: this node knows no such user, grant or token.
+      description: '`no-such-resource`: the user, grant or token does not exist on this node.'
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3367,28 +3359,25 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     Session:
-      description: |
-        The caller.
+      description: The caller's identity and rights.
       headers:
-        Set-Cookie: {description: After signing in or out., schema: {type: string}}
+        Set-Cookie: {description: Set when signing in or out., schema: {type: string}}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Session'}
     Spread:
-      description: |
-        It is in force at all members but those pending.
+      description: The change is in effect on all members except those in `pending`.
       headers:
-        Set-Cookie: {description: After signing in or out., schema: {type: string}}
+        Set-Cookie: {description: Set when signing in or out., schema: {type: string}}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Spread'}
     User:
-      description: |
-        The user as it is now.
+      description: The updated user.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3414,8 +3403,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Token'}
     Tokens:
-      description: |
-        The tokens, oldest first. Expired ones stay for a week.
+      description: The tokens, oldest first. Expired tokens are listed for a week.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3441,7 +3429,9 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Keyring'}
     NotAcceptable:
-      description: '`not-acceptable`: there are siblings, and `Accept` allows neither of their forms.'
+      description: |
+        `not-acceptable`: the key has siblings, and `Accept` allows neither JSON nor
+        multipart/mixed.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
@@ -3454,7 +3444,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     KeysNotAcceptable:
-      description: '`not-acceptable`: keys come as JSON or as lines of it, and `Accept` allows neither.'
+      description: '`not-acceptable`: `Accept` allows neither JSON nor newline-delimited JSON.'
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3463,14 +3453,13 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     Conflict:
       description: |
-        `too-many-siblings` or `siblings-too-large`: the key cannot take another
-        concurrent value. `stamp-in-future`: with `conflicts=lww`, the key has a
-        value that was stamped more than 24 hours ahead of the coordinator's
-        clock. Read the key and write with the context of the answer. Nothing was
-        written.
+        `too-many-siblings` or `siblings-too-large`: the key cannot store another concurrent
+        value. `stamp-in-future`: with `conflicts=lww`, the key has a value whose timestamp is
+        more than 24 hours ahead of the coordinator's clock. Nothing was written. Read the key
+        and write with the context from that read.
 
-        `outcome-forgotten`: with `conflicts=linearizable`, an earlier try may have been
-        applied, but more than 64 writes ago. This try changed nothing.
+        `outcome-forgotten`: with `conflicts=linearizable`, an earlier attempt may have been
+        applied, but more than 64 writes ago. This attempt changed nothing.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3479,10 +3468,10 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     Unfit:
       description: |
-        `value-does-not-fit`: the bucket's `conflicts` cannot merge the value, for
-        which `detail` says why; or a counter was put, or an increment given to a
-        bucket of others. `counter-out-of-range`: the counter would leave the
-        64-bit integers. Nothing was written.
+        `value-does-not-fit`: the value is not valid for the bucket's `conflicts` mode, and
+        `detail` explains why. This includes a put to a counter bucket and an increment in any
+        other bucket. `counter-out-of-range`: the counter would exceed the range of a 64-bit
+        integer. Nothing was written.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3491,9 +3480,9 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
           example:
             type: /problems/value-does-not-fit
-            title: The value does not fit the bucket's mode
+            title: The value is not valid for the bucket's mode
             status: 422
-            detail: 'The bucket has conflicts=max: mode max takes a JSON number. Nothing was written.'
+            detail: 'The value is not valid for a bucket with conflicts=max: mode max takes a JSON number. Nothing was written.'
             retryable: false
     LengthRequired:
       description: '`length-required`: an HTTP/1.0 request without a Content-Length. Nothing was written.'
@@ -3505,9 +3494,9 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     ConditionFailed:
       description: |
-        `context-not-visible`: no replica that was reached has what the context of a
-        read saw. `condition-failed`: the key of a linearizable bucket is not as the
-        request demands, and no try with this `Idempotency-Key` was applied.
+        `context-not-visible`: no reachable replica has all the writes covered by the read's
+        context. `condition-failed`: the key in a linearizable bucket does not meet the
+        request's condition, and no attempt with this `Idempotency-Key` was applied.
       headers:
         ETag: {$ref: '#/components/headers/Version'}
         Starling-Fence: {$ref: '#/components/headers/Fence'}
@@ -3517,7 +3506,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     TooLarge:
-      description: '`value-too-large`: the value, or the document of a batch. Nothing was written.'
+      description: '`value-too-large`: the value or the batch body exceeds the size limit. Nothing was written.'
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3526,8 +3515,8 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     Internal:
       description: |
-        `internal` or `replica-corrupt`: the node failed, and its log says why.
-        For a write `maybe_applied` says what is known.
+        `internal` or `replica-corrupt`: the node failed; see its log for details. For a write,
+        `maybe_applied` indicates whether it may have been applied.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3536,24 +3525,21 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     Unavailable:
       description: |
-        The node or too many replicas cannot serve now: `quorum-not-reached`,
-        `hints-full`, `overloaded`, `not-ready`, `ring-changing`, `unreachable`,
-        `outcome-unknown`, `canceled`, `not-live`, `bucket-dropping`,
-        `counter-busy`, `contended`, `in-doubt`.
-        `maybe_applied` says whether a write may have happened all
-        the same.
+        The node, or too many replicas, cannot serve the request at the moment:
+        `quorum-not-reached`, `hints-full`, `overloaded`, `not-ready`, `ring-changing`,
+        `unreachable`, `outcome-unknown`, `canceled`, `not-live`, `bucket-dropping`,
+        `counter-busy`, `contended`, `in-doubt`. `maybe_applied` indicates whether a write may
+        still have been applied.
 
-        `counter-busy`: nodes went away while they counted increments that then
-        came again. The counter remembers these until all nodes are up or removed,
-        8192 at most.
+        `counter-busy`: nodes became unavailable while counting increments that were then
+        retried. A counter tracks up to 8192 such increments, until all nodes are up or removed.
 
-        `overloaded` comes before the body is read where its length is known,
-        when as many requests are being served, or as many bytes of values are
-        held, as the node is configured for. Where a body of more than 4 KiB or
-        of unknown length was announced the connection is closed. Where there are
-        as many connections as there may be, the one that has been idle for
-        longest is closed for a new one. If none is idle, a request for keys over
-        the new one gets this answer; any other is served. Then it is closed.
+        `overloaded`: the node has reached its limit of concurrent requests or of in-flight
+        bytes. If the body's length is known, the request is rejected before the body is read.
+        The connection is closed if the body is larger than 4 KiB or of unknown length. At the
+        connection limit, a new connection replaces the one that has been idle longest. If none
+        is idle, a key request on the new connection gets this error, while any other request is
+        served. The connection is then closed.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3563,9 +3549,9 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
           example:
             type: /problems/quorum-not-reached
-            title: Too few replicas answered
+            title: Too few replicas responded
             status: 503
-            detail: '1 of 2 required replicas acknowledged the write. n3: peer unreachable. n4: peer unreachable. The write may have been applied at some replicas, and then it will reach the others: read the key, or repeat the write with the same Idempotency-Key.'
+            detail: '1 of 2 required replicas acknowledged the write. n3: peer unreachable. n4: peer unreachable. The write may have been applied on some replicas, in which case it will reach the others. Read the key to check, or retry with the same Idempotency-Key.'
             retryable: true
             maybe_applied: true
             required: 2
@@ -3575,9 +3561,9 @@ components:
               - {node: n4, error: peer unreachable}
     Deadline:
       description: |
-        `deadline-exceeded`. `maybe_applied` says whether a write may have
-        happened all the same. The answer comes within 100 ms of the deadline,
-        also when the node is stuck; it then closes the connection.
+        `deadline-exceeded`. `maybe_applied` indicates whether a write may still have been
+        applied. The response is sent within 100 ms of the deadline even if the node is stuck,
+        in which case it then closes the connection.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3586,9 +3572,9 @@ components:
           schema: {$ref: '#/components/schemas/Problem'}
     DiskFull:
       description: |
-        `disk-full`: the disks of too many owners are full. Deletes are taken for
-        longer than values, and make room. `maybe_applied` says whether the write
-        may have happened all the same.
+        `disk-full`: too many owners have full disks. Deletes are still accepted for a while
+        after puts are rejected, and they free space. `maybe_applied` indicates whether the
+        write may still have been applied.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3599,7 +3585,9 @@ components:
   schemas:
     PendingMembers:
       type: array
-      description: The members that have not confirmed a change. Each learns of it within seconds of reaching another.
+      description: |
+        The members that have not confirmed the change. Each receives it within seconds of
+        reaching another member.
       items: {type: string}
     Spread:
       type: object
@@ -3612,8 +3600,8 @@ components:
       additionalProperties: false
       properties:
         right: {type: string, enum: [read, write, delete, list, operate, admin]}
-        bucket: {type: string, description: 'A name, or the beginning of names followed by `*`. Not with operate and admin.'}
-        prefix: {type: string, maxLength: 256, description: Limits the right to the keys that begin with it.}
+        bucket: {type: string, description: 'A bucket name, or a name prefix followed by `*`. Not allowed with operate and admin.'}
+        prefix: {type: string, maxLength: 256, description: Limits the right to keys with this prefix.}
     Grants:
       type: object
       required: [grants]
@@ -3645,7 +3633,7 @@ components:
         note: {type: string}
         created: {type: string, format: date-time}
         expires: {type: string, format: date-time}
-        token: {type: string, description: Only in the answer that creates it.}
+        token: {type: string, description: The secret. Included only in the response that creates the token.}
         pending: {$ref: '#/components/schemas/PendingMembers'}
     Backups:
       type: object
@@ -3660,19 +3648,19 @@ components:
       properties:
         id: {type: string}
         state: {type: string, enum: [complete, unfinished, unreadable]}
-        error: {type: string, description: 'Why its run ended early, or why it cannot be read.'}
+        error: {type: string, description: 'Why the backup ended early, or why it cannot be read.'}
         cluster: {type: string}
-        node: {type: string, description: The member that took it.}
+        node: {type: string, description: The member that created the backup.}
         scheduled: {type: boolean}
         began: {type: string, format: date-time}
-        updated: {type: string, format: date-time, description: 'When it was finished, or last heard of.'}
-        only: {type: array, items: {type: string}, description: The buckets that were asked for; missing for the whole cluster.}
-        key_id: {type: string, description: Identifies the key that it is encrypted with.}
-        missed: {type: array, items: {type: string}, description: The members that it had to do without.}
-        missed_at_once: {type: integer, description: It has every earlier write that more nodes than this held.}
-        keys: {type: integer, description: Without deleted ones.}
-        stored_bytes: {type: integer, description: The size of all its parts.}
-        new_bytes: {type: integer, description: That of the parts which it did not inherit.}
+        updated: {type: string, format: date-time, description: 'When the backup finished, or last reported progress.'}
+        only: {type: array, items: {type: string}, description: The requested buckets. Omitted for a backup of the whole cluster.}
+        key_id: {type: string, description: Identifies the backup's encryption key.}
+        missed: {type: array, items: {type: string}, description: The members that were unavailable during the backup.}
+        missed_at_once: {type: integer, description: The backup contains every earlier write that was stored on more than this many nodes.}
+        keys: {type: integer, description: 'The number of keys, excluding deleted keys.'}
+        stored_bytes: {type: integer, description: The total size of the backup's parts.}
+        new_bytes: {type: integer, description: The size of the parts that were not reused from an earlier backup.}
         buckets:
           type: array
           items:
@@ -3683,7 +3671,7 @@ components:
               name: {type: string}
               conflicts: {type: string}
               keys: {type: integer}
-              bytes: {type: integer, description: Before compression.}
+              bytes: {type: integer, description: The size before compression.}
     BackupRequest:
       type: object
       required: [kind, target]
@@ -3691,15 +3679,15 @@ components:
       properties:
         kind: {type: string, enum: [create, verify, prune, restore]}
         target: {type: string}
-        backup: {type: string, description: 'The ID of the one to restore (default: the latest), verify (default: all) or prune. For create, an interrupted one that must be in the target.'}
-        at: {type: string, format: date-time, description: Restore the latest backup that was finished by then.}
-        buckets: {type: array, items: {type: string}, description: Those to back up or restore. `NAME=NEW` restores one under another name.}
-        full: {type: boolean, description: Create a backup that inherits nothing.}
+        backup: {type: string, description: 'The ID of the backup to restore (default: the latest), verify (default: all) or prune. For create, the ID of an interrupted backup, which must be in the target.'}
+        at: {type: string, format: date-time, description: Restore the latest backup that had finished by this time.}
+        buckets: {type: array, items: {type: string}, description: The buckets to back up or restore. `NAME=NEW` restores a bucket under another name.}
+        full: {type: boolean, description: Create a backup that reuses no parts of earlier backups.}
         undelete: {type: boolean, description: Also restore keys that were deleted.}
-        overwrite: {type: boolean, description: Also restore keys that have other values.}
-        rewind: {type: boolean, description: 'Both, and delete the keys that the backup does not have.'}
-        keep: {type: integer, minimum: 0, maximum: 2147483647, description: Prune all but so many of the latest.}
-        keep_seconds: {type: integer, minimum: 0, maximum: 2147483647, description: Prune none that is younger.}
+        overwrite: {type: boolean, description: Also restore keys that now have different values.}
+        rewind: {type: boolean, description: 'Implies `undelete` and `overwrite`, and also deletes keys that are not in the backup.'}
+        keep: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep this many of the latest backups.'}
+        keep_seconds: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep backups that are newer than this.'}
         dry_run: {type: boolean, description: Report what a restore or prune would do.}
     BackupJobs:
       type: object
@@ -3707,7 +3695,7 @@ components:
       additionalProperties: false
       properties:
         jobs: {type: array, items: {$ref: '#/components/schemas/BackupJob'}}
-        unreachable: {type: array, items: {type: string}, description: The members that did not answer.}
+        unreachable: {type: array, items: {type: string}, description: The members that did not respond.}
     BackupJob:
       type: object
       required: [id, node, request, state, done, total, keys, read_bytes, fetched_bytes, sent_bytes]
@@ -3717,19 +3705,19 @@ components:
         node: {type: string}
         request: {$ref: '#/components/schemas/BackupRequest'}
         state: {type: string, enum: [running, done, failed, canceled, interrupted]}
-        error: {type: string, description: 'Why it failed or, while it runs, what it is waiting for.'}
-        backup: {type: string, description: The ID of the one that it creates or restores.}
-        done: {type: integer, description: Steps.}
+        error: {type: string, description: 'Why the job failed or, while it is running, what it is waiting for.'}
+        backup: {type: string, description: The ID of the backup being created or restored.}
+        done: {type: integer, description: The number of completed steps.}
         total: {type: integer}
-        keys: {type: integer, description: 'Objects that it has stored, verified or restored.'}
-        read_bytes: {type: integer, description: From the stores of the members.}
-        fetched_bytes: {type: integer, description: From the target.}
-        sent_bytes: {type: integer, description: To the target.}
-        equal: {type: integer, description: Keys that were as in the backup already.}
-        kept: {type: integer, description: Keys that kept another value.}
+        keys: {type: integer, description: 'The number of objects stored, verified or restored.'}
+        read_bytes: {type: integer, description: Bytes read from the members' stores.}
+        fetched_bytes: {type: integer, description: Bytes read from the target.}
+        sent_bytes: {type: integer, description: Bytes written to the target.}
+        equal: {type: integer, description: Keys that already matched the backup.}
+        kept: {type: integer, description: Keys that had a different value and were not overwritten.}
         left_deleted: {type: integer, description: Keys that stayed deleted.}
         deleted: {type: integer, description: Keys that a rewind deleted.}
-        pruned: {type: array, items: {type: string}, description: The IDs of the backups that it removed.}
+        pruned: {type: array, items: {type: string}, description: The IDs of the removed backups.}
         freed_bytes: {type: integer}
         notes: {type: array, maxItems: 100, items: {type: string}, description: 'Sentences for the operator, such as which files are damaged.'}
     Tokens:
@@ -3748,7 +3736,7 @@ components:
         method: {type: string, enum: [token, password, certificate, session]}
         grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
         expires: {type: string, format: date-time}
-        age_seconds: {type: integer, description: How long ago the node last compared users and revocations with a majority of the members.}
+        age_seconds: {type: integer, description: The time since the node last synchronized users and revocations with a majority of the members.}
     Revocation:
       type: object
       required: [fingerprint, revoked]
@@ -3783,25 +3771,27 @@ components:
       additionalProperties: false
       properties:
         name: {type: string}
-        declared: {type: boolean, description: 'Whether somebody gave it properties; if not they are the defaults.'}
-        incarnation: {type: integer, minimum: 0, description: 'Raised by each drop of the bucket; 0 where none is remembered.'}
+        declared: {type: boolean, description: 'Whether the bucket has been declared. If not, it has the default properties.'}
+        incarnation: {type: integer, minimum: 0, description: Increases each time the bucket is dropped. 0 if no drop is recorded.}
         properties: {$ref: '#/components/schemas/BucketProperties'}
         pending:
           type: array
-          description: The names of the members that have not confirmed the change; missing where there are none.
+          description: The names of the members that have not confirmed the change. Omitted if there are none.
           items: {type: string}
         usage:
           type: object
-          description: What the bucket holds, if it was counted. Replicas count once, deleted and expired keys not at all.
+          description: |
+            The bucket's size, if it was counted. Each key counts once regardless of
+            replication. Deleted and expired keys are excluded.
           required: [keys, bytes, estimated]
           additionalProperties: false
           properties:
             keys: {type: integer, minimum: 0}
-            bytes: {type: integer, minimum: 0, description: 'Of the keys and their values, siblings included, before compression.'}
+            bytes: {type: integer, minimum: 0, description: 'The size of the keys and values, including siblings, before compression.'}
             estimated: {type: boolean, description: Whether the numbers were extrapolated from some partitions.}
     BucketProperties:
       type: object
-      description: What a bucket differs in. Null is the default.
+      description: A bucket's properties. Null selects the default.
       additionalProperties: false
       properties:
         conflicts:
@@ -3809,33 +3799,35 @@ components:
           enum: [siblings, lww, max, min, union, json-merge, counter, redis, linearizable, null]
           default: siblings
           description: |
-            What becomes of concurrent writes of one key: all are kept for a
-            reader to resolve, the newest is shown, or they are merged.
+            How concurrent writes to a key are resolved: all are kept for the client to resolve,
+            the newest wins, or they are merged.
         consistency:
           type: [string, 'null']
           enum: [one, two, three, quorum, all, null]
           default: quorum
-          description: The consistency of requests that name none.
-        r: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'Replicas that must answer a read that names neither `consistency` nor `r`, up to N; it wins over `consistency` here.'}
-        w: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'The same for the acknowledgements of a write.'}
+          description: The consistency level of requests that do not specify one.
+        r: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'The number of replicas, up to N, that must respond to a read that specifies neither `consistency` nor `r`. Overrides the bucket''s `consistency`.'}
+        w: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'Like `r`, for the acknowledgements of a write.'}
         sloppy:
           type: [boolean, 'null']
           description: |
-            Whether other nodes may stand in for owners that are down, for requests
-            without a `sloppy` parameter and for all Redis commands. The default is
-            false with `conflicts` `redis` or `linearizable`, and true otherwise.
-            Responses contain the value that is in force.
-        ttl: {type: [string, 'null'], description: 'How long a value is kept that is put without a time of its own, 1s to 87600h; null: for ever.', example: 24h}
-        max_siblings: {type: [integer, 'null'], minimum: 1, maximum: 10000, description: The most siblings that a put may bring a key to; the node's own bound counts where it is less.}
-        max_value_bytes: {type: [integer, 'null'], minimum: 1, maximum: 1073741824, description: The most bytes of a value; the node's own bound counts where it is less.}
+            Whether fallback nodes may be used in place of owners that are down. Applies to
+            requests without a `sloppy` parameter and to all Redis commands. The default is
+            false if `conflicts` is `redis` or `linearizable`, and true otherwise. Responses
+            contain the effective value.
+        ttl: {type: [string, 'null'], description: 'The TTL of values that are written without one, from 1s to 3650d. If null, they never expire.', example: 24h}
+        max_siblings: {type: [integer, 'null'], minimum: 1, maximum: 10000, description: The maximum number of siblings per key. The node's limit applies if it is lower.}
+        max_value_bytes: {type: [integer, 'null'], minimum: 1, maximum: 1073741824, description: The maximum size of a value in bytes. The node's limit applies if it is lower.}
     Context:
       type: string
       description: Opaque; letters, digits and `-`, `_`, `~`.
       pattern: '^[A-Za-z0-9_~-]+$'
     Duration:
       type: string
-      description: A Go duration, such as 750ms or 1h30m.
-      pattern: '^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h)(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))*$'
+      description: |
+        A Go duration with an optional leading whole number of days, such as 750ms, 1h30m, 30d
+        or 1d12h. A day is 24 hours.
+      pattern: '^\+?([0-9]+d|([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))*$'
     Dot:
       type: string
       description: The version of one write.
@@ -3856,18 +3848,16 @@ components:
           type: array
           maxItems: 1000
           items: {$ref: '#/components/schemas/ListedKey'}
-        next: {type: string, description: 'Give it to `after` for the page that follows.'}
-        next_base64: {type: string, description: 'The same in base64, where it is not UTF-8.'}
-        complete: {type: boolean, description: 'There are no more keys, and no `next`.'}
+        next: {type: string, description: Pass this as `after` to get the next page.}
+        next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
+        complete: {type: boolean, description: True if there are no more keys. `next` is then omitted.}
     ListedKey:
       type: object
       additionalProperties: false
-      description: |
-        A key and, where values were asked for, what a read of it would tell: the
-        value, or the siblings where there are several.
+      description: A key and, if values were requested, its value or siblings.
       properties:
         key: {type: string}
-        key_base64: {type: string, description: 'The key in base64, where it is not UTF-8.'}
+        key_base64: {type: string, description: 'The key in base64, if it is not valid UTF-8.'}
         context: {$ref: '#/components/schemas/Context'}
         dot: {$ref: '#/components/schemas/Dot'}
         content_type: {type: string}
@@ -3914,14 +3904,14 @@ components:
       additionalProperties: false
       properties:
         bucket: {type: string}
-        key: {type: string, description: 'The key; in base64 where it is not UTF-8.'}
+        key: {type: string, description: 'The key, in base64 if it is not valid UTF-8.'}
         key_encoding: {type: string, const: base64}
         value:
           type: integer
           description: |
-            What the counter is at the replica that took the increment; others may
-            have come elsewhere that are not in it yet. Up to 64 bits, which is
-            more than a double holds exactly.
+            The counter's value on the replica that applied the increment. It may not yet
+            include increments applied on other replicas. It has up to 64 bits, which is more
+            than a double can represent exactly.
         dot: {$ref: '#/components/schemas/Dot'}
         acked: {type: integer, minimum: 0}
         hinted: {type: integer, minimum: 0}
@@ -3933,7 +3923,7 @@ components:
       additionalProperties: false
       properties:
         bucket: {type: string}
-        key: {type: string, description: 'The key; in base64 where it is not UTF-8.'}
+        key: {type: string, description: 'The key, in base64 if it is not valid UTF-8.'}
         key_encoding: {type: string, const: base64}
         dot: {$ref: '#/components/schemas/Dot'}
         context: {$ref: '#/components/schemas/Context'}
@@ -3952,9 +3942,11 @@ components:
               node: {type: string}
               outcome:
                 type: string
-                description: '`unknown` also stands for an answer that had not come when the quorum was complete.'
+                description: |
+                  `unknown` is also used for a replica that had not responded when the quorum
+                  was reached.
                 enum: [acked, hinted, failed, unknown]
-              holder: {type: string, description: The node that keeps a hinted write for this one.}
+              holder: {type: string, description: The fallback node that stores a hint for this replica.}
     Ring:
       type: object
       required: [partitions, replicas, hash, map_hash, members, owners, pending]
@@ -3973,7 +3965,7 @@ components:
           items: {type: array, items: {type: integer, minimum: 0}}
         pending:
           type: array
-          description: For each partition the members that are still being filled with it.
+          description: For each partition, the members that are still bootstrapping it.
           items: {type: array, items: {type: integer, minimum: 0}}
     RingMember:
       type: object
@@ -4009,23 +4001,23 @@ components:
         map_hash: {$ref: '#/components/schemas/Hash'}
         partitions: {type: integer, minimum: 0}
         replicas: {type: integer, minimum: 0}
-        node: {type: string, description: The node that answers.}
-        waits_for: {type: string, description: 'Why the node that answers has no cluster yet, and what to do; missing where it has one.'}
+        node: {type: string, description: The node that sent this response.}
+        waits_for: {type: string, description: 'Why this node has not joined a cluster yet, and what to do. Omitted once it has joined.'}
         members:
           type: array
           items: {$ref: '#/components/schemas/ClusterMember'}
         features:
           type: array
-          description: What the node that answers can do, and earlier releases cannot.
+          description: The features that this node supports and earlier releases do not.
           items:
             type: object
             required: [name, permanent, required]
             additionalProperties: false
             properties:
               name: {type: string}
-              permanent: {type: boolean, description: Whether its first use makes it required.}
+              permanent: {type: boolean, description: Whether the feature becomes required once it has been used.}
               required: {type: boolean, description: Whether releases without it can no longer run in this cluster.}
-              lacking: {type: array, items: {type: string}, description: The members that must be upgraded before it can be used; missing if it is on.}
+              lacking: {type: array, items: {type: string}, description: The members that must be upgraded before the feature can be used. Omitted if it is enabled.}
     ClusterMember:
       type: object
       required: [name, id, state, alive, http, rpc, gossip, zone, weight, boot, version, settled, pending, answered, hints]
@@ -4034,43 +4026,44 @@ components:
         name: {type: string}
         id: {$ref: '#/components/schemas/NodeID'}
         state: {$ref: '#/components/schemas/State'}
-        alive: {type: boolean, description: The opinion of this node's failure detector.}
+        alive: {type: boolean, description: Whether this node's failure detector considers the member alive.}
         http: {type: string}
         rpc: {type: string}
         gossip: {type: string}
         zone: {type: string}
         weight: {type: integer}
-        boot: {type: integer, minimum: 0, description: How often the member was started.}
+        boot: {type: integer, minimum: 0, description: The number of times the member has been started.}
         version:
           type: string
-          description: The version of the member's record, its boot and a count of changes. The versions of all records are the version of the map.
+          description: |
+            The version of the member's record, made up of its boot count and a change counter.
+            The versions of all records form the version of the cluster map.
           pattern: '^[0-9]+\.[0-9]+$'
-        settled: {type: integer, minimum: 0, description: Partitions that the member owns.}
-        pending: {type: integer, minimum: 0, description: Partitions that the member is still being filled with.}
-        answered: {type: boolean, description: 'Whether the member said how it is, just now. Where it did not, `hints` is 0, and `hint_bytes`, `draining`, `transfer` and `leaving` are missing.'}
-        hints: {type: integer, minimum: 0, description: Writes that the member holds for others.}
-        hint_bytes: {type: integer, minimum: 0, description: What these take on its disk.}
+        settled: {type: integer, minimum: 0, description: The number of partitions that the member owns and has in sync.}
+        pending: {type: integer, minimum: 0, description: The number of partitions that the member is still bootstrapping.}
+        answered: {type: boolean, description: 'Whether the member responded to this status poll. If not, `hints` is 0, and `hint_bytes`, `draining`, `transfer` and `leaving` are omitted.'}
+        hints: {type: integer, minimum: 0, description: The number of hints that the member stores for other nodes.}
+        hint_bytes: {type: integer, minimum: 0, description: The size of those hints on disk.}
         draining: {type: boolean, description: Whether the member is about to stop.}
         transfer:
           type: object
-          description: How far the member is with what it is being filled with; missing where that is nothing.
+          description: The member's bootstrap progress. Omitted if it is not bootstrapping any partitions.
           required: [pending, bytes_done, bytes_total]
           additionalProperties: false
           properties:
-            pending: {type: integer, minimum: 1, description: 'Partitions that are not complete, by the member''s own account.'}
-            bytes_done: {type: integer, minimum: 0, description: Bytes received since the filling began.}
-            bytes_total: {type: integer, minimum: 0, description: 'Bytes expected in all, an estimate; 0 where there is none yet.'}
-        leaving: {type: string, minLength: 1, description: 'What a member that leaves waits for, for a person. Not to be parsed.'}
+            pending: {type: integer, minimum: 1, description: The number of partitions that the member reports as incomplete.}
+            bytes_done: {type: integer, minimum: 0, description: Bytes received since bootstrapping began.}
+            bytes_total: {type: integer, minimum: 0, description: 'The estimated total number of bytes, or 0 if there is no estimate yet.'}
+        leaving: {type: string, minLength: 1, description: A human-readable description of what a leaving member is waiting for. Do not parse it.}
         usable:
           type: boolean
           description: |
-            Whether this node sends requests to the member. It and those after
-            it are what this node has seen of the other; they are missing for
-            the node itself.
+            Whether this node sends requests to the member. This field and the following ones
+            are this node's observations, and are omitted for the node itself.
         breaker: {type: string, enum: [closed, half_open, open]}
-        in_flight: {type: integer, minimum: 0, description: Calls under way to the member.}
-        read_p95_ms: {type: number, minimum: 0, description: Recent latency of reads; 0 where it is not known.}
-        write_p95_ms: {type: number, minimum: 0, description: Recent latency of writes; 0 where it is not known.}
+        in_flight: {type: integer, minimum: 0, description: The number of calls to the member that are in progress.}
+        read_p95_ms: {type: number, minimum: 0, description: 'Recent read latency, or 0 if unknown.'}
+        write_p95_ms: {type: number, minimum: 0, description: 'Recent write latency, or 0 if unknown.'}
     Plan:
       type: object
       required: [nodes, partitions, replicas, bytes, seconds, busy_seconds, survives_before, survives_after, lost_partitions, at_risk_partitions, unreachable_partitions, warnings]
@@ -4078,40 +4071,40 @@ components:
       properties:
         nodes:
           type: array
-          description: 'The members that are or will be there, by name.'
+          description: The current and future members, sorted by name.
           items:
             type: object
             required: [node, state, down, partitions_before, partitions_after, in, out, bytes_in, bytes_out, bytes_sent]
             additionalProperties: false
             properties:
               node: {type: string}
-              id: {$ref: '#/components/schemas/NodeID', description: Missing for a node that is no member yet.}
-              state: {$ref: '#/components/schemas/State', description: After the change.}
-              down: {type: boolean, description: Whether the member does not answer now.}
-              partitions_before: {type: integer, minimum: 0, description: Partitions that it is to own now.}
-              partitions_after: {type: integer, minimum: 0, description: Those that it is to own after the change.}
-              in: {type: integer, minimum: 0, description: Copies that it gets.}
-              out: {type: integer, minimum: 0, description: Complete copies that it has and gives up.}
-              bytes_in: {type: integer, minimum: 0, description: The size of what it gets.}
-              bytes_out: {type: integer, minimum: 0, description: The size of what it gives up.}
-              bytes_sent: {type: integer, minimum: 0, description: 'What others read from it, where each copy comes from any of its owners with equal chance.'}
-        partitions: {type: integer, minimum: 0, description: 'Partitions with a copy to make, those included that earlier changes still owe.'}
-        replicas: {type: integer, minimum: 0, description: Copies to make.}
-        bytes: {type: integer, minimum: 0, description: 'Their size, as far as the members can tell.'}
-        seconds: {type: number, minimum: 0, description: 'How long the busiest node is at it at the configured pace, where nobody serves clients; 0 where nothing moves or nothing is known.'}
-        busy_seconds: {type: number, minimum: 0, description: 'The same where the nodes serve clients all the while: an estimate by the average size of an object; 0 where nothing moves or nothing is known.'}
-        survives_before: {$ref: '#/components/schemas/Failures', description: Now.}
-        survives_after: {$ref: '#/components/schemas/Failures', description: When all copies are made.}
-        lost_partitions: {type: array, description: Partitions whose last complete copies go., items: {type: integer, minimum: 0}}
-        at_risk_partitions: {type: array, description: Partitions that lose a complete copy and keep fewer than a quorum., items: {type: integer, minimum: 0}}
-        unreachable_partitions: {type: array, description: Others that lose a complete copy and keep such copies on members that are down only., items: {type: integer, minimum: 0}}
-        warnings: {type: array, description: 'What to think about first, for a person. Not to be parsed.', items: {type: string}}
+              id: {$ref: '#/components/schemas/NodeID', description: Omitted for a node that is not a member yet.}
+              state: {$ref: '#/components/schemas/State', description: The member's state after the change.}
+              down: {type: boolean, description: Whether the member is currently down.}
+              partitions_before: {type: integer, minimum: 0, description: The number of partitions assigned to the member before the change.}
+              partitions_after: {type: integer, minimum: 0, description: The number of partitions assigned to the member after the change.}
+              in: {type: integer, minimum: 0, description: The number of replicas that the member receives.}
+              out: {type: integer, minimum: 0, description: The number of in-sync replicas that the member releases.}
+              bytes_in: {type: integer, minimum: 0, description: The size of the replicas that it receives.}
+              bytes_out: {type: integer, minimum: 0, description: The size of the replicas that it releases.}
+              bytes_sent: {type: integer, minimum: 0, description: 'The bytes that it is expected to send, assuming that each owner of a partition is equally likely to be the source.'}
+        partitions: {type: integer, minimum: 0, description: 'The number of partitions that need a new replica, including those outstanding from earlier changes.'}
+        replicas: {type: integer, minimum: 0, description: The number of replicas to create.}
+        bytes: {type: integer, minimum: 0, description: The estimated size of the replicas to create.}
+        seconds: {type: number, minimum: 0, description: 'The time that the busiest node needs at the configured rate limit, without client traffic. 0 if nothing moves or the time is unknown.'}
+        busy_seconds: {type: number, minimum: 0, description: 'The estimated time under constant client traffic, based on the average object size. 0 if nothing moves or the time is unknown.'}
+        survives_before: {$ref: '#/components/schemas/Failures', description: The fault tolerance before the change.}
+        survives_after: {$ref: '#/components/schemas/Failures', description: The fault tolerance after all replicas have been created.}
+        lost_partitions: {type: array, description: Partitions that would lose their last in-sync replica., items: {type: integer, minimum: 0}}
+        at_risk_partitions: {type: array, description: Partitions that would lose an in-sync replica and be left with fewer than a quorum., items: {type: integer, minimum: 0}}
+        unreachable_partitions: {type: array, description: Other partitions that would lose an in-sync replica and whose remaining in-sync replicas are all on members that are down., items: {type: integer, minimum: 0}}
+        warnings: {type: array, description: Human-readable warnings to consider before making the change. Do not parse them., items: {type: string}}
     Failures:
       type: object
       description: |
-        How many members, and how many whole zones, may fail at once beside
-        those that are down, whichever they are, with a quorum of owners left
-        for every partition; -1 where one has none even so.
+        The number of members, and of whole zones, that can fail at once in the worst case while
+        every partition keeps a quorum of owners. Members that are already down are not
+        included. -1 if a partition already has no quorum.
       required: [nodes, zones]
       additionalProperties: false
       properties:
@@ -4122,7 +4115,7 @@ components:
       required: [node, id, state, plan]
       additionalProperties: false
       properties:
-        node: {type: string, description: The name of the member that the change is about.}
+        node: {type: string, description: The name of the affected member.}
         id: {$ref: '#/components/schemas/NodeID'}
         state: {$ref: '#/components/schemas/State'}
         plan: {$ref: '#/components/schemas/Plan'}
@@ -4135,11 +4128,15 @@ components:
         safe: {type: boolean}
         findings:
           type: array
-          description: Those of /v1/health. No quorum may depend on a member that is full, slow, freezing or cut off.
+          description: |
+            The findings from /v1/health. A stop is unsafe if a quorum would depend on a member
+            that is full, slow, freezing or cut off.
           items: {$ref: '#/components/schemas/Finding'}
         reasons:
           type: array
-          description: 'Why not; where it is safe, at most a note that the member is down.'
+          description: |
+            Why it is not safe to stop the member. If it is safe, this contains at most a note
+            that the member is already down.
           items:
             type: object
             required: [kind, partitions, detail]
@@ -4148,26 +4145,25 @@ components:
               kind:
                 type: string
                 description: |
-                  `quorum`: partitions would have too few owners that answer.
-                  `hints`: the member keeps writes that others have not got yet.
-                  `transfer`: data is moving that the member gives or takes.
-                  `unknown`: something that would have to be known is not.
-                  `down`: the member does not answer as it is.
+                  `quorum`: some partitions would have too few responsive owners. `hints`: the
+                  member has undelivered hints. `transfer`: the member is sending or receiving
+                  partitions. `unknown`: required information is unavailable. `down`: the member
+                  is already down.
                 enum: [quorum, hints, transfer, unknown, down]
-              partitions: {type: integer, minimum: 0, description: How many it is about.}
-              detail: {type: string, minLength: 1, description: For a person. Not to be parsed.}
+              partitions: {type: integer, minimum: 0, description: The number of affected partitions.}
+              detail: {type: string, minLength: 1, description: A human-readable explanation. Do not parse it.}
     Explanation:
       type: object
       required: [bucket, key, node, partition, agree, verdict, replicas]
       additionalProperties: false
       properties:
         bucket: {type: string}
-        key: {type: string, description: 'The key; in base64 where it is not UTF-8.'}
+        key: {type: string, description: 'The key, in base64 if it is not valid UTF-8.'}
         key_encoding: {type: string, const: base64}
-        node: {type: string, description: The node that asked the others.}
+        node: {type: string, description: The node that queried the replicas.}
         partition: {type: integer, minimum: 0}
-        agree: {type: boolean, description: 'Whether every owner and pending node answered, and all hold the same.'}
-        verdict: {type: string, minLength: 1, description: 'The same, and why, for a person. Not to be parsed.'}
+        agree: {type: boolean, description: Whether every owner and pending node responded with the same version.}
+        verdict: {type: string, minLength: 1, description: A human-readable summary. Do not parse it.}
         replicas:
           type: array
           description: Owners, pending, outgoing and fallback nodes in the order of the ring.
@@ -4182,13 +4178,15 @@ components:
           type: string
           description: An outgoing node was an owner until the ring changed.
           enum: [owner, pending, outgoing, fallback]
-        hash: {type: string, pattern: '^([0-9a-f]{16})?$', description: Equal for equal copies; empty where nothing is held.}
-        hinted: {type: boolean, description: 'What is shown is not a copy of the node''s own but its first hint; `held_for` has all.'}
+        hash: {type: string, pattern: '^([0-9a-f]{16})?$', description: A hash that is equal for equal replicas. Empty if the node does not have the key.}
+        hinted: {type: boolean, description: Whether the data shown is the node's first hint instead of its own replica. `held_for` lists all hints.}
         promised: {type: string, description: 'In a linearizable bucket, where `vector` is empty, the highest ballot promised: EPOCH.TERM.STEP.'}
-        accepted: {type: string, description: The ballot of what the copy holds.}
+        accepted: {type: string, description: The ballot of the replica's value.}
         vector:
           type: object
-          description: For each actor, in hexadecimal, the last write of it that the copy has seen.
+          description: |
+            The version vector. It maps each actor, in hexadecimal, to the latest write from
+            that actor that the replica has seen.
           additionalProperties: {type: integer, minimum: 1}
         siblings:
           description: The values and deletes as they are stored, before the bucket's `conflicts` resolves them for a read.
@@ -4199,14 +4197,14 @@ components:
             additionalProperties: false
             properties:
               dot: {$ref: '#/components/schemas/Dot'}
-              bytes: {type: integer, minimum: 0, description: 0 too for a value that has expired and was dropped.}
+              bytes: {type: integer, minimum: 0, description: The size of the value. 0 if the value has expired and been dropped.}
               modified: {type: string, format: date-time}
               expires: {type: string, format: date-time}
-              deleted: {type: boolean, description: A delete.}
-        hints: {type: integer, minimum: 0, description: Hints of the key that the node keeps for others.}
+              deleted: {type: boolean, description: Whether this is a tombstone.}
+        hints: {type: integer, minimum: 0, description: The number of hints for the key that the node stores.}
         held_for:
           type: array
-          description: The nodes that these are for.
+          description: The targets of those hints.
           items:
             type: object
             required: [node, hash]
@@ -4216,20 +4214,20 @@ components:
               hash: {type: string, pattern: '^([0-9a-f]{16})?$'}
         leaf:
           type: object
-          description: The leaf of the Merkle tree that the key is in; of replicas that answered.
+          description: The Merkle tree leaf that contains the key. Present only for replicas that responded.
           required: [number, keys, sum]
           additionalProperties: false
           properties:
             number: {type: integer, minimum: 0}
             keys: {type: integer, minimum: 0}
             sum: {$ref: '#/components/schemas/Hash'}
-        error: {type: string, description: Why the node did not answer; empty if it did.}
+        error: {type: string, description: Why the node did not respond. Empty if it responded.}
     Hints:
       type: object
       required: [node, hints, bytes, targets]
       additionalProperties: false
       properties:
-        node: {type: string, description: The node that keeps them.}
+        node: {type: string, description: The node that stores the hints.}
         hints: {type: integer, minimum: 0}
         bytes: {type: integer, minimum: 0}
         targets:
@@ -4245,7 +4243,9 @@ components:
               bytes: {type: integer, minimum: 0}
               state:
                 type: string
-                description: '`waiting`: the target is down. `draining`: hints are on their way. `idle`: there is nothing to do.'
+                description: |
+                  `waiting`: the target is down. `draining`: hints are being delivered. `idle`:
+                  there is nothing to deliver.
                 enum: [waiting, draining, idle]
               delivered: {type: integer, minimum: 0, description: Hints delivered since the node started.}
               last_error: {type: string, description: Why the last delivery failed; empty if it did not.}
@@ -4258,7 +4258,7 @@ components:
         id: {$ref: '#/components/schemas/NodeID'}
         cluster_id: {type: string, description: Empty before the node has joined.}
         version: {type: string}
-        revision: {type: string, description: The commit; empty where the build does not know it.}
+        revision: {type: string, description: The commit that the binary was built from. Empty if unknown.}
         go: {type: string}
         os: {type: string}
         arch: {type: string}
@@ -4267,7 +4267,7 @@ components:
         now: {type: string, format: date-time, description: The wall clock of the node.}
         settings:
           type: array
-          description: Those in force, and where each came from.
+          description: The effective settings and the source of each.
           items:
             type: object
             required: [name, value, source]
@@ -4282,16 +4282,16 @@ components:
       additionalProperties: false
       properties:
         node: {type: string}
-        bytes_per_second: {type: integer, minimum: 0, description: The pace in force; 0 where transfers are held.}
-        held: {type: boolean, description: Whether transfers are held.}
+        bytes_per_second: {type: integer, minimum: 0, description: The current rate limit. 0 if transfers are paused.}
+        held: {type: boolean, description: Whether transfers are paused.}
         setting: {type: integer, minimum: 1, description: 'The setting `transfer_bytes_per_second`.'}
-        until: {type: string, format: date-time, description: When the setting is in force again; missing where it is.}
+        until: {type: string, format: date-time, description: When the override expires. Omitted if there is no override.}
     Reach:
       type: object
       required: [node, peers]
       additionalProperties: false
       properties:
-        node: {type: string, description: The node that tried.}
+        node: {type: string, description: The node that sent the probes.}
         peers:
           type: array
           items:
@@ -4301,7 +4301,7 @@ components:
             properties:
               name: {type: string}
               id: {$ref: '#/components/schemas/NodeID'}
-              alive: {type: boolean, description: As far as failure detection knows.}
+              alive: {type: boolean, description: Whether the failure detector considers the member alive.}
               udp: {$ref: '#/components/schemas/Way'}
               rpc: {$ref: '#/components/schemas/Way'}
     TraceName: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
@@ -4310,10 +4310,10 @@ components:
       required: [state, spans]
       additionalProperties: false
       properties:
-        state: {type: string, enum: [waiting, running, complete], description: A trace may still be running after the client was answered.}
+        state: {type: string, enum: [waiting, running, complete], description: A trace may still be running after the response was sent to the client.}
         trace_id: {type: string, description: The W3C trace ID; absent while waiting.}
         missing: {type: array, items: {type: string}, description: Nodes that the request was forwarded to and whose spans are not known.}
-        omitted: {type: integer, description: Spans beyond the 128 that a node records of one request.}
+        omitted: {type: integer, description: The number of spans dropped because a node records at most 128 per request.}
         spans:
           type: array
           description: The request itself first, and parents before their children.
@@ -4338,43 +4338,46 @@ components:
       additionalProperties: false
       properties:
         ok: {type: boolean}
-        round_trip_ms: {type: number, minimum: 0, description: 0 where there was no answer.}
-        error: {type: string, description: Empty where there was one.}
+        round_trip_ms: {type: number, minimum: 0, description: 0 if there was no response.}
+        error: {type: string, description: Empty if the probe succeeded.}
     Replay:
       type: object
       required: [pending]
       additionalProperties: false
       properties:
-        pending: {type: integer, minimum: 0, description: Hints that are to be delivered.}
+        pending: {type: integer, minimum: 0, description: The number of hints waiting to be delivered.}
     Convergence:
       type: object
       required: [node, converged, oldest_proof_seconds, partitions, pairs_total, stale, unproven, unreachable, filling, hints, tombstones, purge_blockers, verified_seconds_ago]
       additionalProperties: false
       properties:
-        node: {type: string, description: The node that asked the others.}
-        converged: {type: boolean, description: 'Whether every pair holds, every member answered, and there are no hints and nothing to be filled.'}
+        node: {type: string, description: The node that queried the replicas.}
+        converged: {type: boolean, description: 'Whether every pair has a valid proof, every member responded, and there are no hints or bootstrapping partitions.'}
         oldest_proof_seconds:
           type: [number, 'null']
           minimum: 0
-          description: Age of the oldest proof among all pairs; null where a pair was never proven.
+          description: |
+            The age of the oldest proof among all pairs. Null if any pair has never been proven
+            equal.
         partitions: {type: integer, minimum: 1}
-        pairs_total: {type: integer, minimum: 0, description: Pairs of settled owners of all partitions.}
-        stale: {type: integer, minimum: 0, description: Pairs that do not hold.}
-        unproven: {type: integer, minimum: 0, description: Pairs among these that were never proven equal.}
+        pairs_total: {type: integer, minimum: 0, description: 'The number of pairs of in-sync owners, over all partitions.'}
+        stale: {type: integer, minimum: 0, description: The number of pairs without a valid proof.}
+        unproven: {type: integer, minimum: 0, description: The number of stale pairs that have never been proven equal.}
         pairs:
           type: array
-          description: Missing with `pairs=false`, those that do not hold with `stale=true`; in the order of partition and names.
+          description: |
+            The pairs, sorted by partition and name. Omitted with `pairs=false`. With
+            `stale=true`, only pairs without a valid proof are listed.
           items: {$ref: '#/components/schemas/ConvergencePair'}
-        unreachable: {type: array, items: {type: string}, description: Members that did not answer.}
-        filling: {type: integer, minimum: 0, description: 'Partitions that members are to own and are still being filled with, each counted at each member.'}
-        hints: {type: integer, minimum: 0, description: Hints that the members keep.}
+        unreachable: {type: array, items: {type: string}, description: Members that did not respond.}
+        filling: {type: integer, minimum: 0, description: 'The number of partitions that are still bootstrapping, summed over all members.'}
+        hints: {type: integer, minimum: 0, description: The number of hints stored on all members.}
         tombstones:
           type: integer
           minimum: 0
           description: |
-            Copies of deleted keys that are not purged: each member counts its
-            own, so that a deleted key with three owners is three. 0 when all
-            are purged.
+            The number of tombstones that have not been purged, summed over all members. A
+            deleted key with three owners counts three times.
         verified_seconds_ago:
           type: [number, 'null']
           minimum: 0
@@ -4384,7 +4387,7 @@ components:
             them has never completed a scrub. `converged` does not depend on it.
         purge_blockers:
           type: array
-          description: The nodes that keep deleted keys from being purged, each with one reason.
+          description: The nodes that prevent tombstones from being purged, each with one reason.
           items:
             type: object
             required: [node, reason]
@@ -4394,13 +4397,13 @@ components:
               reason: {type: string}
     ConvergencePair:
       type: object
-      description: Two owners of a partition. Each reports the pair, and the younger proof counts.
+      description: Two owners of a partition. Both report on the pair, and the more recent proof is used.
       required: [partition, a, b, proven_seconds_ago, holds]
       additionalProperties: false
       properties:
         partition: {type: integer, minimum: 0}
         a: {type: string, description: The name of an owner.}
-        b: {type: string, description: 'That of the other, which sorts after it.'}
+        b: {type: string, description: 'The name of the other owner, which sorts after `a`.'}
         proven_seconds_ago:
           type: [number, 'null']
           minimum: 0
@@ -4408,38 +4411,38 @@ components:
         holds:
           type: boolean
           description: |
-            Whether both owners vouch for the proof: neither knows of anything
-            that has happened since, such as the other being down or restarted or
-            an exchange that did not end in equality.
+            Whether both owners confirm that the proof is still valid. A proof is invalidated
+            if, for example, the other owner has been down or restarted, or a later exchange did
+            not end with equal replicas.
     Repair:
       type: object
       required: [node, running, pairs_done, pairs_total, keys_shipped, bytes_shipped, members, unreachable]
       additionalProperties: false
       properties:
-        node: {type: string, description: The node that asked the others.}
-        running: {type: boolean, description: Whether the repair of any member runs.}
+        node: {type: string, description: The node that queried the replicas.}
+        running: {type: boolean, description: Whether a repair is running on any member.}
         pairs_done: {type: integer, minimum: 0, description: Pairs that were compared and made equal.}
-        pairs_total: {type: integer, minimum: 0, description: Pairs that are meant.}
+        pairs_total: {type: integer, minimum: 0, description: The number of pairs selected for repair.}
         keys_shipped: {type: integer, minimum: 0, description: 'Objects that were sent or fetched, because a replica lacked them.'}
         bytes_shipped: {type: integer, minimum: 0}
         members:
           type: array
-          description: One for each member that answered.
+          description: One entry for each member that responded.
           items:
             type: object
             required: [node, id, running, pairs_done, pairs_total, keys_shipped, bytes_shipped, unreachable]
             additionalProperties: false
             properties:
               node: {type: string}
-              id: {type: integer, minimum: 0, description: 'Tells the repairs of one member apart since it started; 0: there was none.'}
+              id: {type: integer, minimum: 0, description: Identifies the repair among those run since the member started. 0 if there has been none.}
               running: {type: boolean}
               started: {type: string, format: date-time}
               pairs_done: {type: integer, minimum: 0, description: Pairs that were compared and made equal.}
-              pairs_total: {type: integer, minimum: 0, description: Pairs that are meant.}
+              pairs_total: {type: integer, minimum: 0, description: The number of pairs selected for repair.}
               keys_shipped: {type: integer, minimum: 0, description: 'Objects that were sent or fetched, because a replica lacked them.'}
               bytes_shipped: {type: integer, minimum: 0}
               unreachable: {type: array, items: {type: string}, description: Members whose pairs could not be compared.}
-        unreachable: {type: array, items: {type: string}, description: Members that did not answer.}
+        unreachable: {type: array, items: {type: string}, description: Members that did not respond.}
     Scrub:
       type: object
       required: [node, members, unreachable]
@@ -4473,12 +4476,12 @@ components:
       required: [node, at, healthy, findings, nodes]
       additionalProperties: false
       properties:
-        node: {type: string, description: The node that judged. All times are by its clock.}
+        node: {type: string, description: The node that evaluated the reports. All times use its clock.}
         at: {type: string, format: date-time}
-        healthy: {type: boolean, description: There is no finding but notes.}
+        healthy: {type: boolean, description: True if there are no findings other than notes.}
         findings:
           type: array
-          description: Worst first.
+          description: The findings, most severe first.
           items: {$ref: '#/components/schemas/Finding'}
         nodes:
           type: array
@@ -4490,10 +4493,10 @@ components:
             properties:
               name: {type: string}
               http: {type: string, description: 'The host:port of its API and its console.'}
-              up: {type: boolean, description: Some member reaches it.}
+              up: {type: boolean, description: Whether any member can reach it.}
               vitals:
                 type: object
-                description: Missing if no report of the member came.
+                description: Omitted if the member sent no report.
                 required: [version, uptime_seconds, clock_offset_seconds, disk_used_bytes, disk_free_bytes, disk_total_bytes, disk_floor_bytes]
                 additionalProperties: false
                 properties:
@@ -4501,29 +4504,30 @@ components:
                   uptime_seconds: {type: number, minimum: 0}
                   clock_offset_seconds: {type: number, description: How far its clock is ahead of the median of all members.}
                   disk_used_bytes: {type: integer, minimum: 0, description: The size of its store.}
-                  disk_free_bytes: {type: integer, minimum: -1, description: Of the file system; -1 if unknown.}
-                  disk_total_bytes: {type: integer, minimum: -1, description: Of the file system; -1 if unknown.}
-                  disk_floor_bytes: {type: integer, minimum: 0, description: With less free space it refuses new values.}
+                  disk_free_bytes: {type: integer, minimum: -1, description: 'Free space on the file system, or -1 if unknown.'}
+                  disk_total_bytes: {type: integer, minimum: -1, description: 'Free space on the file system, or -1 if unknown.'}
+                  disk_floor_bytes: {type: integer, minimum: 0, description: The member rejects new values if it has less free space than this.}
                   verified_seconds_ago: {type: number, minimum: 0, description: Time since its last complete scrub began. Missing if there was none.}
     Finding:
       type: object
-      description: Name and subject identify a finding while it lasts. Its texts are for people, and not to be parsed.
+      description: |
+        A finding is identified by its name and subject. Its text fields are human-readable and
+        must not be parsed.
       required: [name, severity, subject, since, summary, impact, steps]
       additionalProperties: false
       properties:
-        name: {type: string, description: 'Its kind, such as DiskFull, and the name of its alert.'}
+        name: {type: string, description: 'The type of finding, such as DiskFull. It is also the name of the corresponding alert.'}
         severity:
           type: string
           description: |
-            `critical`: clients feel it now.
-            `warning`: a fault that the cluster works around, or that is about to happen.
-            `planned`: a restart, a join or a leave is not over yet.
+            `critical`: clients are affected now. `warning`: a fault that the cluster is
+            tolerating, or that is imminent. `planned`: a restart, join or leave is in progress.
             `note`: advice.
           enum: [critical, warning, planned, note]
-        subject: {type: string, description: A node; two names and a comma for a link; empty for the cluster.}
+        subject: {type: string, description: 'A node name, two comma-separated names for a network link, or empty for the whole cluster.'}
         since: {type: string, format: date-time, description: When any member first noticed it.}
         summary: {type: string, minLength: 1, description: What is wrong.}
-        impact: {type: string, minLength: 1, description: What that means for clients.}
+        impact: {type: string, minLength: 1, description: The effect on clients.}
         steps:
           type: array
           description: What to do, in order.
@@ -4533,7 +4537,7 @@ components:
             additionalProperties: false
             properties:
               text: {type: string}
-              command: {type: string, description: For a shell.}
+              command: {type: string, description: A shell command.}
         runbook: {type: string, description: A path in the source tree.}
     History:
       type: object
@@ -4562,7 +4566,7 @@ components:
         p99_ms: {$ref: '#/components/schemas/Series'}
     Series:
       type: array
-      description: A value for each step, oldest first; null where none is known.
+      description: One value per step, oldest first. Null if the value is unknown.
       items: {type: [number, 'null']}
     Events:
       type: object
@@ -4579,7 +4583,7 @@ components:
             properties:
               at: {type: string, format: date-time}
               kind: {type: string, enum: [member, fault, repair, operator]}
-              text: {type: string, description: For a person. Not to be parsed.}
+              text: {type: string, description: A human-readable explanation. Do not parse it.}
     Probe:
       type: object
       required: [status, node, version]
@@ -4601,11 +4605,11 @@ components:
     BatchOperation:
       type: object
       description: |
-        One of `key` and `key_base64`, for a put one of `value` and
-        `value_base64`, and for an add `delta`. The other fields are what the
-        headers and parameters of a single request are; those of a value and
-        `replace` are for puts, `ttl` for puts and adds, `context` for all but
-        adds, `idempotency_key` for writes.
+        Requires either `key` or `key_base64`. A put also requires either `value` or
+        `value_base64`, and an add requires `delta`. The other fields correspond to the headers
+        and parameters of a single request. The value's fields and `replace` apply to puts,
+        `ttl` to puts and adds, `context` to everything except adds, and `idempotency_key` to
+        writes.
       required: [op]
       additionalProperties: false
       properties:
@@ -4619,16 +4623,16 @@ components:
           type: object
           additionalProperties: {type: string}
         ttl: {$ref: '#/components/schemas/Duration'}
-        delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: What is added to the counter.}
-        context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'As the header: a token, or `none` from a writer who has seen nothing.'}
-        idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: 'As the header. `Idempotency-Age`, in the header of the batch, holds for all of its keys.'}
+        delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount to add to the counter.}
+        context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'Same as the X-Starling-Context header: a token, or `none` for an empty context.'}
+        idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: Same as the Idempotency-Key header. The batch's `Idempotency-Age` header applies to all of its operations.}
         replace:
           type: boolean
           default: false
           description: |
-            For a put without a context, in buckets whose `conflicts` merge values:
-            it replaces what a read of the key at the same consistency sees, where it
-            would be merged with it. Elsewhere such a put replaces what is there anyway.
+            For a put without a context in a bucket that merges values: replace the values that
+            a read at the same consistency returns, instead of merging with them. In other
+            buckets, such a put always replaces the current values.
     BatchResults:
       type: object
       required: [results]
@@ -4640,9 +4644,9 @@ components:
     BatchResult:
       type: object
       description: |
-        What the answer to a single request would have in its headers and body:
-        `dot` to `value` with a 200, `siblings` with a 300, `problem` with 400
-        and more. The 200 of an add is that of a get: `value` is the count.
+        The headers and body that the equivalent single request would return: the fields from
+        `dot` to `value` for 200, `siblings` for 300, and `problem` for 400 and above. A
+        successful add has the same form as a get, with the count in `value`.
       required: [status]
       additionalProperties: false
       properties:
@@ -4730,20 +4734,24 @@ components:
         status: {type: integer, minimum: 400, maximum: 599}
         detail: {type: string, minLength: 1, description: What happened and what to do.}
         retryable: {type: boolean, description: 'Whether the same request, unchanged, may succeed later.'}
-        parameter: {type: string, description: 'The query parameter, or the field of a batch''s operation, that is wrong.'}
-        header: {type: string, description: The header that is wrong.}
-        etag: {type: string, description: That of the value which failed a condition.}
-        fence: {type: string, description: Its fencing number.}
-        maybe_applied: {type: boolean, description: Whether a write may have been applied all the same.}
-        required: {type: integer, minimum: 0, description: Replicas that had to answer.}
-        received: {type: integer, minimum: 0, description: Replicas that did.}
+        parameter: {type: string, description: 'The invalid query parameter, or the invalid field of a batch operation.'}
+        header: {type: string, description: The invalid header.}
+        etag: {type: string, description: The ETag of the value that failed the condition.}
+        fence: {type: string, description: The fencing token of the value that failed the condition.}
+        maybe_applied: {type: boolean, description: Whether the write may have been applied despite the error.}
+        required: {type: integer, minimum: 0, description: The number of replicas that had to respond.}
+        received: {type: integer, minimum: 0, description: The number of replicas that responded.}
         lost_partitions:
           type: array
-          description: Partitions that a refused change would leave without a complete copy; the first 1000, where there are more.
+          description: |
+            The first 1000 partitions that the rejected change would leave without an in-sync
+            replica.
           items: {type: integer, minimum: 0}
         at_risk_partitions:
           type: array
-          description: Partitions to which it would leave fewer complete copies than a quorum; the first 1000.
+          description: |
+            The first 1000 partitions that the rejected change would leave with fewer in-sync
+            replicas than a quorum.
           items: {type: integer, minimum: 0}
         replicas:
           type: array

@@ -121,9 +121,9 @@ func TestRoutesAreDocumented(t *testing.T) {
 
 // TestProblemsAreDocumented: the document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
-	kinds := []*kind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNoAccepted, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition,
-		&kindUnauthenticated, &kindForbidden, &kindPlain, &kindTries, &kindNoBackup, &kindTargetRefused, &kindTargetUnusable}
+	kinds := []*problemKind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
+		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNotAcceptable, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition,
+		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited, &kindNoBackup, &kindTargetRefused, &kindTargetUnusable}
 	for _, row := range errorTable {
 		kinds = append(kinds, row.kind)
 	}

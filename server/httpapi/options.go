@@ -21,129 +21,128 @@ import (
 	"starling/server/backup"
 )
 
-// KV carries out reads and writes of keys; [coordinator.Coordinator] is one.
+// KV reads and writes keys. It is implemented by [coordinator.Coordinator].
 type KV interface {
 	Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error)
 	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
 }
 
-// Batches carries out many reads and writes at once, each with its own result,
-// in their order; [coordinator.Coordinator] does.
+// Batches executes several reads and writes together, and returns one result per operation in the
+// same order. It is implemented by [coordinator.Coordinator].
 type Batches interface {
 	Batch(ctx context.Context, ops []coordinator.BatchOp) []coordinator.BatchResult
 }
 
-// Cluster is what this node knows of the cluster.
+// Cluster provides this node's current view of the cluster.
 type Cluster interface {
-	// Map is the cluster map; the zero map before the node has joined.
+	// Map returns the cluster map, or the zero map if the node has not joined yet.
 	Map() state.Map
-	// View is what this node routes by; nil before it has joined.
+	// View returns the ring view used for routing, or nil if the node has not joined yet.
 	View() *ring.View
-	// Alive is the failure detector's opinion of a member.
+	// Alive reports whether the failure detector considers a member alive.
 	Alive(id ring.NodeID) bool
 }
 
-// Diagnostics says how the other members and their copies of a key are.
+// Diagnostics reports the state of other members and of a key's replicas.
 type Diagnostics interface {
-	// Explain asks every replica and fallback of a key what it holds.
+	// Explain queries every replica and fallback of a key for its stored version.
 	Explain(ctx context.Context, bucket, key string) (coordinator.Explanation, error)
-	// Peers is how the other members look from this node.
+	// Peers returns this node's connection statistics for the other members.
 	Peers() []coordinator.PeerStatus
-	// Statuses asks all members, this node included. Those that did not
-	// answer within a fraction of a second are left out.
+	// Statuses returns the status of every member, including this node. Members that do not respond
+	// within a fraction of a second are omitted.
 	Statuses(ctx context.Context) map[ring.NodeID]coordinator.NodeStatus
 }
 
-// Hints are the writes that this node keeps for others.
+// Hints provides access to the hinted writes that this node stores for other nodes.
 type Hints interface {
-	// Targets are the nodes that something is kept for.
+	// Targets returns the nodes for which hints are stored.
 	Targets() []hint.Target
-	// Replay asks for the delivery of a target's hints now, or of all for the
-	// zero ID, and says how many there are.
+	// Replay starts delivering the hints for target, or for all targets if target is the zero ID.
+	// It returns the number of pending hints.
 	Replay(target ring.NodeID) (int64, error)
 }
 
-// Convergence says how equal the replicas are, and has them compared now.
+// Convergence reports whether replicas are in sync, and starts repairs.
 type Convergence interface {
-	// Reports asks all members, this node included. Those that did not answer
-	// before ctx ended are missing.
+	// Reports collects an anti-entropy report from every member, including this node. missing lists
+	// the members that did not respond before ctx was done.
 	Reports(ctx context.Context) (reports map[ring.NodeID]antientropy.Report, missing []ring.NodeID)
-	// Repair makes the pairs that req means due now, at this node alone where
-	// local is set, else at all members, and answers how each that was reached
-	// before ctx ended begins; one that is still at an earlier repair is
-	// answered with that. It is an error only where this node itself cannot.
+	// Repair schedules an immediate comparison of the replica pairs selected by req, on all members
+	// or, if local is true, only on this node. It returns the initial status of each member that
+	// responded before ctx was done. A member that is still running an earlier repair returns the
+	// status of that repair. Repair returns an error only if this node cannot start the repair.
 	Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error)
-	// RepairStatuses asks all members, this node included, how their last
-	// repair is. Those that did not answer before ctx ended are left out.
+	// RepairStatuses returns the status of the latest repair on every member, including this node.
+	// Members that do not respond before ctx is done are omitted.
 	RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus
 }
 
-// Topology makes changes of the members, and says what they would do.
+// Topology plans and applies membership changes.
 type Topology interface {
-	// Change makes one change durable, here and on its way to all members, and
-	// does not wait for what it moves. One that has been made already is no
-	// error, and nothing is done. A [PreconditionError] is why the cluster is
-	// not as the change needs it; then nothing has changed.
+	// Change persists a membership change on this node and starts propagating it to all members. It
+	// does not wait for data to move. Repeating a change has no effect and is not an error. If the
+	// cluster's state does not allow the change, Change returns a [PreconditionError] and changes
+	// nothing.
 	Change(ctx context.Context, req ChangeRequest) error
-	// Plan says what a change would move; the zero Change is what is still to
-	// be moved. It is [topology.ErrChange] for one that cannot be made.
+	// Plan returns the data movement that c would cause. For the zero Change, it returns the
+	// movement that is still outstanding. It returns [topology.ErrChange] if c is not possible.
 	Plan(ctx context.Context, c topology.Change) (topology.Plan, error)
-	// SafeToStop says whether a member may be stopped for a while, and by which findings.
+	// SafeToStop reports whether a member can safely be stopped for a while, along with the health
+	// findings that the result is based on.
 	SafeToStop(ctx context.Context, id ring.NodeID) (topology.Safety, []client.Finding, error)
 }
 
-// ChangeKind is what a [ChangeRequest] does.
+// ChangeKind is the type of a [ChangeRequest].
 type ChangeKind string
 
-// The changes of the members.
+// Kinds of membership change.
 const (
-	// ChangeLeave has a member hand on what it holds and go.
+	// ChangeLeave makes a member transfer its data to other members and then leave.
 	ChangeLeave ChangeKind = "leave"
-	// ChangeRemove takes a member out that is gone for good.
+	// ChangeRemove removes a member that has failed permanently.
 	ChangeRemove ChangeKind = "remove"
-	// ChangeReplace does so too, and gives its place to another.
+	// ChangeReplace removes a failed member and assigns its partitions to another member.
 	ChangeReplace ChangeKind = "replace"
 )
 
-// ChangeRequest asks for a change of the members.
+// ChangeRequest describes a membership change.
 type ChangeRequest struct {
 	Kind ChangeKind
-	// Node is the member that leaves or is taken out.
+	// Node is the member that leaves or is removed.
 	Node ring.NodeID
-	// By is the member that takes its place; zero but for [ChangeReplace].
+	// By is the replacement for Node. It is set only for [ChangeReplace].
 	By ring.NodeID
-	// Force has a member taken out although data is lost with it; never set
-	// for [ChangeLeave].
+	// Force removes the member even if data would be lost. It is never set for [ChangeLeave].
 	Force bool
 }
 
-// ErrPrecondition is what every [PreconditionError] is.
-var ErrPrecondition = errors.New("api: precondition not met")
+// ErrPrecondition matches every [PreconditionError] in [errors.Is].
+var ErrPrecondition = errors.New("precondition not met")
 
-// PreconditionError is why a change of the members was refused.
+// PreconditionError explains why a membership change was rejected.
 type PreconditionError struct {
-	// Reason is told to the caller: names or IDs of members and what is to be
-	// done, without an end mark.
+	// Reason is shown to the client. It should identify the members involved and say what to do,
+	// and must not end with a period.
 	Reason string
-	// Lost are the partitions that the change would leave without a complete
-	// copy, AtRisk those with fewer than a quorum, both ascending. Where there
-	// are any the caller is told that Force does it all the same.
+	// Lost lists the partitions that the change would leave without an in-sync replica. AtRisk
+	// lists the partitions that would have fewer in-sync replicas than a quorum. Both are sorted.
+	// If either is non-empty, the response mentions that Force overrides the check.
 	Lost, AtRisk []int
 }
 
 // Error implements error.
 func (e *PreconditionError) Error() string { return ErrPrecondition.Error() + ": " + e.Reason }
 
-// Is makes errors.Is(err, ErrPrecondition) hold.
+// Is reports whether target is [ErrPrecondition].
 func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondition }
 
 // Options configures a [Server]. KV and Cluster must be set.
 type Options struct {
 	KV      KV
 	Cluster Cluster
-	// Batches, Lists, Census, Buckets, Diagnostics, Hints, Convergence, Scrubs, Topology, Host,
-	// Observer, Pace and Backups may be nil: then what depends on them is answered 503, and /v1/cluster
-	// shows no member's status.
+	// The fields from Batches to Backups are optional. If one is nil, the routes that depend on it
+	// respond with 503. If Diagnostics is nil, /v1/cluster omits the members' statuses.
 	Batches     Batches
 	Lists       Lists
 	Census      Census
@@ -157,75 +156,78 @@ type Options struct {
 	Observer    Observer
 	Pace        Pace
 	Backups     *backup.Service
-	// Guard says who may do what, and has the certificate for TLS. If it is nil, security is off.
+	// Guard authenticates and authorizes requests, and provides the TLS certificate. If it is nil,
+	// security is disabled.
 	Guard *auth.Guard
-	// Tracer may be nil: then no request is traced.
+	// Tracer records request traces. If it is nil, tracing is disabled.
 	Tracer *trace.Tracer
-	// Profiles serves profiles of this process under /debug/pprof/.
+	// Profiles enables the profiling routes under /debug/pprof/.
 	Profiles bool
 
-	// Self and Name are this node's identity and its name in answers; Name
-	// defaults to Self in hex.
+	// Self is this node's ID, and Name is the name used for it in responses. Name defaults to Self
+	// in hex.
 	Self ring.NodeID
 	Name string
 	// Version is the release of this program, shown by /healthz.
 	Version string
 
-	// Ready and Live answer /readyz and /healthz: nil, or the reason why
-	// not, which is shown to the caller. A nil func is always ready or live.
+	// Ready and Live implement /readyz and /healthz. A non-nil error fails the probe and is shown
+	// to the client. If a function is nil, its probe always succeeds.
 	Ready, Live func() error
-	// Draining, unless nil, says that the node is about to stop: /readyz
-	// fails, and every answer asks its connection to be closed, so that
-	// clients move on. Requests are served all the same.
+	// Draining, if set, reports whether the node is about to stop. While it returns true, /readyz
+	// fails and every response closes its connection, so that clients move to other nodes. Requests
+	// are still served.
 	Draining func() bool
-	// Awake, unless nil, waits while a change may be one that its client has given up,
-	// which ends ctx; it is an error then, and the change is not made. Puts see to that
-	// by themselves.
+	// Awake, if set, is called before an administrative change. After a process pause it blocks for
+	// a while, so that ctx is canceled if the client has already abandoned the request. If it
+	// returns an error, the change is not made. Puts do the same check in the KV.
 	Awake func(ctx context.Context) (late time.Duration, err error)
 
-	// MaxValueBytes bounds a value (default 1 MiB).
+	// MaxValueBytes is the maximum size of a value. The default is 1 MiB.
 	MaxValueBytes int
-	// MaxObjectBytes is the most that the store keeps of one key (default MaxValueBytes).
+	// MaxObjectBytes is the maximum total size that the store keeps for one key. The default is
+	// MaxValueBytes.
 	MaxObjectBytes int
-	// MaxInflight bounds the key requests being served at once, their
-	// bodies included (default 1024); beyond it they are refused with 503.
+	// MaxInflight limits the number of concurrent key requests, including those whose bodies are
+	// still being read. Further requests are rejected with 503. The default is 1024.
 	MaxInflight int
-	// MaxInflightBytes bounds the values of these requests together: those
-	// being read or held for a write, and large ones being answered. Default
-	// 256 MiB, or MaxValueBytes where that is more; no less than that.
+	// MaxInflightBytes limits the total size of the values held by in-flight requests, counting
+	// request bodies and large responses. It must be at least MaxValueBytes. The default is 256 MiB
+	// or MaxValueBytes, whichever is larger.
 	MaxInflightBytes int64
 	// Admission queues large requests before their bodies are read. If it is nil, requests that
 	// exceed MaxInflightBytes are rejected without waiting.
 	Admission *admit.Controller
-	// BatchReadBytes is the coordinator's limit on what the gets of one batch read. It is used to
+	// BatchReadBytes is the coordinator's limit on the bytes read by one batch. It is used to
 	// estimate the cost of a batch.
 	BatchReadBytes int64
-	// LowMemory reports whether the process is short of memory. While it is, all requests
-	// for keys are rejected. Default: it never is.
+	// LowMemory, if set, reports whether the process is short of memory. While it returns true, all
+	// key requests are rejected.
 	LowMemory func() bool
-	// MaxConnections bounds the connections that [Server.Serve] keeps open
-	// (default 8192). For one more the longest idle one is closed; where none is
-	// idle, its requests for keys are answered 503.
+	// MaxConnections limits the number of connections that [Server.Serve] keeps open. At the limit,
+	// a new connection replaces the one that has been idle longest. If none is idle, key requests
+	// on the new connection are rejected with 503. The default is 8192.
 	MaxConnections int
-	// DefaultTimeout and MaxTimeout bound the coordination of a request
-	// once it has been read (defaults 5 s and 60 s).
+	// DefaultTimeout is the timeout of a request that does not specify one, and MaxTimeout is the
+	// largest timeout that a request may specify. The time spent reading the request is not
+	// counted. The defaults are 5 s and 60 s.
 	DefaultTimeout, MaxTimeout time.Duration
-	// ShutdownGrace is how long [Server.Serve] waits for requests being
-	// served before it cuts their connections (default 10 s).
+	// ShutdownGrace is how long [Server.Serve] waits for in-flight requests before it closes their
+	// connections. The default is 10 s.
 	ShutdownGrace time.Duration
-	// DrainDelay is how long [Server.Serve] goes on serving, not ready, before
-	// that (default 0).
+	// DrainDelay is how long [Server.Serve] keeps serving, with /readyz failing, before it starts
+	// to shut down. The default is 0.
 	DrainDelay time.Duration
 
-	// Now returns the time by which values expire; default time.Now.
+	// Now returns the current time for the purpose of expiring values. The default is time.Now.
 	Now func() time.Time
 	// TTLStart returns the time from which a new value's TTL is counted, or an error if the node
-	// does not know the time. The default is Now.
+	// cannot determine the current time. The default is Now.
 	TTLStart func(context.Context) (time.Time, error)
 	// Wall reads the machine's uncorrected clock, which /v1/node reports. The default is Now.
 	Wall func() time.Time
-	// Logger defaults to slog.Default. Metrics and Gatherer may be nil:
-	// then nothing is registered, and /metrics is empty.
+	// Logger defaults to slog.Default. If Metrics is nil, no metrics are registered. If Gatherer is
+	// nil, /metrics is empty.
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 	Gatherer prometheus.Gatherer
@@ -233,7 +235,7 @@ type Options struct {
 
 func (o Options) withDefaults() (Options, error) {
 	if o.KV == nil || o.Cluster == nil {
-		return o, errors.New("api: KV and Cluster must be set")
+		return o, errors.New("httpapi: KV and Cluster must be set")
 	}
 	if o.Guard == nil {
 		var err error
@@ -282,13 +284,13 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.MaxTimeout, time.Minute)
 	setDefault(&o.ShutdownGrace, 10*time.Second)
 	if o.MaxValueBytes < 0 || o.MaxInflight < 0 || o.MaxConnections < 0 || o.ShutdownGrace < 0 || o.DrainDelay < 0 {
-		return o, errors.New("api: MaxValueBytes, MaxInflight, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
+		return o, errors.New("httpapi: MaxValueBytes, MaxInflight, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
 	}
 	if o.MaxInflightBytes < int64(o.MaxValueBytes) {
-		return o, errors.New("api: MaxInflightBytes must be at least MaxValueBytes, or the largest values could never be written")
+		return o, errors.New("httpapi: MaxInflightBytes must be at least MaxValueBytes, or the largest values could never be written")
 	}
 	if o.DefaultTimeout < minTimeout || o.MaxTimeout < o.DefaultTimeout {
-		return o, errors.New("api: 1ms <= DefaultTimeout <= MaxTimeout must hold")
+		return o, errors.New("httpapi: DefaultTimeout must be between 1ms and MaxTimeout")
 	}
 	return o, nil
 }

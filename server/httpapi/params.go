@@ -13,7 +13,7 @@ import (
 	"starling/store/datatype"
 )
 
-// Bounds of the durations that a request may give.
+// Limits on the durations in a request.
 const (
 	minTimeout = time.Millisecond
 	minTTL     = time.Millisecond
@@ -27,17 +27,17 @@ type params struct {
 	ttl         time.Duration // 0: never expires
 	// expiresMS is the absolute alternative to ttl, in Unix milliseconds; 0 if it was not given.
 	expiresMS int64
-	// previous: the values that lost are wanted, not the one that won.
+	// previous requests the values that lost to the last write, instead of the winning value.
 	previous bool
-	// numbers: r, w, pr or pw was given.
-	numbers bool
+	// hasCounts is true if r, w, pr or pw was specified.
+	hasCounts bool
 }
 
-// label is the consistency label of the metrics for a request that goes by a
-// level, its own or its bucket's, where it gave no numbers.
+// label returns the request's consistency label for metrics. level is the effective consistency
+// level, which is used unless the request specified explicit replica counts.
 func (p *params) label(level coordinator.Level) int {
 	switch {
-	case p.numbers:
+	case p.hasCounts:
 		return labelNumbers
 	case level == coordinator.LevelDefault:
 		return int(coordinator.LevelQuorum)
@@ -46,36 +46,37 @@ func (p *params) label(level coordinator.Level) int {
 	}
 }
 
-// paramSpec is one query parameter: which operations take it, and how its
-// value is read. The error says what is allowed.
+// paramSpec describes a query parameter and the operations that accept it. set parses the value, or
+// returns an error that describes the valid values.
 type paramSpec struct {
 	name string
-	ops  [ops]bool
+	ops  [numOps]bool
 	set  func(c *paramScope, p *params, value string) error
 }
 
-// paramScope is what the bounds of the parameters depend on.
+// paramScope holds the information needed to validate a request's parameters.
 type paramScope struct {
 	op op
-	// replicas is N; maxTimeout the longest timeout.
+	// replicas is the replication factor, N.
 	replicas   int
 	maxTimeout time.Duration
-	// mode is that of the bucket.
+	// mode is the bucket's conflict mode.
 	mode datatype.Mode
-	// readsFirst: a DELETE without a context, which reads before it writes.
+	// readsFirst is true for a DELETE without a context, which reads the key before writing the
+	// tombstone.
 	readsFirst bool
 }
 
 var (
-	everyOp  = [ops]bool{opGet: true, opHead: true, opPut: true, opDelete: true, opAdd: true, opBatch: true}
-	readOps  = [ops]bool{opGet: true, opHead: true, opDelete: true, opBatch: true}
-	writeOps = [ops]bool{opPut: true, opDelete: true, opAdd: true, opBatch: true}
-	putOp    = [ops]bool{opPut: true}
-	ttlOps   = [ops]bool{opPut: true, opAdd: true}
-	getOps   = [ops]bool{opGet: true, opHead: true}
-	addOp    = [ops]bool{opAdd: true}
-	// contextOps are those of a batch that take a context.
-	contextOps = [ops]bool{opGet: true, opPut: true, opDelete: true}
+	everyOp  = [numOps]bool{opGet: true, opHead: true, opPut: true, opDelete: true, opAdd: true, opBatch: true}
+	readOps  = [numOps]bool{opGet: true, opHead: true, opDelete: true, opBatch: true}
+	writeOps = [numOps]bool{opPut: true, opDelete: true, opAdd: true, opBatch: true}
+	putOp    = [numOps]bool{opPut: true}
+	ttlOps   = [numOps]bool{opPut: true, opAdd: true}
+	getOps   = [numOps]bool{opGet: true, opHead: true}
+	addOp    = [numOps]bool{opAdd: true}
+	// contextOps is the set of batch operations that accept a context.
+	contextOps = [numOps]bool{opGet: true, opPut: true, opDelete: true}
 )
 
 var paramSpecs = []paramSpec{
@@ -92,7 +93,7 @@ var paramSpecs = []paramSpec{
 	{"conflicts", everyOp, setConflicts},
 }
 
-// parse reads the query of a key request into p, which holds the defaults.
+// parse parses the query of a key request into p, which must already hold the defaults.
 func (scope *paramScope) parse(query string, p *params) *problem {
 	seen := 0
 	for query != "" {
@@ -107,50 +108,50 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 		}
 		i := scope.find(name)
 		if i < 0 {
-			return badParameter(name, fmt.Sprintf("There is no parameter %q here: %s takes %s.", name, scope.op.method(), scope.allowed()))
+			return badParameter(name, fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, scope.op.description(), scope.allowed()))
 		}
 		if seen&(1<<i) != 0 {
-			return badParameter(name, fmt.Sprintf("The parameter %q is given twice.", name))
+			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		}
 		seen |= 1 << i
 		if err := paramSpecs[i].set(scope, p, value); err != nil {
-			return badParameter(name, fmt.Sprintf("%s=%q: %s.", name, clip(value), err))
+			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
 	if scope.readsFirst && p.consistency.Level == coordinator.LevelAny && p.consistency.R == 0 {
-		// Nothing can be read from a hint alone, so the read that finds what
-		// is to be deleted needs one replica.
+		// Consistency "any" does not apply to reads, so the read that finds the values to delete
+		// uses one replica.
 		p.consistency.R = 1
 	}
 	return nil
 }
 
-// splitPair cuts name=value and decodes both.
+// splitPair splits name=value and percent-decodes both parts.
 func splitPair(pair string) (name, value string, _ *problem) {
 	name, value, _ = strings.Cut(pair, "=")
 	if !strings.ContainsAny(pair, "%+;") {
-		return clip(name), value, nil
+		return truncate(name), value, nil
 	}
 	decodedName, err := url.QueryUnescape(name)
 	if err != nil || strings.Contains(pair, ";") {
-		return "", "", badParameter(clip(name), fmt.Sprintf("The query part %q is malformed: parameters are name=value, joined by &, percent-encoded.", clip(pair)))
+		return "", "", badParameter(truncate(name), fmt.Sprintf("The query part %q is malformed. Parameters must be percent-encoded name=value pairs separated by &.", truncate(pair)))
 	}
 	value, err = url.QueryUnescape(value)
 	if err != nil {
-		return "", "", badParameter(clip(decodedName), fmt.Sprintf("The value of %q is not percent-encoded correctly.", clip(decodedName)))
+		return "", "", badParameter(truncate(decodedName), fmt.Sprintf("The value of %q is not percent-encoded correctly.", truncate(decodedName)))
 	}
-	return clip(decodedName), value, nil
+	return truncate(decodedName), value, nil
 }
 
-// clip bounds what an answer repeats of a request.
-func clip(s string) string {
+// truncate shortens client input that is quoted in a response.
+func truncate(s string) string {
 	if len(s) > 64 {
 		return s[:64] + "…"
 	}
 	return s
 }
 
-func (c *paramScope) takes(spec *paramSpec) bool {
+func (c *paramScope) accepts(spec *paramSpec) bool {
 	if (spec.name == "r" || spec.name == "pr") && c.op == opDelete && !c.readsFirst {
 		return false
 	}
@@ -159,7 +160,7 @@ func (c *paramScope) takes(spec *paramSpec) bool {
 
 func (c *paramScope) find(name string) int {
 	for i := range paramSpecs {
-		if paramSpecs[i].name == name && c.takes(&paramSpecs[i]) {
+		if paramSpecs[i].name == name && c.accepts(&paramSpecs[i]) {
 			return i
 		}
 	}
@@ -169,15 +170,15 @@ func (c *paramScope) find(name string) int {
 func (c *paramScope) allowed() string {
 	var names []string
 	for i := range paramSpecs {
-		if c.takes(&paramSpecs[i]) {
+		if c.accepts(&paramSpecs[i]) {
 			names = append(names, paramSpecs[i].name)
 		}
 	}
 	return strings.Join(names, ", ")
 }
 
-// method describes the operation in messages.
-func (o op) method() string {
+// description returns the operation's name for use in messages, such as "a GET".
+func (o op) description() string {
 	if o == opAdd {
 		return "an increment"
 	}
@@ -187,13 +188,13 @@ func (o op) method() string {
 func setConsistency(c *paramScope, p *params, value string) error {
 	level, err := coordinator.ParseLevel(value)
 	if err != nil {
-		return fmt.Errorf("allowed are one, two, three, quorum, all and, for writes, any")
+		return fmt.Errorf("must be one, two, three, quorum, all or (for writes only) any")
 	}
-	if level == coordinator.LevelAny && !c.op.write() {
-		return fmt.Errorf("any is for writes; a read takes one, two, three, quorum or all")
+	if level == coordinator.LevelAny && !c.op.isWrite() {
+		return fmt.Errorf("any applies only to writes; a read must use one, two, three, quorum or all")
 	}
 	if (level == coordinator.LevelTwo && c.replicas < 2) || (level == coordinator.LevelThree && c.replicas < 3) {
-		return fmt.Errorf("this cluster keeps no more than %s of a key", words.Count(c.replicas, "replica"))
+		return fmt.Errorf("this cluster stores only %s of each key", words.Count(c.replicas, "replica"))
 	}
 	p.consistency.Level = level
 	return nil
@@ -202,17 +203,17 @@ func setConsistency(c *paramScope, p *params, value string) error {
 func setReplicas(field func(*params) *int) func(*paramScope, *params, string) error {
 	return func(c *paramScope, p *params, value string) error {
 		if len(value) != 1 || value[0] < '1' || int(value[0]-'0') > c.replicas {
-			return fmt.Errorf("a whole number from 1 to %d, the replicas of a key", c.replicas)
+			return fmt.Errorf("must be an integer from 1 to %d, the number of replicas", c.replicas)
 		}
 		*field(p) = int(value[0] - '0')
-		p.numbers = true
+		p.hasCounts = true
 		return nil
 	}
 }
 
 func setSloppy(_ *paramScope, p *params, value string) error {
 	if value != "true" && value != "false" {
-		return fmt.Errorf("allowed are true and false")
+		return fmt.Errorf("must be true or false")
 	}
 	p.consistency.Strict, p.consistency.Sloppy = value == "false", value == "true"
 	return nil
@@ -220,25 +221,25 @@ func setSloppy(_ *paramScope, p *params, value string) error {
 
 func setPrevious(_ *paramScope, p *params, value string) error {
 	if value != "true" && value != "false" {
-		return fmt.Errorf("allowed are true and false")
+		return fmt.Errorf("must be true or false")
 	}
 	p.previous = value == "true"
 	return nil
 }
 
 func setTimeout(c *paramScope, p *params, value string) error {
-	d, err := time.ParseDuration(value)
+	d, err := words.ParseDuration(value)
 	if err != nil || d < minTimeout || d > c.maxTimeout {
-		return fmt.Errorf("a duration from %s to %s, such as 750ms", minTimeout, c.maxTimeout)
+		return fmt.Errorf("must be a duration from %s to %s, such as 750ms", formatLimit(minTimeout), formatLimit(c.maxTimeout))
 	}
 	p.timeout = d
 	return nil
 }
 
 func setTTL(_ *paramScope, p *params, value string) error {
-	d, err := time.ParseDuration(value)
+	d, err := words.ParseDuration(value)
 	if err != nil || d < minTTL || d > maxTTL {
-		return fmt.Errorf("a duration from %s to %s, such as 1h", minTTL, maxTTL)
+		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d", formatLimit(minTTL), formatLimit(maxTTL))
 	}
 	p.ttl = d
 	return p.checkOneExpiry()
@@ -249,7 +250,7 @@ func setTTL(_ *paramScope, p *params, value string) error {
 func setExpiresAt(_ *paramScope, p *params, value string) error {
 	t, err := time.Parse(time.RFC3339, value)
 	if err != nil || t.UnixMilli() <= 0 {
-		return errors.New("a time after 1970 in the form of RFC 3339, such as 2030-01-31T12:00:00Z")
+		return errors.New("must be an RFC 3339 timestamp after 1970, such as 2030-01-31T12:00:00Z")
 	}
 	p.expiresMS = t.UnixMilli()
 	return p.checkOneExpiry()
@@ -257,26 +258,27 @@ func setExpiresAt(_ *paramScope, p *params, value string) error {
 
 func (p *params) checkOneExpiry() error {
 	if p.ttl != 0 && p.expiresMS != 0 {
-		return errors.New("give either ttl or expires_at, not both")
+		return errors.New("ttl and expires_at cannot be used together")
 	}
 	return nil
 }
 
-// setConflicts takes the bucket's own mode, by which a caller makes sure of it.
+// setConflicts checks that the parameter matches the bucket's mode. Clients use it to assert that
+// the bucket is configured as they expect.
 func setConflicts(c *paramScope, _ *params, value string) error {
 	m, err := datatype.ParseMode(value)
 	switch {
 	case err != nil:
-		return fmt.Errorf("allowed is what the bucket has, %s", c.mode)
+		return fmt.Errorf("must match the bucket's mode, which is %s", c.mode)
 	case m != c.mode:
 		return fmt.Errorf("the bucket has conflicts=%s", c.mode)
 	}
 	return nil
 }
 
-// onlyParams refuses what is no parameter of a resource, and, unless repeats
-// are allowed, a repeated one.
-func onlyParams(query string, known []string, repeats bool) *problem {
+// checkParams rejects query parameters that are not in known. It also rejects repeated parameters
+// unless allowRepeats is true.
+func checkParams(query string, known []string, allowRepeats bool) *problem {
 	var seen []string
 	for query != "" {
 		var pair string
@@ -289,13 +291,13 @@ func onlyParams(query string, known []string, repeats bool) *problem {
 		case p != nil:
 			return p
 		case slices.Contains(seen, name):
-			return badParameter(name, fmt.Sprintf("The parameter %q is given twice.", name))
+			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		case len(known) == 0:
-			return badParameter(name, fmt.Sprintf("There is no parameter %q here: this resource takes none.", name))
+			return badParameter(name, fmt.Sprintf("Unknown parameter %q: this resource accepts no parameters.", name))
 		case !slices.Contains(known, name):
-			return badParameter(name, fmt.Sprintf("There is no parameter %q here: this resource takes %s.", name, strings.Join(known, ", ")))
+			return badParameter(name, fmt.Sprintf("Unknown parameter %q: this resource accepts %s.", name, strings.Join(known, ", ")))
 		}
-		if !repeats {
+		if !allowRepeats {
 			seen = append(seen, name)
 		}
 	}

@@ -10,54 +10,53 @@ import (
 	"starling/store/datatype/register"
 )
 
-// kind is one sort of problem. Its slug and status are part of the API; the
-// same slug always has the same status and title.
-type kind struct {
+// problemKind is a type of problem. Its slug and status are part of the API, and a given slug
+// always has the same status and title.
+type problemKind struct {
 	status int
 	slug   string
 	title  string
-	// retryable: the same request, unchanged, may succeed later.
+	// retryable is true if the same request may succeed later.
 	retryable bool
 }
 
-// The problems that a request itself can have. Those that come from the
-// cluster are in the table of errors.go.
+// Problem kinds that originate in the HTTP layer. The kinds for cluster errors are in errors.go.
 var (
-	kindBucket     = kind{400, "bad-bucket", "The bucket name is not valid", false}
-	kindKey        = kind{400, "bad-key", "The key is not valid", false}
-	kindParameter  = kind{400, "bad-parameter", "A query parameter is not valid", false}
-	kindHeader     = kind{400, "bad-header", "A header is not valid", false}
-	kindContext    = kind{400, "bad-context", "The context token is not valid", false}
-	kindBody       = kind{400, "bad-body", "The request body is not valid", false}
-	kindLength     = kind{411, "length-required", "The length of the body must be known", false}
-	kindValueSize  = kind{413, "value-too-large", "The value is too large", false}
-	kindNoRoute    = kind{404, "no-such-resource", "There is no such resource", false}
-	kindMethod     = kind{405, "method-not-allowed", "The resource does not take this method", false}
-	kindAbsent     = kind{404, "key-not-found", "The key has no value", false}
-	kindNoNode     = kind{404, "no-such-node", "There is no such node", false}
-	kindOrigin     = kind{403, "cross-origin", "The request comes from a page of another origin", false}
-	kindNoAccepted = kind{406, "not-acceptable", "No representation is acceptable", false}
-	kindNotLive    = kind{503, "not-live", "The node makes no progress", true}
-	kindInternal   = kind{500, "internal", "The node failed", true}
+	kindBucket        = problemKind{400, "bad-bucket", "The bucket name is not valid", false}
+	kindKey           = problemKind{400, "bad-key", "The key is not valid", false}
+	kindParameter     = problemKind{400, "bad-parameter", "A query parameter is not valid", false}
+	kindHeader        = problemKind{400, "bad-header", "A header is not valid", false}
+	kindContext       = problemKind{400, "bad-context", "The context token is not valid", false}
+	kindBody          = problemKind{400, "bad-body", "The request body is not valid", false}
+	kindLength        = problemKind{411, "length-required", "Content-Length is required", false}
+	kindValueSize     = problemKind{413, "value-too-large", "The value is too large", false}
+	kindNoRoute       = problemKind{404, "no-such-resource", "Resource not found", false}
+	kindMethod        = problemKind{405, "method-not-allowed", "Method not allowed", false}
+	kindAbsent        = problemKind{404, "key-not-found", "The key has no value", false}
+	kindNoNode        = problemKind{404, "no-such-node", "Node not found", false}
+	kindOrigin        = problemKind{403, "cross-origin", "Cross-origin requests are not allowed", false}
+	kindNotAcceptable = problemKind{406, "not-acceptable", "No acceptable response format", false}
+	kindNotLive       = problemKind{503, "not-live", "The node is not making progress", true}
+	kindInternal      = problemKind{500, "internal", "Internal error", true}
 )
 
-// problem is an answer that is not what was asked for. The zero values of its
-// optional members are not shown.
+// problem is an error response (RFC 9457). Optional fields are omitted from the response if they
+// are zero.
 type problem struct {
-	kind   *kind
+	kind   *problemKind
 	detail string
-	// parameter or header is what a 400 is about.
+	// parameter or header names the invalid input in a 400 response.
 	parameter, header string
-	// maybeApplied is shown where it is not nil.
+	// maybeApplied, if not nil, tells the client whether the request may have taken effect.
 	maybeApplied *bool
-	// quorum holds what a failed quorum heard; nil for other problems.
+	// quorum holds the replicas' responses if a quorum was not reached, and is nil otherwise.
 	quorum *client.QuorumFailure
-	// lost and atRisk are what a refused change of the members would cost.
+	// lost and atRisk list the partitions that a rejected membership change would have endangered.
 	lost, atRisk []int
-	// etag and fence are those of the value that failed a condition.
+	// etag and fence describe the key's current value if a condition was not met.
 	etag  string
 	fence register.Ballot
-	// audited marks a refusal that is in the audit log already.
+	// audited is true if the rejection has already been written to the audit log.
 	audited bool
 }
 
@@ -72,10 +71,10 @@ func (p *problem) doc() *client.Problem {
 
 const retryAfterSeconds = "1"
 
-// write sends p, with the headers that were set on w before.
+// write sends p as the response. Headers already set on w are included.
 func (p *problem) write(w http.ResponseWriter) {
 	body, err := json.Marshal(p.doc())
-	if err != nil { // strings, numbers and booleans cannot fail
+	if err != nil { // Encoding strings, numbers and booleans cannot fail.
 		panic(err)
 	}
 	h := w.Header()
@@ -93,11 +92,12 @@ func (p *problem) write(w http.ResponseWriter) {
 	case http.StatusTooManyRequests:
 		h.Set("Retry-After", strconv.Itoa(int(auth.RetryLimited.Seconds())))
 	case http.StatusUnauthorized:
-		// Basic is accepted too, but to offer it would open the browser's own dialog over the console.
+		// Basic is also accepted, but advertising it would make browsers show their login dialog on
+		// top of the console.
 		h.Set("Www-Authenticate", `Bearer realm="starling"`)
 	}
 	w.WriteHeader(p.kind.status)
-	_, _ = w.Write(body) // the caller has gone: nothing to tell, nobody to tell it to
+	_, _ = w.Write(body) // A write error means that the client has disconnected.
 }
 
 func badParameter(name, detail string) *problem {

@@ -26,7 +26,7 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 		t.Errorf("%d bytes of bodies are counted, want only those of the first request", got)
 	}
 	f.raw(fmt.Sprintf("PUT %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50000\r\n\r\n", testKey)).
-		wantProblem(503, "overloaded", "memory limit", "Nothing was written")
+		wantProblem(503, "overloaded", "enough memory", "Nothing was written")
 	put(10) // the request that waits has no place in MaxInflight
 	if sib := <-kv.entered; len(sib.Value) != 10 {
 		t.Errorf("a value of %d bytes was admitted, want the small one", len(sib.Value))

@@ -23,7 +23,7 @@ import (
 	"starling/store/version"
 )
 
-// read answers GET and HEAD.
+// read handles GET and HEAD requests for a key.
 func (s *Server) read(q *keyRequest) *problem {
 	res, p := await(s, q, func(ctx context.Context) (coordinator.GetResult, error) {
 		return s.opts.KV.Get(ctx, coordinator.GetRequest{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Session: q.context})
@@ -31,16 +31,16 @@ func (s *Server) read(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
-	return s.answerRead(q, &res)
+	return s.respondRead(q, &res)
 }
 
-// answerRead answers with what the replicas have.
-func (s *Server) answerRead(q *keyRequest, res *coordinator.GetResult) *problem {
-	view := s.view(&q.inBucket, res.Object)
+// respondRead writes the response for the result of a read.
+func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem {
+	view := s.view(&q.bucketInfo, res.Object)
 	live := view.Live
-	s.metrics.found(len(live))
-	if !s.holdAnswer(q, answerBytes(live)+2*answerBytes(q.previous(view.Previous))) {
-		return s.crowded(q)
+	s.metrics.observeSiblings(len(live))
+	if !s.reserveResponse(q, responseBytes(live)+2*responseBytes(q.previous(view.Previous))) {
+		return s.bytesOverloaded(q)
 	}
 	seen := res.Object.Vector
 	token := q.seal(seen)
@@ -50,11 +50,11 @@ func (s *Server) answerRead(q *keyRequest, res *coordinator.GetResult) *problem 
 	set.add(h, hReplicas, replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required))
 	set.add(h, hCoordinator, s.opts.Name)
 	if q.params.previous {
-		q.answerPrevious(token, view.Previous)
+		q.respondPrevious(token, view.Previous)
 		return nil
 	}
 	if len(live) == 0 {
-		return absent()
+		return keyNotFound()
 	}
 	if q.linearizable() {
 		if found := register.BallotsOf(seen).Accepted; !q.condition.Holds(found) {
@@ -66,19 +66,19 @@ func (s *Server) answerRead(q *keyRequest, res *coordinator.GetResult) *problem 
 	h["X-Content-Type-Options"] = noSniff
 	h["Content-Security-Policy"] = sandbox
 	if len(live) == 1 {
-		q.answerValue(&set, etagOf(seen, view.made...), &live[0])
+		q.respondValue(&set, etagOf(seen, view.dots...), &live[0])
 		return nil
 	}
-	return q.answerSiblings(&set, token, "W/"+etagOf(seen, view.made...), live)
+	return q.respondSiblings(&set, token, "W/"+etagOf(seen, view.dots...), live)
 }
 
-func absent() *problem {
-	return &problem{kind: &kindAbsent, detail: "The key has no value. Its X-Starling-Context still says what a later write supersedes."}
+func keyNotFound() *problem {
+	return &problem{kind: &kindAbsent, detail: "The key has no value. To write it, you can use the X-Starling-Context of this response."}
 }
 
-// answerBytes is about what an answer takes in memory: values, and for several
-// of them the document that they are copied to.
-func answerBytes(live []object.Sibling) (n int64) {
+// responseBytes estimates the memory used by a response. Multiple values count twice, because they
+// are copied into a document.
+func responseBytes(live []object.Sibling) (n int64) {
 	for i := range live {
 		n += int64(len(live[i].Value))
 	}
@@ -88,13 +88,13 @@ func answerBytes(live []object.Sibling) (n int64) {
 	return n
 }
 
-// replicaCounts is the X-Starling-Replicas of reads and writes.
+// replicaCounts formats the value of the X-Starling-Replicas header.
 func replicaCounts(acked, hinted, required int) string {
 	return "acked=" + strconv.Itoa(acked) + " hinted=" + strconv.Itoa(hinted) + " required=" + strconv.Itoa(required)
 }
 
-// answerValue answers 200 with the only value, or 304.
-func (q *keyRequest) answerValue(set *headerSetter, etag string, sib *object.Sibling) {
+// respondValue responds with 200 and the key's only value, or with 304 if If-None-Match matches.
+func (q *keyRequest) respondValue(set *headerSetter, etag string, sib *object.Sibling) {
 	h := q.Header()
 	set.add(h, "Etag", etag)
 	set.add(h, "Last-Modified", httpTime(sib.ModifiedMS))
@@ -107,21 +107,21 @@ func (q *keyRequest) answerValue(set *headerSetter, etag string, sib *object.Sib
 	setMeta(h, sib)
 	q.WriteHeader(http.StatusOK)
 	if q.op != opHead {
-		_, _ = q.Write(sib.Value) // a caller who went away cannot be told
+		_, _ = q.Write(sib.Value) // A write error means that the client has disconnected.
 	}
 }
 
-// answerSiblings answers 300 with all values in the form that the caller
-// accepts, 304, or 406. That the form depends on Accept makes the tag a weak
-// one; a 304 for a 300 is more than RFC 9110 asks for, and saves a poller the
-// values that it has already.
-func (q *keyRequest) answerSiblings(set *headerSetter, token, etag string, live []object.Sibling) *problem {
+// respondSiblings responds with 300 and all values, with 304 if If-None-Match matches, or with 406
+// if the client accepts no supported format. The ETag is weak because the format depends on Accept.
+// RFC 9110 does not require a 304 in place of a 300, but it saves a polling client from downloading
+// the same values again.
+func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live []object.Sibling) *problem {
 	h := q.Header()
 	h["Vary"] = varyAccept
-	form := negotiate(q.r.Header["Accept"], multipartForm)
-	if form == formNone {
-		return &problem{kind: &kindNoAccepted,
-			detail: fmt.Sprintf("The key has %d siblings, which come as multipart/mixed or application/json; Accept allows neither.", len(live))}
+	form := negotiate(q.r.Header["Accept"], multipartMedia)
+	if form == formatNone {
+		return &problem{kind: &kindNotAcceptable,
+			detail: fmt.Sprintf("The key has %d siblings, so the Accept header must allow multipart/mixed or application/json.", len(live))}
 	}
 	set.add(h, "Etag", etag)
 	newest := live[0].ModifiedMS
@@ -135,7 +135,7 @@ func (q *keyRequest) answerSiblings(set *headerSetter, token, etag string, live 
 	}
 	var body []byte
 	var contentType string
-	if form == formOther {
+	if form == formatOther {
 		body, contentType = siblingsMultipart(live)
 	} else {
 		body, contentType = siblingsJSON(token, live), jsonType[0]
@@ -149,7 +149,7 @@ func (q *keyRequest) answerSiblings(set *headerSetter, token, etag string, live 
 	return nil
 }
 
-// setMeta gives back what is kept with a value.
+// setMeta sets the headers for a value's expiry time and metadata.
 func setMeta(h http.Header, sib *object.Sibling) {
 	if sib.ExpiresMS != 0 {
 		h.Set(hExpires, timeOf(sib.ExpiresMS).String())
@@ -167,10 +167,9 @@ func dotsOf(siblings []object.Sibling) []version.Dot {
 	return dots
 }
 
-// etagOf is a digest of what a caller has seen and of the versions that it is
-// shown, or that what it is shown was made of.
-// The vector alone would not do: when a sibling expires it stays the same.
-// The tag of a register is its version.
+// etagOf returns an ETag that hashes the version vector and the dots of the returned versions, or
+// of the versions that they were merged from. The vector is not enough, because it does not change
+// when a sibling expires. For a register, the ETag is its version number.
 func etagOf(seen version.Vector, shown ...version.Dot) string {
 	if len(shown) == 1 && shown[0].Actor == object.AcceptedActor {
 		return versionTag(register.Ballot(shown[0].Seq))
@@ -202,7 +201,7 @@ func matchesETag(header []string, etag string) bool {
 			}
 			line = strings.TrimPrefix(line, "W/")
 			if !strings.HasPrefix(line, `"`) {
-				break // not an entity tag: what follows cannot be trusted to be one
+				break // This is not an entity tag, so the rest of the line cannot be parsed.
 			}
 			end := strings.IndexByte(line[1:], '"')
 			if end < 0 {
@@ -241,7 +240,7 @@ func siblingDocs(live []object.Sibling) []client.SiblingDocument {
 
 func newSiblingDoc(s *object.Sibling) client.SiblingDocument {
 	d := client.SiblingDocument{Dot: s.Dot.String(), ContentType: s.ContentType, Modified: timeOf(s.ModifiedMS)}
-	d.Encoding, d.Value = textOf(s.Value)
+	d.Encoding, d.Value = encodeText(s.Value)
 	if s.ExpiresMS != 0 {
 		d.ExpiresAt = timeOf(s.ExpiresMS)
 	}
@@ -254,17 +253,18 @@ func newSiblingDoc(s *object.Sibling) client.SiblingDocument {
 	return d
 }
 
-// textOf puts bytes into a JSON string: as they are if they are UTF-8.
-func textOf(b []byte) (encoding, text string) {
+// encodeText returns b as text if it is valid UTF-8, and in base64 otherwise, along with the name
+// of the encoding.
+func encodeText(b []byte) (encoding, text string) {
 	if utf8.Valid(b) {
 		return "utf-8", string(b)
 	}
 	return "base64", base64.StdEncoding.EncodeToString(b)
 }
 
-// siblingsMultipart is the multipart/mixed of a 300: a part for each sibling,
-// with the headers that it would have as the only one. The boundary is drawn
-// at random, so that no stored value can contain it but by chance.
+// siblingsMultipart encodes the multipart/mixed body of a 300 response. Each sibling is one part,
+// with the headers that it would have as a single value. The boundary is random, so a client cannot
+// deliberately store a value that contains it.
 func siblingsMultipart(live []object.Sibling) (body []byte, contentType string) {
 	var b bytes.Buffer
 	w := multipart.NewWriter(&b)
@@ -279,7 +279,7 @@ func siblingsMultipart(live []object.Sibling) (body []byte, contentType string) 
 		if err == nil {
 			_, err = part.Write(s.Value)
 		}
-		if err != nil { // a buffer takes every write
+		if err != nil { // Writing to a bytes.Buffer cannot fail.
 			panic(err)
 		}
 	}
@@ -289,8 +289,8 @@ func siblingsMultipart(live []object.Sibling) (body []byte, contentType string) 
 	return b.Bytes(), "multipart/mixed; boundary=" + w.Boundary()
 }
 
-// mustJSON encodes what holds nothing that could fail: strings, numbers,
-// booleans, and structs, slices and maps of them.
+// mustJSON encodes v as JSON and panics on failure. v must contain only strings, numbers and
+// booleans, or structs, slices and maps of them.
 func mustJSON(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -299,7 +299,7 @@ func mustJSON(v any) []byte {
 	return b
 }
 
-// previous is what of a view the request asks for besides the values.
+// previous returns lost if the request has previous=true, and nil otherwise.
 func (q *keyRequest) previous(lost []object.Sibling) []object.Sibling {
 	if !q.params.previous {
 		return nil
@@ -307,8 +307,9 @@ func (q *keyRequest) previous(lost []object.Sibling) []object.Sibling {
 	return lost
 }
 
-// answerPrevious answers the values that lost, newest first; there may be none.
-func (q *keyRequest) answerPrevious(token string, lost []object.Sibling) {
+// respondPrevious responds with the values that lost to the last write, newest first. The list may
+// be empty.
+func (q *keyRequest) respondPrevious(token string, lost []object.Sibling) {
 	h := q.Header()
 	h["Cache-Control"] = noCache
 	h["Content-Security-Policy"] = sandbox

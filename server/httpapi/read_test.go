@@ -198,9 +198,9 @@ func TestReadDeadline(t *testing.T) {
 
 const testKey = "/v1/buckets/b/keys/k"
 
-// TestSiblingConversation: two writers that do not know of each other, a
+// TestSiblingLifecycle: two writers that do not know of each other, a
 // reader in each form, a resolution, a delete and a write after it.
-func TestSiblingConversation(t *testing.T) {
+func TestSiblingLifecycle(t *testing.T) {
 	f := serve(t)
 	absent := f.do("GET", testKey, "")
 	absent.wantProblem(404, "key-not-found")
@@ -333,7 +333,7 @@ func TestIdempotencyAge(t *testing.T) {
 		t.Errorf("without a key: run %d", put.Run)
 	}
 	for _, method := range []string{"PUT", "DELETE"} {
-		f.do(method, testKey, "", "Idempotency-Age: 0").wantProblem(400, "bad-header", "Idempotency-Key", "missing")
+		f.do(method, testKey, "", "Idempotency-Age: 0").wantProblem(400, "bad-header", "Idempotency-Key", "requires an Idempotency-Key")
 	}
 	for _, bad := range []string{"", "-1", "1.5", "1s", "86400001"} {
 		f.do("PUT", testKey, "v", "Idempotency-Key: k", "Idempotency-Age: "+bad).wantProblem(400, "bad-header", "milliseconds")
@@ -418,51 +418,51 @@ func TestNegotiation(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey, "a").want(204)
 	f.do("PUT", testKey, "b", unseen).want(204)
-	for accept, want := range map[string]form{
-		"*/*":                               formJSON,
-		"":                                  formNone,
-		"application/json":                  formJSON,
-		"APPLICATION/JSON; charset=utf-8":   formJSON,
-		"application/*":                     formJSON,
-		"multipart/mixed":                   formOther,
-		"Multipart/Mixed":                   formOther,
-		"multipart/*":                       formOther,
-		"multipart/mixed, */*":              formOther,
-		"multipart/mixed;q=0.5, */*":        formJSON,
-		"multipart/mixed, application/json": formOther,
-		"application/json, multipart/mixed": formOther,
-		"application/json, multipart/mixed;q=0.9":      formJSON,
-		"application/json;q=0.8, multipart/mixed;q=.9": formOther,
-		"multipart/mixed;q=0, */*":                     formJSON,
-		"application/json;q=0, */*;q=0.1":              formOther,
-		"application/json;q=0":                         formNone,
-		"multipart/mixed;q=0":                          formNone,
-		"text/html":                                    formNone,
-		"text/html, */*;q=0.1":                         formJSON,
-		"text/html;q=1, multipart/mixed;q=0.001":       formOther,
-		"multipart/form-data":                          formNone,
-		"*/json":                                       formNone,
-		"garbage":                                      formNone,
-		"application/json;q=2":                         formNone,
-		"application/json;q=nan":                       formNone,
-		"application/json;q=x, multipart/mixed;q=0.1":  formOther,
-		", ,application/json;level=1;q=0.3 , ":         formJSON,
+	for accept, want := range map[string]responseFormat{
+		"*/*":                               formatJSON,
+		"":                                  formatNone,
+		"application/json":                  formatJSON,
+		"APPLICATION/JSON; charset=utf-8":   formatJSON,
+		"application/*":                     formatJSON,
+		"multipart/mixed":                   formatOther,
+		"Multipart/Mixed":                   formatOther,
+		"multipart/*":                       formatOther,
+		"multipart/mixed, */*":              formatOther,
+		"multipart/mixed;q=0.5, */*":        formatJSON,
+		"multipart/mixed, application/json": formatOther,
+		"application/json, multipart/mixed": formatOther,
+		"application/json, multipart/mixed;q=0.9":      formatJSON,
+		"application/json;q=0.8, multipart/mixed;q=.9": formatOther,
+		"multipart/mixed;q=0, */*":                     formatJSON,
+		"application/json;q=0, */*;q=0.1":              formatOther,
+		"application/json;q=0":                         formatNone,
+		"multipart/mixed;q=0":                          formatNone,
+		"text/html":                                    formatNone,
+		"text/html, */*;q=0.1":                         formatJSON,
+		"text/html;q=1, multipart/mixed;q=0.001":       formatOther,
+		"multipart/form-data":                          formatNone,
+		"*/json":                                       formatNone,
+		"garbage":                                      formatNone,
+		"application/json;q=2":                         formatNone,
+		"application/json;q=nan":                       formatNone,
+		"application/json;q=x, multipart/mixed;q=0.1":  formatOther,
+		", ,application/json;level=1;q=0.3 , ":         formatJSON,
 	} {
-		if got := negotiate([]string{accept}, multipartForm); got != want {
+		if got := negotiate([]string{accept}, multipartMedia); got != want {
 			t.Errorf("negotiate(%q) = %d, want %d", accept, got, want)
 		}
 		for _, method := range []string{"GET", "HEAD"} {
 			a := f.do(method, testKey, "", "Accept: "+accept)
 			switch contentType := a.header.Get("Content-Type"); {
-			case want == formNone && a.status == 406 && a.context() != "":
-			case want == formJSON && a.status == 300 && contentType == "application/json":
-			case want == formOther && a.status == 300 && strings.HasPrefix(contentType, "multipart/mixed; boundary="):
+			case want == formatNone && a.status == 406 && a.context() != "":
+			case want == formatJSON && a.status == 300 && contentType == "application/json":
+			case want == formatOther && a.status == 300 && strings.HasPrefix(contentType, "multipart/mixed; boundary="):
 			default:
 				t.Errorf("%s with Accept %q: %d %s", method, accept, a.status, contentType)
 			}
 		}
 	}
-	if negotiate(nil, multipartForm) != formJSON || negotiate([]string{"text/html", "multipart/mixed"}, multipartForm) != formOther {
+	if negotiate(nil, multipartMedia) != formatJSON || negotiate([]string{"text/html", "multipart/mixed"}, multipartMedia) != formatOther {
 		t.Error("without Accept, or with two lines of it")
 	}
 	f.do("GET", testKey, "", "Accept: text/html").wantProblem(406, "not-acceptable", "2 siblings", "multipart/mixed or application/json")

@@ -36,9 +36,9 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 		return s.notReady(opAdmin)
 	}
 	if s.opts.Scrubs == nil {
-		return notOffered()
+		return notEnabled()
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
@@ -48,7 +48,7 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 	start := r.Method == http.MethodPost
 	statuses, m := s.opts.Scrubs.Scrub(ctx, start), s.opts.Cluster.Map()
 	doc := &client.ScrubStatus{Node: s.opts.Name, Members: []client.MemberScrub{}, Unreachable: []string{}}
-	for _, id := range wantedMembers(m) {
+	for _, id := range currentMembers(m) {
 		st, ok := statuses[id]
 		if !ok {
 			doc.Unreachable = append(doc.Unreachable, nodeName(m, id))
@@ -66,9 +66,9 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 	slices.SortFunc(doc.Members, func(a, b client.MemberScrub) int { return strings.Compare(a.Node, b.Node) })
 	slices.Sort(doc.Unreachable)
 	if !start {
-		return answerFresh(w, doc)
+		return respondNoStore(w, doc)
 	}
-	s.acted(r, "started a scrub")
+	s.recordAction(r, "started a scrub")
 	w.Header()["Cache-Control"] = noStore
 	writeJSON(w, http.StatusAccepted, doc)
 	return nil

@@ -15,49 +15,47 @@ import (
 	"starling/internal/certs"
 )
 
-// Bounds of a connection. A request's header may have 128 KiB; net/http itself
-// answers 431 (text, not a problem document) beyond that, and 400 to what is
-// no HTTP or no URL at all.
+// Connection limits. net/http itself responds with a plain-text 431 if a request's header exceeds
+// maxHeaderBytes, and with 400 if the request or its URL cannot be parsed.
 const (
 	readHeaderTimeout = 10 * time.Second
-	readTimeout       = time.Minute // header and body
-	writeSlack        = time.Minute // to send an answer
+	readTimeout       = time.Minute // for the header and body together
+	writeSlack        = time.Minute // extra time allowed for sending the response
 	idleTimeout       = 2 * time.Minute
-	// maxHeaderBytes has room for the largest context, key and metadata together.
+	// maxHeaderBytes is large enough for the largest context, key and metadata together.
 	maxHeaderBytes = 128 << 10
 )
 
-// The times of a stop.
+// Timing of a graceful shutdown.
 const (
-	// reconnectTime is how long clients may dial again, without being sent away,
-	// before the listener is closed.
+	// reconnectTime is the period before the listener closes during which responses keep their
+	// connections open. It lets clients that were disconnected earlier finish reconnecting.
 	reconnectTime = 50 * time.Millisecond
-	// quietTime is how long nothing has come over a connection that is closed
-	// without an answer that says so.
+	// quietTime is how long a connection must be silent before it is closed without a "Connection:
+	// close" response.
 	quietTime = 500 * time.Millisecond
-	// quietPoll is the pause between two searches for such connections.
+	// quietPoll is the interval between checks for quiet connections.
 	quietPoll = 20 * time.Millisecond
 )
 
-// Serve answers on ln until ctx ends. Then it stops gracefully:
+// Serve serves requests on ln until ctx is done, and then shuts down gracefully:
 //
-//  1. For DrainDelay it goes on serving, not ready, and every answer has
-//     Connection: close.
-//  2. For a moment answers do not: clients that were sent away have dialled again
-//     by the end of it, and no others have a reason to. So no connection is being
-//     established when ln closes; it would be reset.
-//  3. It closes ln, after accepting its backlog. Every answer has Connection: close
-//     again. A connection without traffic for half a second is closed. A request
-//     that has begun to arrive is answered.
-//  4. After ShutdownGrace it closes the connections that are left.
+//  1. For DrainDelay, it keeps serving, but /readyz fails and every response has "Connection:
+//     close".
+//  2. For a short time, responses omit that header. Disconnected clients finish reconnecting, and
+//     no others have a reason to connect. This avoids resetting a connection that is being
+//     established when ln closes.
+//  3. It accepts the connections in ln's backlog and closes ln. Responses have "Connection: close"
+//     again. Connections that are silent for half a second are closed, but a request that has
+//     started to arrive is served.
+//  4. After ShutdownGrace, it closes all remaining connections.
 //
-// It then returns nil, and otherwise what ended the service.
+// Serve returns nil after a graceful shutdown, and otherwise the error that stopped it.
 //
-// In two cases a client can still lose its connection without an answer, and in
-// both the request was not read and nothing happened: HTTP/1.1 lets a server
-// close an idle connection at any time, and a request can be on its way when
-// it does (RFC 9112, section 9.5); and the system may accept a client that dials
-// unasked in the moment in which ln closes.
+// A client can still lose its connection without a response in two cases. In both, the request was
+// not read and had no effect. First, a request can be in transit when the server closes an idle
+// connection, which HTTP/1.1 allows at any time (RFC 9112, section 9.5). Second, the kernel may
+// accept a new connection at the moment that ln closes.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	srv := &http.Server{
 		Handler:           s.router,
@@ -68,8 +66,8 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 		ConnContext:       withConn,
-		ConnState:         s.open.note,
-		// OPTIONS * is answered as that of any resource.
+		ConnState:         s.open.trackState,
+		// Let the router handle "OPTIONS *" like any other OPTIONS request.
 		DisableGeneralOptionsHandler: true,
 	}
 	s.workers.Open()
@@ -94,13 +92,13 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	}
 	ended()
 	<-stopped
-	return fmt.Errorf("api: %w", err)
+	return fmt.Errorf("serve HTTP: %w", err)
 }
 
-// stopAfter ends the service some time after ctx has ended, or does nothing
-// where serving ends first. It cannot use [http.Server.Shutdown], which resets the
-// connections in the backlog, closes others after an answer that did not say so, and
-// drops a request that arrives at that time.
+// stopAfter shuts the server down gracefully once ctx is done. It returns early if serving is done
+// first. [http.Server.Shutdown] is not suitable: it resets the connections in the backlog, closes
+// others after a response without "Connection: close", and drops requests that arrive at that
+// moment.
 func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limited *limitedListener) error {
 	select {
 	case <-ctx.Done():
@@ -123,13 +121,13 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 		err = cut
 	}
 	if err != nil {
-		return fmt.Errorf("api: shutdown: %w", err)
+		return fmt.Errorf("shut down HTTP server: %w", err)
 	}
 	return nil
 }
 
-// awaitConns waits until no connection is left, and the KV works on no request any
-// more, for ShutdownGrace at most.
+// awaitConns waits until all connections are closed and the KV has finished all requests. After
+// ShutdownGrace, it closes the remaining connections.
 func (s *Server) awaitConns(srv *http.Server) error {
 	poll := time.NewTicker(quietPoll)
 	defer poll.Stop()
@@ -139,34 +137,34 @@ func (s *Server) awaitConns(srv *http.Server) error {
 		select {
 		case <-poll.C:
 		case <-grace.C:
-			s.opts.Logger.Warn("api: cutting connections that were still busy at shutdown", "inflight", s.admission.requests.Load())
+			s.opts.Logger.Warn("closing connections that are still busy after the shutdown grace period", "inflight", s.admission.requests.Load())
 			return srv.Close()
 		}
 	}
 	return nil
 }
 
-// draining reports whether clients are to move away.
+// draining reports whether the node is about to stop, so that clients should use other nodes.
 func (s *Server) draining() bool { return s.stopping.Load() || s.opts.Draining() }
 
-// askToClose sets Connection: close where the node is draining, or has too many
-// connections.
-func (s *Server) askToClose(w http.ResponseWriter, r *http.Request) {
+// maybeCloseConnection sets "Connection: close" if the node is draining or the connection exceeds
+// MaxConnections.
+func (s *Server) maybeCloseConnection(w http.ResponseWriter, r *http.Request) {
 	if s.draining() && !s.keepAlive.Load() || isOverLimit(r) {
 		w.Header()["Connection"] = closeConnection
 	}
 }
 
-// limitedListener is the listener of [Server.Serve], with a limit of MaxConnections.
-// It accepts connections over the limit too, to refuse their requests: in the kernel's
-// backlog clients would wait for nothing.
+// limitedListener enforces MaxConnections for [Server.Serve]. It also accepts connections over the
+// limit, in order to reject their requests promptly. Otherwise those clients would wait in the
+// kernel's backlog.
 type limitedListener struct {
 	net.Listener
 	server    *Server
 	closeOnce func() error
-	closed    atomic.Bool // by closeWithBacklog: the listener has not failed
-	// backlog are the connections that were established and not accepted when the
-	// listener was closed. Accept returns them once ready is closed.
+	closed    atomic.Bool // set by closeWithBacklog, to distinguish a shutdown from a failure
+	// backlog holds the connections that were established but not yet accepted when the listener
+	// was closed. Accept returns them once ready is closed.
 	backlog []net.Conn
 	ready   chan struct{}
 }
@@ -175,11 +173,11 @@ func newLimitedListener(ln net.Listener, s *Server) *limitedListener {
 	return &limitedListener{Listener: ln, server: s, closeOnce: sync.OnceValue(ln.Close), ready: make(chan struct{})}
 }
 
-// Close implements [net.Listener]. It may be called again.
+// Close implements [net.Listener]. It is safe to call more than once.
 func (l *limitedListener) Close() error { return l.closeOnce() }
 
-// closeWithBacklog closes the listener to end the service, and accepts its backlog:
-// to close it alone would reset these connections.
+// closeWithBacklog accepts the connections in the backlog and then closes the listener. Closing it
+// directly would reset those connections.
 func (l *limitedListener) closeWithBacklog() error {
 	l.closed.Store(true)
 	l.backlog = acceptBacklog(l.Listener)
@@ -198,10 +196,10 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		idle, ok := s.open.enter(c, s.opts.MaxConnections, time.Now())
 		if idle != nil {
 			s.metrics.idleClosed.Inc()
-			_ = idle.Close() // it returns when the descriptor is free
+			_ = idle.Close() // Close returns once the file descriptor has been released.
 		}
 		if c.overLimit {
-			s.metrics.refuse(refusedConnections)
+			s.metrics.countRejection(limitConnections)
 		}
 		if ok {
 			return c, nil
@@ -210,7 +208,8 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// next is the next connection, those of the backlog included.
+// next accepts a connection. After closeWithBacklog, it returns the connections saved from the
+// backlog.
 func (l *limitedListener) next() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err == nil || !l.closed.Load() {
@@ -224,63 +223,69 @@ func (l *limitedListener) next() (net.Conn, error) {
 }
 
 const (
-	// maxOverLimit bounds the connections beyond MaxConnections over which
-	// requests are answered, if only to say that there are too many.
+	// maxOverLimit is the number of connections beyond MaxConnections that are accepted in order to
+	// send an error response. Further connections are closed immediately.
 	maxOverLimit = 128
-	// slowHeader is how long the header of a request may be on its way before
-	// its connection counts as idle: honest callers send it in one piece.
+	// slowHeader is how long a request header may take to arrive before its connection is treated
+	// as idle. Well-behaved clients send the header all at once.
 	slowHeader = time.Second
-	// maxScanned bounds the search for an idle connection. Where that many have
-	// just got a request, the rest have too.
+	// maxScanned limits the search for an evictable connection. If this many of the longest-idle
+	// connections have just received a request, the others probably have too.
 	maxScanned = 64
 )
 
-// servedConn is a connection of [Server.Serve]. It knows when data arrives: to
-// net/http a connection is idle until the whole header of a request was read.
+// servedConn is a connection accepted by [Server.Serve]. It tracks when data arrives, because
+// net/http considers a connection idle until it has read a complete request header.
 type servedConn struct {
 	net.Conn
-	// moves counts the reads that got something and the changes of the state.
-	moves atomic.Uint64
-	// begun is when the request began to come that is being read or served, in
-	// Unix nanoseconds; 0: there is none. A byte of it that net/http read while it
-	// answered the one before, to see whether the caller is still there, is not
-	// noticed until the next one comes; that is soon, and within quietTime.
-	begun atomic.Int64
-	// overLimit: it is beyond MaxConnections, and ends with its first answer.
+	// activity is incremented by every read that returns data, and whenever the connection becomes
+	// idle.
+	activity atomic.Uint64
+	// requestStart is the time, in Unix nanoseconds, at which the current request started to
+	// arrive, or 0 if there is no request. While serving a request, net/http reads one byte ahead
+	// to detect a disconnect. If that byte starts the next request, it is noticed only when more
+	// data arrives, which happens well within quietTime.
+	requestStart atomic.Int64
+	// overLimit is true if the connection exceeds MaxConnections. It is closed after its first
+	// response.
 	overLimit bool
-	// certificate is the client's, if it has presented one in the handshake at greeted.
-	certificate *certs.Peer
-	greeted     time.Time
-	// unproven: no caller was accepted on it yet, so it may be evicted even while it is active.
-	unproven atomic.Bool
-	active   bool
-	// multiplexed marks HTTP/2, where bytes that arrive need not be those of a request.
+	// certificate is the client's certificate, if it presented one. handshakeTime is the time of
+	// the TLS handshake.
+	certificate   *certs.Peer
+	handshakeTime time.Time
+	// unauthenticated is true until a request on the connection has been authenticated. Until then,
+	// the connection can be evicted even while it is active.
+	unauthenticated atomic.Bool
+	active          bool
+	// multiplexed is true for HTTP/2, where incoming bytes do not necessarily belong to a request.
 	multiplexed bool
-	// counted is set once it is among the open connections.
+	// counted is true once the connection is included in openConns.count.
 	counted bool
 
-	// place is that among the idle connections; nil while a request is served.
-	place *list.Element
+	// idleElem is the connection's element in openConns.idle. It is nil while a request is being
+	// served.
+	idleElem *list.Element
 
-	// What closeQuiet saw last, and since when.
-	seen      uint64
-	seenSince time.Time
+	// lastActivity is the value of activity that isQuiet last observed, and lastActivityTime is
+	// when it first observed that value.
+	lastActivity     uint64
+	lastActivityTime time.Time
 }
 
 // Read implements [net.Conn].
 func (c *servedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		if c.begun.Load() == 0 && !c.multiplexed {
-			c.begun.Store(time.Now().UnixNano())
+		if c.requestStart.Load() == 0 && !c.multiplexed {
+			c.requestStart.Store(time.Now().UnixNano())
 		}
-		c.moves.Add(1)
+		c.activity.Add(1)
 	}
 	return n, err
 }
 
-// CloseWrite is what net/http does before it closes a connection over which
-// more may come than it reads.
+// CloseWrite half-closes the connection. net/http calls it before closing a connection that may
+// have unread data.
 func (c *servedConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -288,41 +293,42 @@ func (c *servedConn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// quiet says whether nothing came for quietTime, as far as those know who
-// asked before.
-func (c *servedConn) quiet(now time.Time) bool {
-	if moves := c.moves.Load(); moves != c.seen || c.seenSince.IsZero() {
-		c.seen, c.seenSince = moves, now
+// isQuiet reports whether the connection has been silent for quietTime. It measures from earlier
+// calls, so it must be polled.
+func (c *servedConn) isQuiet(now time.Time) bool {
+	if moves := c.activity.Load(); moves != c.lastActivity || c.lastActivityTime.IsZero() {
+		c.lastActivity, c.lastActivityTime = moves, now
 		return false
 	}
-	return c.begun.Load() == 0 && now.Sub(c.seenSince) >= quietTime && !hasInput(c.Conn)
+	return c.requestStart.Load() == 0 && now.Sub(c.lastActivityTime) >= quietTime && !hasInput(c.Conn)
 }
 
-// evictable says whether a connection without a request being served may be closed
-// for another: nothing of a request has come, or the header is not whole after
+// evictable reports whether an idle connection may be closed to make room for a new one. This is
+// the case if no request has started to arrive, or if its header is still incomplete after
 // slowHeader.
 func (c *servedConn) evictable(now time.Time) bool {
-	begun := c.begun.Load()
+	begun := c.requestStart.Load()
 	if begun == 0 {
 		return !hasInput(c.Conn)
 	}
 	return now.Sub(time.Unix(0, begun)) >= slowHeader
 }
 
-// openConns are the connections of a server.
+// openConns tracks a server's open connections.
 type openConns struct {
-	count atomic.Int64 // changed under mu
+	count atomic.Int64 // modified only while holding mu
 
 	mu        sync.Mutex
 	overLimit int
-	// idle has a *servedConn for each connection that no request is being served
-	// of, the one first that has been so for longest.
+	// idle holds a *servedConn for each connection that is not serving a request, with the
+	// longest-idle connection first.
 	idle list.List
 }
 
-// enter makes room for a connection that was accepted, where there are limit
-// already: the one goes that has been idle for longest. Where none is idle c is
-// over the limit; if there are too many of these as well, it must not be served.
+// enter decides whether the new connection c can be served. If limit connections are already open,
+// it returns the longest-idle connection, which the caller must close. If none is idle, it marks c
+// as over the limit. ok is false if there are also too many connections over the limit, in which
+// case the caller must close c.
 func (o *openConns) enter(c *servedConn, limit int, now time.Time) (idle *servedConn, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -342,7 +348,7 @@ func (o *openConns) longestIdle(now time.Time) *servedConn {
 	for e := o.idle.Front(); e != nil && scanned < maxScanned; e = e.Next() {
 		c := e.Value.(*servedConn)
 		if c.overLimit {
-			continue // its place is beyond the limit
+			continue // Closing this connection would not free a slot.
 		}
 		if c.evictable(now) {
 			return c
@@ -353,38 +359,38 @@ func (o *openConns) longestIdle(now time.Time) *servedConn {
 }
 
 func (o *openConns) leaveIdle(c *servedConn) {
-	if c.place != nil {
-		o.idle.Remove(c.place)
-		c.place = nil
+	if c.idleElem != nil {
+		o.idle.Remove(c.idleElem)
+		c.idleElem = nil
 	}
 }
 
-// note follows the state of a connection.
-func (o *openConns) note(nc net.Conn, state http.ConnState) {
-	c := served(nc)
+// trackState records a connection's state change. It is used as [http.Server.ConnState].
+func (o *openConns) trackState(nc net.Conn, state http.ConnState) {
+	c := unwrapConn(nc)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch state {
 	case http.StateNew:
 		if c.counted {
-			return // before its handshake
+			return // tlsListener counted the connection before its handshake.
 		}
 		c.counted = true
 		o.count.Add(1)
 		if c.overLimit {
 			o.overLimit++
 		}
-		c.place = o.idle.PushBack(c)
+		c.idleElem = o.idle.PushBack(c)
 	case http.StateActive:
-		if c.active = true; !c.unproven.Load() {
+		if c.active = true; !c.unauthenticated.Load() {
 			o.leaveIdle(c)
 		}
 	case http.StateIdle:
 		c.active = false
 		o.leaveIdle(c)
-		c.begun.Store(0)
-		c.moves.Add(1)
-		c.place = o.idle.PushBack(c)
+		c.requestStart.Store(0)
+		c.activity.Add(1)
+		c.idleElem = o.idle.PushBack(c)
 	case http.StateClosed, http.StateHijacked:
 		o.count.Add(-1)
 		if c.overLimit {
@@ -394,25 +400,24 @@ func (o *openConns) note(nc net.Conn, state http.ConnState) {
 	}
 }
 
-// closeQuiet closes the connections that are quiet, and says how many are open
-// still, those among them.
+// closeQuiet closes all quiet connections. It returns the number of open connections, which still
+// includes those that it has just closed.
 func (o *openConns) closeQuiet(now time.Time) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for e := o.idle.Front(); e != nil; e = e.Next() {
-		if c := e.Value.(*servedConn); !c.active && c.quiet(now) {
-			_ = c.Close() // whoever reads from it hears of that
+		if c := e.Value.(*servedConn); !c.active && c.isQuiet(now) {
+			_ = c.Close() // The goroutine that reads from c sees the error and cleans up.
 		}
 	}
 	return int(o.count.Load())
 }
 
-// connKey is where [Server.Serve] keeps the connection in the context of its
-// requests.
+// connKey is the context key under which [Server.Serve] stores a request's *servedConn.
 type connKey struct{}
 
 func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, served(c))
+	return context.WithValue(ctx, connKey{}, unwrapConn(c))
 }
 
 // isOverLimit reports whether a request came over a connection beyond MaxConnections.

@@ -4,8 +4,8 @@ package httpapi
 
 import "net"
 
-// What serve_unix.go asks the system is not asked here: a stop resets more of the
-// connections that are established in the last moment.
+// These platforms lack the system calls used in serve_unix.go, so a shutdown is more likely to
+// reset connections that were established just before it.
 
 func hasInput(net.Conn) bool { return false }
 

@@ -26,7 +26,7 @@ import (
 	"starling/store/object"
 )
 
-// stops is how many servers TestNobodyIsCutOff stops in each of its cases;
+// stops is how many servers TestShutdownDropsNoRequests stops in each of its cases;
 // STARLING_TEST_STOPS has it search with more.
 func stops(t *testing.T) int {
 	n := 4
@@ -49,10 +49,10 @@ func (kv unevenKV) Get(ctx context.Context, req coordinator.GetRequest) (coordin
 	return kv.memoryKV.Get(ctx, req)
 }
 
-// TestNobodyIsCutOff: callers who keep their connection and send one request
+// TestShutdownDropsNoRequests: callers who keep their connection and send one request
 // after the other, some of them with pauses, see nothing but answers while a
 // server stops, and refused connections once it has.
-func TestNobodyIsCutOff(t *testing.T) {
+func TestShutdownDropsNoRequests(t *testing.T) {
 	for _, delay := range []time.Duration{0, 20 * time.Millisecond} {
 		t.Run(fmt.Sprint("drain delay ", delay), func(t *testing.T) {
 			for range stops(t) {
@@ -254,20 +254,20 @@ func TestInputIsSeenBeforeItIsRead(t *testing.T) {
 	defer theirs.Close()
 	c := &servedConn{Conn: theirs}
 	now := time.Now()
-	if c.quiet(now) || c.quiet(now.Add(quietTime-1)) || !c.quiet(now.Add(quietTime)) {
+	if c.isQuiet(now) || c.isQuiet(now.Add(quietTime-1)) || !c.isQuiet(now.Add(quietTime)) {
 		t.Error("a connection is quiet after quietTime, and not before")
 	}
 	if _, err := io.WriteString(mine, "x"); err != nil {
 		t.Fatal(err)
 	}
 	waittest.Eventually(t, "the input arrives", func() bool { return hasInput(theirs) })
-	if c.quiet(now.Add(quietTime)) {
+	if c.isQuiet(now.Add(quietTime)) {
 		t.Error("a byte that waits to be read was overlooked")
 	}
 	if n, err := c.Read(make([]byte, 1)); n != 1 || err != nil {
 		t.Fatal(n, err)
 	}
-	if hasInput(theirs) || c.quiet(now.Add(quietTime)) || c.quiet(now.Add(3*quietTime)) {
+	if hasInput(theirs) || c.isQuiet(now.Add(quietTime)) || c.isQuiet(now.Add(3*quietTime)) {
 		t.Error("a connection over which a request has begun to come is not quiet")
 	}
 }

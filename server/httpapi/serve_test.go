@@ -65,7 +65,7 @@ func TestMaxConnections(t *testing.T) {
 	if n := testutil.ToFloat64(f.server.metrics.idleClosed); n != 3 {
 		t.Errorf("%v idle connections were counted as closed", n)
 	}
-	if n := testutil.ToFloat64(f.server.metrics.refused[refusedConnections]); n != 0 {
+	if n := testutil.ToFloat64(f.server.metrics.rejected[limitConnections]); n != 0 {
 		t.Errorf("%v refusals are counted", n)
 	}
 }
@@ -99,7 +99,7 @@ func TestTooManyBusyConnections(t *testing.T) {
 	}
 	f.do("PUT", testKey, strings.Repeat("x", 300_000)).wantProblem(503, "overloaded", "Nothing was written")
 	f.raw(probe).want(200).wantClose(true)
-	if n := testutil.ToFloat64(f.server.metrics.refused[refusedConnections]); n != 2*maxOverLimit+2 {
+	if n := testutil.ToFloat64(f.server.metrics.rejected[limitConnections]); n != 2*maxOverLimit+2 {
 		t.Errorf("%v refusals are counted", n)
 	}
 	close(kv.leave)
@@ -112,9 +112,9 @@ func TestTooManyBusyConnections(t *testing.T) {
 	f.do("GET", testKey, "").want(404)
 }
 
-// TestConnectionsThatNeverAsk: a header that does not end keeps a connection no
+// TestIncompleteHeadersAreEvicted: a header that does not end keeps a connection no
 // longer than others need it, and beyond all bounds nobody is let in.
-func TestConnectionsThatNeverAsk(t *testing.T) {
+func TestIncompleteHeadersAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}, MaxConnections: 2})
 		var slow []kept

@@ -15,28 +15,29 @@ import (
 	"starling/server/auth"
 )
 
-// tlsListener serves TLS and plain HTTP on one port. Plain requests get through even at the
-// level require, to be refused with an answer that says why.
+// tlsListener serves TLS and plain HTTP on the same port. Plain connections are accepted even at
+// security level "require", so that their requests can be rejected with an explanation.
 //
-// net/http decides by the type of an accepted connection whether it is TLS, and that is not known
-// before the client has sent a byte. So each connection waits for that in a goroutine of its own,
-// counted and evictable like any idle one, and only then is returned by Accept.
+// net/http detects TLS from the type of the accepted connection, but the protocol is not known
+// until the client has sent its first byte. Each connection therefore waits for that byte in its
+// own goroutine before Accept returns it. While it waits, it is counted and can be evicted like any
+// idle connection.
 type tlsListener struct {
 	*limitedListener
 	config   *tls.Config
-	accepted chan arrival
-	life     context.Context // ends at Close
-	end      context.CancelFunc
+	accepted chan acceptResult
+	ctx      context.Context // canceled by Close
+	cancel   context.CancelFunc
 }
 
-type arrival struct {
+type acceptResult struct {
 	conn net.Conn
 	err  error
 }
 
 func newTLSListener(inner *limitedListener) *tlsListener {
-	l := &tlsListener{limitedListener: inner, config: inner.server.opts.Guard.Certs().ClientPort("h2", "http/1.1"), accepted: make(chan arrival)}
-	l.life, l.end = context.WithCancel(context.Background())
+	l := &tlsListener{limitedListener: inner, config: inner.server.opts.Guard.Certs().ClientPort("h2", "http/1.1"), accepted: make(chan acceptResult)}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
 
@@ -45,54 +46,57 @@ func (l *tlsListener) Accept() (net.Conn, error) {
 	select {
 	case a := <-l.accepted:
 		return a.conn, a.err
-	case <-l.life.Done():
+	case <-l.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
 // Close implements [net.Listener].
 func (l *tlsListener) Close() error {
-	l.end()
+	l.cancel()
 	return l.limitedListener.Close()
 }
 
-// run accepts until Close.
+// run accepts connections until Close is called.
 func (l *tlsListener) run() {
-	var greetings sync.WaitGroup
-	defer greetings.Wait()
-	for l.life.Err() == nil {
+	var handshakes sync.WaitGroup
+	defer handshakes.Wait()
+	for l.ctx.Err() == nil {
 		nc, err := l.limitedListener.Accept()
 		if err != nil {
 			if l.closed.Load() {
-				greetings.Wait() // a graceful stop serves those too, and net/http accepts none after this error
+				// Deliver pending connections first, because net/http stops accepting after this
+				// error.
+				handshakes.Wait()
 			}
-			l.offer(arrival{err: err})
+			l.deliver(acceptResult{err: err})
 			continue
 		}
 		c := nc.(*servedConn)
-		c.unproven.Store(true)
-		l.server.open.note(c, http.StateNew)
-		greetings.Go(func() {
-			if conn, err := l.greet(c); err != nil || !l.offer(arrival{conn: conn}) {
+		c.unauthenticated.Store(true)
+		l.server.open.trackState(c, http.StateNew)
+		handshakes.Go(func() {
+			if conn, err := l.handshake(c); err != nil || !l.deliver(acceptResult{conn: conn}) {
 				_ = c.Close()
-				l.server.open.note(c, http.StateClosed)
+				l.server.open.trackState(c, http.StateClosed)
 			}
 		})
 	}
 }
 
-func (l *tlsListener) offer(a arrival) bool {
+func (l *tlsListener) deliver(a acceptResult) bool {
 	select {
 	case l.accepted <- a:
 		return true
-	case <-l.life.Done():
+	case <-l.ctx.Done():
 		return false
 	}
 }
 
-// greet waits for the client's first byte, and completes the handshake if it begins one.
-func (l *tlsListener) greet(c *servedConn) (net.Conn, error) {
-	defer context.AfterFunc(l.life, func() { _ = c.Close() })()
+// handshake waits for the client's first byte and, if it starts a TLS handshake, completes the
+// handshake.
+func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
+	defer context.AfterFunc(l.ctx, func() { _ = c.Close() })()
 	if err := c.SetDeadline(time.Now().Add(readHeaderTimeout)); err != nil {
 		return nil, err
 	}
@@ -105,39 +109,42 @@ func (l *tlsListener) greet(c *servedConn) (net.Conn, error) {
 	}
 	conn, guard := tls.Server(sniffed, l.config), l.server.opts.Guard
 	if err := conn.Handshake(); err != nil {
-		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) { // else the client went away, or refused this node
+		// EOF and network errors mean that the client disconnected or rejected this node.
+		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) {
 			guard.RejectPeer(auth.Caller{From: c.RemoteAddr().String(), Action: "connect to the client port"}, nil, err)
 		}
 		return nil, err
 	}
 	state := conn.ConnectionState()
-	c.certificate, c.greeted, c.multiplexed = guard.Certs().Peer(state), time.Now(), state.NegotiatedProtocol == "h2"
-	c.begun.Store(0) // a handshake is not the beginning of a request
+	c.certificate, c.handshakeTime, c.multiplexed = guard.Certs().Peer(state), time.Now(), state.NegotiatedProtocol == "h2"
+	c.requestStart.Store(0) // The handshake does not count as the start of a request.
 	if c.multiplexed {
 		return conn, c.SetDeadline(time.Time{})
 	}
 	return newHTTP1Conn(conn), c.SetDeadline(time.Time{})
 }
 
-// watchAfter is how long a request over TLS runs before anybody looks whether its client has gone.
+// watchAfter is how long a request over TLS runs before the server starts checking whether the
+// client has disconnected.
 const watchAfter = 20 * time.Millisecond
 
 // http1Conn is a TLS connection that carries HTTP/1.
 //
-// For every request net/http starts a goroutine that reads one byte, to learn whether the client has
-// gone, and interrupts it with a deadline when the answer is ready. To get through TLS that goroutine
-// must grow its stack, all for nothing if the request is quick. So reads of one byte wait first.
+// For every request, net/http starts a goroutine that reads one byte to detect a disconnect, and
+// interrupts the read with a deadline when the response is ready. Reading through TLS forces that
+// goroutine to grow its stack, which is wasted work for a fast request. http1Conn avoids this by
+// delaying one-byte reads by watchAfter.
 type http1Conn struct {
 	*tls.Conn
 	pause   *time.Timer
-	expired chan struct{} // gets an element when the read deadline is set to the past
+	expired chan struct{} // signaled when the read deadline is set to a time in the past
 }
 
 func newHTTP1Conn(conn *tls.Conn) *http1Conn {
 	return &http1Conn{Conn: conn, pause: time.NewTimer(0), expired: make(chan struct{}, 1)}
 }
 
-// Read implements [net.Conn], for one reader at a time.
+// Read implements [net.Conn]. It must not be called concurrently.
 func (c *http1Conn) Read(b []byte) (int, error) {
 	if len(b) == 1 {
 		c.pause.Reset(watchAfter)
@@ -166,8 +173,8 @@ func (c *http1Conn) SetReadDeadline(t time.Time) error {
 	return c.Conn.SetReadDeadline(t)
 }
 
-// served returns the connection below TLS.
-func served(conn net.Conn) *servedConn {
+// unwrapConn returns the servedConn underneath any TLS layers of conn.
+func unwrapConn(conn net.Conn) *servedConn {
 	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		conn = secure.NetConn()
 	}
@@ -177,25 +184,28 @@ func served(conn net.Conn) *servedConn {
 	return conn.(*servedConn)
 }
 
-// Bounds on what strangers can make a node hold. With HTTP/2 a few bytes expand to a large
-// header, which stays in memory for as long as the client does not take its answer.
+// Limits on the resources that unauthenticated clients can hold. With HTTP/2, a few bytes can
+// expand to a large header, which stays in memory until the client reads the response.
 const (
 	maxStreams = 128
-	// maxStrangerBytes is for all their requests together, each counted as its header and streamBytes.
-	maxStrangerBytes = 32 << 20
-	streamBytes      = 32 << 10
-	strangerTimeout  = 10 * time.Second
+	// maxAnonymousBytes limits the total memory of all unauthenticated requests. Each request
+	// counts as the size of its header plus streamBytes.
+	maxAnonymousBytes = 32 << 20
+	streamBytes       = 32 << 10
+	anonymousTimeout  = 10 * time.Second
 )
 
-// stranger bounds the time and the memory of an answer that needed no credentials, or refuses
-// them. Beyond the limit it resets the stream. [Server.finish] gives the memory back.
-func (s *Server) stranger(w *recorder, r *http.Request) {
+// limitAnonymous limits the time and memory used to respond to a request for a public route, or to
+// a request whose credentials were rejected. If maxAnonymousBytes is exceeded, it resets the
+// stream. [Server.finish] releases the memory.
+func (s *Server) limitAnonymous(w *recorder, r *http.Request) {
 	if s.opts.Guard.Certs() == nil {
 		return
 	}
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(strangerTimeout)) // it fails if the client has gone
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(anonymousTimeout)) // This fails only if the client has disconnected.
 	if r.ProtoMajor < 2 {
-		return // one request for each connection
+		// HTTP/1 has one request per connection, so MaxConnections is a sufficient limit.
+		return
 	}
 	size := int64(streamBytes + len(r.RequestURI))
 	for name, values := range r.Header {
@@ -203,8 +213,8 @@ func (s *Server) stranger(w *recorder, r *http.Request) {
 			size += int64(len(name) + len(value) + 32) // RFC 9113, section 6.5.2
 		}
 	}
-	if s.strangerBytes.Add(size) > maxStrangerBytes {
-		s.strangerBytes.Add(-size)
+	if s.anonymousBytes.Add(size) > maxAnonymousBytes {
+		s.anonymousBytes.Add(-size)
 		w.status = http.StatusServiceUnavailable
 		w.aborted = true
 		panic(http.ErrAbortHandler)
@@ -212,34 +222,38 @@ func (s *Server) stranger(w *recorder, r *http.Request) {
 	w.held = size
 }
 
-// finish ends every request.
+// finish must be called at the end of every request. It drains the body of a rejected request and
+// releases the memory reserved by limitAnonymous.
 func (s *Server) finish(w *recorder, r *http.Request) {
 	if !w.aborted {
 		drain(w, r)
 	}
 	if w.held > 0 {
-		_ = http.NewResponseController(w.ResponseWriter).Flush() // or net/http would wait for the client after this
-		s.strangerBytes.Add(-w.held)
+		// Flush now, or net/http would wait for the client after the memory is released.
+		_ = http.NewResponseController(w.ResponseWriter).Flush()
+		s.anonymousBytes.Add(-w.held)
 	}
 }
 
-// certificateAge is how long a connection that authenticates by certificate is kept. A client
-// presents a renewed certificate only when it connects again.
+// certificateAge is the maximum lifetime of a connection that authenticates with a client
+// certificate. A client presents a renewed certificate only when it reconnects.
 const certificateAge = time.Minute
 
-// identified tells a request's connection whether its caller was accepted.
-func (s *Server) identified(w http.ResponseWriter, r *http.Request, by auth.Method, accepted bool) {
+// recordAuthResult updates a request's connection after authentication. An authenticated connection
+// can no longer be evicted while it is active. A connection whose certificate was rejected, or was
+// presented more than certificateAge ago, is closed after the response.
+func (s *Server) recordAuthResult(w http.ResponseWriter, r *http.Request, by auth.Method, accepted bool) {
 	c, ok := r.Context().Value(connKey{}).(*servedConn)
 	if !ok {
 		return
 	}
-	if by == auth.ByCertificate && (!accepted || time.Since(c.greeted) > certificateAge) {
+	if by == auth.ByCertificate && (!accepted || time.Since(c.handshakeTime) > certificateAge) {
 		w.Header()["Connection"] = closeConnection
 	}
-	if accepted && c.unproven.Load() {
+	if accepted && c.unauthenticated.Load() {
 		s.open.mu.Lock()
 		defer s.open.mu.Unlock()
-		c.unproven.Store(false)
+		c.unauthenticated.Store(false)
 		if c.active {
 			s.open.leaveIdle(c)
 		}

@@ -28,7 +28,7 @@ func (c *countedConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-func TestAQuickRequestIsNotWatched(t *testing.T) {
+func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := certstest.New(t)
 		near, far := net.Pipe()

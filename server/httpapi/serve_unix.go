@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// hasInput says whether something has come that was not read yet, where the
-// system tells: the goroutine that reads a connection may not have had its turn.
+// hasInput reports whether the kernel has unread data for c. This can happen if the goroutine that
+// reads c has not been scheduled yet. It returns false if the check is not possible.
 func hasInput(c net.Conn) (has bool) {
 	s, ok := c.(syscall.Conn)
 	if !ok {
@@ -26,9 +26,9 @@ func hasInput(c net.Conn) (has bool) {
 	return has && err == nil
 }
 
-// acceptBacklog accepts the connections that the system has established for ln, and
-// has it establish no others: nothing in between depends on the scheduling of
-// goroutines.
+// acceptBacklog accepts all connections that the kernel has established for ln, and then stops the
+// kernel from establishing more. It uses raw system calls, so that the gap between the two steps
+// does not depend on goroutine scheduling.
 func acceptBacklog(ln net.Listener) (waiting []net.Conn) {
 	s, ok := ln.(syscall.Conn)
 	if !ok {
@@ -39,9 +39,9 @@ func acceptBacklog(ln net.Listener) (waiting []net.Conn) {
 		return nil
 	}
 	var fds []int
-	_ = raw.Control(func(listener uintptr) { // an error means that it is closed
+	_ = raw.Control(func(listener uintptr) { // An error means that ln is already closed.
 		fds = acceptAll(int(listener))
-		// Where the system does not know this of listeners, they are closed soon.
+		// Some systems do not support shutdown on a listener. The caller closes it soon anyway.
 		_ = syscall.Shutdown(int(listener), syscall.SHUT_RD)
 	})
 	for _, fd := range fds {
@@ -52,8 +52,8 @@ func acceptBacklog(ln net.Listener) (waiting []net.Conn) {
 	return waiting
 }
 
-// acceptAll accepts until there is nobody, or an error. It does not wait: a
-// listener of Go's never does.
+// acceptAll accepts connections until the backlog is empty or an error occurs. It does not block,
+// because Go's listeners are non-blocking.
 func acceptAll(listener int) (fds []int) {
 	for {
 		fd, _, err := syscall.Accept(listener)
@@ -61,16 +61,16 @@ func acceptAll(listener int) (fds []int) {
 		case nil:
 			fds = append(fds, fd)
 		case syscall.EINTR, syscall.ECONNABORTED:
-		default: // EAGAIN, as a rule
+		default: // usually EAGAIN
 			return fds
 		}
 	}
 }
 
-// connOf is the connection of a file descriptor, which it takes over.
+// connOf converts fd to a [net.Conn]. It takes ownership of fd.
 func connOf(fd int) (net.Conn, error) {
 	syscall.CloseOnExec(fd)
 	f := os.NewFile(uintptr(fd), "")
-	defer func() { _ = f.Close() }() // the connection has a copy
+	defer func() { _ = f.Close() }() // net.FileConn duplicates the descriptor.
 	return net.FileConn(f)
 }

@@ -16,44 +16,43 @@ import (
 	"starling/server/health/traffic"
 )
 
-// Server is the HTTP API of one node. Make it with [New]; it is safe for
-// concurrent use.
+// Server serves the HTTP API of one node. Create it with [New]. It is safe for concurrent use.
 type Server struct {
 	opts      Options
 	router    *chi.Mux
 	metrics   *metrics
 	admission admission
-	workers   workers.Pool // call the KV; see await
+	workers   workers.Pool // runs calls to the KV; see await
 	layouts   layoutCache
-	// diagnoses has an element for each question to all members under way.
-	diagnoses chan struct{}
-	// listings has an element for each page of keys that is being gathered.
-	listings      chan struct{}
-	open          openConns
-	strangerBytes atomic.Int64 // see stranger
-	counts        atomic.Int32 // of buckets, under way
-	stopping      atomic.Bool  // Serve's context has ended
-	keepAlive     atomic.Bool  // answers have no Connection: close, although the node is stopping
+	// fanOuts is a semaphore that limits concurrent requests that query other members.
+	fanOuts chan struct{}
+	// listings is a semaphore that limits concurrent fetches of key pages.
+	listings       chan struct{}
+	open           openConns
+	anonymousBytes atomic.Int64 // see limitAnonymous
+	counts         atomic.Int32 // number of key counts in progress
+	stopping       atomic.Bool  // set once Serve's context is done
+	keepAlive      atomic.Bool  // omit "Connection: close" even though the node is stopping
 }
 
-// New makes a server and registers its metrics.
+// New creates a server and registers its metrics.
 func New(o Options) (*Server, error) {
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{opts: o, router: chi.NewRouter(), diagnoses: make(chan struct{}, maxDiagnoses), listings: make(chan struct{}, maxListings)}
+	s := &Server{opts: o, router: chi.NewRouter(), fanOuts: make(chan struct{}, maxFanOuts), listings: make(chan struct{}, maxListings)}
 	s.admission.maxRequests, s.admission.maxBytes = int64(o.MaxInflight), o.MaxInflightBytes
 	s.metrics, err = newMetrics(o.Metrics, s)
 	if err != nil {
-		return nil, fmt.Errorf("api: metrics: %w", err)
+		return nil, fmt.Errorf("register HTTP metrics: %w", err)
 	}
 	s.routes()
 	return s, nil
 }
 
-// keyRoute is the path of a key; what the star stands for is taken from the
-// escaped path instead, because the router cannot tell %2F from %252F.
+// keyRoute is the route of a key. Handlers parse the key from the escaped path instead of using the
+// wildcard, because the router cannot distinguish %2F from %252F.
 const keyRoute = "/v1/buckets/{bucket}/keys/*"
 
 func (s *Server) routes() {
@@ -92,10 +91,10 @@ func (s *Server) routes() {
 	s.get("/v1/scrub", s.admin(forOperators, s.scrub))
 	s.router.Post("/v1/scrub", s.admin(forAdmins, s.scrub))
 	s.get("/v1/health", s.admin(forOperators, s.getHealth))
-	s.get("/v1/history", s.admin(forOperators, remembered(s.opts.Observer, Observer.History)))
-	s.get("/v1/events", s.admin(forOperators, remembered(s.opts.Observer, Observer.Events)))
+	s.get("/v1/history", s.admin(forOperators, observerHandler(s.opts.Observer, Observer.History)))
+	s.get("/v1/events", s.admin(forOperators, observerHandler(s.opts.Observer, Observer.Events)))
 	s.get(traceRoute, s.admin(forOperators, s.getTrace))
-	s.router.Put(traceRoute, s.admin(forOperators, s.catchTrace, "op"))
+	s.router.Put(traceRoute, s.admin(forOperators, s.traceNextRequest, "op"))
 	s.get("/metrics", s.admin(forOperators, s.getMetrics()))
 	s.get("/debug/pprof/{profile}", s.admin(forOperators, s.getProfile, "seconds", "debug"))
 
@@ -107,38 +106,39 @@ func (s *Server) routes() {
 	s.get("/openapi.yaml", s.admin(forAnyone, getDocument))
 	s.get("/", s.admin(forAnyone, getConsole))
 	s.get(console.Prefix+"*", s.admin(forAnyone, getConsole))
-	unrouted := s.administer(forAnyone, s.unrouted, func(string) *problem { return nil })
+	unrouted := s.wrapAdmin(forAnyone, s.unrouted, func(string) *problem { return nil })
 	s.router.NotFound(unrouted)
 	s.router.MethodNotAllowed(unrouted)
 }
 
-// get routes GET and HEAD of a path.
+// get registers h for both GET and HEAD requests to path.
 func (s *Server) get(path string, h http.HandlerFunc) {
 	s.router.Method(http.MethodGet, path, h)
 	s.router.Method(http.MethodHead, path, h)
 }
 
-// Handler serves every route. Nothing may stand before it that cleans paths.
+// Handler returns the handler for all routes. It must not be wrapped in anything that cleans paths,
+// such as [http.ServeMux], because that would change keys.
 func (s *Server) Handler() http.Handler { return s.router }
 
-// adminHandler answers a request that is not about a key's value. The problem
-// it returns, if any, is the answer.
+// adminHandler handles a request that does not access values. It either writes a response or
+// returns a problem, which is then sent as the response.
 type adminHandler func(w http.ResponseWriter, r *http.Request) *problem
 
-// admin serves a route without query parameters but those of params, each
-// given once at most.
-func (s *Server) admin(who rule, h adminHandler, params ...string) http.HandlerFunc {
-	return s.administer(who, h, func(query string) *problem { return onlyParams(query, params, false) })
+// admin returns the handler for an admin route. The route accepts only the query parameters in
+// params, each at most once.
+func (s *Server) admin(who accessRule, h adminHandler, params ...string) http.HandlerFunc {
+	return s.wrapAdmin(who, h, func(query string) *problem { return checkParams(query, params, false) })
 }
 
-// adminRepeated is admin for parameters that may be repeated.
-func (s *Server) adminRepeated(who rule, h adminHandler, params ...string) http.HandlerFunc {
-	return s.administer(who, h, func(query string) *problem { return onlyParams(query, params, true) })
+// adminRepeated is like admin, but allows parameters to be repeated.
+func (s *Server) adminRepeated(who accessRule, h adminHandler, params ...string) http.HandlerFunc {
+	return s.wrapAdmin(who, h, func(query string) *problem { return checkParams(query, params, true) })
 }
 
-// administer wraps what is common to all routes but those of values: the checks
-// of the caller and the query, audit, problems, panics and metrics.
-func (s *Server) administer(who rule, h adminHandler, check func(query string) *problem) http.HandlerFunc {
+// wrapAdmin wraps h with the steps that all admin routes share: authorization, query validation,
+// audit logging, error responses, panic recovery and metrics.
+func (s *Server) wrapAdmin(who accessRule, h adminHandler, check func(query string) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		rec := &recorder{ResponseWriter: w}
@@ -146,14 +146,14 @@ func (s *Server) administer(who rule, h adminHandler, check func(query string) *
 		defer func() { s.metrics.observe(opAdmin, labelNone, rec.status, time.Since(start), r.Header) }()
 		defer func() {
 			if v := recover(); v != nil {
-				s.panicked(rec, r, v)
+				s.handlePanic(rec, r, v)
 			}
 		}()
-		s.askToClose(w, r)
-		r = withVisit(r)
+		s.maybeCloseConnection(w, r)
+		r = withAdminRequest(r)
 		p := s.authorize(w, r, who)
 		if who.public || p != nil {
-			s.stranger(rec, r)
+			s.limitAnonymous(rec, r)
 		}
 		if p == nil {
 			p = check(r.URL.RawQuery)
@@ -170,18 +170,18 @@ func (s *Server) administer(who rule, h adminHandler, check func(query string) *
 	}
 }
 
-// answerFresh sends a document that nobody may cache.
-func answerFresh(w http.ResponseWriter, doc any) *problem {
+// respondNoStore responds with 200 and doc as JSON, with caching disabled.
+func respondNoStore(w http.ResponseWriter, doc any) *problem {
 	w.Header()["Cache-Control"] = noStore
 	writeJSON(w, http.StatusOK, doc)
 	return nil
 }
 
-// recorder remembers the status that was sent.
+// recorder is a ResponseWriter that records the response status.
 type recorder struct {
 	http.ResponseWriter
 	status int
-	// held and aborted are set by [Server.stranger].
+	// held and aborted are set by [Server.limitAnonymous].
 	held    int64
 	aborted bool
 }
@@ -200,10 +200,9 @@ func (w *recorder) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// panicked answers 500 after a panic.
-// Where part of it has gone out already the connection is cut, so that the
-// caller cannot take it for whole.
-func (s *Server) panicked(w *recorder, r *http.Request, v any) {
+// handlePanic responds with 500 after a panic. If the response has already started, it aborts the
+// connection instead, so that the client cannot mistake a partial response for a complete one.
+func (s *Server) handlePanic(w *recorder, r *http.Request, v any) {
 	if v == http.ErrAbortHandler {
 		panic(v)
 	}
@@ -211,20 +210,20 @@ func (s *Server) panicked(w *recorder, r *http.Request, v any) {
 	if w.status != 0 {
 		panic(http.ErrAbortHandler)
 	}
-	failed().write(w)
+	internalProblem().write(w)
 }
 
 func (s *Server) reportPanic(r *http.Request, v any) {
 	s.metrics.panics.Inc()
 	s.metrics.traffic[traffic.Panics].Add(1)
-	s.opts.Logger.Error("api: panic while serving", "method", r.Method, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+	s.opts.Logger.Error("panic while serving request", "method", r.Method, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }
 
-func failed() *problem {
-	return &problem{kind: &kindInternal, detail: "This node failed while serving the request; its log says why."}
+func internalProblem() *problem {
+	return &problem{kind: &kindInternal, detail: "An internal error occurred. See the node's log for details."}
 }
 
-// getConsole serves the page for people, and its files.
+// getConsole serves the web console and its assets.
 func getConsole(w http.ResponseWriter, r *http.Request) *problem {
 	if !console.Serve(w, r) {
 		return noSuchRoute(w, r)
@@ -233,37 +232,37 @@ func getConsole(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func noSuchRoute(http.ResponseWriter, *http.Request) *problem {
-	return &problem{kind: &kindNoRoute, detail: "There is no such resource. A key is at /v1/buckets/{bucket}/keys/{key}; /openapi.yaml lists every route."}
+	return &problem{kind: &kindNoRoute, detail: "Unknown path. Keys are at /v1/buckets/{bucket}/keys/{key}, and /openapi.yaml lists all routes."}
 }
 
-// unrouted answers what no route takes: OPTIONS, unknown paths, and methods that
-// a path does not take.
+// unrouted handles requests that match no route: OPTIONS requests, unknown paths and unsupported
+// methods.
 func (s *Server) unrouted(w http.ResponseWriter, r *http.Request) *problem {
-	allowed := s.allowed(r)
+	allowed := s.allowedMethods(r)
 	if len(allowed) == 0 {
 		return noSuchRoute(w, r)
 	}
 	list := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", list)
 	if r.Method != http.MethodOptions {
-		return &problem{kind: &kindMethod, detail: "This resource takes " + list + "."}
+		return &problem{kind: &kindMethod, detail: "This resource supports only the methods " + list + "."}
 	}
-	if isServer(r) {
+	if isServerWide(r) {
 		if err := s.ready(); err != nil {
-			return &problem{kind: &kindNotReady, detail: plainText(err)}
+			return &problem{kind: &kindNotReady, detail: errorText(err)}
 		}
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-// isServer reports whether an OPTIONS is about the server as a whole. Load
-// balancers ask so whether to send requests here, HAProxy unless told otherwise.
-func isServer(r *http.Request) bool { return r.URL.Path == "/" || r.URL.Path == "*" }
+// isServerWide reports whether an OPTIONS request refers to the server as a whole. Load balancers
+// use such requests as health checks, and HAProxy does so by default.
+func isServerWide(r *http.Request) bool { return r.URL.Path == "/" || r.URL.Path == "*" }
 
-// allowed are the methods that a path takes, OPTIONS among them; none where there
-// is no such path.
-func (s *Server) allowed(r *http.Request) (methods []string) {
+// allowedMethods returns the methods that the request's path supports, including OPTIONS. It
+// returns nil if the path matches no route.
+func (s *Server) allowedMethods(r *http.Request) (methods []string) {
 	path := r.URL.Path
 	if r.URL.RawPath != "" {
 		path = r.URL.RawPath

@@ -69,7 +69,7 @@ func TestOverload(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := f.receive(bufio.NewReader(conn), request)
-	if doc := a.wantProblem(503, "overloaded", "2 requests", "Nothing was written"); doc["maybe_applied"] != false {
+	if doc := a.wantProblem(503, "overloaded", "2 concurrent requests", "Nothing was written"); doc["maybe_applied"] != false {
 		t.Errorf("%v", doc)
 	}
 	a.wantHeader("Retry-After", "1")

@@ -7,7 +7,8 @@ import (
 	"starling/store/version"
 )
 
-// sealer remembers its secret, because one process may run nodes of several clusters.
+// sealer is a pooled [version.Sealer]. It records its secret because one process may run nodes of
+// several clusters.
 type sealer struct {
 	*version.Sealer
 	secret string
@@ -15,7 +16,8 @@ type sealer struct {
 
 var sealers sync.Pool
 
-// takeSealer returns a sealer for the caller alone, who puts it back into sealers.
+// takeSealer returns a sealer for the caller's exclusive use. The caller should return it to
+// sealers afterwards.
 func takeSealer(secret []byte) *sealer {
 	if s, ok := sealers.Get().(*sealer); ok && s.secret == string(secret) {
 		return s
@@ -23,9 +25,9 @@ func takeSealer(secret []byte) *sealer {
 	return &sealer{version.NewSealer(secret), string(secret)}
 }
 
-// openToken opens a token about a key of the request's bucket. One that is about
-// an incarnation that is gone is a context of nothing: what it has seen is not
-// there to be superseded, and everything there is newer.
+// openToken verifies and decodes a context token for a key in the request's bucket. A token from a
+// dropped incarnation yields an empty context, because the versions that it covers no longer exist
+// and all current versions are newer.
 func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	stored := q.bucket
 	if incarnation, sealed, later := strings.Cut(token, incarnationMark); later {
@@ -40,12 +42,13 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	return c, nil
 }
 
-// incarnationMark stands between a bucket's name and its incarnation where objects
-// are stored, and between the incarnation and the rest in a token.
+// incarnationMark separates a bucket's name from its incarnation in a stored name. In a token, it
+// separates the incarnation from the sealed context.
 const incarnationMark = "~"
 
-// sealToken is the token of what a caller has seen of a key, by the stored name of
-// its bucket. It tells its incarnation, so that it is known when that is gone.
+// sealToken encodes c as a context token for a key in the bucket with the given stored name. The
+// token includes the bucket's incarnation, so that openToken can recognize tokens from a dropped
+// incarnation.
 func sealToken(secret []byte, stored, key string, c version.Vector) string {
 	s := takeSealer(secret)
 	defer sealers.Put(s)
@@ -56,7 +59,7 @@ func sealToken(secret []byte, stored, key string, c version.Vector) string {
 	return token
 }
 
-// sealToken is the token about a key of the request's bucket.
+// sealToken encodes c as a context token for a key in the request's bucket.
 func (q *keyRequest) sealToken(key string, c version.Vector) string {
 	return sealToken(q.cluster.Settings.Secret[:], q.stored, key, c)
 }

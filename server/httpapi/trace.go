@@ -16,16 +16,18 @@ import (
 
 const (
 	traceRoute = "/v1/trace/{name}"
-	// hTrace has a request traced, and kept under the name that it gives.
+	// hTrace is the header that enables tracing for a request. Its value is the name under which
+	// the trace is stored.
 	hTrace = "X-Starling-Trace"
 )
 
-// Traces are named like buckets.
-var traceNameRule = fmt.Sprintf("The name of a trace is 1 to %d of the characters A-Z a-z 0-9 . _ -", client.MaxBucketBytes)
+// traceNameRule is the error detail for an invalid trace name. Trace names follow the same rules as
+// bucket names.
+var traceNameRule = fmt.Sprintf("A trace name must be 1 to %d characters from A-Z a-z 0-9 . _ -", client.MaxBucketBytes)
 
-// beginSpan starts the request's root span if it is traced, and puts it into its context.
+// beginSpan starts the root span of a traced request and adds it to the request's context.
 func (s *Server) beginSpan(q *keyRequest) *problem {
-	name, p := one(q.r.Header, hTrace)
+	name, p := singleHeader(q.r.Header, hTrace)
 	if p != nil {
 		return p
 	}
@@ -34,7 +36,7 @@ func (s *Server) beginSpan(q *keyRequest) *problem {
 	}
 	if name != "" {
 		if err := s.opts.Guard.Check(&q.caller, client.RightOperate, "", ""); err != nil {
-			return refused(err)
+			return authProblem(err)
 		}
 	}
 	if span := s.opts.Tracer.Begin(q.op.String(), trace.ParseParent(q.r.Header["Traceparent"]), name); span != nil {
@@ -43,14 +45,14 @@ func (s *Server) beginSpan(q *keyRequest) *problem {
 	return nil
 }
 
-// endSpan ends the root span of a request that has been answered.
+// endSpan ends the request's root span after the response has been written.
 func (q *keyRequest) endSpan() {
 	span := trace.From(q.r.Context())
 	if span == nil {
 		return
 	}
 	if q.bucket != "" {
-		span.Set("bucket", strings.Clone(q.bucket)) // or the span would hold on to the whole URL
+		span.Set("bucket", strings.Clone(q.bucket)) // Clone the name so that the span does not retain the whole URL.
 	}
 	span.Set("consistency", labelName(q.label))
 	span.End(strconv.Itoa(q.status), q.status >= http.StatusInternalServerError)
@@ -62,13 +64,13 @@ func (s *Server) traceName(r *http.Request) (string, *problem) {
 	case !validBucket(name):
 		return "", badParameter("name", traceNameRule)
 	case s.opts.Tracer == nil:
-		return "", notOffered()
+		return "", notEnabled()
 	}
 	return name, nil
 }
 
-// catchTrace has the next request traced.
-func (s *Server) catchTrace(w http.ResponseWriter, r *http.Request) *problem {
+// traceNextRequest arranges for the next matching request to be traced.
+func (s *Server) traceNextRequest(w http.ResponseWriter, r *http.Request) *problem {
 	name, p := s.traceName(r)
 	if p != nil {
 		return p
@@ -76,7 +78,7 @@ func (s *Server) catchTrace(w http.ResponseWriter, r *http.Request) *problem {
 	query, traced := r.URL.Query(), opNames[:opAdmin]
 	op := query.Get("op")
 	if query.Has("op") && !slices.Contains(traced, op) {
-		return badParameter("op", fmt.Sprintf("op=%q: allowed are %s.", clip(op), strings.Join(traced, ", ")))
+		return badParameter("op", fmt.Sprintf("Invalid op=%q: must be one of %s.", truncate(op), strings.Join(traced, ", ")))
 	}
 	s.opts.Tracer.Catch(name, op)
 	w.WriteHeader(http.StatusNoContent)
@@ -88,19 +90,18 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	done, p := s.diagnose()
+	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
 	t, ok := s.opts.Tracer.Gather(r.Context(), name)
 	if !ok {
-		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d, and waits %.0f s for a request to catch. "+
-			"PUT this path to catch the next request, or send one with the header %s.", name, trace.MaxKept, trace.CatchFor.Seconds(), hTrace)}
+		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to trace. PUT this path to trace the next request, or send a request with the %s header.", name, trace.MaxKept, trace.CatchFor.Seconds(), hTrace)}
 	}
-	grants, err := s.opts.Guard.Grants(&visitOf(r).Caller)
+	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
 	if err != nil {
-		return refused(err)
+		return authProblem(err)
 	}
 	doc := traceDocument(t)
 	for _, span := range doc.Spans {
@@ -108,7 +109,7 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 			delete(span.Attributes, "bucket")
 		}
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 func traceDocument(t trace.Trace) client.Trace {

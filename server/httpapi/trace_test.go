@@ -7,7 +7,7 @@ import (
 	"starling/internal/trace"
 )
 
-func TestCatchATrace(t *testing.T) {
+func TestTraceNextRequest(t *testing.T) {
 	tracer, err := trace.New(trace.Options{Node: "n1"})
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package httpapi
 
-// This file has the routes of sessions, users, tokens, revoked certificates and gossip keys.
+// This file implements the routes for sessions, users, tokens, certificate revocations and gossip
+// keys.
 
 import (
 	"bytes"
@@ -22,7 +23,7 @@ import (
 	"starling/server/auth/registry"
 )
 
-// The lifetime of a token.
+// Default and maximum lifetime of a token.
 const (
 	defaultTokenLifetime = 90 * 24 * time.Hour
 	maxTokenLifetime     = 3650 * 24 * time.Hour
@@ -30,25 +31,25 @@ const (
 
 func (s *Server) accessRoutes() {
 	s.get("/v1/session", s.admin(forUsers, s.getSession))
-	s.router.Post("/v1/session", s.admin(forNamedUsers, s.signIn))
-	s.router.Delete("/v1/session", s.admin(forNamedUsers, s.signOut))
-	s.get("/v1/users", s.admin(forNamedAdmins, s.getUsers))
-	s.router.Put("/v1/users/{user}", s.admin(forNamedAdmins, s.createUser))
-	s.router.Delete("/v1/users/{user}", s.admin(forNamedAdmins, confirmed("user", s.removeUser), "confirm"))
-	s.router.Put("/v1/users/{user}/password", s.admin(forNamedUsers, s.setPassword))
-	s.router.Delete("/v1/users/{user}/password", s.admin(forNamedAdmins, confirmed("user", s.removePassword), "confirm"))
-	s.router.Post("/v1/users/{user}/grant", s.admin(forNamedAdmins, s.changeGrants((*registry.Change).Grant)))
-	s.router.Post("/v1/users/{user}/revoke", s.admin(forNamedAdmins, s.changeGrants((*registry.Change).Revoke)))
-	s.get("/v1/tokens", s.admin(forNamedAdmins, s.getTokens))
-	s.router.Post("/v1/tokens", s.admin(forNamedAdmins, s.createToken))
-	s.router.Delete("/v1/tokens/{id}", s.admin(forNamedAdmins, confirmed("id", s.revokeToken), "confirm"))
-	s.get("/v1/revocations", s.admin(forNamedAdmins, s.getRevocations))
-	s.router.Put("/v1/revocations/{fingerprint}", s.admin(forNamedAdmins, confirmed("fingerprint", s.revokeCertificate), "confirm"))
+	s.router.Post("/v1/session", s.admin(forAuthenticatedUsers, s.signIn))
+	s.router.Delete("/v1/session", s.admin(forAuthenticatedUsers, s.signOut))
+	s.get("/v1/users", s.admin(forAuthenticatedAdmins, s.getUsers))
+	s.router.Put("/v1/users/{user}", s.admin(forAuthenticatedAdmins, s.createUser))
+	s.router.Delete("/v1/users/{user}", s.admin(forAuthenticatedAdmins, confirmed("user", s.removeUser), "confirm"))
+	s.router.Put("/v1/users/{user}/password", s.admin(forAuthenticatedUsers, s.setPassword))
+	s.router.Delete("/v1/users/{user}/password", s.admin(forAuthenticatedAdmins, confirmed("user", s.removePassword), "confirm"))
+	s.router.Post("/v1/users/{user}/grant", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Grant)))
+	s.router.Post("/v1/users/{user}/revoke", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Revoke)))
+	s.get("/v1/tokens", s.admin(forAuthenticatedAdmins, s.getTokens))
+	s.router.Post("/v1/tokens", s.admin(forAuthenticatedAdmins, s.createToken))
+	s.router.Delete("/v1/tokens/{id}", s.admin(forAuthenticatedAdmins, confirmed("id", s.revokeToken), "confirm"))
+	s.get("/v1/revocations", s.admin(forAuthenticatedAdmins, s.getRevocations))
+	s.router.Put("/v1/revocations/{fingerprint}", s.admin(forAuthenticatedAdmins, confirmed("fingerprint", s.revokeCertificate), "confirm"))
 	s.get("/v1/cluster/keys", s.admin(forOperators, s.getKeyring))
-	s.router.Post("/v1/cluster/keys", s.admin(forNamedAdmins, s.rotateKeyring))
+	s.router.Post("/v1/cluster/keys", s.admin(forAuthenticatedAdmins, s.rotateKeyring))
 }
 
-// pathParam is a part of the path, percent-decoded.
+// pathParam returns the named path parameter, percent-decoded.
 func pathParam(r *http.Request, name string) string {
 	value := chi.URLParam(r, name)
 	if decoded, err := url.PathUnescape(value); err == nil && r.URL.RawPath != "" {
@@ -57,14 +58,15 @@ func pathParam(r *http.Request, name string) string {
 	return value
 }
 
-// spread puts the outcome of a change of the registry into the API's terms.
-func (s *Server) spread(pending []ring.NodeID, err error) (client.Propagation, *problem) {
-	var k *kind
+// changeResult converts the result of an access registry change to a response document or a
+// problem.
+func (s *Server) changeResult(pending []ring.NodeID, err error) (client.Propagation, *problem) {
+	var k *problemKind
 	switch {
 	case err == nil:
 		return client.Propagation{Pending: nodeNames(s.opts.Cluster.Map(), pending)}, nil
 	case errors.As(err, new(*auth.Rejection)):
-		return client.Propagation{}, refused(err)
+		return client.Propagation{}, authProblem(err)
 	case errors.Is(err, registry.ErrInvalid):
 		k = &kindBody
 	case errors.Is(err, registry.ErrNotFound):
@@ -72,37 +74,38 @@ func (s *Server) spread(pending []ring.NodeID, err error) (client.Propagation, *
 	case errors.Is(err, registry.ErrConflict):
 		k = &kindPrecondition
 	default:
-		return client.Propagation{}, s.changeProblem(err, "ask another node to make it, which does no harm.")
+		return client.Propagation{}, s.changeProblem(err, "it is safe to repeat the request on another node.")
 	}
-	return client.Propagation{}, &problem{kind: k, detail: "Nothing changed: " + err.Error() + "."}
+	return client.Propagation{}, &problem{kind: k, detail: errorSentence(err, registry.ErrInvalid, registry.ErrNotFound, registry.ErrConflict) + " Nothing changed."}
 }
 
-// revoke makes a change whose answer says only how far it has got.
+// revoke applies edit to the access registry and responds with the members that have not confirmed
+// it yet.
 func (s *Server) revoke(w http.ResponseWriter, r *http.Request, edit func(*registry.Change)) *problem {
-	spread, p := s.spread(s.opts.Guard.Change(r.Context(), edit))
+	spread, p := s.changeResult(s.opts.Guard.Change(r.Context(), edit))
 	if p != nil {
 		return p
 	}
-	return answerFresh(w, spread)
+	return respondNoStore(w, spread)
 }
 
 func (s *Server) getSession(w http.ResponseWriter, r *http.Request) *problem {
-	guard, c := s.opts.Guard, &visitOf(r).Caller
+	guard, c := s.opts.Guard, &adminRequestOf(r).Caller
 	grants, err := guard.Grants(c)
 	if err != nil {
-		return refused(err)
+		return authProblem(err)
 	}
-	return answerFresh(w, client.Session{
+	return respondNoStore(w, client.Session{
 		Security: guard.Certs().Level().String(), User: c.User, Method: string(c.Method), Grants: append([]client.Grant{}, grants...),
 		Expires: client.Time{Time: c.Expires()}, AgeSeconds: int64(guard.Age().Seconds()),
 	})
 }
 
 func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
-	v := visitOf(r)
+	v := adminRequestOf(r)
 	v.subject = "signed in by " + string(v.Method)
 	secret, err := s.opts.Guard.SignIn(r.Context(), &v.Caller)
-	if _, p := s.spread(nil, err); p != nil {
+	if _, p := s.changeResult(nil, err); p != nil {
 		return p
 	}
 	setSession(w, secret, time.Until(v.Expires())+time.Second)
@@ -110,17 +113,17 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func (s *Server) signOut(w http.ResponseWriter, r *http.Request) *problem {
-	v := visitOf(r)
+	v := adminRequestOf(r)
 	v.subject = "signed out"
-	spread, p := s.spread(s.opts.Guard.SignOut(r.Context(), &v.Caller))
+	spread, p := s.changeResult(s.opts.Guard.SignOut(r.Context(), &v.Caller))
 	if p != nil {
 		return p
 	}
 	setSession(w, "", -time.Second)
-	return answerFresh(w, spread)
+	return respondNoStore(w, spread)
 }
 
-// setSession gives the browser its cookie. A negative lifetime takes it away.
+// setSession sets the session cookie. A negative lifetime deletes the cookie.
 func setSession(w http.ResponseWriter, secret string, lifetime time.Duration) {
 	http.SetCookie(w, &http.Cookie{
 		Name: sessionCookie, Value: secret, Path: "/", MaxAge: int(lifetime.Seconds()),
@@ -137,24 +140,24 @@ func (s *Server) getUsers(w http.ResponseWriter, _ *http.Request) *problem {
 	for _, user := range known.Live(registry.User) {
 		doc.Users = append(doc.Users, userDocument(known, user.Name))
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
-// changeUser edits the user that the path names, and answers with what it is then.
+// changeUser applies edit to the user named in the path and responds with the updated user.
 func (s *Server) changeUser(w http.ResponseWriter, r *http.Request, edit func(c *registry.Change, user string)) *problem {
 	name := pathParam(r, "user")
-	spread, p := s.spread(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
+	spread, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
 	if p != nil {
 		return p
 	}
 	doc := userDocument(s.opts.Guard.Registry(), name)
 	doc.Propagation = spread
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 func (s *Server) createUser(w http.ResponseWriter, r *http.Request) *problem {
 	if _, p := readFields(w, r, nil); p != nil {
-		return badBody("A user is created without a body. Its password and its grants have routes of their own, below this one.")
+		return badBody("A request to create a user must not have a body. Set the password and grants afterwards, with /v1/users/{user}/password and /v1/users/{user}/grant.")
 	}
 	return s.changeUser(w, r, (*registry.Change).CreateUser)
 }
@@ -164,26 +167,27 @@ func (s *Server) removeUser(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func (s *Server) setPassword(w http.ResponseWriter, r *http.Request) *problem {
-	// One's own password is changed with the old one, so that a stolen token or session cannot become a password.
-	guard, c := s.opts.Guard, &visitOf(r).Caller
+	// Users must authenticate with their current password to change it. Otherwise a stolen token or
+	// session could be used to set a password.
+	guard, c := s.opts.Guard, &adminRequestOf(r).Caller
 	if c.Method != auth.ByPassword || c.User != pathParam(r, "user") {
 		if err := guard.Check(c, client.RightAdmin, "", ""); err != nil {
-			return refused(err)
+			return authProblem(err)
 		}
 	}
 	var password string
 	if _, p := readFields(w, r, map[string]any{"password": &password}); p != nil {
-		return badBody(`The body must be {"password": "..."}.`) // p may quote it
+		return badBody(`The body must be {"password": "..."}.`) // Do not return p, which may quote the password.
 	}
 	if len(password) < auth.MinPassword || len(password) > auth.MaxPassword {
-		return badBody(fmt.Sprintf("A password has %d to %d bytes.", auth.MinPassword, auth.MaxPassword))
+		return badBody(fmt.Sprintf("The password must have between %d and %d bytes.", auth.MinPassword, auth.MaxPassword))
 	}
 	hash, err := guard.HashPassword(r.Context(), password)
 	if err != nil {
-		return refusal(&kindOverloaded, opAdmin, err.Error())
+		return rejection(&kindOverloaded, opAdmin, err.Error())
 	}
-	if _, err := guard.Grants(c); err != nil { // an admin may have reset the password meanwhile
-		return refused(err)
+	if _, err := guard.Grants(c); err != nil { // An admin may have reset the password while it was being hashed.
+		return authProblem(err)
 	}
 	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, hash) })
 }
@@ -192,7 +196,8 @@ func (s *Server) removePassword(w http.ResponseWriter, r *http.Request) *problem
 	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, "") })
 }
 
-// grantsField is a list of grants in which no field is unknown: a misspelt prefix would grant a whole bucket.
+// grantsField is a list of grants that rejects unknown JSON fields. Otherwise, misspelling "prefix"
+// would grant access to the whole bucket.
 type grantsField []client.Grant
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -211,7 +216,7 @@ func (s *Server) changeGrants(edit func(*registry.Change, string, client.Grant))
 		if len(grants) == 0 {
 			return badBody(`The body must list at least one grant, as in {"grants": [{"right": "read", "bucket": "photos", "prefix": "2026/"}]}.`)
 		}
-		visitOf(r).subject = fmt.Sprintf("%s %q", clip(pathParam(r, "user")), grants)
+		adminRequestOf(r).subject = fmt.Sprintf("%s %q", truncate(pathParam(r, "user")), grants)
 		return s.changeUser(w, r, func(c *registry.Change, user string) {
 			for _, g := range grants {
 				edit(c, user, g)
@@ -230,31 +235,31 @@ func (s *Server) getTokens(w http.ResponseWriter, _ *http.Request) *problem {
 	for _, token := range tokens {
 		doc.Tokens = append(doc.Tokens, tokenDocument(token))
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 func (s *Server) createToken(w http.ResponseWriter, r *http.Request) *problem {
-	const most = int64(maxTokenLifetime / time.Second)
+	const maxSeconds = int64(maxTokenLifetime / time.Second)
 	var user, note string
 	seconds := boundedField{
-		value: int64(defaultTokenLifetime / time.Second), allowed: fmt.Sprintf("a whole number from 1 to %d, which is ten years", most),
-		within: func(n int64) bool { return n >= 1 && n <= most },
+		value: int64(defaultTokenLifetime / time.Second), allowed: fmt.Sprintf("an integer from 1 to %d (3650 days)", maxSeconds),
+		within: func(n int64) bool { return n >= 1 && n <= maxSeconds },
 	}
 	if _, p := readFields(w, r, map[string]any{"user": &user, "note": &note, "seconds": &seconds}); p != nil {
 		return p
 	}
 	if user == "" {
-		return badBody(`The field "user" must name the user whose rights the token is to have.`)
+		return badBody(`The field "user" is required. The token has the permissions of that user.`)
 	}
 	secret, token := auth.NewSecret(time.Duration(seconds.value) * time.Second)
-	visitOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
-	spread, p := s.spread(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { c.AddToken(user, token, note) }))
+	adminRequestOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
+	spread, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { c.AddToken(user, token, note) }))
 	if p != nil {
 		return p
 	}
 	doc := tokenDocument(s.opts.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
 	doc.Secret, doc.Propagation = secret, spread
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 func (s *Server) revokeToken(w http.ResponseWriter, r *http.Request) *problem {
@@ -268,15 +273,15 @@ func (s *Server) getRevocations(w http.ResponseWriter, _ *http.Request) *problem
 	for _, r := range s.opts.Guard.Registry().All(registry.Certificate) {
 		doc.Revocations = append(doc.Revocations, client.Revocation{Fingerprint: r.Name, Revoked: client.Time{Time: r.RevokedAt()}})
 	}
-	return answerFresh(w, doc)
+	return respondNoStore(w, doc)
 }
 
 func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem {
 	fingerprint := pathParam(r, "fingerprint")
 	if fingerprint == certs.Fingerprint(s.opts.Guard.Certs().Certificate()) {
-		return &problem{kind: &kindPrecondition, detail: "This is the certificate of the node that you are asking. Give it a new one first or, to cut it off, ask another node. Nothing changed."}
+		return &problem{kind: &kindPrecondition, detail: "This certificate belongs to the node that received the request. Give the node a new certificate first or, to cut the node off, send the request to another node. Nothing changed."}
 	}
-	if fingerprint == visitOf(r).Credential() {
+	if fingerprint == adminRequestOf(r).Credential() {
 		return &problem{kind: &kindPrecondition, detail: "This is the certificate that you are using, so you would lock yourself out. Renew it, then revoke the old one. Nothing changed."}
 	}
 	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
@@ -294,14 +299,14 @@ func (s *Server) getKeyring(w http.ResponseWriter, _ *http.Request) *problem {
 	if s.opts.Guard.Certs() == nil {
 		return securityOff()
 	}
-	return answerFresh(w, s.keyring(client.Propagation{}))
+	return respondNoStore(w, s.keyring(client.Propagation{}))
 }
 
 func (s *Server) rotateKeyring(w http.ResponseWriter, r *http.Request) *problem {
-	spread, p := s.spread(s.opts.Guard.RotateGossipKey(r.Context()))
+	spread, p := s.changeResult(s.opts.Guard.RotateGossipKey(r.Context()))
 	if p != nil {
 		return p
 	}
-	s.acted(r, "rotated the gossip key")
-	return answerFresh(w, s.keyring(spread))
+	s.recordAction(r, "rotated the gossip key")
+	return respondNoStore(w, s.keyring(spread))
 }

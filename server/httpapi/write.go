@@ -23,7 +23,7 @@ import (
 	"starling/store/version"
 )
 
-// write answers PUT and DELETE.
+// write handles PUT and DELETE requests for a key.
 func (s *Server) write(q *keyRequest) *problem {
 	idempotency, p := idempotencyKey(q.r.Header)
 	if p != nil {
@@ -36,11 +36,12 @@ func (s *Server) write(q *keyRequest) *problem {
 		}
 	}
 	if idempotency != "" {
-		if sib.Attempt, q.age, p = runOf(q); p != nil {
+		if sib.Attempt, q.age, p = parseAttempt(q); p != nil {
 			return p
 		}
 	}
-	// A put has a TTL or an absolute expiry time, never both. The sign tells them apart in the ID.
+	// A put has a TTL or an absolute expiry time, never both. The sign distinguishes them in the
+	// operation ID.
 	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
 	sib.Op = operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry)
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
@@ -49,7 +50,7 @@ func (s *Server) write(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
-	q.answerWrite(&res)
+	q.respondWrite(&res)
 	return nil
 }
 
@@ -62,11 +63,11 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 	}
 	condition := q.condition
 	if !condition.Given() {
-		condition = q.contextCondition(q.context, q.given)
+		condition = q.contextCondition(q.context, q.hasContext)
 	}
 	m := datatype.Mutation{
-		Attempt: datatype.Attempt{ID: under(condition, sib.Op), Run: sib.Attempt, Age: q.age},
-		Context: q.context, Scope: scopeOf(q.op, q.given),
+		Attempt: datatype.Attempt{ID: conditionalOpID(condition, sib.Op), Run: sib.Attempt, Age: q.age},
+		Context: q.context, Scope: scopeOf(q.op, q.hasContext),
 	}
 	if q.op == opAdd {
 		m.Op = &datatype.Add{Delta: q.delta, ExpiresMS: sib.ExpiresMS}
@@ -76,7 +77,8 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 	return s.opts.KV.Put(ctx, coordinator.Write{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Mutation: m, If: condition})
 }
 
-// scopeOf returns what a write supersedes, depending on whether the client gave a context.
+// scopeOf returns which versions a write supersedes, depending on whether the client sent a
+// context.
 func scopeOf(o op, hasContext bool) datatype.Scope {
 	switch {
 	case hasContext || o == opAdd:
@@ -88,7 +90,8 @@ func scopeOf(o op, hasContext bool) datatype.Scope {
 	}
 }
 
-// readSibling reads what is to be stored: first the headers, then the body.
+// readSibling reads the content type, metadata and value of a put into sib. It validates the
+// headers before reading the body.
 func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 	if sib.ContentType, p = contentType(q.r.Header); p != nil {
 		return p
@@ -99,18 +102,18 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 	if sib.Value, p = s.readBody(q, s.bodyLimit(q, sib.ContentType)); p != nil {
 		return p
 	}
-	if p = s.oversized(q, sib); p != nil {
+	if p = s.checkValueSize(q, sib); p != nil {
 		return p
 	}
-	return q.unfit(sib.Value)
+	return q.checkValue(sib.Value)
 }
 
-// readBody reads the value, for which it reserves room first. The slice is not
-// pooled: the store may keep it.
+// readBody reserves memory for the request body and reads it. The returned slice is not pooled,
+// because the store may retain it.
 func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	r := q.r
 	if !r.ProtoAtLeast(1, 1) && r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
-		return nil, &problem{kind: &kindLength, detail: "An HTTP/1.0 PUT needs a Content-Length: without it an empty value cannot be told from a lost one."}
+		return nil, &problem{kind: &kindLength, detail: "An HTTP/1.0 PUT requires a Content-Length header, because an empty value cannot otherwise be distinguished from a missing one."}
 	}
 	if r.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
@@ -118,11 +121,11 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	b := bodyReader{from: r.Body, size: int(r.ContentLength), exact: r.ContentLength >= 0}
 	if b.exact {
 		if !s.reserve(q, r.ContentLength) {
-			return nil, s.crowded(q)
+			return nil, s.bytesOverloaded(q)
 		}
 	} else {
 		b.from, b.size = http.MaxBytesReader(q.ResponseWriter, r.Body, int64(limit)), limit
-		b.room = func(n int) bool { return s.reserve(q, int64(n)) }
+		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
 	value, err := q.receive(&b)
 	var over *http.MaxBytesError
@@ -133,37 +136,39 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	case errors.As(err, &over):
 		return nil, tooLarge(limit)
 	case errors.Is(err, errNoRoom):
-		return nil, s.crowded(q)
+		return nil, s.bytesOverloaded(q)
 	default:
-		return nil, &problem{kind: &kindBody, detail: fmt.Sprintf("The body ended or stalled after %s, before it was whole. Nothing was written.", words.Count(len(value), "byte"))}
+		return nil, &problem{kind: &kindBody, detail: fmt.Sprintf("The request body was cut off or timed out after %s. Nothing was written.", words.Count(len(value), "byte"))}
 	}
 }
 
 func tooLarge(limit int) *problem {
-	return &problem{kind: &kindValueSize, detail: fmt.Sprintf("A value may have at most %d bytes. Nothing was written.", limit)}
+	return &problem{kind: &kindValueSize, detail: fmt.Sprintf("The value exceeds the limit of %d bytes. Nothing was written.", limit)}
 }
 
-// What is set aside for a body before any of it has come: a caller must send
-// bytes to make this node hold more.
+// Initial buffer sizes for a request body. The buffer grows only as data arrives, so a client
+// cannot make the node allocate much memory without sending data.
 const (
-	firstReadBytes    = 64 << 10 // of a known length
+	firstReadBytes    = 64 << 10 // if the length is known
 	firstUnknownBytes = 4 << 10
 )
 
-// errNoRoom ends the reading of a body whose length was not known.
-var errNoRoom = errors.New("api: no room for the body")
+// errNoRoom is returned when a body of unknown length exceeds the available MaxInflightBytes.
+var errNoRoom = errors.New("in-flight byte limit reached while reading the body")
 
-// bodyReader reads a whole body.
+// bodyReader reads a complete request body into memory.
 type bodyReader struct {
 	from io.Reader
-	// size is the length of the body if exact is set, else the most that it
-	// can be; whoever makes the reader sees to that.
+	// size is the length of the body if exact is true. Otherwise it is an upper bound, which the
+	// from reader must enforce.
 	size  int
 	exact bool
-	// admitted: admission control has counted size bytes, so they can be allocated at once.
+	// admitted is true if admission control has already accounted for size bytes, so the buffer can
+	// be allocated in full.
 	admitted bool
-	// room, unless nil, is asked for every byte that is set aside.
-	room func(n int) bool
+	// reserve, if set, is called before the buffer grows by n bytes. If it returns false, reading
+	// fails with errNoRoom.
+	reserve func(n int) bool
 }
 
 func (b *bodyReader) read() ([]byte, error) {
@@ -179,7 +184,7 @@ func (b *bodyReader) read() ([]byte, error) {
 			if b.exact && len(value) == b.size {
 				return value, nil
 			}
-			if value, err = b.extend(value, grown(cap(value), b.size)); err != nil {
+			if value, err = b.extend(value, nextCapacity(cap(value), b.size)); err != nil {
 				break
 			}
 		}
@@ -196,25 +201,26 @@ func (b *bodyReader) read() ([]byte, error) {
 	return value, err
 }
 
-// extend gives value the capacity, if there is room for that.
+// extend grows value to the given capacity. It returns errNoRoom if the additional bytes cannot be
+// reserved.
 func (b *bodyReader) extend(value []byte, capacity int) ([]byte, error) {
-	if b.room != nil && !b.room(capacity-cap(value)) {
+	if b.reserve != nil && !b.reserve(capacity-cap(value)) {
 		return value, errNoRoom
 	}
 	return append(make([]byte, 0, capacity), value...), nil
 }
 
-// grown doubles a capacity up to size. A body whose end has not been seen at
-// size bytes gets one more, to see it.
-func grown(capacity, size int) int {
+// nextCapacity doubles capacity, up to size. Once the buffer has reached size, it adds one byte, so
+// that the next read can detect the end of the body.
+func nextCapacity(capacity, size int) int {
 	if capacity >= size {
 		return capacity + 1
 	}
 	return max(1, min(2*capacity, size))
 }
 
-// answerWrite answers 204, or 200 with a receipt.
-func (q *keyRequest) answerWrite(res *coordinator.PutResult) {
+// respondWrite responds with 204, or with 200 and a receipt if the client requested one.
+func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 	token := q.seal(res.Context)
 	coordinatedBy := nodeName(q.cluster, res.Coordinator)
 	h := q.Header()
@@ -223,7 +229,7 @@ func (q *keyRequest) answerWrite(res *coordinator.PutResult) {
 	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
 	set.add(h, hCoordinator, coordinatedBy)
 	h["Cache-Control"] = noStore
-	if q.op == opPut && q.keeps() {
+	if q.op == opPut && q.storesValuesVerbatim() {
 		set.add(h, "Etag", etagOf(res.Context, res.Dot))
 		setFence(h, res.Fence)
 	}
@@ -262,16 +268,17 @@ func dotText(d version.Dot) string {
 }
 
 const (
-	// addSuffix ends the path of an increment, behind that of the key.
+	// addSuffix follows the key in the path of an increment.
 	addSuffix = "/add"
-	// maxAddBytes bounds the body of an increment.
+	// maxAddBytes is the size limit of an increment's body.
 	maxAddBytes = 1 << 10
-	// maxAddTimeout bounds how long an increment may be on its way: a node that may
-	// count it has datatype.RunForMS to do so.
+	// maxAddTimeout is the largest timeout of an increment. A node must apply an increment within
+	// datatype.RunForMS, so the request must not stay in flight for long.
 	maxAddTimeout = 10 * time.Second
 )
 
-// addHandler serves a POST below a bucket's keys: increments, and nothing else.
+// addHandler returns the handler for POST requests under a bucket's keys. Increments are the only
+// valid such requests.
 func (s *Server) addHandler() http.HandlerFunc {
 	add, refuse := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(forAnyone, s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -283,14 +290,13 @@ func (s *Server) addHandler() http.HandlerFunc {
 	}
 }
 
-// isAdd reports whether a path below a bucket's keys is that of a key's
-// increments: something, which is the key, stands before the suffix.
+// isAdd reports whether path is the path of an increment, that is, a key followed by addSuffix.
 func isAdd(path string) bool {
 	_, key, _ := strings.Cut(path, "/keys/")
 	return strings.HasSuffix(key, addSuffix)
 }
 
-// rawPath is a path as it came.
+// rawPath returns the path as the client sent it, without decoding.
 func rawPath(u *url.URL) string {
 	if u.RawPath != "" {
 		return u.RawPath
@@ -298,11 +304,10 @@ func rawPath(u *url.URL) string {
 	return u.EscapedPath()
 }
 
-// admitAdd decides all that can be decided about an increment before its body
-// is read.
+// admitAdd performs the checks on an increment that do not need its body.
 func (s *Server) admitAdd(q *keyRequest) *problem {
 	if crossOrigin.Check(q.r) != nil {
-		return &problem{kind: &kindOrigin, detail: "A page of another origin must not write. Nothing was added."}
+		return &problem{kind: &kindOrigin, detail: "Cross-origin writes are not allowed. Nothing was added."}
 	}
 	u := *q.r.URL
 	u.RawPath = strings.TrimSuffix(rawPath(&u), addSuffix)
@@ -310,25 +315,25 @@ func (s *Server) admitAdd(q *keyRequest) *problem {
 		return p
 	}
 	if _, ok := q.r.Header[hContext]; ok {
-		return badHeader(hContext, "An increment replaces nothing, so it takes no "+hContext+".")
+		return badHeader(hContext, "An increment does not replace any values, so it must not include "+hContext+".")
 	}
-	return q.uncounted()
+	return q.checkCounterMode()
 }
 
-// uncounted refuses increments in a bucket without counters.
-func (b *inBucket) uncounted() *problem {
+// checkCounterMode rejects an increment unless the bucket has conflicts=counter.
+func (b *bucketInfo) checkCounterMode() *problem {
 	m := b.record.Properties.Mode
 	if m == datatype.Counter {
 		return nil
 	}
 	advice := fmt.Sprintf(`is not declared. Declare it with "starling bucket create %[1]s --conflicts counter", or PUT {"conflicts":"counter"} to /v1/buckets/%[1]s`, b.record.Name)
 	if b.record.Declared {
-		advice = fmt.Sprintf("has %s. Use another bucket, or drop this one with all its keys and declare it again", m)
+		advice = fmt.Sprintf("has conflicts=%s. Use another bucket, or drop this one (which deletes all its keys) and declare it again", m)
 	}
-	return &problem{kind: &kindUnfit, detail: "Increments are for buckets with conflicts=counter; this one " + advice + ". Nothing was added."}
+	return &problem{kind: &kindInvalidValue, detail: "Increments require a bucket with conflicts=counter, but this bucket " + advice + ". Nothing was added."}
 }
 
-// add carries an increment out.
+// add handles an increment.
 func (s *Server) add(q *keyRequest) *problem {
 	idempotency, p := idempotencyKey(q.r.Header)
 	if p != nil {
@@ -339,7 +344,8 @@ func (s *Server) add(q *keyRequest) *problem {
 	}
 	sib := object.Sibling{Op: addID(idempotency, q.bucket, q.key, q.delta, q.params.ttl)}
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		if q.uncounted() != nil { // the bucket has moved, and counts no more
+		// The bucket was dropped, and its new incarnation does not hold counters.
+		if q.checkCounterMode() != nil {
 			return coordinator.PutResult{}, replica.ErrGone
 		}
 		return s.put(ctx, q, sib)
@@ -347,12 +353,13 @@ func (s *Server) add(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
-	q.answerAdd(&res)
+	q.respondAdd(&res)
 	return nil
 }
 
-// addID names an increment, as [operationID] does a put. One that its caller has
-// no name for has none: it is tried once, and nothing is remembered of it.
+// addID returns the operation ID of an increment, like [operationID] for a put. Without an
+// idempotency key it returns the zero ID. Such an increment is attempted only once and is not
+// recorded for deduplication.
 func addID(idempotencyKey, bucket, key string, delta int64, ttl time.Duration) object.OpID {
 	if idempotencyKey == "" {
 		return object.OpID{}
@@ -366,23 +373,24 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	var over *http.MaxBytesError
 	switch {
 	case errors.As(err, &over):
-		return 0, badAdd(fmt.Sprintf("It has more than %d bytes.", maxAddBytes))
+		return 0, badAdd(fmt.Sprintf("This body exceeds the limit of %d bytes.", maxAddBytes))
 	case err != nil:
-		return 0, badAdd(fmt.Sprintf("It ended or stalled after %s, before it was whole.", words.Count(len(body), "byte")))
+		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	}
 	q.bodyRead = true
 	delta, ok := parseDelta(body)
 	if !ok {
-		return 0, badAdd("This one is something else.")
+		return 0, badAdd("This body does not have that form.")
 	}
 	return delta, nil
 }
 
 func badAdd(detail string) *problem {
-	return &problem{kind: &kindBody, detail: `The body of an increment is {"delta": N}, where N is a whole number that 64 bits hold, with its sign. ` + detail + " Nothing was added."}
+	return &problem{kind: &kindBody, detail: `The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` + detail + " Nothing was added."}
 }
 
-// parseDelta reads {"delta": N} and nothing else: not even the same twice.
+// parseDelta parses a body of exactly the form {"delta": N}. It rejects additional and duplicate
+// fields.
 func parseDelta(body []byte) (delta int64, ok bool) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	var given *int64
@@ -401,7 +409,7 @@ func parseDelta(body []byte) (delta int64, ok bool) {
 	return *given, err == io.EOF
 }
 
-func (q *keyRequest) answerAdd(res *coordinator.PutResult) {
+func (q *keyRequest) respondAdd(res *coordinator.PutResult) {
 	coordinatedBy := nodeName(q.cluster, res.Coordinator)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 3))

@@ -139,9 +139,9 @@ func TestReadBody(t *testing.T) {
 	}
 }
 
-// TestAWriteKnowsOfItsCaller: a write has a deadline, and is told when the caller
+// TestWriteSeesClientDisconnect: a write has a deadline, and is told when the caller
 // goes away. Only before it begins does that end it.
-func TestAWriteKnowsOfItsCaller(t *testing.T) {
+func TestWriteSeesClientDisconnect(t *testing.T) {
 	f := serve(t)
 	for _, method := range []string{"PUT", "DELETE"} {
 		ctx, leave := context.WithCancel(context.Background())

@@ -123,7 +123,7 @@ func consoleShowsLoss(b *browser, c *cluster, i int) {
 		k++
 	}
 	b.eval(fmt.Sprintf("location.hash = '#/keys/b/while-down-%d'", k), nil)
-	b.see("that an owner is silent", text("#explanation .lead", name+" did not answer"))
+	b.see("that an owner is silent", text("#explanation .lead", name+" did not respond"))
 	b.see("that this is no difference", text("#explanation .tag", "not all answered"))
 	b.see("who holds a hint", text("#explanation .lead", "a hint for "+name))
 	b.inspect("down-key")

@@ -349,7 +349,7 @@ func (o *Observer) Events() (e client.Events) {
 }
 
 // Acted records, in one sentence, a change that an operator made through this node.
-func (o *Observer) Acted(text string) {
+func (o *Observer) RecordAction(text string) {
 	o.track(func(t *diagnosis.Tracker, now time.Time) { t.Acted(now, text) })
 }
 

@@ -1,0 +1,39 @@
+package httpapi
+
+import (
+	"testing"
+	"time"
+
+	"starling/store/bucket"
+)
+
+func TestDurationsAcceptDays(t *testing.T) {
+	const day = 24 * time.Hour
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	f := serve(t, func(o *Options) { o.Now, o.MaxTimeout = func() time.Time { return now }, 2*day })
+	wantExpiry := func(path string, ttl time.Duration) {
+		t.Helper()
+		a := f.do("GET", path, "")
+		a.want(200)
+		if got, want := a.header.Get(hExpires), timeOf(now.Add(ttl).UnixMilli()).String(); got != want {
+			t.Errorf("%s expires at %s, want %s", path, got, want)
+		}
+	}
+
+	f.do("PUT", testKey+"?ttl=30d&timeout=1d", "v").want(204)
+	wantExpiry(testKey, 30*day)
+	f.do("PUT", testKey+"?ttl=1d12h", "v").want(204)
+	wantExpiry(testKey, 36*time.Hour)
+	f.do("PUT", testKey+"?ttl=3651d", "v").wantProblem(400, "bad-parameter", "from 1ms to 3650d")
+	f.do("GET", testKey+"?timeout=3d", "").wantProblem(400, "bad-parameter", "from 1ms to 2d")
+
+	op := opDocument{TTL: new("7d")}
+	if ttl, p := op.ttl(); p != nil || ttl != 7*day {
+		t.Errorf("batch operation with ttl 7d: got %v, %v", ttl, p)
+	}
+
+	var properties bucket.Properties
+	if err := setBucketTTL(nil, &properties, []byte(`"90d"`)); err != nil || properties.TTL != 90*day {
+		t.Errorf("bucket with ttl 90d: got %v, %v", properties.TTL, err)
+	}
+}
