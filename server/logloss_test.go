@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"starling/internal/waittest"
+	"starling/store"
 	"starling/store/object"
 )
 
@@ -16,20 +17,34 @@ import (
 func (p *proc) loseLog(t *testing.T) (dir string) {
 	t.Helper()
 	// A clean stop flushes, so the copy is made while the node runs. It is idle by then.
-	waittest.Eventually(t, "a copy of the directory", func() bool {
+	// Positions are recorded in the background, so a log that is only a few milliseconds old may not
+	// be listed yet. A second copy shows whether it is.
+	waittest.Eventually(t, "a copy of the directory that lists the current log", func() bool {
 		dir = filepath.Join(t.TempDir(), "copy")
-		return os.CopyFS(dir, os.DirFS(p.cfg.DataDir)) == nil
+		trial := filepath.Join(t.TempDir(), "trial")
+		if os.CopyFS(dir, os.DirFS(p.cfg.DataDir)) != nil {
+			return false
+		}
+		logs, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+		for _, log := range logs {
+			if err := os.Remove(log); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := os.CopyFS(trial, os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		s, err := store.Open(store.Options{Dir: trial, CacheBytes: 16 << 20})
+		if err != nil {
+			return false // The node removed a file during the copy.
+		}
+		defer s.Close()
+		return s.LogLoss() != ""
 	})
 	p.shut()
 	// The node may have published a change since, which a real crash would not undo.
 	for _, name := range []string{"RECORDS-0", "RECORDS-1"} {
 		if err := os.Rename(filepath.Join(p.cfg.DataDir, name), filepath.Join(dir, name)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	logs, _ := filepath.Glob(filepath.Join(dir, "*.log"))
-	for _, log := range logs {
-		if err := os.Remove(log); err != nil {
 			t.Fatal(err)
 		}
 	}
