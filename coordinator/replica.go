@@ -21,7 +21,7 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	if !req.Hints && !pl.IsWriter(c.self) {
 		return ReadReply{}, replica.StaleRing(req.Ref.Partition)
 	}
-	if req.Have != 0 && !req.Hints && c.replica.Recalls(req.Ref, pl.Hash, req.Have) {
+	if req.Have != 0 && !req.Hints && c.replica.HasCachedHash(req.Ref, pl.Hash, req.Have) {
 		return ReadReply{Same: true}, nil
 	}
 	o, err := c.read(req.Ref, pl, req.Hints)

@@ -327,7 +327,7 @@ func (n *Node) keepActors(ctx context.Context) error {
 	}
 	select {
 	case <-n.gossip.Load().IdentityConfirmed():
-		n.store.Vouch()
+		n.store.ConfirmIdentity()
 		n.actorsKept.Store(true)
 		n.log.Debug("the actors of the last clean stop may be used again")
 	case <-ctx.Done():

@@ -11,88 +11,88 @@ import (
 	"starling/store/version"
 )
 
-// sequenceBlock is how many sequences are reserved by one synced write.
+// sequenceBlock is the number of sequence numbers that one synced write reserves.
 const sequenceBlock = 1 << 16
 
-// Bounds of the rows of which a store remembers the dot that was minted last.
+// These constants limit the number of hint rows and purged rows for which the store remembers the
+// last assigned dot.
 const (
 	maxHintActors = 1 << 16
 	maxPurged     = 1 << 16
 )
 
-// tenancy is the use of one partition under one actor.
-type tenancy struct {
+// partitionActor is the actor that currently assigns dots for a partition.
+type partitionActor struct {
 	actor version.Actor
-	// inherited marks an actor that a clean stop kept. It must not mint
-	// before the store was vouched for: the directory could be an old copy.
+	// inherited is true if the actor was saved by the last clean shutdown. Such an actor must not
+	// assign dots until ConfirmIdentity is called, because the data directory could be an old copy.
 	inherited bool
 }
 
-// actors mints dots. It gives every partition an actor when it first needs
-// one, every hint row one of its own, and a new one whenever the old may have
-// forgotten a write of its own.
+// actors assigns dots to writes. Each partition gets an actor on its first write, and each hint row
+// gets a separate one. An actor is replaced whenever the store may have lost one of that actor's
+// writes.
 type actors struct {
-	rand    io.Reader
-	reserve func(next uint64) // makes durable that sequences below next are spent
-	minted  func()            // a new actor was made
+	rand       io.Reader
+	reserve    func(next uint64) // durably reserves all sequence numbers below next
+	onNewActor func()            // called for each new actor
 
 	mu          sync.Mutex
-	held        map[uint32]tenancy
-	hinted      map[uint64]version.Dot // the last dot minted in a hint row, by rowID
-	purgeServer map[uint64]version.Dot // the last dot minted in a purged data row, by rowID
+	byPartition map[uint32]partitionActor
+	hinted      map[uint64]version.Dot // the last dot assigned in each hint row, by rowID
+	purgedDots  map[uint64]version.Dot // the last dot assigned in each purged data row, by rowID
 	seed        maphash.Seed
-	vouched     bool
-	next        uint64 // the next sequence
-	limit       uint64 // the first that is not reserved
+	confirmed   bool
+	next        uint64 // the next sequence number to assign
+	limit       uint64 // the first sequence number that is not reserved
 }
 
-// mint makes a new dot for a data row of the partition. held is the vector of
-// the stored object; claimed is what the writer says it has seen of the key.
-func (a *actors) mint(row []byte, partition uint32, held, claimed version.Vector) (version.Dot, error) {
+// nextDot returns a new dot for a data row of the partition. held is the version vector of the
+// stored object, and claimed is the causal context that the writer sent.
+func (a *actors) nextDot(row []byte, partition uint32, held, claimed version.Vector) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	t, ok := a.held[partition]
-	if !ok || (t.inherited && !a.vouched) || a.forgotData(row, t.actor, held, claimed) {
-		actor, err := a.fresh(held, claimed)
+	t, ok := a.byPartition[partition]
+	if !ok || (t.inherited && !a.confirmed) || a.lostDataWrites(row, t.actor, held, claimed) {
+		actor, err := a.newActor(held, claimed)
 		if err != nil {
 			return version.Dot{}, err
 		}
-		t = tenancy{actor: actor}
-		a.held[partition] = t
+		t = partitionActor{actor: actor}
+		a.byPartition[partition] = t
 	}
-	return version.Dot{Actor: t.actor, Seq: a.sequence()}, nil
+	return version.Dot{Actor: t.actor, Seq: a.nextSequence()}, nil
 }
 
-// mintHint makes a new dot for a hint row of a key of the partition. The row's
-// last actor mints again only if the row shows all that it minted: then it has
-// forgotten nothing, whatever became of the row in between. The dot must be
-// kept once it is in the row.
-func (a *actors) mintHint(row []byte, partition uint32, held, claimed version.Vector) (version.Dot, error) {
+// nextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row
+// still contains the last dot of that actor, which proves that none of the actor's writes were
+// lost. The caller must call recordHintDot after it has written the dot to the row.
+func (a *actors) nextHintDot(row []byte, partition uint32, held, claimed version.Vector) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	last, ok := a.hinted[a.rowID(row)]
-	if !ok || held.Max(last.Actor) != last.Seq || forgot(last.Actor, held, claimed) {
-		data := version.Vector{{Actor: a.held[partition].actor, Seq: 1}}
-		actor, err := a.fresh(held, claimed, data)
+	if !ok || held.Max(last.Actor) != last.Seq || lostWrites(last.Actor, held, claimed) {
+		data := version.Vector{{Actor: a.byPartition[partition].actor, Seq: 1}}
+		actor, err := a.newActor(held, claimed, data)
 		if err != nil {
 			return version.Dot{}, err
 		}
 		last.Actor = actor
 	}
-	return version.Dot{Actor: last.Actor, Seq: a.sequence()}, nil
+	return version.Dot{Actor: last.Actor, Seq: a.nextSequence()}, nil
 }
 
-// keep remembers the dot that was minted last in a hint row.
-func (a *actors) keep(row []byte, d version.Dot) {
+// recordHintDot records d as the last dot assigned in a hint row.
+func (a *actors) recordHintDot(row []byte, d version.Dot) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	keepDot(a.hinted, maxHintActors, a.rowID(row), d)
+	recordDot(a.hinted, maxHintActors, a.rowID(row), d)
 }
 
-// keepDot remembers the dot of a row among so many. To forget a row, here any
-// other one, is always safe: it costs an entry of its vector.
-func keepDot(dots map[uint64]version.Dot, most int, id uint64, d version.Dot) {
-	if _, ok := dots[id]; !ok && len(dots) == most {
+// recordDot sets dots[id] to d. If dots already has limit entries, it evicts an arbitrary one.
+// Eviction is always safe: it only adds an entry to the version vector of the evicted row.
+func recordDot(dots map[uint64]version.Dot, limit int, id uint64, d version.Dot) {
+	if _, ok := dots[id]; !ok && len(dots) == limit {
 		for other := range dots {
 			delete(dots, other)
 			break
@@ -101,72 +101,72 @@ func keepDot(dots map[uint64]version.Dot, most int, id uint64, d version.Dot) {
 	dots[id] = d
 }
 
-// purged takes note that a data row of the partition is deleted because all
-// that its actor wrote to the key is dead. held is the vector of its object.
-func (a *actors) purged(row []byte, partition uint32, held version.Vector) {
+// recordPurge records that a data row is being purged, which means that all writes of the
+// partition's actor to that key are dead. held is the version vector of the purged object.
+func (a *actors) recordPurge(row []byte, partition uint32, held version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	t := a.held[partition]
+	t := a.byPartition[partition]
 	d, id := version.Dot{Actor: t.actor, Seq: held.Max(t.actor)}, a.rowID(row)
-	if last := a.purgeServer[id]; d.Seq > 0 && (last.Actor != d.Actor || last.Seq < d.Seq) {
-		keepDot(a.purgeServer, maxPurged, id, d)
+	if last := a.purgedDots[id]; d.Seq > 0 && (last.Actor != d.Actor || last.Seq < d.Seq) {
+		recordDot(a.purgedDots, maxPurged, id, d)
 	}
 }
 
-// dropHint ends the use of a hint row's actor.
+// dropHint retires the actor of a hint row.
 func (a *actors) dropHint(row []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.hinted, a.rowID(row))
 }
 
-// rowID stands for a row. It is keyed, so that no client can make two rows share
-// one. Should two hint rows do so by chance, they take turns in replacing each
-// other's actors. Two data rows that do, one of them purged, would hide from
-// forgotData what the other lost: a chance of 2^-48 at most for each loss.
+// rowID returns a hash that identifies a row. The hash is seeded, so clients cannot force
+// collisions. If two hint rows collide by chance, they only keep replacing each other's actors. If
+// a data row collides with a purged one, lostDataWrites could miss a lost write. The probability is
+// at most 2^-48 per loss.
 func (a *actors) rowID(row []byte) uint64 { return maphash.Bytes(a.seed, row) }
 
-// forgot reports whether others know a write of the actor to a key that the
-// stored object of the key does not.
-func forgot(actor version.Actor, held, claimed version.Vector) bool {
+// lostWrites reports whether claimed includes a write by actor that is missing from held, the
+// version vector of the stored object.
+func lostWrites(actor version.Actor, held, claimed version.Vector) bool {
 	return !held.ForActor(actor).Descends(claimed.ForActor(actor))
 }
 
-// forgotData is forgot for a data row, which may have been purged: what the
-// actor wrote to the key up to then is dead and known to be, here or wherever
-// it comes back from.
-func (a *actors) forgotData(row []byte, actor version.Actor, held, claimed version.Vector) bool {
-	if !forgot(actor, held, claimed) {
+// lostDataWrites is like lostWrites, but for a data row, which may have been purged. Writes from
+// before the purge do not count as lost: they are dead, and any object that brings them back also
+// marks them as dead.
+func (a *actors) lostDataWrites(row []byte, actor version.Actor, held, claimed version.Vector) bool {
+	if !lostWrites(actor, held, claimed) {
 		return false
 	}
-	last := a.purgeServer[a.rowID(row)]
+	last := a.purgedDots[a.rowID(row)]
 	return last.Actor != actor || claimed.Max(actor) > last.Seq
 }
 
-// observe takes in what a replica's object claims of the key of a data row, and
-// gives up the partition's actor if it knows more of the actor than the store
-// does.
+// observe checks claimed, the version vector of an object from another replica. If it includes a
+// write by the partition's actor that this store has lost, observe retires the actor.
 func (a *actors) observe(row []byte, partition uint32, held, claimed version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if t, ok := a.held[partition]; ok && a.forgotData(row, t.actor, held, claimed) {
-		delete(a.held, partition)
+	if t, ok := a.byPartition[partition]; ok && a.lostDataWrites(row, t.actor, held, claimed) {
+		delete(a.byPartition, partition)
 	}
 }
 
-// drop ends the tenancy of a partition.
+// drop retires the actor of a partition.
 func (a *actors) drop(partition uint32) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.held, partition)
+	delete(a.byPartition, partition)
 }
 
-// able lists the actors that may mint for keys of the partition, in no order.
-func (a *actors) able(partition uint32) []version.Actor {
+// listActive returns the actors that may assign dots to keys of the partition, in no particular
+// order.
+func (a *actors) listActive(partition uint32) []version.Actor {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	list := make([]version.Actor, 0, 1+len(a.hinted))
-	if t, ok := a.held[partition]; ok {
+	if t, ok := a.byPartition[partition]; ok {
 		list = append(list, t.actor)
 	}
 	for _, d := range a.hinted {
@@ -175,34 +175,33 @@ func (a *actors) able(partition uint32) []version.Actor {
 	return list
 }
 
-// vouch lets inherited actors mint.
-func (a *actors) vouch() {
+// confirm allows inherited actors to assign dots.
+func (a *actors) confirm() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.vouched = true
+	a.confirmed = true
 }
 
-// fresh draws an actor. It differs from those of the vectors not for chance,
-// which is too small, but for a random source that repeats itself.
-func (a *actors) fresh(vectors ...version.Vector) (version.Actor, error) {
+// newActor generates a random actor that occurs in none of the vectors. A chance collision is
+// negligible. The check protects against a random source that repeats itself.
+func (a *actors) newActor(vectors ...version.Vector) (version.Actor, error) {
 	var b [8]byte
 	for {
 		if _, err := io.ReadFull(a.rand, b[:]); err != nil {
-			return 0, fmt.Errorf("store: drawing an actor: %w", err)
+			return 0, fmt.Errorf("store: generating an actor ID: %w", err)
 		}
 		actor := version.Actor(binary.BigEndian.Uint64(b[:]))
 		known := slices.ContainsFunc(vectors, func(v version.Vector) bool { return v.Max(actor) > 0 })
 		if actor != 0 && !known {
-			a.minted()
+			a.onNewActor()
 			return actor, nil
 		}
 	}
 }
 
-// sequence gives the next sequence, and makes durable that a further block is
-// spent before it gives the first of it. The counters advance by one, and the
-// sequence is the counter times [version.SeqStep].
-func (a *actors) sequence() uint64 {
+// nextSequence returns the next sequence number, which is an internal counter multiplied by
+// [version.SeqStep]. When the reserved block is used up, it durably reserves another block first.
+func (a *actors) nextSequence() uint64 {
 	if a.next == a.limit {
 		a.reserve(a.limit + sequenceBlock)
 		a.limit += sequenceBlock
@@ -211,24 +210,23 @@ func (a *actors) sequence() uint64 {
 	return (a.next - 1) * version.SeqStep
 }
 
-// spent is the first sequence that is not reserved.
-func (a *actors) spent() uint64 {
+// reservedLimit returns the first sequence number that is not reserved.
+func (a *actors) reservedLimit() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.limit
 }
 
-const tenancyBytes = 4 + 8
+const partitionActorBytes = 4 + 8
 
-// encode lists the actors that may be kept over a clean stop: not those that
-// were inherited and never vouched for, as their last user may be another
-// copy of the directory.
+// encode serializes the actors that may be reused after a clean shutdown. It omits inherited actors
+// that were never confirmed, because another copy of the data directory may have used them since.
 func (a *actors) encode() []byte {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	b := make([]byte, 0, len(a.held)*tenancyBytes)
-	for p, t := range a.held {
-		if t.inherited && !a.vouched {
+	b := make([]byte, 0, len(a.byPartition)*partitionActorBytes)
+	for p, t := range a.byPartition {
+		if t.inherited && !a.confirmed {
 			continue
 		}
 		b = binary.BigEndian.AppendUint32(b, p)
@@ -237,14 +235,14 @@ func (a *actors) encode() []byte {
 	return b
 }
 
-// inherit takes the actors that a clean stop kept.
+// inherit loads the actors that the last clean shutdown saved.
 func (a *actors) inherit(b []byte) error {
-	if len(b)%tenancyBytes != 0 {
-		return fmt.Errorf("%w: list of actors of %d bytes", ErrCorrupt, len(b))
+	if len(b)%partitionActorBytes != 0 {
+		return fmt.Errorf("%w: saved actor list has an invalid length of %d bytes", ErrCorrupt, len(b))
 	}
-	for ; len(b) > 0; b = b[tenancyBytes:] {
+	for ; len(b) > 0; b = b[partitionActorBytes:] {
 		actor := version.Actor(binary.BigEndian.Uint64(b[4:]))
-		a.held[binary.BigEndian.Uint32(b)] = tenancy{actor: actor, inherited: true}
+		a.byPartition[binary.BigEndian.Uint32(b)] = partitionActor{actor: actor, inherited: true}
 	}
 	return nil
 }

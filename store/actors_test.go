@@ -60,7 +60,7 @@ func TestActorsOverCleanStops(t *testing.T) {
 		s := mustOpen(t, o)
 		defer mustClose(t, s)
 		if vouch {
-			s.Vouch()
+			s.ConfirmIdentity()
 		}
 		return l.fill(t, s)
 	}
@@ -86,7 +86,7 @@ func TestActorsOverCleanStops(t *testing.T) {
 	one := l.put(t, s, testRef(0, "k"), nil)
 	mustClose(t, s)
 	s = openFor(t, o)
-	s.Vouch()
+	s.ConfirmIdentity()
 	third := l.fill(t, s)
 	wantNew(t, [4]version.Actor(append([]version.Actor{one.Dot.Actor}, third[1:]...)), second)
 	if third[0] != one.Dot.Actor {
@@ -94,8 +94,8 @@ func TestActorsOverCleanStops(t *testing.T) {
 	}
 }
 
-// TestVouchLate vouches for a store that has minted already.
-func TestVouchLate(t *testing.T) {
+// TestLateIdentityConfirmation vouches for a store that has minted already.
+func TestLateIdentityConfirmation(t *testing.T) {
 	o := small(vfs.NewMem())
 	o.Rand = newRand(2)
 	l := ledger{}
@@ -104,7 +104,7 @@ func TestVouchLate(t *testing.T) {
 	mustClose(t, s)
 	s = openFor(t, o)
 	early := l.put(t, s, testRef(0, "k"), nil)
-	s.Vouch()
+	s.ConfirmIdentity()
 	now := l.fill(t, s)
 	if early.Dot.Actor == first[0] || now[0] != early.Dot.Actor {
 		t.Error("partition 0 must stay with the actor that it took before Vouch")
@@ -129,7 +129,7 @@ func TestActorsAfterCrash(t *testing.T) {
 	if s.Identity().Clean {
 		t.Fatal("a crash looks like a clean stop")
 	}
-	s.Vouch()
+	s.ConfirmIdentity()
 	wantNew(t, l.fill(t, s), first)
 }
 
@@ -150,7 +150,7 @@ func TestRestoredCopy(t *testing.T) {
 	backup := copyFS(fs)
 
 	s = open(fs)
-	s.Vouch()
+	s.ConfirmIdentity()
 	l.fill(t, s)
 	mustClose(t, s)
 
@@ -162,13 +162,13 @@ func TestRestoredCopy(t *testing.T) {
 	l.fill(t, s)
 	mustClose(t, s)
 	s = open(backup)
-	s.Vouch()
+	s.ConfirmIdentity()
 	l.fill(t, s)
 	mustClose(t, s)
 
 	// A checkpoint of a running store is no clean stop either.
 	s = open(fs)
-	s.Vouch()
+	s.ConfirmIdentity()
 	before := l.fill(t, s)
 	if err := s.Checkpoint("checkpoint"); err != nil {
 		t.Fatal(err)
@@ -180,7 +180,7 @@ func TestRestoredCopy(t *testing.T) {
 	if a, b := c.Identity(), s.Identity(); a.ID != b.ID || a.Clean {
 		t.Errorf("the checkpoint is %+v of %+v", a, b)
 	}
-	c.Vouch()
+	c.ConfirmIdentity()
 	wantNew(t, l.fill(t, c), before)
 	for p := range uint32(4) {
 		checkPartition(t, c, p)
@@ -220,9 +220,9 @@ func TestSequencesOnlyRise(t *testing.T) {
 	}
 }
 
-// TestAmnesia shows a store writes of its own that it does not hold. Its actor
+// TestLostWriteRetiresActor shows a store writes of its own that it does not hold. Its actor
 // must not mint on: the new dots would be taken for ones that are superseded.
-func TestAmnesia(t *testing.T) {
+func TestLostWriteRetiresActor(t *testing.T) {
 	ref := testRef(1, "k")
 	claim := func(a version.Actor, seq uint64) object.Object { return foreign(a, seq, "lost") }
 	show := map[string]func(s *Store, o object.Object) object.WriteResult{
@@ -268,30 +268,30 @@ func hasDot(o object.Object, d version.Dot) bool {
 	return false
 }
 
-// TestAmnesiaBeforeVouch shows that an inherited actor is given up as well.
-func TestAmnesiaBeforeVouch(t *testing.T) {
+// TestLostWriteBeforeIdentityConfirmation shows that an inherited actor is given up as well.
+func TestLostWriteBeforeIdentityConfirmation(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
 	first := mustPut(t, s, testRef(1, "k"), nil, "v")
 	mustClose(t, s)
 	s = openFor(t, small(fs))
 	mustMerge(t, s, testRef(1, "k"), foreign(first.Dot.Actor, first.Dot.Seq+5, "lost"))
-	s.Vouch()
+	s.ConfirmIdentity()
 	if w := mustPut(t, s, testRef(1, "other"), nil, "v"); w.Dot.Actor == first.Dot.Actor {
 		t.Error("an inherited actor that forgot a write minted on")
 	}
 }
 
-// TestActorFromABadSource draws zero, which is no actor, and one that the key
+// TestActorWithRepeatingRandomSource draws zero, which is no actor, and one that the key
 // knows already.
-func TestActorFromABadSource(t *testing.T) {
+func TestActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 0, 15: 9, 23: 10})
-	a := actors{rand: source, minted: func() {}, held: map[uint32]tenancy{}, next: 1, limit: 2}
-	d, err := a.mint(nil, 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
+	a := actors{rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{}, next: 1, limit: 2}
+	d, err := a.nextDot(nil, 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
 	if err != nil || d.Actor != 10 {
 		t.Errorf("minted %v, %v, want actor 10", d, err)
 	}
-	if _, err := a.mint(nil, 2, nil, nil); err == nil {
+	if _, err := a.nextDot(nil, 2, nil, nil); err == nil {
 		t.Error("an actor out of an empty source")
 	}
 }

@@ -8,11 +8,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// A table's index tells where each block ends, but not where it begins. So an iterator reads one
-// block from every level and sublevel, even if that block lies wholly beyond the iterator's bounds.
-// A block is as large as its largest value: with values of 1 MiB and 30 sublevels, a scan of an
-// empty partition would read 30 MiB and keep them in memory. The block property below records the
-// range of kinds and partitions in each block, so that a scan skips the blocks that it does not need.
+// prefixProperty names a block property that records the range of row kinds and partitions in each
+// block, so that scans can skip irrelevant blocks.
+//
+// An sstable's index records where each block ends, but not where it begins. Without the property,
+// an iterator reads one block from every level and sublevel, even if the block is entirely outside
+// the iterator's bounds. A block is at least as large as its largest value, so with 1 MiB values
+// and 30 sublevels, a scan of an empty partition would read and hold 30 MiB.
 const prefixProperty = "starling.prefix"
 
 // prefixNumber returns the first partitionBytes of a key, padded with zeros, as a number. For a

@@ -13,26 +13,24 @@ import (
 	"starling/store/object"
 )
 
-// Bounds of what DropBucket deletes at a time, while writers of some keys wait.
+// These constants limit the size of one DropBucket batch, because a batch blocks writes to other
+// keys in the same lock stripes.
 const (
 	dropRows  = 128
-	dropBytes = 1 << 20 // of values; an object may be larger
+	dropBytes = 1 << 20 // total size of the values; a single object may exceed it
 )
 
-// DropBucket deletes what the store holds of the keys of a bucket in a partition:
-// all that is there when it is called. It goes on from batch to batch, each of so
-// many keys that a write of another key hardly waits, and calls each after every
-// one, holding nothing of the store: with an error of each it ends, and answers
-// that. Hints of the bucket's keys stay. After a crash some keys may be there
-// again.
+// DropBucket deletes all keys of a bucket that exist in a partition at the time of the call. It
+// works in small batches, so that writes to other keys are barely delayed. After every batch it
+// calls onBatch with no locks held. If onBatch returns an error, DropBucket stops and returns that
+// error. Hints for the bucket's keys are not deleted. Some keys may reappear after a crash.
 //
-// Nothing may be written under the bucket's name, here or at another replica, until
-// nobody holds anything of it: a key that is written again claims to know what was
-// dropped.
+// No replica may write to the bucket name again until all replicas have deleted its data. Otherwise
+// the version vector of a new write would cover dropped writes.
 //
-// The errors are [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed]; what
-// came before them is done. Like [Store.Purge] it works on a full disk.
-func (s *Store) DropBucket(partition uint32, bucket string, each func(keys int) error) error {
+// DropBucket can fail with [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or [ErrClosed]. Earlier
+// batches then remain deleted. Like [Store.Purge], it works on a full disk.
+func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys int) error) error {
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
@@ -43,7 +41,7 @@ func (s *Store) DropBucket(partition uint32, bucket string, each func(keys int) 
 	for {
 		dropped, last, err := s.dropBatch(partition, start, end)
 		if err == nil && dropped > 0 {
-			err = each(dropped)
+			err = onBatch(dropped)
 		}
 		if err != nil {
 			return err
@@ -51,11 +49,12 @@ func (s *Store) DropBucket(partition uint32, bucket string, each func(keys int) 
 		if last == nil {
 			return s.dropOperations(partition, bucket)
 		}
-		start = append(last, 0) // the first key that is greater: those before are deleted, and long to pass
+		// resume after last, because iterating over the deleted keys would be slow
+		start = append(last, 0)
 	}
 }
 
-// dropOperations deletes what the store keeps of operations on a bucket's keys.
+// dropOperations deletes the operation records of all keys of a bucket in a partition.
 func (s *Store) dropOperations(partition uint32, bucket string) error {
 	if !s.gate.enter() {
 		return ErrClosed
@@ -64,15 +63,15 @@ func (s *Store) dropOperations(partition uint32, bucket string) error {
 	name := append(appendPrefix(nil, kindOperation, partition), bucket...)
 	start, end := append(slices.Clip(name), 0), append(slices.Clip(name), 1)
 	if first, err := s.firstKeys(start, end); err != nil || len(first) == 0 {
-		return s.failed("looking for a bucket's operations", partition, err)
+		return s.partitionError("reading the bucket's operation records", partition, err)
 	}
 	b := s.db.NewBatch()
-	_ = b.DeleteRange(start, end, nil) // fails for indexed batches alone
-	s.removals.commit(func() { s.applyLazily(b) })
+	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
+	s.removals.commit(func() { s.applyNoSync(b) })
 	return nil
 }
 
-// bucketRange is the range of a bucket's data rows in a partition.
+// bucketRange returns the key range of a bucket's data rows in a partition.
 func bucketRange(partition uint32, bucket string) (start, end []byte) {
 	name := append(appendPrefix(nil, kindData, partition), bucket...)
 	return append(slices.Clip(name), 0), append(slices.Clip(name), 1)
@@ -80,24 +79,24 @@ func bucketRange(partition uint32, bucket string) (start, end []byte) {
 
 func checkBucketName(bucket string) error {
 	if bucket == "" || len(bucket) > MaxBucketBytes || strings.IndexByte(bucket, 0) >= 0 {
-		return fmt.Errorf("%w: bucket of %d bytes: 1 to %d, none zero", ErrInvalid, len(bucket), MaxBucketBytes)
+		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte", ErrInvalid, len(bucket), MaxBucketBytes)
 	}
 	return nil
 }
 
-// dropBatch deletes the first keys of a range of data rows. last is the key of
-// the last row that was looked at, nil if there is none behind it.
+// dropBatch deletes one batch of data rows from the start of [start, end). last is the last key
+// that it examined, or nil if the range is empty.
 func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, last []byte, err error) {
 	if !s.gate.enter() {
 		return 0, nil, ErrClosed
 	}
 	defer s.gate.leave()
-	if err := s.mayDelete(); err != nil {
+	if err := s.admitDelete(); err != nil {
 		return 0, nil, err
 	}
 	keys, err := s.firstKeys(start, end)
 	if err != nil {
-		return 0, nil, s.failed("looking for a bucket's keys", partition, err)
+		return 0, nil, s.partitionError("reading the bucket's keys", partition, err)
 	}
 	if len(keys) == 0 {
 		return 0, nil, nil
@@ -106,17 +105,17 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	b := s.db.NewBatch()
 	change, size, seen, err := s.deleteRows(b, keys)
 	if err != nil {
-		_ = b.Close() // it only gives back memory
-		return 0, nil, s.lost(partition, err)
+		_ = b.Close() // only releases memory
+		return 0, nil, s.reportIfCorrupt(partition, err)
 	}
 	dropped = int(-int64(change.Keys))
 	if dropped == 0 {
-		_ = b.Close() // it only gives back memory
+		_ = b.Close() // only releases memory
 		return 0, keys[seen-1], nil
 	}
-	p := s.states.of(partition)
+	p := s.states.get(partition)
 	p.begin()
-	s.removals.commit(func() { s.applyLazily(b) })
+	s.removals.commit(func() { s.applyNoSync(b) })
 	p.end(change, 0)
 	for _, key := range keys[:seen] {
 		if ref, err := parseDataKey(key); err == nil {
@@ -127,7 +126,7 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	return dropped, keys[seen-1], nil
 }
 
-// firstKeys gives the keys of the first rows of a range, dropRows at most.
+// firstKeys returns the first keys in [start, end), up to dropRows of them.
 func (s *Store) firstKeys(start, end []byte) (keys [][]byte, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
@@ -139,9 +138,9 @@ func (s *Store) firstKeys(start, end []byte) (keys [][]byte, err error) {
 	return keys, wrap("reading keys", it.Close())
 }
 
-// lockStripes takes the locks of the keys of data rows, in the order in which
-// DropPartition takes all; nobody else takes more than one. It returns what gives
-// them back.
+// lockStripes locks the stripes of the given data keys and returns a function that unlocks them. It
+// locks in ascending order, like lockAll, to avoid deadlock. All other code holds at most one
+// stripe lock.
 func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
 	held := make([]uint64, len(keys))
 	for i, k := range keys {
@@ -159,10 +158,9 @@ func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
 	}
 }
 
-// deleteRows adds to the batch the deletion of the rows under leading ones of the
-// keys, whose locks are held: as many as dropBytes has room for, and one at
-// least. change is what it does to the sum of the leaves, and size is that of
-// the values.
+// deleteRows adds deletions for a prefix of keys to the batch: as many rows as fit in dropBytes,
+// and at least one. It returns the change to the Merkle root, the total size of the deleted values
+// and the number of keys processed. The caller must hold the locks of all the keys.
 func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, size, seen int, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: keys[0], UpperBound: append(slices.Clip(keys[len(keys)-1]), 0)})
 	if err != nil {
@@ -172,10 +170,10 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 	next := keys
 	err = visitAll(it, func(key, value []byte) error {
 		for len(next) > 0 && bytes.Compare(next[0], key) < 0 {
-			next = next[1:] // gone since it was seen
+			next = next[1:] // the row was deleted after the keys were listed
 		}
 		if len(next) == 0 || !bytes.Equal(next[0], key) {
-			return nil // come since, and not locked
+			return nil // the row was created after the keys were listed, so it is not locked
 		}
 		if size > dropBytes {
 			seen = len(keys) - len(next)
@@ -192,8 +190,8 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 	return change, size, seen, wrap("reading a bucket", err)
 }
 
-// deleteRow adds to the batch the deletion of a data row, and what follows from
-// it.
+// deleteRow adds the deletion of a data row to the batch, along with the updates to its derived
+// rows.
 func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Node, err error) {
 	ref, err := parseDataKey(key)
 	if err != nil {
@@ -207,15 +205,15 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 	if r.unlisted, err = s.isUnlisted(&r); err != nil {
 		return change, err
 	}
-	change = s.countData(b, &r, object.Object{})
-	_ = b.Delete(key, nil) // fails for indexed batches alone
+	change = s.updateDerivedRows(b, &r, object.Object{})
+	_ = b.Delete(key, nil) // can fail only for an indexed batch
 	s.stripes[r.hash%stripeCount].cache.forget(r.hash, r.oldTag)
 	return change, nil
 }
 
-// Buckets ranges over the names of the buckets of which the store has keys in a
-// partition, in byte order and as it was when the loop began. It reads one row
-// of each. The first error ends it: [ErrInvalid], [ErrCorrupt] or [ErrClosed].
+// Buckets iterates, in byte order, over the names of the buckets that have keys in a partition. It
+// uses a snapshot from the start of the iteration and reads one row per bucket. Iteration stops at
+// the first error, which is [ErrInvalid], [ErrCorrupt] or [ErrClosed].
 func (s *Store) Buckets(partition uint32) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		if err := s.eachBucket(partition, func(name string) bool { return yield(name, nil) }); err != nil {
@@ -235,25 +233,25 @@ func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error
 	start, end := partitionRange(kindData, partition)
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
-		return s.failed("looking for buckets", partition, err)
+		return s.partitionError("listing buckets", partition, err)
 	}
 	for ok := it.First(); ok; {
 		ref, err := parseDataKey(it.Key())
 		if err != nil {
-			_ = it.Close() // the first error counts
-			return s.lost(partition, err)
+			_ = it.Close() // return the earlier error instead
+			return s.reportIfCorrupt(partition, err)
 		}
 		if !visit(ref.Bucket) {
 			break
 		}
-		_, behind := bucketRange(partition, ref.Bucket)
-		ok = it.SeekGE(behind)
+		_, bucketEnd := bucketRange(partition, ref.Bucket)
+		ok = it.SeekGE(bucketEnd)
 	}
-	return s.failed("looking for buckets", partition, it.Close())
+	return s.partitionError("listing buckets", partition, it.Close())
 }
 
-// BucketNames is the set of the names of all buckets of which the store holds
-// anything: keys, what it knows of operations on them, and hints for other nodes.
+// BucketNames returns the names of all buckets for which the store holds keys, operation records or
+// hints.
 func (s *Store) BucketNames() (map[string]bool, error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
@@ -262,7 +260,7 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 	names := map[string]bool{}
 	for kind, at := range map[byte]int{kindData: partitionBytes, kindOperation: partitionBytes, kindHint: partitionBytes + targetBytes} {
 		if err := s.bucketNames(names, kind, at); err != nil {
-			return nil, wrap("looking for buckets", err)
+			return nil, wrap("listing buckets", err)
 		}
 	}
 	return names, nil
@@ -275,25 +273,25 @@ func (s *Store) HintedBuckets() (map[string]bool, error) {
 	}
 	defer s.gate.leave()
 	names := map[string]bool{}
-	return names, wrap("looking for buckets in hints", s.bucketNames(names, kindHint, partitionBytes+targetBytes))
+	return names, wrap("listing buckets with hints", s.bucketNames(names, kindHint, partitionBytes+targetBytes))
 }
 
-// bucketNames adds the names of the buckets in rows of a kind, whose keys have them
-// at an offset. It reads one row of each bucket in a partition.
-func (s *Store) bucketNames(names map[string]bool, kind byte, at int) error {
+// bucketNames adds the buckets that have rows of the given kind to names. offset is the position of
+// the bucket name in the keys of that kind. It reads one row per bucket and partition.
+func (s *Store) bucketNames(names map[string]bool, kind byte, offset int) error {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
 	if err != nil {
 		return err
 	}
 	for ok := it.First(); ok; {
 		key := it.Key()
-		n := bytes.IndexByte(key[min(at, len(key)):], 0)
+		n := bytes.IndexByte(key[min(offset, len(key)):], 0)
 		if n < 0 {
-			_ = it.Close() // the first error counts
-			return fmt.Errorf("%w: key %x", ErrCorrupt, key)
+			_ = it.Close() // return the earlier error instead
+			return fmt.Errorf("%w: malformed row key %x", ErrCorrupt, key)
 		}
-		names[string(key[at:at+n])] = true
-		ok = it.SeekGE(append(bytes.Clone(key[:at+n]), 1))
+		names[string(key[offset:offset+n])] = true
+		ok = it.SeekGE(append(bytes.Clone(key[:offset+n]), 1))
 	}
 	return it.Close()
 }

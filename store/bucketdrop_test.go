@@ -249,7 +249,7 @@ func TestDropBucketIsBounded(t *testing.T) {
 	}
 }
 
-func TestDropBucketRefuses(t *testing.T) {
+func TestDropBucketErrors(t *testing.T) {
 	s := mustOpen(t, small(vfs.NewMem()))
 	none := func(int) error { return nil }
 	wantError(t, s.DropBucket(MaxPartitions, "b", none), ErrInvalid)

@@ -185,8 +185,8 @@ func TestCandidatesInPages(t *testing.T) {
 	checkPartition(t, s, 2)
 }
 
-// TestStandingIsItsTwin compares standingOf with the twin on random objects.
-func TestStandingIsItsTwin(t *testing.T) {
+// TestPurgeStatusMatchesReference compares purgeStatusOf with the twin on random objects.
+func TestPurgeStatusMatchesReference(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 5000 {
 		o := wide(1+rng.IntN(12), object.Sibling{})
@@ -205,8 +205,8 @@ func TestStandingIsItsTwin(t *testing.T) {
 		if times := twinDue(o); len(times) > 0 {
 			want = slices.Min(times)
 		}
-		st := standingOf(o)
-		if st.dueMS() != want || st.candidate() != (want != never) || st.tombstones != onlyTombstones(o) {
+		st := purgeStatusOf(o)
+		if st.dueMS() != want || st.isCandidate() != (want != never) || st.tombstones != onlyTombstones(o) {
 			t.Fatalf("%+v is %+v, want due %d", o, st, want)
 		}
 	}

@@ -139,7 +139,7 @@ func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) 
 		t.Error(err)
 		return
 	}
-	dead, wait := len(twinDue(object.Object{Siblings: old.Siblings})) > 0, durable
+	dead, wait := len(twinDue(object.Object{Siblings: old.Siblings})) > 0, noWait
 	switch n := rng.IntN(8); {
 	case n == 0:
 		if len(behind) > 0 {
@@ -364,7 +364,7 @@ func TestCrashes(t *testing.T) {
 				t.Errorf("boot %d, want %d", got, boot+1)
 			}
 			if rng.IntN(2) == 0 {
-				s.Vouch()
+				s.ConfirmIdentity()
 			}
 			after, p := h.run(t, s, fs, seed*100+boot)
 			mustClose(t, s)

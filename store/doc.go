@@ -1,166 +1,157 @@
-// Package store is one replica: the objects of the partitions that a node
-// holds, on a Pebble database in one directory. A key's read, merge and write
-// are one atomic step, the Merkle leaves of anti-entropy change in the same
-// step, and an actor that could have forgotten a write never mints again.
+// Package store implements a node's local storage. It keeps the objects of the node's partitions in
+// a Pebble database in one directory. Reading, merging and writing a key is one atomic step, which
+// also updates the Merkle leaves used by anti-entropy. An actor whose writes may have been lost
+// never assigns another dot.
 //
 // # Guarantees
 //
-//   - A write is visible when Put, Update or Merge returns, and under [Sync] it
-//     survives a crash of the machine once its Wait has returned nil. That
-//     holds for a write that changed nothing too, and for hints. For a register
-//     it holds whatever the durability.
-//   - A hint stays until DropHint deletes it as it is; one that has changed
-//     since it was delivered is not deleted. Hints never take more room than
-//     they were given: what does not fit is refused.
-//   - A dot is never minted twice, whatever crashes, restores and copies of
-//     the directory came between; nor one that a vector of the key covers
-//     which the store ever handed out, be the key purged since or not.
-//   - A purge deletes the very object that it was asked for, or nothing: a put
-//     that comes first stays, and the purge says so.
-//   - A row that cannot be read is an error, never an absent key.
-//   - Open detects a log or manifest that is missing, replaced, damaged, or shorter
-//     than its recorded position, before anything is deleted. It restores a manifest
-//     from its mirror, and reports a bad log through [Store.LogLoss]. A crash or a
-//     power failure is never taken for such a loss.
-//   - A failed log write ends the process ([Options.OnFatal]). A full disk
-//     does not: new values are [ErrDiskFull] until there is space again, deletes
-//     only below a lower reserve, reads go on, and nothing needs to be restarted.
-//   - The disk space of deleted values comes back within a minute, also where
-//     nothing is written, unless they are few beside those that stay. That of
-//     expired ones does once DropExpired was called.
+//   - A write is visible when Put, Update or Merge returns. With [Sync] durability, it survives a
+//     machine crash once its Wait has returned nil. This also applies to hints and to writes that
+//     changed nothing. For registers it applies under every durability setting.
+//   - A hint is kept until DropHint deletes it, and DropHint does not delete a hint that has
+//     changed since its delivery. Hints never exceed their size limits: a hint that does not fit is
+//     rejected.
+//   - No dot is assigned twice, even across crashes, restores and copies of the directory. A new
+//     dot is never covered by a version vector that the store has returned for that key, even if
+//     the key has been purged since.
+//   - A purge deletes exactly the requested version of an object, or nothing. If a put comes first,
+//     the put is kept and the purge reports that it did not delete the key.
+//   - An unreadable row is reported as an error, never as an absent key.
+//   - Open detects a log or manifest that is missing, replaced, damaged, or shorter than its
+//     recorded position, before anything is deleted. It restores a manifest from its mirror, and
+//     reports a bad log through [Store.LogLoss]. A crash or a power failure is never mistaken for
+//     such a loss.
+//   - A failed log write terminates the process (see [Options.OnFatal]), but a full disk does not.
+//     On a full disk, new values fail with [ErrDiskFull] until space is available. Deletes fail
+//     only below a smaller reserve, reads continue, and no restart is needed.
+//   - The disk space of deleted values is reclaimed within a minute, even on an idle store, unless
+//     they are a small fraction of the surrounding data. The space of expired values is reclaimed
+//     after DropExpired is called.
 //
 // # Requirements
 //
-//   - Refs name the partition that the key falls into; objects that are passed
-//     in are not changed afterwards, nor are those that come out.
-//   - While [Store.LogLoss] reports a loss, the store counts in no quorum.
-//   - [Store.Persist] is called before other replicas forget a deletion.
-//   - [Store.Vouch] is called once a peer knows of no later boot of this store.
-//   - The partitions that [Store.Damaged] names are surveyed ([Store.Survey]) and
-//     given to [Store.Repair], with their unreadable keys from other replicas.
-//   - DropHint is called with the hash of an object that is durable where it
-//     belongs. Who takes the absence of hints for a proof, as a purge of
-//     tombstones does, has a later write synced before: a deletion that was
-//     not may come undone in a crash.
-//   - Purge and Prune are called with a proof that the store cannot see: that
-//     no copy of the object, in a row, a hint or a message that may yet be
-//     taken, holds anything that it does not know to be superseded, and that
-//     what goes with a row is dead. The object itself may be anywhere.
-//   - DropExpired is called with a time that has come by every clock that values
-//     are read by: a value that is dropped here is gone from all merges.
-//   - DropBucket is called for a name under which nothing is written any more,
-//     at any replica: a bucket that is used again has another.
-//   - Iterators are ranged over to their end or left; a loop that is never
-//     finished holds up Close.
-//   - What is passed to Update is a function of the object and the dot that it is
-//     given: it runs under the key's lock, keeps neither, and its context claims
-//     only what its sibling supersedes or holds.
+// Callers must ensure the following:
+//
+//   - Each Ref names the partition that its key hashes to. Objects passed to or returned by the
+//     store are not modified afterwards.
+//   - The store does not count towards any quorum while [Store.LogLoss] reports a loss.
+//   - [Store.Persist] is called before other replicas purge a tombstone.
+//   - [Store.ConfirmIdentity] is called once a peer has confirmed that it has seen no later boot of
+//     this store.
+//   - The partitions listed by [Store.Damaged] are passed to [Store.Survey] and then to
+//     [Store.Repair], along with their unreadable keys fetched from other replicas.
+//   - DropHint is called with the hash of an object that is durable at its destination. A crash can
+//     undo an unsynced hint deletion, so a caller that relies on the absence of hints, such as the
+//     tombstone purge, must sync a later write first.
+//   - Purge and Prune are called only after the caller has established two facts that the store
+//     cannot check. First, no copy of the object in any row, hint or in-flight message contains a
+//     write that the object does not mark as superseded. Second, everything deleted with the row is
+//     dead. Identical copies of the object may still exist anywhere.
+//   - DropExpired is called with a time that has passed on every clock used for reads, because a
+//     dropped value is also dropped by every later merge.
+//   - DropBucket is called only for a name that no replica writes to any more. A bucket that is
+//     recreated gets a different stored name.
+//   - Every iteration is completed or exited. An unfinished loop blocks Close.
+//   - The function passed to Update depends only on the object and dot that it receives, and
+//     retains neither. It runs under the key's lock. The context that it returns covers only writes
+//     that its sibling supersedes or contains.
 //
 // # Invariants
 //
-//  1. The key's stripe lock is held from the read of the old object until the
-//     batch with the new one is in the memtable. So the writes to a key form
-//     one line, and every object was merged with the one before it.
-//  2. One batch holds the data row, the leaf's change newHash - oldHash, and
-//     for a new key its index row; for a purged one, and for those of a dropped
-//     bucket that go together, all deletions. So after any
-//     crash the leaves of a partition are the sums over its data rows, and the
-//     index rows name its keys.
-//  3. The log holds batches in the order of their engine sequence numbers, and
-//     a sync of one is a sync of all before it. The horizon is never above the
-//     last batch that is known to be synced; each stripe knows its last
-//     commit. Commits ask for no sync: the syncer makes one for all that wait. So
-//     a Wait may return at once if the horizon reaches its commit, or, if it found
-//     nothing to write, the stripe's last; and after a sync of the log otherwise:
-//     the object that it speaks of was in the log before.
-//  4. A partition has at most one actor at a time. It is known to no later
-//     boot except through a clean stop, and then it mints only after Vouch.
-//     It is given up when the partition is dropped, when rows of it turn out
-//     damaged, and when anyone knows more of its writes to a key than the
-//     stored object of that key. So an actor that mints a dot for a key holds
-//     every dot that it minted for that key before, or they went with a purge;
-//     keys of a dropped bucket get none any more.
-//  5. Sequences rise through the life of a directory: a block of them is spent
-//     on disk before the first of it is given out. So no dot is covered by a
-//     vector from before it, see below.
-//  6. The clean mark and the kept actors are removed in the same durable step
-//     that raises the boot counter, before anything is served.
-//  7. A hint row has an actor of its own, which mints for no data row and for
-//     no other hint. It mints again only within the boot, and only while the
-//     row shows the last dot that it minted; DropHint ends its use under the
-//     key's lock. For a vector claims all of an actor's writes to the key up
-//     to its entry. Once a hint was delivered and deleted, the siblings are
-//     with the owner alone: a row begun anew under the same actor would claim
-//     them without having them, and its delivery would destroy them.
-//  8. One batch holds a hint row, or its deletion, and the change of its
-//     target's totals. So after any crash the totals are those of the rows,
-//     and they are known without reading them. Room for a hint is taken under
-//     a lock before its batch is committed, and given back after the deletion
-//     was, so that no number of writers takes the hints over a bound.
-//  9. A repeated put is answered by the object, if that knows the operation as a
-//     sibling's or as replaced, or by what the store remembers of superseded
-//     siblings, wherever they were stamped; and only if the row covers the dot
-//     that is answered.
-//  10. Every goroutine of a store has ended when Close returns, and every
-//     operation has: the engine is never used after it was closed.
-//  11. The batch that changes an object changes its candidate row and its
-//     partition's counts, if they change. So after any crash there is a row for
-//     every object that could be purged, now or once a time has come, and for
-//     no other; its time is that of the object, and the counts are exact. Only
-//     a promise that begins a register may go without both until the next listing,
-//     while a slot on disk names it (promises.go).
-//     An object that lives for ever under a short vector costs no row and no read.
-//     Of what expires the same batch keeps a row in the order of time, for data
-//     rows and hints. Such a row may be left over from a dropped partition, and
-//     may be lost with a damaged table: then the value stays until the purge.
-//  12. A batch is announced to its partition before it is committed, and told of,
-//     with the change of its leaf, once it can be read and before the key's lock
-//     is given back. A root is added up over the leaves as they are at a moment
-//     when no batch is announced and not yet told of; what is told from then on
-//     is added to it. So a root in memory is that of the writes told of, which
-//     are all that have returned.
-//  13. The writes of hints to a partition are counted in the same way, so before
-//     DropHint can take a hint away.
-//  14. A stripe's row cache answers what the engine would, or nothing. It is silent
-//     from before a commit that changes data rows until it has been told of the
-//     result, and it takes a row from a reader only if no commit overlapped the read.
-//     The same holds for its tags: each is that of an object which a row has now, or of none. A merge that
-//     goes by a tag leaves the rows that it would leave after a read, except that
-//     [object.Replaced].ModifiedMS may differ. No tag counts while damage is known or suspected.
-//  15. The key filter excludes no key that has a data row. It is asked only once all
-//     index rows were read without an error, and not during a commit to the key's stripe.
+//  1. A key's stripe lock is held from reading the old object until the batch with the new object
+//     is in the memtable. Writes to a key are therefore serialized, and each object is merged with
+//     its predecessor.
+//  2. A single batch contains the data row, the leaf delta newHash - oldHash, and, for a new key,
+//     the index row. Likewise, a single batch contains all deletions for a purged key, or for a
+//     group of keys of a dropped bucket. After any crash, a partition's leaves therefore equal the
+//     sums over its data rows, and its index rows list exactly its keys.
+//  3. The log holds batches in the order of their Pebble sequence numbers, and syncing one batch
+//     syncs all earlier ones. The sync horizon never exceeds the last batch known to be synced, and
+//     each stripe records its last commit. Commits do not request a sync: the syncer performs one
+//     for all waiters. Wait may therefore return immediately if the horizon has reached its commit
+//     or, for a write that changed nothing, the stripe's last commit. Otherwise it returns after
+//     the next sync, which covers the object because the object was already in the log.
+//  4. A partition has at most one actor at a time. The actor survives a restart only after a clean
+//     shutdown, and is then used only after ConfirmIdentity. It is retired when the partition is
+//     dropped, when rows of the partition are found damaged, and when a client or replica has seen
+//     one of its writes that the stored object lacks. So when an actor assigns a dot for a key, the
+//     stored object covers all of the actor's earlier dots for that key, except purged ones. Keys
+//     of a dropped bucket receive no more dots.
+//  5. Sequence numbers increase for the lifetime of a directory, because each block of them is
+//     reserved on disk before it is used. No dot is therefore covered by an older version vector
+//     (see below).
+//  6. The clean-shutdown marker and the saved actors are removed in the same durable step that
+//     increments the boot counter, before any request is served.
+//  7. Each hint row has its own actor, which is not used for any other row. The actor is reused
+//     only within the same boot, and only while the row contains its last dot. DropHint retires it
+//     under the key's lock. The reason is that a vector entry covers all of an actor's earlier
+//     writes to the key. After a hint is delivered and deleted, only the owner has its siblings. A
+//     new hint under the same actor would cover those siblings without containing them, and its
+//     delivery would destroy them.
+//  8. A single batch contains a hint row, or its deletion, and the change to its target's totals.
+//     After any crash the totals therefore match the rows, and can be loaded without reading the
+//     rows. Space for a hint is reserved under a lock before its batch is committed, and released
+//     after its deletion is committed, so concurrent writers cannot exceed the limits.
+//  9. A retried put is recognized if the object lists its operation as a sibling or as replaced, or
+//     if the store's table of recently superseded siblings has it. It does not matter which replica
+//     assigned the dot. The original dot is returned only if the row covers it.
+//  10. When Close returns, all goroutines and operations of the store have finished. Pebble is
+//     never used after it is closed.
+//  11. The batch that changes an object also updates its purge candidate row and its partition's
+//     counts. After any crash, exactly the objects that can be purged now or at a future time have
+//     a candidate row, the row holds that time, and the counts are exact. The one exception is the
+//     first promise of a register, which may be neither listed nor counted until the next listing,
+//     as long as a slot on disk names it (see promises.go). An object that never expires and has a
+//     short vector needs no candidate row and no extra read. For data rows and hints that expire,
+//     the same batch maintains an expiry row, ordered by time. An expiry row may outlive a dropped
+//     partition. It may also be lost with a damaged sstable, in which case the value remains until
+//     it is purged.
+//  12. A batch is registered with its partition before it is committed. It is marked complete, with
+//     its leaf delta, after it becomes visible and before the key's lock is released. A root is
+//     computed from the leaves at a moment when no batch is in flight, and later deltas are added
+//     to it. The root in memory therefore reflects all completed batches, which include all writes
+//     that have returned.
+//  13. Hint writes are counted per partition in the same way, so a hint is counted before DropHint
+//     can delete it.
+//  14. A stripe's row cache either returns the same result as Pebble or misses. It misses from the
+//     start of a commit that changes data rows until it has received the result, and it accepts a
+//     row from a reader only if no commit overlapped the read. The same applies to tags: each tag
+//     matches the current object of a row, or no row at all. A merge that relies on a tag writes
+//     the same rows as a merge that reads the key, except that [object.Replaced].ModifiedMS may
+//     differ. Tags are ignored while damage is known or suspected.
+//  15. The key filter never excludes a key that has a data row. It is consulted only after all
+//     index rows have been read without error, and never during a commit to the key's stripe.
 //
-// # An actor and a purged key
+// # Actors and purged keys
 //
-// A purge takes with the row what the partition's actor A had minted for the
-// key, A:m at most. A is not given up for that. It mints A:n next, and n > m, as
-// sequences rise over purges, drops and restarts (invariant 5; m was given out,
-// so its block is spent on disk, and that a deletion comes undone in a crash
-// changes nothing). Two things have to hold, and do:
+// A purge deletes the dots that the partition's actor A assigned for the key, up to some dot A:m. A
+// is not retired. Its next dot is A:n with n > m, because sequence numbers increase across purges,
+// drops and restarts. (This is invariant 5: m was assigned, so its block is reserved on disk, even
+// if a crash undoes the deletion.) Correctness requires two properties:
 //
-//   - Nobody takes A:n for an old write. No vector from before covers it, so the
-//     purged object, wherever it comes back from, does not destroy it.
-//   - A:n destroys nobody's write. The new vector claims all of A's writes to
-//     the key up to n. Those after the purge are in the row. Those before were
-//     all in the purged object (invariant 4), which knew them to be superseded
-//     or held them dead, so to claim them is true, and only what is dead goes
-//     when the two meet.
+//   - No node mistakes A:n for an old write. No earlier vector covers A:n, so the purged object
+//     cannot supersede it, even if another replica sends that object back.
+//   - A:n destroys no live write. The new vector covers all of A's writes to the key up to n. The
+//     writes after the purge are in the row. The writes before it were all covered by the purged
+//     object (invariant 4), in which they were superseded or dead. Merging the two objects
+//     therefore removes only dead writes.
 //
-// The other actors in the purged vector are not claimed at all; if one of them
-// is this store's own of an earlier boot or tenancy, it mints no more.
+// The new vector does not include the other actors of the purged vector. Any of them that belonged
+// to this store have been retired.
 //
-// When the old object comes back, in a merge or as the context of a put, it
-// knows up to A:m of a row that shows less, which is what amnesia looks like
-// (observe, forgot). To give A up is always safe and costs one entry in the
-// vectors of the keys that are written next. It would happen to a partition
-// whenever one owner has purged and another not yet, and to each client that
-// puts with what it read with a 404. So the store remembers A:m of some purged
-// rows, until it is closed: a claim of no more than that is no news of the key,
-// one of A:m+1 is. Prune is the lesser case: the row stays, with every sibling
-// in it, and what its vector no longer covers is superseded everywhere.
+// The old object can come back in a merge, or as the context of a put. It then covers A:m while the
+// row does not, which looks like data loss (see observe and lostWrites). Retiring A is always safe,
+// but adds an entry to the vector of every key that is written afterwards. This would happen
+// whenever one owner has purged a key before another, and whenever a client writes with the context
+// from a 404 response. The store therefore remembers A:m for a bounded number of purged rows until
+// it is closed. A context that covers at most A:m is then not treated as data loss, but one that
+// covers A:m+1 is. Prune is simpler: the row keeps all its siblings, and the writes that its vector
+// no longer covers are superseded on all replicas.
 //
-// The layout of the disk is in keys.go and meta.go. Versions follow Preguiça
-// et al., "Dotted Version Vectors: Logical Clocks for Optimistic Replication"
-// (2010); the replica's part of a put is section 4.4, and the Merkle leaves
-// section 4.7, of the Dynamo paper (DeCandia et al., 2007).
+// # References
+//
+// keys.go and meta.go describe the on-disk layout. Versioning follows Preguiça et al., "Dotted
+// Version Vectors: Logical Clocks for Optimistic Replication" (2010). In the Dynamo paper (DeCandia
+// et al., 2007), section 4.4 covers the replica's part of a put, and section 4.7 covers Merkle
+// trees.
 package store

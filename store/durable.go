@@ -11,61 +11,60 @@ import (
 	"starling/store/object"
 )
 
-// durable is the Wait of a write that is as durable as it will be.
-func durable() error { return nil }
+// noWait is the Wait function of a write that needs no further sync.
+func noWait() error { return nil }
 
-// apply commits a batch to the log and the memtable. It returns the batch's
-// engine sequence number, 0 if it does not matter, and what to call for
-// durability. The batch belongs to the engine then.
+// apply commits a batch to the log and the memtable, and takes ownership of the batch. It returns
+// the batch's Pebble sequence number, or 0 if the caller does not need it, and a function that
+// waits for the configured durability.
 func (s *Store) apply(b *pebble.Batch) (seq uint64, wait func() error) {
 	if s.opts.Durability != Sync {
-		_ = s.applyLazily(b)
-		return 0, durable
+		_ = s.applyNoSync(b)
+		return 0, noWait
 	}
 	return s.applySynced(b)
 }
 
-// applySynced does what apply does, and its wait is for the disk whatever the
-// durability of puts.
+// applySynced is like apply, but the returned function always waits for a sync, regardless of
+// [Options].Durability.
 func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
-	if seq = s.applyLazily(b); seq == 0 {
-		// The batch was too large for a memtable and gave its bytes away, the
-		// number with them. The caller holds the key's lock, so waiting here
-		// makes what follows true for any reader of the key.
+	if seq = s.applyNoSync(b); seq == 0 {
+		// Pebble clears a batch that is too large for a memtable, so its sequence number is not
+		// available. Sync here instead. The caller holds the key's lock, so later operations on the
+		// key find the write already durable.
 		s.syncLog()
 	}
 	return seq, s.waitFor(seq)
 }
 
-// applyLazily commits a batch that gets to the disk with whatever is synced
-// next, and returns its engine sequence number. The batch belongs to the engine
-// then.
-func (s *Store) applyLazily(b *pebble.Batch) (seq uint64) {
-	defer s.endOnPanic()
+// applyNoSync commits a batch without syncing it, and returns its Pebble sequence number. The batch
+// becomes durable with the next sync. applyNoSync takes ownership of the batch.
+func (s *Store) applyNoSync(b *pebble.Batch) (seq uint64) {
+	defer s.exitOnPanic()
 	s.space.wrote(b.Len())
 	s.pacer.wrote(b.Len())
 	s.must(s.db.Apply(b, pebble.NoSync))
 	s.unsynced.Store(true)
 	seq = uint64(b.SeqNum())
-	_ = b.Close() // it only gives back memory
+	_ = b.Close() // only releases memory
 	return seq
 }
 
-// waitFor is the Wait of the commit with that sequence number. A write that changed
-// nothing waits for the last commit to its stripe: what the key holds may be in the
-// memtable alone, put there by a writer that is still waiting for its sync, or never will.
+// waitFor returns a function that waits until the commit with sequence number seq is durable. A
+// write that changed nothing must wait for the last commit to its stripe, because the key's current
+// object may come from a commit that has not been synced yet.
 func (s *Store) waitFor(seq uint64) func() error {
 	if s.opts.TestHook != nil {
 		return s.interceptedWait(seq)
 	}
-	if s.syncer.reaches(seq) {
-		return durable
+	if s.syncer.isSynced(seq) {
+		return noWait
 	}
 	return func() error { return s.syncer.wait(seq) }
 }
 
-// Sync returns when all that the store holds now is on disk, whatever the
-// durability of puts. The error is [ErrClosed].
+// Sync waits until all earlier writes are on disk, regardless of [Options].Durability. The only
+// possible error is [ErrClosed].
 func (s *Store) Sync() error {
 	if err := s.intercept(CallSync, object.Ref{}); err != nil {
 		return err
@@ -78,52 +77,52 @@ func (s *Store) Sync() error {
 	return nil
 }
 
-// syncLog returns when all that is in the log now is on disk, and how far that is.
+// syncLog syncs the write-ahead log and returns the highest sequence number that the sync covers.
 func (s *Store) syncLog() (seq uint64) {
-	defer s.endOnPanic()
+	defer s.exitOnPanic()
 	b := s.db.NewBatch()
-	_ = b.LogData(nil, nil) // it never fails
+	_ = b.LogData(nil, nil) // never fails
 	s.must(s.db.Apply(b, pebble.Sync))
-	seq = uint64(b.SeqNum()) - 1 // a batch without rows has the number of the next one
-	_ = b.Close()                // it only gives back memory
+	seq = uint64(b.SeqNum()) - 1 // an empty batch gets the sequence number of the next batch
+	_ = b.Close()                // only releases memory
 	return seq
 }
 
-// flush writes the memtables out.
+// flush flushes the memtables to sstables.
 func (s *Store) flush() error {
-	defer s.endOnPanic()
+	defer s.exitOnPanic()
 	return s.db.Flush()
 }
 
-// stuck answers ErrDiskFull while a commit would hang in the engine, because
-// its memtables are full and cannot be written out.
-func (s *Store) stuck() error {
+// checkStalled returns ErrDiskFull if a commit would block in Pebble because the memtables are full
+// and the disk has no space to flush them.
+func (s *Store) checkStalled() error {
 	if s.counts.stalling() {
 		return s.space.check()
 	}
 	return nil
 }
 
-// mayDelete answers ErrDiskFull while there is no room for a write that makes
-// room: a delete is written to the log and to a table before it frees anything.
-func (s *Store) mayDelete() error {
+// admitDelete returns ErrDiskFull if there is not even enough space for a delete. A delete must be
+// written to the log and to an sstable before it frees any space.
+func (s *Store) admitDelete() error {
 	if err := s.space.checkDelete(); err != nil {
 		return err
 	}
-	return s.stuck()
+	return s.checkStalled()
 }
 
-// admit answers ErrDiskFull while there is no room for what a row's new object
-// adds. One that brings no value, as after a delete, needs less room.
+// admit returns ErrDiskFull if there is not enough space to replace old with next. A write that
+// adds no value, such as a delete, may use the reserve.
 func (s *Store) admit(old, next object.Object) error {
-	if bringsValue(old, next) {
+	if addsValue(old, next) {
 		return s.space.check()
 	}
-	return s.mayDelete()
+	return s.admitDelete()
 }
 
-// bringsValue reports whether next has a value that old has not.
-func bringsValue(old, next object.Object) bool {
+// addsValue reports whether next contains a value that old does not.
+func addsValue(old, next object.Object) bool {
 	before := old.Siblings
 	for i := range next.Siblings {
 		sib := &next.Siblings[i]
@@ -137,15 +136,15 @@ func bringsValue(old, next object.Object) bool {
 	return false
 }
 
-// saveRows commits bookkeeping rows and waits until they are on disk, whatever
-// the durability of puts. The batch belongs to the engine then.
+// saveRows commits a batch and syncs it, regardless of [Options].Durability. It is used for the
+// store's own bookkeeping, and takes ownership of the batch.
 func (s *Store) saveRows(b *pebble.Batch) {
-	defer s.endOnPanic()
+	defer s.exitOnPanic()
 	s.must(s.db.Apply(b, pebble.Sync))
-	_ = b.Close() // it only gives back memory
+	_ = b.Close() // only releases memory
 }
 
-// syncEvery syncs the log for Interval until ctx is done.
+// syncEvery periodically syncs the log until ctx is done. It implements [Interval] durability.
 func (s *Store) syncEvery(ctx context.Context) {
 	tick := time.NewTicker(s.opts.SyncEvery)
 	defer tick.Stop()
@@ -161,26 +160,26 @@ func (s *Store) syncEvery(ctx context.Context) {
 	}
 }
 
-// must ends the process when the log could not be written or synced: a later
-// sync that succeeds would say nothing about the bytes that this one lost.
+// must terminates the process if writing or syncing the log failed. Retrying is unsafe, because a
+// later successful sync does not prove that the earlier data reached the disk.
 func (s *Store) must(err error) {
 	if err != nil {
 		s.fatal(fmt.Errorf("store: writing the log: %w", err))
 	}
 }
 
-// endOnPanic ends the process when the engine panicked, as it does when it
-// cannot write the log. Its locks are held then, so a server that recovered
-// from the panic would hang instead.
-func (s *Store) endOnPanic() {
+// exitOnPanic terminates the process if Pebble has panicked, which it does when it cannot write the
+// log. Pebble still holds its locks after the panic, so a server that recovered would deadlock.
+// exitOnPanic must be deferred.
+func (s *Store) exitOnPanic() {
 	if r := recover(); r != nil {
-		s.fatal(fmt.Errorf("store: engine: %v", r))
+		s.fatal(fmt.Errorf("store: pebble panicked: %v", r))
 	}
 }
 
-// fatal does not return.
+// fatal logs err and calls [Options].OnFatal, or exits if that is nil. It does not return.
 func (s *Store) fatal(err error) {
-	s.log.Error("the store has failed", "error", err)
+	s.log.Error("fatal storage error", "error", err)
 	if s.opts.OnFatal == nil {
 		os.Exit(1)
 	}

@@ -55,10 +55,10 @@ func (h *heldSyncs) hold(held bool) {
 	h.cond.Broadcast()
 }
 
-// TestWaitOfAWriteThatIsThere holds up the disk, writes, and writes the same
+// TestNoOpWriteWaitsForEarlierWrite holds up the disk, writes, and writes the same
 // again as a retry, a merge, and a merge of less: each Wait must not return
 // before the first write is on disk, though its writer never waits.
-func TestWaitOfAWriteThatIsThere(t *testing.T) {
+func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 	ref := testRef(1, "k")
 	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
 		"retry": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
@@ -184,7 +184,7 @@ func TestHorizonEndsWithTheSync(t *testing.T) {
 	mustPut(t, s, testRef(1, "first"), nil, "v")
 	b := s.db.NewBatch()
 	_ = b.Set(metaKey(scopeUser, "x"), nil, nil)
-	if seq := s.applyLazily(b); s.syncer.reaches(seq) || !s.syncer.reaches(seq-1) {
+	if seq := s.applyNoSync(b); s.syncer.isSynced(seq) || !s.syncer.isSynced(seq-1) {
 		t.Errorf("the horizon is at %d, and the next commit %d", s.syncer.horizon.Load(), seq)
 	}
 }

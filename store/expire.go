@@ -11,15 +11,15 @@ import (
 	"starling/store/object"
 )
 
-// Nobody reads a key whose values have all expired, but its row has to stay until all
-// members have agreed to purge it. So the store drops the values before, and keeps the
-// rest. The rows of kindExpiry tell where, in the order of time. While one value lives
-// the others stay: the store does not know whether the bucket merges them.
+// When all values of a key have expired, the key is no longer readable, but its row must remain
+// until all members have agreed to purge it. To free space sooner, the store drops the values and
+// keeps the metadata. Expiry rows (kindExpiry) index such keys by time. If any value of a key is
+// still live, the store keeps all of them, because the bucket's mode may merge siblings.
 
-// dropExpiredRows is how many rows DropExpired takes at a time.
+// dropExpiredRows is the number of rows that DropExpired processes per batch.
 const dropExpiredRows = 128
 
-// expiryBytes is what stands before the row's key in that of an expiry row.
+// expiryBytes is the length of the prefix of an expiry key: the row kind and a timestamp.
 const expiryBytes = 1 + 8
 
 // appendExpiryKey appends the key of the expiry row of a data row or a hint row.
@@ -27,44 +27,44 @@ func appendExpiryKey(dst []byte, ms int64, rowKey []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(append(dst, kindExpiry), uint64(ms)), rowKey...)
 }
 
-// countExpiry adds to the batch what keeps the expiry row of a row true: nothing
-// while a value in it never expires.
-func countExpiry(b *pebble.Batch, r *row, next object.Object) {
+// updateExpiry adds the changes to the batch that make r's expiry row match next. An object with a
+// value that never expires has no expiry row.
+func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 	before, after := r.old.DropAtMS(), next.DropAtMS()
-	if r.recalled {
-		before = r.old.DeadAtMS() // DropsMS of the object with its values
+	if r.unread {
+		before = r.old.DeadAtMS() // equals the DropAtMS of the full object, whose values were not read
 	}
 	if before == after {
 		return
 	}
 	if before != never {
 		op := b.DeleteDeferred(expiryBytes + len(r.key))
-		filled(op, appendExpiryKey(op.Key[:0], before, r.key), len(op.Key))
+		finishOp(op, appendExpiryKey(op.Key[:0], before, r.key), len(op.Key))
 	}
 	if after != never {
 		op := b.SetDeferred(expiryBytes+len(r.key), 0)
-		filled(op, appendExpiryKey(op.Key[:0], after, r.key), len(op.Key))
+		finishOp(op, appendExpiryKey(op.Key[:0], after, r.key), len(op.Key))
 	}
 }
 
-// HasExpired reports whether [Store.DropExpired] has something to do.
+// HasExpired reports whether [Store.DropExpired] has any work to do for the time beforeMS.
 func (s *Store) HasExpired(beforeMS int64) (bool, error) {
 	due, err := s.firstExpired([]byte{kindExpiry}, beforeMS, 1)
 	return len(due) > 0, err
 }
 
-// DropExpired drops the values of the keys and hints of which all had expired before a
-// time, Unix milliseconds: all that are there when it is called, but where none has 128
-// bytes, which go with their keys. To the replicas' comparison the
-// objects stay what they were. It calls each after every 128 keys at most, holding
-// nothing of the store; with an error of each it ends, and answers that.
+// DropExpired drops the values of all keys and hints whose values all expired before beforeMS, in
+// Unix milliseconds. It skips objects whose values are all smaller than 128 bytes, which are
+// removed when the key is purged. Dropping values does not change an object's hash, so replicas
+// still compare as equal. After each batch of up to 128 keys, DropExpired calls onBatch with no
+// locks held. If onBatch returns an error, DropExpired stops and returns that error.
 //
-// No clock by which a value is read may be behind that time: it would not be found
-// any more, here or where this object is merged with another.
+// beforeMS must have passed on every clock used for reads. Otherwise a value could disappear early,
+// both here and on any replica that merges the object.
 //
-// The errors are [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. Damage does not keep it
-// from the other keys. Like [Store.Purge] it works on a full disk.
-func (s *Store) DropExpired(beforeMS int64, each func(keys int) error) error {
+// DropExpired can fail with [ErrDiskFull], [ErrCorrupt] or [ErrClosed]. After a corrupt key, it
+// still processes the other keys. Like [Store.Purge], it works on a full disk.
+func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error {
 	var damage error
 	for start := []byte{kindExpiry}; ; {
 		due, err := s.firstExpired(start, beforeMS, dropExpiredRows)
@@ -79,16 +79,16 @@ func (s *Store) DropExpired(beforeMS int64, each func(keys int) error) error {
 				return err
 			}
 		}
-		if err := each(len(due)); err != nil {
+		if err := onBatch(len(due)); err != nil {
 			return err
 		}
-		start = append(due[len(due)-1], 0) // the first key that is greater
+		start = append(due[len(due)-1], 0) // resume after the last key
 	}
 }
 
-// firstExpired gives the keys of the first expiry rows from a key on, of those before
-// a time.
-func (s *Store) firstExpired(start []byte, beforeMS int64, most int) (keys [][]byte, err error) {
+// firstExpired returns the keys of up to limit expiry rows, beginning at start, whose times are
+// before beforeMS.
+func (s *Store) firstExpired(start []byte, beforeMS int64, limit int) (keys [][]byte, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
@@ -99,17 +99,16 @@ func (s *Store) firstExpired(start []byte, beforeMS int64, most int) (keys [][]b
 	}
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err != nil {
-		return nil, wrap("looking for expired values", err)
+		return nil, wrap("reading the expiry index", err)
 	}
-	for ok := it.First(); ok && len(keys) < most; ok = len(keys) < most && it.Next() {
+	for ok := it.First(); ok && len(keys) < limit; ok = len(keys) < limit && it.Next() {
 		keys = append(keys, bytes.Clone(it.Key()))
 	}
-	return keys, wrap("looking for expired values", it.Close())
+	return keys, wrap("reading the expiry index", it.Close())
 }
 
-// dropExpired drops what has expired in the row that an expiry row tells of. The
-// expiry row goes too, if only because the row is not what it was: a partition is
-// dropped without them.
+// dropExpired drops the expired values of the row that expiryKey refers to, and deletes the expiry
+// row. It also deletes a stale expiry row, which DropPartition can leave behind.
 func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 	r, err := s.lockExpiring(expiryKey[min(expiryBytes, len(expiryKey)):])
 	if err != nil {
@@ -117,12 +116,12 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 	}
 	defer s.release(r)
 	if r.old.DropAtMS() != int64(binary.BigEndian.Uint64(expiryKey[1:])) {
-		if err := s.mayDelete(); err != nil {
+		if err := s.admitDelete(); err != nil {
 			return err
 		}
 		b := s.db.NewBatch()
-		_ = b.Delete(expiryKey, nil) // fails for indexed batches alone
-		s.applyLazily(b)
+		_ = b.Delete(expiryKey, nil) // can fail only for an indexed batch
+		s.applyNoSync(b)
 		return nil
 	}
 	next := r.old.DropExpired(beforeMS)
@@ -130,13 +129,13 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 	if err != nil {
 		return err
 	}
-	s.applied(r, s.applyLazily(b), change)
+	s.endCommit(r, s.applyNoSync(b), change)
 	s.garbage.add(r.garbageOf(), int64(r.old.size-size))
 	s.counts.expired.Add(1)
 	return nil
 }
 
-// lockExpiring locks the data row or the hint row of a key.
+// lockExpiring locks the data row or hint row with the key rowKey.
 func (s *Store) lockExpiring(rowKey []byte) (*row, error) {
 	if len(rowKey) > 0 && rowKey[0] == kindHint {
 		target, ref, err := parseHintKey(rowKey)
@@ -147,7 +146,7 @@ func (s *Store) lockExpiring(rowKey []byte) (*row, error) {
 	}
 	ref, err := parseDataKey(rowKey)
 	if err != nil {
-		return nil, fmt.Errorf("expiry of a row: %w", err)
+		return nil, fmt.Errorf("parsing an expiry row: %w", err)
 	}
 	return s.lock(ref)
 }

@@ -5,9 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// gate counts the operations in flight and lets Close wait for them. Unlike a
-// read-write lock it may be entered by someone who is already inside, as one
-// does who writes to the store while ranging over it.
+// gate counts in-flight operations so that Close can wait for them. Unlike a sync.RWMutex it is
+// reentrant, which allows a caller to write to the store while iterating over it.
 type gate struct {
 	state   atomic.Int64 // operations in flight, plus gateClosed once closed
 	once    sync.Once
@@ -18,7 +17,7 @@ const gateClosed = -1 << 62
 
 func newGate() *gate { return &gate{drained: make(chan struct{})} }
 
-// enter reports whether the operation may go on; if so it must leave.
+// enter reports whether the gate is open. If it returns true, the caller must call leave.
 func (g *gate) enter() bool {
 	if g.state.Add(1) > 0 {
 		return true
@@ -33,8 +32,8 @@ func (g *gate) leave() {
 	}
 }
 
-// close lets nobody in any more. The channel is closed when all have left. It
-// must be called once.
+// close makes all further calls to enter fail. It returns a channel that is closed when all
+// in-flight operations have finished. It must be called only once.
 func (g *gate) close() <-chan struct{} {
 	if g.state.Add(gateClosed) == gateClosed {
 		g.once.Do(func() { close(g.drained) })

@@ -16,42 +16,44 @@ import (
 )
 
 const (
-	// tableBufferBytes is how much of a table is written at a time.
+	// tableBufferBytes is the size of the write buffer for sstables.
 	tableBufferBytes = 128 << 10
-	// fullTries is how often a write that the engine cannot do without is tried on a full
-	// disk while the store opens or closes. Between two it waits twice for spacePause.
-	fullTries = 50
-	// compactionCategory is what the engine says of the tables that compactions write.
+	// diskFullAttempts limits the attempts at an essential Pebble write that hits a full disk while
+	// the store is opening or closing. The delay between attempts is twice diskFullBackoff.
+	diskFullAttempts = 50
+	// compactionCategory is the vfs.DiskWriteCategory that Pebble uses for the output of
+	// compactions.
 	compactionCategory = "pebble-compaction"
-	// compactionStep is how much a compaction writes before free space is looked at again.
+	// compactionStep is the number of bytes that a compaction writes between checks of free disk
+	// space.
 	compactionStep = 256 << 10
 )
 
-// guardedFS is the file system as the engine sees it.
+// guardedFS wraps the file system that Pebble uses.
 //
-// It ends the process at the first failure to write, sync or begin a
-// log file, or to sync the directory that holds it, before the engine learns
-// of it. The engine's own answers to such failures range from an error that a
-// sync much later gives to a panic that leaves its locks in disorder.
+// It terminates the process at the first failure to create, write or sync a log file, or to sync
+// the log's directory, before Pebble sees the error. Pebble handles such failures inconsistently:
+// it may report them from a much later sync, or panic with its locks held.
 //
-// A full disk is no such failure: only tables may fail for it, as flushes and compactions
-// are repeated. Everything else waits until there is space, while reads go on.
+// A full disk is not fatal. Writes to sstables fail, because Pebble retries flushes and
+// compactions. All other writes block until space is available, and reads continue.
 type guardedFS struct {
 	vfs.FS
 	dir   string
 	fatal func(error)
 	space *space
 	pacer *pacer
-	// positions follows how far the logs and the manifest are synced.
+	// positions tracks the synced lengths of the logs and the manifest.
 	positions *positionTracker
-	// serving is set once the store is open: until then a file that cannot be
-	// made is an error of Open.
+	// serving is set once the store is open. Before that, a failure to create a file is returned by
+	// Open and is not fatal.
 	serving *atomic.Bool
-	// direct, unless nil, makes a writer whose writes to a log file are durable by themselves.
+	// direct, if not nil, creates a writer for a log file whose writes are durable without a
+	// separate sync.
 	direct func(name string, f vfs.File) (durableWriter, error)
 
-	logs   sync.Mutex // held while a log file is made, renamed, emptied or removed
-	newest int        // the number of the log file that was begun last
+	logs   sync.Mutex // held while a log file is created, renamed, emptied or removed
+	newest int        // the number of the most recently created log file
 }
 
 // Unwrap implements vfs.FS.
@@ -66,18 +68,19 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		}
 		return g.newTable(&compactedTable{File: f, fs: g}), nil
 	}
-	return g.begin(name, "creating", func() (vfs.File, error) {
-		if err := g.beforeMarker(name); err != nil {
+	return g.openForWriting(name, "creating", func() (vfs.File, error) {
+		if err := g.syncBeforeMarker(name); err != nil {
 			return nil, err
 		}
 		return g.FS.Create(name, c)
 	})
 }
 
-// beforeMarker syncs the directory before a marker file is made or removed. The engine makes a
-// manifest, makes the marker that names it, removes the old marker, and only then syncs the
-// directory. A power loss that kept a later step without an earlier one would leave no database.
-func (g *guardedFS) beforeMarker(name string) error {
+// syncBeforeMarker syncs the directory if name is a marker file that is about to be created or
+// removed. Pebble creates a manifest, creates the marker that points to it, removes the old marker,
+// and only then syncs the directory. If a power failure persisted a later step without an earlier
+// one, the database could not be opened.
+func (g *guardedFS) syncBeforeMarker(name string) error {
 	if !strings.HasPrefix(g.PathBase(name), "marker.") {
 		return nil
 	}
@@ -87,7 +90,7 @@ func (g *guardedFS) beforeMarker(name string) error {
 // ReuseForWrite implements vfs.FS.
 func (g *guardedFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	g.untrack(oldname)
-	return g.begin(newname, "reusing", func() (vfs.File, error) { return g.FS.ReuseForWrite(oldname, newname, c) })
+	return g.openForWriting(newname, "reusing", func() (vfs.File, error) { return g.FS.ReuseForWrite(oldname, newname, c) })
 }
 
 // Remove implements vfs.FS.
@@ -96,7 +99,7 @@ func (g *guardedFS) Remove(name string) error {
 		g.logs.Lock()
 		defer g.logs.Unlock()
 	}
-	if err := g.beforeMarker(name); err != nil {
+	if err := g.syncBeforeMarker(name); err != nil {
 		return err
 	}
 	g.untrack(name)
@@ -108,7 +111,8 @@ func (g *guardedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) 
 	return openForReading(g.FS, name, opts...)
 }
 
-// openForReading opens a file. If it is a table, its bad sectors count as damage.
+// openForReading opens a file. If the file is an sstable, I/O errors on reads are reported as
+// corruption.
 func openForReading(fsys vfs.FS, name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := fsys.Open(name, opts...)
 	if err != nil || !strings.HasSuffix(name, ".sst") {
@@ -119,8 +123,8 @@ func openForReading(fsys vfs.FS, name string, opts ...vfs.OpenOption) (vfs.File,
 
 type readableTable struct{ vfs.File }
 
-// ReadAt implements vfs.File. It retries after an I/O error, so that a brief fault of the disk's
-// connection is not taken for damage.
+// ReadAt implements vfs.File. It retries after an I/O error, so that a transient fault is not
+// mistaken for corruption.
 func (f readableTable) ReadAt(p []byte, offset int64) (n int, err error) {
 	const attempts = 3
 	for range attempts {
@@ -149,8 +153,9 @@ func (g *guardedFS) OpenDir(name string) (vfs.File, error) {
 	return &guardedDir{f, g}, nil
 }
 
-// begin opens a file to be written.
-func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f vfs.File, err error) {
+// openForWriting calls open and wraps the resulting file according to its type: sstable, log or
+// other. action describes the operation in error messages.
+func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, error)) (f vfs.File, err error) {
 	if strings.HasSuffix(name, ".sst") {
 		if f, err = open(); err != nil {
 			return nil, err
@@ -158,7 +163,7 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 		return g.newTable(f), nil
 	}
 	number, isLog := g.logNumber(name)
-	err = g.onceThereIsSpace(func() error {
+	err = g.retryOnDiskFull(func() error {
 		if isLog {
 			g.logs.Lock()
 			defer g.logs.Unlock()
@@ -171,16 +176,16 @@ func (g *guardedFS) begin(name, doing string, open func() (vfs.File, error)) (f 
 	switch {
 	case err != nil:
 		if isLog && g.serving.Load() {
-			g.fail(doing, err)
+			g.fail(action, err)
 		}
 		return f, err
 	case isLog:
 		return g.track(name, g.newLog(name, f))
 	}
-	return g.track(name, neededFile{f, g})
+	return g.track(name, essentialFile{f, g})
 }
 
-// logNumber gives the number in the name of a log file.
+// logNumber parses the file number from the name of a log file. ok is false for other files.
 func (g *guardedFS) logNumber(name string) (number int, ok bool) {
 	base, ok := strings.CutSuffix(g.PathBase(name), ".log")
 	if !ok {
@@ -190,21 +195,21 @@ func (g *guardedFS) logNumber(name string) (number int, ok bool) {
 	return number, err == nil
 }
 
-// logFile is a log file that is on the disk.
+// logFile describes a log file on disk.
 type logFile struct {
 	path   string
 	number int
 	bytes  int64
 }
 
-// logFiles lists the log files, those that are kept to be written over included.
+// logFiles lists all log files, including obsolete ones that Pebble keeps for recycling.
 func (g *guardedFS) logFiles() (files []logFile, newest int, err error) {
 	g.logs.Lock()
 	defer g.logs.Unlock()
 	return g.listLogs()
 }
 
-// listLogs does what logFiles does. logs is held.
+// listLogs is like logFiles, but the caller must hold g.logs.
 func (g *guardedFS) listLogs() (files []logFile, newest int, err error) {
 	names, err := g.List(g.dir)
 	if err != nil {
@@ -225,8 +230,8 @@ func (g *guardedFS) listLogs() (files []logFile, newest int, err error) {
 	return files, g.newest, nil
 }
 
-// emptyLogs gives back the space of the log files up to a number, all of which
-// the engine needs no more, and keeps to write over them.
+// emptyLogs frees the disk space of the log files numbered up to last. The files must be obsolete,
+// which means that Pebble keeps them only for recycling.
 func (g *guardedFS) emptyLogs(last int) error {
 	g.logs.Lock()
 	defer g.logs.Unlock()
@@ -238,7 +243,7 @@ func (g *guardedFS) emptyLogs(last int) error {
 		if l.number > last || l.bytes == 0 {
 			continue
 		}
-		f, err := g.FS.Create(l.path, vfs.WriteCategoryUnspecified) // in place of the old one
+		f, err := g.FS.Create(l.path, vfs.WriteCategoryUnspecified) // replaces the old file
 		if err != nil {
 			return err
 		}
@@ -249,18 +254,19 @@ func (g *guardedFS) emptyLogs(last int) error {
 	return nil
 }
 
-// fail ends the process if there is an error.
+// fail terminates the process if err is not nil.
 func (g *guardedFS) fail(doing string, err error) {
 	if err != nil {
 		g.fatal(fmt.Errorf("store: %s the log: %w", doing, err))
 	}
 }
 
-// onceThereIsSpace repeats what fails for a full disk. It pauses where the engine's own
-// callback has returned: during that nothing can be removed, and a quota has none.
-func (g *guardedFS) onceThereIsSpace(do func() error) error {
+// retryOnDiskFull calls do until it stops failing with a disk-full error. While the store is
+// opening or closing, the attempts are limited. It sleeps outside Pebble's disk-full callback,
+// because no file can be removed during that callback, and because quota errors do not trigger it.
+func (g *guardedFS) retryOnDiskFull(do func() error) error {
 	err := do()
-	for tries := 1; isDiskFull(err) && tries < fullTries; err = do() {
+	for tries := 1; isDiskFull(err) && tries < diskFullAttempts; err = do() {
 		if !g.serving.Load() || g.space.stopped() {
 			tries++
 		}
@@ -269,16 +275,16 @@ func (g *guardedFS) onceThereIsSpace(do func() error) error {
 	return err
 }
 
-// neededFile is a file without which the engine cannot go on: its logs, and
-// those in which it keeps its own state.
-type neededFile struct {
+// essentialFile is a file that Pebble must be able to write, such as a log or a manifest. Its
+// writes are retried on a full disk.
+type essentialFile struct {
 	vfs.File
 	fs *guardedFS
 }
 
 // Write implements vfs.File.
-func (f neededFile) Write(p []byte) (n int, err error) {
-	err = f.fs.onceThereIsSpace(func() error {
+func (f essentialFile) Write(p []byte) (n int, err error) {
+	err = f.fs.retryOnDiskFull(func() error {
 		more, err := f.File.Write(p[n:])
 		n += more
 		return err
@@ -286,70 +292,73 @@ func (f neededFile) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// table is a table that is being written. It closes itself when a sync fails: the engine closes
-// a file only after it has synced it, and one that is removed while open keeps its space.
-type table struct {
+// tableWriter is an sstable file that is being written. It closes itself if a sync fails. Pebble
+// closes a file only after a successful sync, and a deleted file keeps its disk space while it is
+// open.
+type tableWriter struct {
 	bufferedFile
 	pacer  *pacer
-	since  time.Time // its writer has not rested
+	since  time.Time // when the writer last resumed work; see pacer.step
 	failed error
 }
 
-func (g *guardedFS) newTable(f vfs.File) *table {
-	return &table{bufferedFile: buffered(f, tableBufferBytes), pacer: g.pacer, since: time.Now()}
+func (g *guardedFS) newTable(f vfs.File) *tableWriter {
+	return &tableWriter{bufferedFile: buffered(f, tableBufferBytes), pacer: g.pacer, since: time.Now()}
 }
 
 // Write implements vfs.File.
-func (f *table) Write(p []byte) (int, error) {
+func (f *tableWriter) Write(p []byte) (int, error) {
 	f.since = f.pacer.step(f.since)
 	return f.bufferedFile.Write(p)
 }
 
 // Sync implements vfs.File.
-func (f *table) Sync() error { return f.syncOrClose(f.bufferedFile.Sync) }
+func (f *tableWriter) Sync() error { return f.syncOrClose(f.bufferedFile.Sync) }
 
 // SyncData implements vfs.File.
-func (f *table) SyncData() error { return f.syncOrClose(f.bufferedFile.SyncData) }
+func (f *tableWriter) SyncData() error { return f.syncOrClose(f.bufferedFile.SyncData) }
 
-func (f *table) syncOrClose(sync func() error) error {
+func (f *tableWriter) syncOrClose(sync func() error) error {
 	if f.failed == nil {
 		if f.failed = sync(); f.failed != nil {
-			_ = f.File.Close() // the engine gives the table up
+			_ = f.File.Close() // Pebble abandons the sstable without closing it
 		}
 	}
 	return f.failed
 }
 
 // Close implements vfs.File.
-func (f *table) Close() error {
+func (f *tableWriter) Close() error {
 	if f.failed != nil {
 		return f.failed
 	}
 	return f.bufferedFile.Close()
 }
 
-// compactedTable is a table that a compaction writes.
+// compactedTable is an sstable file written by a compaction. Its writes fail if less than half of
+// the disk reserve is free.
 type compactedTable struct {
 	vfs.File
-	fs     *guardedFS
-	unseen int // bytes since free space was looked at
+	fs        *guardedFS
+	unchecked int // bytes written since free space was last checked
 }
 
 // Write implements vfs.File.
 func (f *compactedTable) Write(p []byte) (int, error) {
-	if f.unseen += len(p); f.unseen >= compactionStep {
-		f.unseen = 0
+	if f.unchecked += len(p); f.unchecked >= compactionStep {
+		f.unchecked = 0
 		spare := f.fs.space.reserve / 2
 		usage, err := f.fs.GetDiskUsage(f.fs.dir)
 		if err == nil && usage.AvailBytes < uint64(spare) {
-			return 0, fmt.Errorf("%w: a compaction leaves %d bytes free", syscall.ENOSPC, spare)
+			return 0, fmt.Errorf("%w: compaction aborted to keep %d bytes free", syscall.ENOSPC, spare)
 		}
 	}
 	return f.File.Write(p)
 }
 
-// bufferedFile gathers writes until it is full or synced. The engine writes each block of a
-// table by itself, and each commit to the log, even while it holds the sync back for others.
+// bufferedFile buffers writes until the buffer is full or the file is synced. Pebble otherwise
+// issues one write per sstable block and one per commit, even when it delays the sync to group
+// commits.
 type bufferedFile struct {
 	vfs.File
 	buf *bufio.Writer
@@ -379,7 +388,7 @@ func (f bufferedFile) SyncTo(length int64) (bool, error) {
 // Close implements vfs.File.
 func (f bufferedFile) Close() error { return errors.Join(f.buf.Flush(), f.File.Close()) }
 
-// guardedDir is the directory of the log files.
+// guardedDir wraps the directory that contains the log files.
 type guardedDir struct {
 	vfs.File
 	fs *guardedFS

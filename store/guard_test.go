@@ -41,7 +41,7 @@ func TestWaitingWriteLetsFilesBeRemoved(t *testing.T) {
 		}
 		full.Store(true)
 		put := startPut(s)
-		time.Sleep(spacePause + spacePause/2) // the first try has failed
+		time.Sleep(diskFullBackoff + diskFullBackoff/2) // the first try has failed
 		removed := make(chan error, 1)
 		go func() { removed <- s.files.Remove("obsolete.sst") }()
 		synctest.Wait()
@@ -114,8 +114,8 @@ func TestWriteOverQuotaPauses(t *testing.T) {
 		full.Store(true)
 		began := time.Now()
 		mustPut(t, s, testRef(1, "k"), nil, "v")
-		if took := time.Since(began); took < failures*spacePause {
-			t.Errorf("%d tries in %v, want %v between two", failures, took, spacePause)
+		if took := time.Since(began); took < failures*diskFullBackoff {
+			t.Errorf("%d tries in %v, want %v between two", failures, took, diskFullBackoff)
 		}
 		wantError(t, <-startPut(s), ErrDiskFull)
 	})

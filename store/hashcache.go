@@ -9,56 +9,60 @@ import (
 )
 
 const (
-	// hashCacheShare: the hash caches together grow to one part in so many of CacheBytes.
+	// hashCacheShare limits the total size of the hash caches to CacheBytes/hashCacheShare.
 	hashCacheShare = 5
-	// tagsPerSet tags fill a line of the processor's cache.
+	// tagsPerSet is chosen so that a set fills one CPU cache line.
 	tagsPerSet = 8
 	setBytes   = 8 * tagsPerSet
-	// growAtLoad is the mean number of tags in a set from which a hash cache grows.
+	// growAtLoad is the average number of tags per set at which a hash cache grows.
 	growAtLoad = 5
 )
 
-// tag names one version of one key: the hash of the object, salted with the key so that no
-// client can make those of two keys equal. 0 is no tag.
+// tag identifies one version of one key. It is the object's hash combined with a seeded hash of the
+// key, so that clients cannot force collisions between keys. The zero tag means none.
 type tag uint64
 
-// tagOf is the tag of the object with that hash in a data row. A drop of the partition changes all
-// its tags: the old ones cannot be told from the others, and take up room until they are displaced.
+// tagOf returns the tag for the object with the given hash in the data row key. Dropping a
+// partition changes all its tags. The old tags cannot be identified, so they stay in the cache
+// until they are evicted.
 func (s *Store) tagOf(key []byte, hash uint64) tag {
-	drops := s.states.of(partitionOf(key)).drops.Load()
+	drops := s.states.get(partitionOf(key)).drops.Load()
 	return tag(maphash.Bytes(s.salt, key) ^ maphash.Comparable(s.salt, drops) ^ hash)
 }
 
-// recallable reports whether the hash of o, with [object.Object.Bare] of any object that has the
-// same, tells all that a commit must know of what it replaces. An expired value turns into a
-// tombstone without a change of the hash, and so does a replaced put into a repeated one; and
-// whether one that expires has an expiry row depends on its size.
-func recallable(o object.Object) bool {
+// isHashCacheable reports whether a commit can replace o knowing only its hash and the
+// [object.Object.WithoutValues] form of an object with the same hash. That is not the case if o may
+// have changed without a change of hash: an expired value can become a tombstone, and a replaced
+// put can be marked as retried. It is also not the case if the existence of o's expiry row depends
+// on the size of its values.
+func isHashCacheable(o object.Object) bool {
 	return len(o.Siblings) > 0 && !o.IsRegister() && o.DropAtMS() == o.DeadAtMS() &&
 		!slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
 		!slices.ContainsFunc(o.Replaced, func(r object.Replaced) bool { return r.Retried })
 }
 
-// hashCache holds the tags of some recallable objects of one stripe. At eight bytes a key it
-// reaches a hundred times as far as a cache of rows, and it is all that a replica needs when
-// the coordinator has the same object: to answer a read, or to replace that object.
+// hashCache holds the tags of hash-cacheable objects in one stripe. At eight bytes per key, it
+// covers about a hundred times as many keys as a row cache of the same size. When the coordinator
+// has the same object, the tag is enough for a replica to serve a read or to replace the object.
 //
-// It is set-associative, and a full set forgets one of its tags.
+// The cache is set-associative. Adding to a full set evicts one of its tags.
 type hashCache struct {
 	sets    [][tagsPerSet]tag
 	tags    int
 	maxSets int
-	// reserve takes memory from the engine's cache, and release gives back that of sets.
+	// reserve takes memory from Pebble's block cache. release returns the memory that is reserved
+	// for sets.
 	reserve func(bytes int) (release func())
 	release func()
 }
 
-// find gives the slot with t, which may be 0, in the set of another tag, or nil.
-func (c *hashCache) find(t, of tag) *tag {
+// find returns the slot that holds t in the set that owner maps to, or nil. Passing 0 for t finds a
+// free slot.
+func (c *hashCache) find(t, owner tag) *tag {
 	if len(c.sets) == 0 {
 		return nil
 	}
-	set := c.setOf(of)
+	set := c.setOf(owner)
 	if i := slices.Index(set[:], t); i >= 0 {
 		return &set[i]
 	}
@@ -113,33 +117,34 @@ func (c *hashCache) clear() {
 	}
 }
 
-// reserveForHashes is the reserve of the store's hash caches.
+// reserveForHashes implements hashCache.reserve by shrinking the block cache.
 func (s *Store) reserveForHashes(bytes int) (release func()) {
-	giveBack := s.blocks.Reserve(bytes)
+	unreserve := s.blocks.Reserve(bytes)
 	s.counts.hashCacheBytes.Add(int64(bytes))
 	return func() {
-		giveBack()
+		unreserve()
 		s.counts.hashCacheBytes.Add(-int64(bytes))
 	}
 }
 
-// Recalls reports whether the store knows, without a read, that the object of a key has this
-// [object.Object.Hash]. False says nothing. It never waits for the disk.
-func (s *Store) Recalls(ref object.Ref, hash uint64) bool {
+// HasCachedHash reports whether the hash cache shows that the key's object has the given
+// [object.Object.Hash]. A false result is inconclusive. It never reads from disk.
+func (s *Store) HasCachedHash(ref object.Ref, hash uint64) bool {
 	if ref.Partition >= MaxPartitions || !s.gate.enter() {
 		return false
 	}
 	defer s.gate.leave()
-	s.pacer.use()
-	r := rows.Get().(*row)
-	defer rows.Put(r)
+	s.pacer.markUsed()
+	r := rowPool.Get().(*row)
+	defer rowPool.Put(r)
 	r.key = appendDataKey(r.key[:0], ref)
-	return s.recalls(r.key, nameHash(r.key), hash)
+	return s.hasCachedHash(r.key, nameHash(r.key), hash)
 }
 
-// recalls is Recalls for a data row, and the hash of its name. A store that knows of damage
-// vouches for no row unread: it may be about to drop it.
-func (s *Store) recalls(key []byte, name, hash uint64) bool {
+// hasCachedHash implements HasCachedHash for a data key, where name is the key's nameHash. It
+// returns false while the store has known or suspected damage, because a repair may be about to
+// drop the row.
+func (s *Store) hasCachedHash(key []byte, name, hash uint64) bool {
 	known := !s.losses.any.Load() && s.stripes[name%stripeCount].cache.has(s.tagOf(key, hash))
 	if known {
 		s.counts.recalled.Add(1)
@@ -147,8 +152,8 @@ func (s *Store) recalls(key []byte, name, hash uint64) bool {
 	return known
 }
 
-// replaceable reports whether o can be merged into base without a look at the values of base,
-// or at their size: none of them is left, and nothing is deleted.
-func replaceable(base, o object.Object) bool {
-	return len(base.Siblings) > 0 && !standingOf(o).tombstones && o.Supersedes(base)
+// canReplaceUnread reports whether o can be merged into base without reading base's values or their
+// sizes. This is the case if o supersedes all of them and is not a delete.
+func canReplaceUnread(base, o object.Object) bool {
+	return len(base.Siblings) > 0 && !purgeStatusOf(o).tombstones && o.Supersedes(base)
 }

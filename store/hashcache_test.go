@@ -13,7 +13,7 @@ import (
 	"starling/store/version"
 )
 
-func TestHashCacheIsBoundedAndInventsNothing(t *testing.T) {
+func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
 	const maxSets = 100
 	reserved := 0
 	c := hashCache{maxSets: maxSets, reserve: func(bytes int) func() {
@@ -53,24 +53,24 @@ func TestHashCacheIsBoundedAndInventsNothing(t *testing.T) {
 	}
 }
 
-func TestHashesAreRecalledAfterAWriteOrARead(t *testing.T) {
+func TestHashesAreCachedAfterWriteOrRead(t *testing.T) {
 	o, ref := small(vfs.NewMem()), testRef(1, "k")
 	s := mustOpen(t, o)
 	hash := mustPut(t, s, ref, nil, "v").Object.Hash(ref.Bucket, ref.Key)
-	if !s.Recalls(ref, hash) || s.Recalls(ref, hash+1) || s.Recalls(testRef(2, "k"), hash) || s.Recalls(testRef(MaxPartitions, "k"), hash) {
+	if !s.HasCachedHash(ref, hash) || s.HasCachedHash(ref, hash+1) || s.HasCachedHash(testRef(2, "k"), hash) || s.HasCachedHash(testRef(MaxPartitions, "k"), hash) {
 		t.Error("after a put, not just its hash is recalled")
 	}
-	if mustClose(t, s); s.Recalls(ref, hash) {
+	if mustClose(t, s); s.HasCachedHash(ref, hash) {
 		t.Error("a closed store recalls")
 	}
 	s = openFor(t, o)
-	if mustGet(t, s, ref); !s.Recalls(ref, hash) {
+	if mustGet(t, s, ref); !s.HasCachedHash(ref, hash) {
 		t.Error("what was read is not recalled")
 	}
 }
 
 // It would acknowledge a write to a partition that it cannot read.
-func TestDamagedStoreRecallsNothing(t *testing.T) {
+func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, ref, o := openFor(t, healOptions(fs)), testRef(1, key(0)), foreign(7, 1, healValue(1, 0))
 	for i := range 40 {
@@ -85,7 +85,7 @@ func TestDamagedStoreRecallsNothing(t *testing.T) {
 	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.WithoutValues())
 	wantError(t, err, ErrCorrupt)
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
-	if s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) {
+	if s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key)) {
 		t.Error("a lost row is recalled")
 	}
 	waittest.Eventually(t, "it recalls again once it has repaired the damage", func() bool {
@@ -95,7 +95,7 @@ func TestDamagedStoreRecallsNothing(t *testing.T) {
 			}
 		}
 		mustMerge(t, s, ref, o)
-		return s.Recalls(ref, o.Hash(ref.Bucket, ref.Key))
+		return s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key))
 	})
 }
 
@@ -198,7 +198,7 @@ func TestMergeOverKeepsValues(t *testing.T) {
 }
 
 // That a replaced put may have been a repetition is not part of the hash.
-func TestMergeOverKeepsWhatIsKnownOfRepetitions(t *testing.T) {
+func TestMergeOverKeepsRetryState(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	mine, base, next := foreign(7, 1, "old"), foreign(7, 1, ""), foreign(7, 2, "new")
 	mine.Replaced = []object.Replaced{{Op: op(1), Retried: true}}

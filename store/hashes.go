@@ -15,12 +15,12 @@ import (
 // hashBytes is the size of the value of an index row.
 const hashBytes = 8
 
-// setIndex adds to the batch the index row of a key whose object has that hash.
+// setIndex adds a write of r's index row, with the given object hash, to the batch.
 func setIndex(b *pebble.Batch, r *row, hash uint64) {
 	size := len(r.key) + leafBytes - partitionBytes
 	op := b.SetDeferred(size, hashBytes)
 	binary.BigEndian.PutUint64(op.Value, hash)
-	filled(op, appendIndexKey(op.Key[:0], r.ref.Partition, merkle.LeafOf(r.hash), r.ref.Bucket, r.ref.Key), size)
+	finishOp(op, appendIndexKey(op.Key[:0], r.ref.Partition, merkle.LeafOf(r.hash), r.ref.Bucket, r.ref.Key), size)
 }
 
 // KeyHash is a key with the [object.Object.Hash] of its object.
@@ -29,18 +29,19 @@ type KeyHash struct {
 	Hash uint64
 }
 
-// LeafHashes are the keys of one leaf.
+// LeafHashes holds the keys and object hashes of one Merkle leaf.
 type LeafHashes struct {
 	Leaf uint16
 	Keys []KeyHash
 }
 
-// KeyHashes calls visit, until that returns false, with the keys of each leaf from first on
-// whose sum is not the known one. Each hash is that of a moment during the call. It returns
-// how many bytes it read.
+// KeyHashes calls visit with the keys of each Merkle leaf whose sum differs from the entry in
+// known, starting at leaf first. It stops when visit returns false. Each hash was current at some
+// point during the call. KeyHashes returns the number of bytes read.
 //
-// The hashes are those of the index if they add up to the leaf. Otherwise the leaf's objects
-// are read and its index rows are rewritten, so [Options.IndexHashes] decides only the cost.
+// It uses the hashes in the index if they add up to the leaf's sum. Otherwise it reads the leaf's
+// objects and rewrites their index rows. [Options.IndexHashes] therefore affects only the cost, not
+// the result.
 func (s *Store) KeyHashes(partition uint32, known *[merkle.Leaves]uint64, first uint16, visit func(LeafHashes) bool) (read int, err error) {
 	err = s.withIterator(func(it *pebble.Iterator) error {
 		h := hashReader{it: it, partition: partition}
@@ -63,10 +64,10 @@ func (s *Store) KeyHashes(partition uint32, known *[merkle.Leaves]uint64, first 
 		}
 		return nil
 	})
-	return read, s.failed("listing hashes", partition, err)
+	return read, s.partitionError("listing hashes", partition, err)
 }
 
-// withIterator runs read with an iterator over all rows as they are now.
+// withIterator calls read with an iterator over a snapshot of all rows.
 func (s *Store) withIterator(read func(*pebble.Iterator) error) error {
 	if !s.gate.enter() {
 		return ErrClosed
@@ -79,7 +80,7 @@ func (s *Store) withIterator(read func(*pebble.Iterator) error) error {
 	return errors.Join(read(it), it.Close())
 }
 
-// hashReader reads the leaves and the index of a partition as of one moment.
+// hashReader reads a partition's leaves and index rows from one snapshot.
 type hashReader struct {
 	it        *pebble.Iterator
 	partition uint32
@@ -110,7 +111,7 @@ func (h *hashReader) keys(leaf uint16) (keys []KeyHash, sum uint64, err error) {
 	return keys, sum, err
 }
 
-// rehash takes the hashes of keys from their objects, and corrects the index.
+// rehash recomputes the hashes of keys from their objects, and corrects stale index rows.
 func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 	found := keys[:0]
 	for _, d := range keys {
@@ -119,11 +120,11 @@ func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 			return nil, err
 		}
 		*read += r.old.size
-		if hash := r.old.Hash(d.Ref.Bucket, d.Ref.Key); hash != 0 { // else it was purged just now
+		if hash := r.old.Hash(d.Ref.Bucket, d.Ref.Key); hash != 0 { // 0 means that the key was just purged
 			if hash != d.Hash && s.space.check() == nil {
 				b := s.db.NewBatch()
 				setIndex(b, r, hash)
-				s.applyLazily(b)
+				s.applyNoSync(b)
 			}
 			found = append(found, KeyHash{Ref: d.Ref, Hash: hash})
 		}
@@ -132,9 +133,9 @@ func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 	return found, nil
 }
 
-// Objects ranges over the objects of some keys as they were when the loop began, the zero
-// object for an absent key. Unlike [Store.Get] it displaces nothing from the row cache, and
-// for keys in order it costs no more than a scan. The first error ends it.
+// Objects iterates over the objects of refs, using a snapshot from the start of the iteration. It
+// yields the zero object for an absent key. Unlike [Store.Get], it does not fill the row cache. If
+// refs is sorted, it is no more expensive than a scan. Iteration stops at the first error.
 func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 	return func(yield func(object.Object, error) bool) {
 		wanted := true
@@ -144,7 +145,7 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 				key = appendDataKey(key[:0], refs[i])
 				o, err := seekObject(it, key)
 				if err != nil {
-					return s.failed("reading objects", refs[i].Partition, err)
+					return s.partitionError("reading objects", refs[i].Partition, err)
 				}
 				wanted = yield(o, nil)
 			}
@@ -157,7 +158,7 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 }
 
 func seekObject(it *pebble.Iterator, key []byte) (object.Object, error) {
-	if !it.SeekPrefixGE(key) { // the prefix of a key is all of it
+	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
 		return object.Object{}, it.Error()
 	}
 	value, err := it.ValueAndErr()

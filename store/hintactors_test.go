@@ -52,7 +52,7 @@ func TestHintActors(t *testing.T) {
 	o := hinting(fs)
 	o.Rand = newRand(1)
 	s := mustOpen(t, o)
-	s.Vouch()
+	s.ConfirmIdentity()
 	ref := testRef(1, "k")
 	name := hintName{testTarget(1), ref}
 	seen := make(map[version.Actor]string)
@@ -106,7 +106,7 @@ func TestHintActors(t *testing.T) {
 
 	mustClose(t, s)
 	s = mustOpen(t, o)
-	s.Vouch()
+	s.ConfirmIdentity()
 	fresh("a clean restart", put(name, nil))
 	o.FS = copyFS(fs)
 	mustClose(t, s)
@@ -119,17 +119,17 @@ func TestHintActors(t *testing.T) {
 // TestHintActorsAreBounded mints for more hints than the store remembers.
 func TestHintActorsAreBounded(t *testing.T) {
 	a := actors{
-		rand: newRand(1), minted: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
+		rand: newRand(1), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
 		hinted: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	mint := func(n int, held version.Vector) version.Dot {
 		t.Helper()
 		row := appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n)))
-		d, err := a.mintHint(row, 1, held, nil)
+		d, err := a.nextHintDot(row, 1, held, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.keep(row, d)
+		a.recordHintDot(row, d)
 		return d
 	}
 	const more = 1000
@@ -159,18 +159,18 @@ func TestHintActorsAreBounded(t *testing.T) {
 // actor moves on only to a row that shows all that it minted.
 func TestHintIDsThatCollide(t *testing.T) {
 	a := actors{
-		rand: newRand(2), minted: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
+		rand: newRand(2), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
 		hinted: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	row := []byte("both")
 	var one, two version.Vector
 	mint := func(v *version.Vector) version.Actor {
 		t.Helper()
-		d, err := a.mintHint(row, 1, *v, nil)
+		d, err := a.nextHintDot(row, 1, *v, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.keep(row, d)
+		a.recordHintDot(row, d)
 		*v = v.With(d)
 		return d.Actor
 	}
@@ -186,19 +186,19 @@ func TestHintIDsThatCollide(t *testing.T) {
 	}
 }
 
-// TestHintActorFromABadSource draws the partition's actor and one that the
+// TestHintActorWithRepeatingRandomSource draws the partition's actor and one that the
 // key knows for a hint.
-func TestHintActorFromABadSource(t *testing.T) {
+func TestHintActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 9, 15: 5, 23: 10})
 	a := actors{
-		rand: source, minted: func() {}, held: map[uint32]tenancy{1: {actor: 5}}, next: 1, limit: 2,
+		rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{1: {actor: 5}}, next: 1, limit: 2,
 		hinted: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
-	d, err := a.mintHint([]byte("row"), 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
+	d, err := a.nextHintDot([]byte("row"), 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
 	if err != nil || d.Actor != 10 {
 		t.Errorf("minted %v, %v, want actor 10", d, err)
 	}
-	if _, err := a.mintHint([]byte("row"), 1, nil, nil); err == nil {
+	if _, err := a.nextHintDot([]byte("row"), 1, nil, nil); err == nil {
 		t.Error("an actor out of an empty source")
 	}
 }

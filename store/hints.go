@@ -17,13 +17,13 @@ import (
 	"starling/store/version"
 )
 
-// PutHint is [Store.Put] into the hint for a target, the ID of a node that
-// should have taken the write: for a coordinator that reaches no replica of the
-// key at all. The dot is that of an actor of this hint alone. A put that is
-// tried again gets the same dot as long as the hint knows of it.
+// PutHint is like [Store.Put], but writes to the hint for target, the ID of the node that should
+// have received the write. A coordinator uses it when it cannot reach any replica of the key. The
+// dot comes from an actor that is used only for this hint. A retried put gets the same dot as long
+// as the hint still records the operation.
 //
-// The errors are those of Put, and [ErrHintsFull] if the hint has to grow and
-// there is no room. After an error nothing has been written.
+// PutHint returns the same errors as Put, or [ErrHintsFull] if the hint would exceed a size limit.
+// On error, nothing has been written.
 func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
@@ -36,12 +36,12 @@ func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib o
 	return s.put(r, c, sib)
 }
 
-// MergeHint is [Store.Merge] into the hint for a target, the ID of a node that
-// should have taken the object. A key has at most one hint for each target,
-// however often it is written.
+// MergeHint is like [Store.Merge], but writes to the hint for target, the ID of the node that
+// should have received the object. Repeated writes to a key are merged, so there is at most one
+// hint per key and target.
 //
-// The errors are those of Merge, and [ErrHintsFull] if the hint has to grow and
-// there is no room. After an error nothing has been written.
+// MergeHint returns the same errors as Merge, or [ErrHintsFull] if the hint would exceed a size
+// limit. On error, nothing has been written.
 func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
@@ -54,9 +54,8 @@ func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (obj
 	return s.merge(r, o)
 }
 
-// Hinted is what the hints hold of one key, in the order of their targets. A
-// hint that cannot be read is [ErrCorrupt] or another error, never left out.
-// It costs next to nothing while the store has no hints.
+// Hinted returns all hints for a key, sorted by target. An unreadable hint is never skipped: it
+// causes an error such as [ErrCorrupt]. The call is very cheap if the store has no hints.
 func (s *Store) Hinted(ref object.Ref) ([]object.Hint, error) {
 	targets := s.hints.targets()
 	if len(targets) == 0 {
@@ -66,7 +65,7 @@ func (s *Store) Hinted(ref object.Ref) ([]object.Hint, error) {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
-	r := rows.Get().(*row)
+	r := rowPool.Get().(*row)
 	defer r.free()
 	var hints []object.Hint
 	for _, target := range targets {
@@ -85,8 +84,8 @@ func (s *Store) Hinted(ref object.Ref) ([]object.Hint, error) {
 	return hints, nil
 }
 
-// HintsIn reports whether the store has hints for keys of a partition, for
-// whichever target. It costs next to nothing while the store has no hints.
+// HintsIn reports whether the store has any hint, for any target, in a partition. The call is very
+// cheap if the store has no hints.
 func (s *Store) HintsIn(partition uint32) (bool, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
@@ -98,26 +97,25 @@ func (s *Store) HintsIn(partition uint32) (bool, error) {
 	for _, target := range s.hints.targets() {
 		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition), appendHintPrefix(nil, target, partition+1)))
 		if err != nil {
-			return false, wrap("looking for hints", err)
+			return false, wrap("reading hints", err)
 		}
 		found := it.First()
 		if err := errors.Join(it.Error(), it.Close()); err != nil || found {
-			return found, wrap("looking for hints", err)
+			return found, wrap("reading hints", err)
 		}
 	}
 	return false, nil
 }
 
-// DropHint deletes the hint for a target whose object still has that
-// [object.Object.Hash], and reports whether it did. If the hint is gone or has
-// changed, nothing happens. The target's node need not be a member any more.
+// DropHint deletes the key's hint for target if its [object.Object.Hash] still equals hash, and
+// reports whether it did. It does nothing if the hint is missing or has changed. The target does
+// not have to be a cluster member.
 //
-// The deletion gets to the disk with the next write that is synced: after a
-// crash before that the hint is there again, to be delivered once more. A hint
-// that cannot be read is [ErrCorrupt] and stays. Like [Store.Purge] it works on a
-// full disk.
+// The deletion becomes durable with the next synced write. If the node crashes before then, the
+// hint reappears and is delivered again. An unreadable hint is kept, and DropHint returns
+// [ErrCorrupt]. Like [Store.Purge], DropHint works on a full disk.
 func (s *Store) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, error) {
-	if err := s.mayDelete(); err != nil {
+	if err := s.admitDelete(); err != nil {
 		return false, err
 	}
 	r, err := s.lockHint(target, ref)
@@ -130,35 +128,35 @@ func (s *Store) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, er
 	}
 	freed := hintTotals{hints: -1, bytes: -int64(len(r.key) + r.old.size)}
 	b := s.db.NewBatch()
-	_ = b.Delete(r.key, nil) // fails for indexed batches alone
+	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
 	countHints(b, target, freed)
-	countExpiry(b, r, object.Object{})
+	updateExpiry(b, r, object.Object{})
 	s.actors.dropHint(r.key)
-	s.removals.commit(func() { s.applyLazily(b) })
-	s.hints.add(target, freed) // now, when the room is free
+	s.removals.commit(func() { s.applyNoSync(b) })
+	s.hints.add(target, freed) // release the space only after the commit
 	s.garbage.add(hintGarbage, int64(r.old.size))
 	s.counts.hintsDeleted.Add(1)
 	return true, nil
 }
 
-// HintWrites counts the hints for keys of a partition that were written since
-// the store was opened, whatever became of them: each that changed something
-// counts once, before its writer gets the answer and before DropHint can delete
-// it. So if two numbers are equal, the first read before a look at [Store.Hinted]
-// and the second after another, and neither look found a hint of a key, then the
-// key had none in between.
+// HintWrites returns the number of writes that have changed a hint in the partition since the store
+// was opened. A write is counted before it returns and before DropHint can delete the hint.
+//
+// Callers can use it to prove that a key had no hint during an interval. Call HintWrites and then
+// [Store.Hinted] at the start, and Hinted and then HintWrites at the end. If neither lookup finds a
+// hint and the two counts are equal, the key had no hint in between.
 func (s *Store) HintWrites(partition uint32) uint64 {
 	if partition >= MaxPartitions {
 		return 0
 	}
-	p := s.states.of(partition)
+	p := s.states.get(partition)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.hintWrites
 }
 
-// countHint adds to the batch what keeps the totals of a hint row's target
-// true, when the row's value gets that size, and takes the room for it.
+// countHint reserves space for changing the value of hint row r to size bytes, and adds the update
+// of the target's totals to the batch.
 func (s *Store) countHint(b *pebble.Batch, r *row, size int) error {
 	d := hintTotals{bytes: int64(size - r.old.size)}
 	if r.old.size == 0 {
@@ -166,32 +164,30 @@ func (s *Store) countHint(b *pebble.Batch, r *row, size int) error {
 	}
 	if err := s.hints.reserve(r.target, d); err != nil {
 		s.counts.hintsRefused.Add(1)
-		return fmt.Errorf("%w: %d more bytes for %x", err, d.bytes, r.target)
+		return fmt.Errorf("%w: cannot add %d bytes for node %x", err, d.bytes, r.target)
 	}
 	countHints(b, r.target, d)
 	return nil
 }
 
-// hintPageBytes of hints are read at a time. A hint may be larger.
+// hintPageBytes is the amount of hint data that Hints reads at a time. A single hint may exceed it.
 const hintPageBytes = 1 << 20
 
-// Hints ranges over the hints for a target in the order of partition, bucket
-// and key, starting behind after; after may be any place, and one without a
-// bucket is that before its partition's first hint, so that the zero Ref is
-// the start. It reads ahead by about a megabyte and holds nothing of the store
-// while the loop's body runs, which may take its time: what is written in the
-// meantime may be in the range or not.
+// Hints iterates over the hints for target that sort after the given Ref, ordered by partition,
+// bucket and key. The Ref does not have to exist. A Ref with no bucket sorts before its partition's
+// first hint, so the zero Ref starts at the beginning. Hints reads about 1 MiB ahead and holds no
+// locks or iterators while the loop body runs, so the body may be slow. Concurrent writes may or
+// may not be included.
 //
-// A hint that cannot be read does not end the range. It comes as an error,
-// with the target and the Ref up to which the range has come: a loop that goes
-// on, and another that starts behind that Ref, go on with the hints that can be
-// read. The hints of a damaged block and the one behind it are a single error,
-// and so is all between two such blocks in one partition. Only a closed store,
-// and an engine that does not begin to read, end the range with their error.
+// An unreadable hint does not end the iteration. It is yielded as an error, together with the
+// target and the Ref reached so far. Continuing the loop, or starting a new one after that Ref,
+// yields the remaining readable hints. One error covers all hints in a damaged block and the hint
+// after it, as well as everything between two damaged blocks in the same partition. An error ends
+// the iteration only if the store is closed or Pebble cannot create an iterator.
 func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error] {
 	return func(yield func(object.Hint, error) bool) {
 		here := object.Hint{Target: target, Ref: after}
-		var damage error // found, and to be told with the place behind it
+		var damage error // reported once the next readable position is known
 		start, end := append(appendHintKey(nil, target, after), 0), appendHintPrefix(nil, target, MaxPartitions)
 		for bytes.Compare(start, end) < 0 {
 			p := s.hintPage(start, end)
@@ -212,28 +208,28 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 			start = p.next
 		}
 		if damage != nil {
-			here.Ref = object.Ref{Partition: MaxPartitions} // nothing is behind it
+			here.Ref = object.Ref{Partition: MaxPartitions} // sorts after all hints
 			yield(here, damage)
 		}
 	}
 }
 
-// hintPage is a part of the range over a target's hints.
+// hintPage is one batch of results for Hints.
 type hintPage struct {
 	hints  []readHint
-	next   []byte // the key where the range goes on
-	damage error  // rows between the last of hints and next cannot be read
-	end    error  // the range cannot go on
+	next   []byte // the key at which the next page starts
+	damage error  // set if the rows between the last hint and next are unreadable
+	end    error  // set if the iteration cannot continue
 }
 
-// readHint is a hint, or its name with the error of decoding it.
+// readHint holds a decoded hint, or only its target and Ref if decoding failed.
 type readHint struct {
 	object.Hint
 	err error
 }
 
-// hintPage reads a page of a target's hints from start on. end is behind all
-// hints of the target.
+// hintPage reads one page of a target's hints, beginning at start. end must sort after all of the
+// target's hints.
 func (s *Store) hintPage(start, end []byte) (p hintPage) {
 	p.next = end
 	if !s.gate.enter() {
@@ -244,7 +240,7 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 	if err != nil {
 		return hintPage{end: wrap("reading hints", err)}
 	}
-	defer func() { _ = it.Close() }() // its errors are those of the reads
+	defer func() { _ = it.Close() }() // Close only repeats read errors
 	last, size := bytes.Clone(start), 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if size >= hintPageBytes {
@@ -253,7 +249,7 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 		}
 		value, err := it.ValueAndErr()
 		if err != nil {
-			break // it.Error has it too
+			break // it.Error returns the same error
 		}
 		last = append(last[:0], it.Key()...)
 		size += len(last) + len(value)
@@ -261,7 +257,7 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 	}
 	if err := it.Error(); err != nil {
 		p.damage = wrap("reading hints", err)
-		p.next = behind(it, last, end)
+		p.next = skipDamagedHints(it, last, end)
 	}
 	return p
 }
@@ -278,13 +274,13 @@ func decodeHint(key, value []byte) readHint {
 	return h
 }
 
-// behind finds where a target's hints can be read again behind the row last, end
-// if nowhere: it looks for the first such partition, and walks back from there
-// to the damage, for a block may hold a part of a partition or many. The engine
-// takes its time over every read of a damaged block, so there are few of them.
-func behind(it *pebble.Iterator, last, end []byte) []byte {
+// skipDamagedHints returns the first key after last from which the target's hints are readable
+// again, or end if there is none. A block can hold part of a partition or many partitions, so it
+// finds the next readable partition and then iterates backwards to the damage. It minimizes reads
+// of damaged blocks, because Pebble is slow to fail them.
+func skipDamagedHints(it *pebble.Iterator, last, end []byte) []byte {
 	target, from := [targetBytes]byte(last[1:]), partitionOf(last[targetBytes:])
-	first := from + 1 + damaged(MaxPartitions-1-from, func(n uint32) bool {
+	first := from + 1 + damagedSpan(MaxPartitions-1-from, func(n uint32) bool {
 		it.SetBounds(appendHintPrefix(nil, target, from+n), end)
 		it.First()
 		return it.Error() == nil
@@ -300,21 +296,21 @@ func behind(it *pebble.Iterator, last, end []byte) []byte {
 	return found
 }
 
-// hintTotals counts hints, and the bytes of the keys and values of their rows.
+// hintTotals holds a number of hints and the total size of their keys and values.
 type hintTotals struct{ hints, bytes int64 }
 
 func (t hintTotals) plus(d hintTotals) hintTotals {
 	return hintTotals{t.hints + d.hints, t.bytes + d.bytes}
 }
 
-// hints knows the totals of every target, as the rows of kindTotals do: each
-// batch that changes hint rows changes both. It hands out the room for hints.
+// hints tracks the totals for each target in memory and enforces the size limits. It mirrors the
+// kindTotals rows: every batch that changes a hint row updates both.
 type hints struct {
 	max, maxTarget int64 // bytes
 
 	mu       sync.Mutex
 	all      hintTotals
-	byTarget map[[targetBytes]byte]hintTotals // those with hints; so there are no more than hints fit
+	byTarget map[[targetBytes]byte]hintTotals // only targets that have hints, so the size limits bound the map
 	sorted   atomic.Pointer[[][targetBytes]byte]
 }
 
@@ -324,27 +320,27 @@ func newHints(o Options) *hints {
 	return h
 }
 
-// reserve counts a change of hint rows before it is committed, or answers
-// [ErrHintsFull] if it would grow them beyond a bound.
+// reserve adds d to the target's totals before the change is committed. It returns [ErrHintsFull]
+// if that would exceed a size limit.
 func (h *hints) reserve(target [targetBytes]byte, d hintTotals) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if d.bytes > 0 && (h.all.bytes+d.bytes > h.max || h.byTarget[target].bytes+d.bytes > h.maxTarget) {
 		return ErrHintsFull
 	}
-	h.change(target, d)
+	h.addLocked(target, d)
 	return nil
 }
 
-// add counts a change of hint rows that needs no room.
+// add adds d to the target's totals without checking the size limits.
 func (h *hints) add(target [targetBytes]byte, d hintTotals) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.change(target, d)
+	h.addLocked(target, d)
 }
 
-// change does what add does. mu is held.
-func (h *hints) change(target [targetBytes]byte, d hintTotals) {
+// addLocked is like add, but the caller must hold h.mu.
+func (h *hints) addLocked(target [targetBytes]byte, d hintTotals) {
 	before := len(h.byTarget)
 	h.all = h.all.plus(d)
 	if t := h.byTarget[target].plus(d); t.hints == 0 {
@@ -357,31 +353,31 @@ func (h *hints) change(target [targetBytes]byte, d hintTotals) {
 	}
 }
 
-// sort makes the list of targets anew. mu is held.
+// sort rebuilds the sorted list of targets. The caller must hold h.mu.
 func (h *hints) sort() {
 	list := slices.SortedFunc(maps.Keys(h.byTarget), func(a, b [targetBytes]byte) int { return bytes.Compare(a[:], b[:]) })
 	h.sorted.Store(&list)
 }
 
-// targets lists the targets with hints in order, and takes no lock. A target
-// is in the list before its first hint can be read, and until the last is gone.
+// targets returns the sorted targets that have hints, without locking. A target is listed before
+// its first hint becomes visible, and until its last hint is deleted.
 func (h *hints) targets() [][targetBytes]byte { return *h.sorted.Load() }
 
-// total counts the hints for all targets.
+// total returns the totals over all targets.
 func (h *hints) total() hintTotals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.all
 }
 
-// of counts the hints for a target.
-func (h *hints) of(target [targetBytes]byte) hintTotals {
+// forTarget returns the totals for one target.
+func (h *hints) forTarget(target [targetBytes]byte) hintTotals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.byTarget[target]
 }
 
-// rows gives the rows that keep the totals, in order.
+// rows returns the kindTotals rows for all targets, in key order.
 func (h *hints) rows() (rows []keyValue) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -391,9 +387,8 @@ func (h *hints) rows() (rows []keyValue) {
 	return rows
 }
 
-// HintTotals counts the hints by target, sorted by target. Targets without
-// hints are left out. The numbers are exact; a write of a hint that is under
-// way counts already.
+// HintTotals returns the number and size of the hints for each target that has any, sorted by
+// target. The totals are exact and include hint writes that are in progress.
 func (s *Store) HintTotals() []object.HintTotals {
 	h := s.hints
 	h.mu.Lock()
@@ -406,13 +401,13 @@ func (s *Store) HintTotals() []object.HintTotals {
 	return totals
 }
 
-// countHints adds to the batch a change of a target's totals.
+// countHints adds a merge of d into the target's totals row to the batch.
 func countHints(b *pebble.Batch, target [targetBytes]byte, d hintTotals) {
-	_ = b.Merge(totalsKey(target), totalsValue(d), nil) // fails for indexed batches alone
+	_ = b.Merge(totalsKey(target), totalsValue(d), nil) // can fail only for an indexed batch
 }
 
-// totalsValue is the value of a row of totals. It has the form of a leaf's, so
-// that the same merge operator adds it.
+// totalsValue encodes t in the same format as a Merkle leaf, so that the same merge operator can
+// sum both.
 func totalsValue(t hintTotals) []byte {
 	return appendLeaf(nil, merkle.Node{Sum: uint64(t.bytes), Keys: uint64(t.hints)})
 }
@@ -455,13 +450,12 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 		_ = b.Set(totalsKey(target), totalsValue(t), nil)
 		s.hints.add(target, t)
 	}
-	s.log.Error("the totals of the hints were damaged, and have been counted again", "hints_discarded", discard)
+	s.log.Error("hint totals were damaged and have been recomputed", "hints_discarded", discard)
 	return nil
 }
 
-// loadHints reads the totals of all targets, without the hints themselves. It
-// adds to the batch the deletion of the totals that have come to nothing,
-// which is safe only while no hint is written.
+// loadHints reads the totals of all targets without reading the hints. It adds deletions of zero
+// totals to the batch, which is safe only if there are no concurrent hint writes.
 func (s *Store) loadHints(b *pebble.Batch) error {
 	if s.isDamaged(kindTotals) {
 		return s.restoreHintTotals(b)
@@ -470,7 +464,7 @@ func (s *Store) loadHints(b *pebble.Batch) error {
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error { return s.loadTotals(b, key, value) })
 	}
-	return wrap("reading the totals of hints", err)
+	return wrap("reading hint totals", err)
 }
 
 func (s *Store) loadTotals(b *pebble.Batch, key, value []byte) error {
@@ -480,10 +474,10 @@ func (s *Store) loadTotals(b *pebble.Batch, key, value []byte) error {
 	}
 	t := hintTotals{hints: int64(sum.Keys), bytes: int64(sum.Sum)}
 	if len(key) != 1+targetBytes || t.hints < 0 || t.bytes < 0 || (t.hints == 0) != (t.bytes == 0) {
-		return fmt.Errorf("%w: totals %x of hints under %x", ErrCorrupt, value, key)
+		return fmt.Errorf("%w: invalid hint totals %x at key %x", ErrCorrupt, value, key)
 	}
 	if t.hints == 0 {
-		_ = b.Delete(key, nil) // fails for indexed batches alone
+		_ = b.Delete(key, nil) // can fail only for an indexed batch
 		return nil
 	}
 	s.hints.add([targetBytes]byte(key[1:]), t)

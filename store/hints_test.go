@@ -82,9 +82,9 @@ func TestHints(t *testing.T) {
 	}
 }
 
-// TestTotalsOfNothing checks that the totals of targets without hints are
+// TestBootDeletesZeroHintTotals checks that the totals of targets without hints are
 // deleted by the next boot, and only those.
-func TestTotalsOfNothing(t *testing.T) {
+func TestBootDeletesZeroHintTotals(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, hinting(fs))
 	totals := func() (n int) {
@@ -107,7 +107,7 @@ func TestTotalsOfNothing(t *testing.T) {
 	checkHints(t, s)
 }
 
-func TestHintRefusals(t *testing.T) {
+func TestHintErrors(t *testing.T) {
 	o := hinting(vfs.NewMem())
 	o.Partitions = 16
 	o.Limits = object.Limits{Siblings: 2}
@@ -223,8 +223,8 @@ func TestHintBounds(t *testing.T) {
 	}
 }
 
-// TestHintsUnderLessRoom opens a store with less room than its hints take.
-func TestHintsUnderLessRoom(t *testing.T) {
+// TestOpenWithHintsOverLimit opens a store with less room than its hints take.
+func TestOpenWithHintsOverLimit(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, hinting(fs))
 	name := hintName{testTarget(1), testRef(1, "k")}
@@ -239,9 +239,9 @@ func TestHintsUnderLessRoom(t *testing.T) {
 	checkHints(t, s)
 }
 
-// TestHintBoundsTogether writes and drops hints from many goroutines under
+// TestHintLimitsUnderConcurrency writes and drops hints from many goroutines under
 // bounds that are nearly always reached: no moment may see them broken.
-func TestHintBoundsTogether(t *testing.T) {
+func TestHintLimitsUnderConcurrency(t *testing.T) {
 	const writers, steps, targets = 8, 150, 3
 	o := hinting(vfs.NewMem())
 	o.HintsMaxBytes, o.HintsMaxTargetBytes = 6000, 3000

@@ -51,7 +51,7 @@ func (s *Store) interceptedWait(seq uint64) func() error {
 	return func() error { return cmp.Or(s.syncer.wait(seq), s.intercept(CallSync, object.Ref{})) }
 }
 
-// interceptedThen takes the place of syncer.after in a store with a test hook.
+// interceptedThen replaces syncer.after in a store with a test hook.
 func (s *Store) interceptedThen(then func(error)) {
 	s.syncer.after(func(err error) { then(cmp.Or(err, s.intercept(CallSync, object.Ref{}))) })
 }

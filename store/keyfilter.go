@@ -10,29 +10,31 @@ import (
 )
 
 const (
-	// filterShare: the key filter takes one part in so many of CacheBytes.
+	// filterShare sets the size of the key filter to CacheBytes/filterShare.
 	filterShare = 32
-	// keysPerWord is the load up to which a filter is worth having. It then mistakes a
-	// sixth of the absent keys for present ones, and 3 % at half that load.
+	// keysPerWord is the maximum load at which the filter is still useful. The false positive rate
+	// is about 1 in 6 at this load, and 3% at half of it.
 	keysPerWord = 16
-	// firstFilterAfter is how many lookups must find nothing before a filter is built.
+	// firstFilterAfter is the number of lookups of absent keys after which the first filter is
+	// built.
 	firstFilterAfter = 1024
 )
 
-// keyFilter knows of most absent keys that they are absent, so that a put of a new key
-// does not search the engine first. It is a Bloom filter of all data rows, kept in memory
-// and built in the background from the index rows.
+// keyFilter is an in-memory Bloom filter over all data rows. It lets most puts of new keys skip the
+// lookup in Pebble. It is built in the background from the index rows.
 //
-// Deleted keys stay in it, so it wears out. Lookups that it failed to prevent are counted,
-// and when they have cost more than a scan of the index would, it is built again.
+// Deleted keys are never removed, so the false positive rate grows over time. The filter counts the
+// lookups that it failed to prevent, and is rebuilt once they have cost more than a scan of the
+// index.
 type keyFilter struct {
 	words   int
-	current atomic.Pointer[keySet] // nil: there is none
-	credit  atomic.Int64           // futile lookups until the next build
+	current atomic.Pointer[keySet] // nil if there is no filter
+	credit  atomic.Int64           // lookups of absent keys remaining until the next build
 	due     chan struct{}
 }
 
-// keySet has four bits of one word set for each key, so a lookup is one memory access.
+// keySet is a blocked Bloom filter. Each key sets four bits in a single word, so a lookup takes one
+// memory access.
 type keySet struct {
 	words    []atomic.Uint64
 	complete atomic.Bool
@@ -45,7 +47,7 @@ func newKeyFilter(bytes int64) *keyFilter {
 }
 
 func (k *keySet) locate(hash uint64) (word *atomic.Uint64, mask uint64) {
-	// The top bits are the partition, of which a store may hold only a few.
+	// Skip the top bits. They select the partition, and a store may hold only a few partitions.
 	i, _ := bits.Mul64(hash<<16, uint64(len(k.words)))
 	return &k.words[i], 1<<(hash&63) | 1<<(hash>>6&63) | 1<<(hash>>12&63) | 1<<(hash>>18&63)
 }
@@ -55,15 +57,15 @@ func (k *keySet) add(hash uint64) {
 	word.Or(mask)
 }
 
-// add takes note of a new key. It is called after the commit: then either the set that is
-// being built gets the key here, or its scan has yet to begin and will find it.
+// add records a new key. It must be called after the commit, so that a concurrent build either
+// receives the key here or finds it in a scan that has not started yet.
 func (f *keyFilter) add(hash uint64) {
 	if k := f.current.Load(); k != nil {
 		k.add(hash)
 	}
 }
 
-// excludes reports whether there surely is no key with that hash.
+// excludes reports whether the key with the given hash is definitely absent.
 func (f *keyFilter) excludes(hash uint64) bool {
 	k := f.current.Load()
 	if k == nil || !k.complete.Load() {
@@ -73,15 +75,15 @@ func (f *keyFilter) excludes(hash uint64) bool {
 	return word.Load()&mask != mask
 }
 
-// missed counts a lookup in the engine that found nothing.
-func (f *keyFilter) missed() {
+// recordMiss counts a Pebble lookup that found no row, and triggers a rebuild after enough of them.
+func (f *keyFilter) recordMiss() {
 	if f.credit.Add(-1) == 0 {
-		f.due <- struct{}{} // never blocks: credit is given only after a receive
+		f.due <- struct{}{} // never blocks, because credit is only reset after a receive
 	}
 }
 
-// keepFilter builds the key filter whenever that is due, until ctx ends.
-func (s *Store) keepFilter(ctx context.Context) {
+// maintainFilter rebuilds the key filter whenever a rebuild is triggered, until ctx is done.
+func (s *Store) maintainFilter(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -89,24 +91,24 @@ func (s *Store) keepFilter(ctx context.Context) {
 		case <-s.filter.due:
 		}
 		if err := s.buildFilter(ctx); err != nil {
-			s.log.Debug("going on without a key filter", "reason", err)
+			s.log.Debug("failed to build the key filter; continuing without it", "reason", err)
 		}
 		// A lookup costs more than scanning keysPerWord index rows.
 		s.filter.credit.Store(int64(max(s.filter.words, firstFilterAfter)))
 	}
 }
 
-// buildFilter replaces the key filter. After an error there is none.
+// buildFilter rebuilds the key filter. If it fails, the store is left without a filter.
 func (s *Store) buildFilter(ctx context.Context) error {
 	k := &keySet{words: make([]atomic.Uint64, s.filter.words)}
 	s.filter.current.Store(k)
-	keys, most := 0, len(k.words)*keysPerWord
+	keys, maxKeys := 0, len(k.words)*keysPerWord
 	err := s.visitRange([]byte{kindIndex}, []byte{kindIndex + 1}, func(key, _ []byte) error {
 		if len(key) < leafBytes {
-			return fmt.Errorf("%w: index key %x", ErrCorrupt, key)
+			return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 		}
-		if keys++; keys > most {
-			return fmt.Errorf("the cache has room for a filter of %d keys, and there are more", most)
+		if keys++; keys > maxKeys {
+			return fmt.Errorf("store has more than the %d keys that the filter can hold", maxKeys)
 		}
 		k.add(xxhash.Sum64(key[leafBytes:]))
 		return ctx.Err()

@@ -10,30 +10,30 @@ import (
 	"starling/store/object"
 )
 
-// The key space, format 1. It is frozen: the golden keys in
+// The following constants define format 1 of the key space. The format is frozen: the keys in
 // testdata/keys.golden must not change without a new format version.
 //
-//	'c' partition                        count of tombstones, count of 'g' rows
+//	'c' partition                        number of tombstones, number of 'g' rows
 //	'd' partition bucket 00 key          the encoded object
-//	'e' time row                         empty: a value in the row expires then
-//	'g' partition bucket 00 key          when the key is due for a purge: a candidate
-//	'h' target partition bucket 00 key   the encoded object, kept for the target
-//	'i' partition leaf bucket 00 key     a hash that the object had, or empty
-//	'm' partition leaf                   sum of object hashes, count of keys
-//	'o' partition bucket 00 key tag      what is known of an operation on the key
+//	'e' time row                         empty; the row's values expire at that time
+//	'g' partition bucket 00 key          time at which this purge candidate is due
+//	'h' target partition bucket 00 key   the encoded object, as a hint for the target
+//	'i' partition leaf bucket 00 key     a current or former object hash, or empty
+//	'm' partition leaf                   sum of object hashes, number of keys
+//	'o' partition bucket 00 key tag      the record of an operation on the key
 //	'p' slot                             the key of a 'd' row that may lack its 'g' row
-//	't' target                           bytes of the target's 'h' rows, their count
+//	't' target                           size and number of the target's 'h' rows
 //	'x' 's' name                         the store's own records, see meta.go
-//	'x' 'u' name                         records of SaveMeta
+//	'x' 'u' name                         records written by SaveMeta
 //
-// A partition is 4 bytes and a leaf 2, both big end first, so the rows of a
-// partition of one kind lie together, in the order of bucket, then key. No
-// bucket holds a zero byte. A target is the 16 bytes of a store's ID. The value
-// of a 'c', 'm' or 't' row is two numbers of 8 bytes, big end first, that the
-// merge operator adds modulo 2^64. That of a 'g' row is a time, Unix
-// milliseconds in 8 bytes, big end first, and so is the time of an 'e' row, which
-// has the key of a 'd' or 'h' row behind it. A tag is 8 bytes, big end first, and a
-// slot one byte; see promises.go.
+// All integers are big-endian. A partition takes 4 bytes and a leaf takes 2, so the rows of one
+// kind and partition are contiguous and sorted by bucket, then key. Bucket names never contain a
+// zero byte. A target is a 16-byte store ID, a tag takes 8 bytes, and a slot takes 1 (see
+// promises.go).
+//
+// The value of a 'c', 'm' or 't' row is a pair of 8-byte integers, which the merge operator adds
+// modulo 2^64. Times in 'g' and 'e' rows are 8-byte Unix milliseconds. In an 'e' row, the time is
+// followed by the key of a 'd' or 'h' row.
 const (
 	kindCounts    byte = 'c'
 	kindData      byte = 'd'
@@ -51,9 +51,9 @@ const (
 	scopeUser  byte = 'u'
 )
 
-// partitionKinds are the kinds of rows that belong to a partition. Hints do
-// not: they are other nodes'. Nor do expiries, which are in the order of time:
-// those that are left of a partition go when their time has come.
+// partitionKinds lists the row kinds that belong to a partition. Hints are excluded because they
+// belong to other nodes. Expiry rows are excluded because they are ordered by time. The expiry rows
+// of a dropped partition are deleted when they become due.
 var partitionKinds = [...]byte{kindCounts, kindData, kindCandidate, kindIndex, kindLeaf, kindOperation}
 
 const (
@@ -63,18 +63,18 @@ const (
 	tagBytes       = 8
 )
 
-// Bounds of the names that a store takes.
+// Limits on partition numbers, bucket names and keys.
 const (
-	// MaxPartitions bounds the number of a partition.
+	// MaxPartitions is the exclusive upper bound on partition numbers.
 	MaxPartitions = 65536
-	// MaxBucketBytes is the longest name of a bucket. A bucket has at least
-	// one byte and none that is zero.
+	// MaxBucketBytes is the maximum length of a bucket name. A name must not be empty or contain a
+	// zero byte.
 	MaxBucketBytes = 255
-	// MaxKeyBytes is the longest key. A key has at least one byte.
+	// MaxKeyBytes is the maximum length of a key. A key must not be empty.
 	MaxKeyBytes = 4096
 )
 
-// appendPrefix appends what all rows of one kind and partition start with.
+// appendPrefix appends the key prefix shared by all rows of one kind and partition.
 func appendPrefix(dst []byte, kind byte, partition uint32) []byte {
 	return binary.BigEndian.AppendUint32(append(dst, kind), partition)
 }
@@ -88,7 +88,7 @@ func appendDataKey(dst []byte, ref object.Ref) []byte {
 	return appendName(appendPrefix(dst, kindData, ref.Partition), ref.Bucket, ref.Key)
 }
 
-// appendHintPrefix appends what all hints for a target of one partition start with.
+// appendHintPrefix appends the key prefix shared by all hints for one target and partition.
 func appendHintPrefix(dst []byte, target [targetBytes]byte, partition uint32) []byte {
 	return binary.BigEndian.AppendUint32(append(append(dst, kindHint), target[:]...), partition)
 }
@@ -119,30 +119,29 @@ func metaKey(scope byte, name string) []byte {
 	return append([]byte{kindMeta, scope}, name...)
 }
 
-// partitionRange is the range of all rows of one kind and partition.
+// partitionRange returns the key range of all rows of one kind and partition.
 func partitionRange(kind byte, partition uint32) (start, end []byte) {
 	return appendPrefix(nil, kind, partition), appendPrefix(nil, kind, partition+1)
 }
 
-// rangeBehind is the range of the rows of one kind and partition that are named
-// as data rows are and come behind a key, all of them for the zero Ref.
-func rangeBehind(kind byte, partition uint32, after object.Ref) (start, end []byte) {
+// rangeAfter returns the key range of the rows of one kind and partition that sort after the given
+// Ref, or of all of them for the zero Ref. The kind must use the same key layout as data rows.
+func rangeAfter(kind byte, partition uint32, after object.Ref) (start, end []byte) {
 	start, end = partitionRange(kind, partition)
 	if after != (object.Ref{}) {
-		start = append(appendName(start, after.Bucket, after.Key), 0) // the first key that is greater
+		start = append(appendName(start, after.Bucket, after.Key), 0) // the immediate successor of after
 	}
 	return start, end
 }
 
-// nameHash is the hash of the bucket and key at the end of a data key: XXH64
-// (seed 0) of bucket, a zero byte, key. The ring takes the partition from its
-// top bits.
+// nameHash returns the XXH64 hash (seed 0) of the bucket, zero byte and key at the end of a data
+// key. The ring derives the partition from the top bits of the same hash.
 func nameHash(dataKey []byte) uint64 { return xxhash.Sum64(dataKey[partitionBytes:]) }
 
 // parseDataKey is the inverse of appendDataKey.
 func parseDataKey(k []byte) (object.Ref, error) {
 	if len(k) < partitionBytes || k[0] != kindData {
-		return object.Ref{}, fmt.Errorf("%w: data key %x", ErrCorrupt, k)
+		return object.Ref{}, fmt.Errorf("%w: malformed data key %x", ErrCorrupt, k)
 	}
 	return parseName(k, partitionBytes)
 }
@@ -150,16 +149,16 @@ func parseDataKey(k []byte) (object.Ref, error) {
 // parseHintKey is the inverse of appendHintKey.
 func parseHintKey(k []byte) (target [targetBytes]byte, ref object.Ref, err error) {
 	if len(k) < targetBytes+partitionBytes || k[0] != kindHint {
-		return target, ref, fmt.Errorf("%w: hint key %x", ErrCorrupt, k)
+		return target, ref, fmt.Errorf("%w: malformed hint key %x", ErrCorrupt, k)
 	}
 	ref, err = parseName(k[targetBytes:], partitionBytes)
 	return [targetBytes]byte(k[1:]), ref, err
 }
 
-// parseIndexKey gives the name in an index row.
+// parseIndexKey returns the Ref encoded in the key of an index row.
 func parseIndexKey(k []byte) (object.Ref, error) {
 	if len(k) < leafBytes || k[0] != kindIndex {
-		return object.Ref{}, fmt.Errorf("%w: index key %x", ErrCorrupt, k)
+		return object.Ref{}, fmt.Errorf("%w: malformed index key %x", ErrCorrupt, k)
 	}
 	return parseName(k, leafBytes)
 }
@@ -167,21 +166,21 @@ func parseIndexKey(k []byte) (object.Ref, error) {
 // parseOperationKey is the inverse of appendOperationKey.
 func parseOperationKey(k []byte) (ref object.Ref, tag uint64, err error) {
 	if len(k) < partitionBytes+tagBytes || k[0] != kindOperation {
-		return ref, 0, fmt.Errorf("%w: operation key %x", ErrCorrupt, k)
+		return ref, 0, fmt.Errorf("%w: malformed operation key %x", ErrCorrupt, k)
 	}
 	name := k[:len(k)-tagBytes]
 	ref, err = parseName(name, partitionBytes)
 	return ref, binary.BigEndian.Uint64(k[len(name):]), err
 }
 
-// parseName reads the name that starts at an offset of a row's key.
-func parseName(k []byte, at int) (object.Ref, error) {
-	bucket, key, ok := bytes.Cut(k[at:], []byte{0})
+// parseName parses the bucket and key that start at offset in the row key k.
+func parseName(k []byte, offset int) (object.Ref, error) {
+	bucket, key, ok := bytes.Cut(k[offset:], []byte{0})
 	if !ok {
-		return object.Ref{}, fmt.Errorf("%w: key %x without a bucket", ErrCorrupt, k)
+		return object.Ref{}, fmt.Errorf("%w: row key %x has no bucket name", ErrCorrupt, k)
 	}
 	return object.Ref{Partition: partitionOf(k), Bucket: string(bucket), Key: string(key)}, nil
 }
 
-// partitionOf is the partition of a row's key, which has partitionBytes or more.
+// partitionOf returns the partition in a row key, which must be at least partitionBytes long.
 func partitionOf(k []byte) uint32 { return binary.BigEndian.Uint32(k[1:]) }

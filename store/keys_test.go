@@ -73,7 +73,7 @@ func TestGoldenKeys(t *testing.T) {
 func goldenCandidate(t *testing.T, dataKey []byte) string {
 	t.Helper()
 	b := new(pebble.Batch)
-	setCandidate(b, dataKey, standing{deleteMS: 0x0102030405060708, pruneMS: never})
+	setCandidate(b, dataKey, purgeStatus{deleteMS: 0x0102030405060708, pruneMS: never})
 	rows := b.Reader()
 	kind, key, value, ok, err := rows.Next()
 	if !ok || err != nil || kind != pebble.InternalKeyKindSet {

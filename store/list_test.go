@@ -68,7 +68,7 @@ func TestList(t *testing.T) {
 }
 
 // Of its objects a list tells what is there, and no more.
-func TestListTellsWhatIsThere(t *testing.T) {
+func TestListOmitsValues(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	d := version.Dot{Actor: 9, Seq: 1}
 	whole := object.Sibling{Dot: d, Op: op(1), ContentType: "text/plain", Meta: []object.Field{{Name: "a", Value: "1"}},
@@ -99,7 +99,7 @@ func TestListTellsWhatIsThere(t *testing.T) {
 	wantError(t, err, ErrInvalid)
 }
 
-func TestListRefuses(t *testing.T) {
+func TestListErrors(t *testing.T) {
 	s := mustOpen(t, small(vfs.NewMem()))
 	for _, bucket := range []string{"", "a\x00b", strings.Repeat("b", MaxBucketBytes+1)} {
 		_, err := s.List(bucket, "")
@@ -136,9 +136,9 @@ func BenchmarkListSeek(b *testing.B) {
 	}
 }
 
-func TestBehindABinaryPrefix(t *testing.T) {
+func TestPrefixEndOfBinaryPrefix(t *testing.T) {
 	for prefix, want := range map[string]string{"a": "b", "a\xff\xff": "b", "a\x80": "a\x81", "a\uFFFD": "a\xef\xbf\xbe"} {
-		if got := string(behindPrefix([]byte(prefix))); got != want {
+		if got := string(prefixEnd([]byte(prefix))); got != want {
 			t.Errorf("behind %q is %q, want %q", prefix, got, want)
 		}
 	}

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// logStep is how much of a log file is laid out on the disk at a time. The
-	// engine asks for a whole memtable's worth at once, which an idle store would
-	// keep for nothing.
+	// logStep is the number of bytes preallocated for a log file at a time. Pebble would
+	// preallocate the size of a whole memtable, which wastes space on an idle store.
 	logStep = 1 << 20
-	// logBufferBytes is the most that is kept back of a log file between two syncs.
+	// logBufferBytes is the maximum amount of log data that is buffered between syncs.
 	logBufferBytes = 64 << 10
-	// zeroStep is how far a growing log file is filled with zeros at a time, and smallSync the
-	// most bytes between two syncs at which that is done, since it writes all bytes twice.
+	// zeroStep is the number of zero bytes written ahead of a growing log at a time. Zero-filling
+	// writes every byte twice, so it is done only if at most smallSync bytes were written since the
+	// last sync.
 	zeroStep  = 256 << 10
 	smallSync = 64 << 10
-	// pageBytes is the unit of writes to a log with a direct writer. To write a part of a page that is not in
-	// memory, as those of a reused log often are not, the system would first read it.
+	// pageBytes is the alignment of writes to a log that has a direct writer. A partial write to an
+	// uncached page, which is common in a recycled log, would make the kernel read the page first.
 	pageBytes = 4 << 10
 )
 
@@ -34,34 +34,34 @@ type durableWriter interface {
 	io.Closer
 }
 
-// ringFor writes a log file of the machine's own file system through io_uring.
-func (s *Store) ringFor(name string, f vfs.File) (durableWriter, error) {
+// newUringWriter returns an io_uring writer for a log file on the operating system's file system.
+func (s *Store) newUringWriter(name string, f vfs.File) (durableWriter, error) {
 	w, err := uring.NewWriter(f.Fd(), func(took time.Duration) {
 		s.onSlowDisk(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: took})
 	})
 	if err != nil {
-		s.log.Debug("the log is written without io_uring", "why", err)
+		s.log.Debug("io_uring is unavailable; using regular writes for the write-ahead log", "why", err)
 		return nil, err
 	}
 	if err := w.BypassCache(name); err != nil {
-		s.log.Debug("the log is written through the page cache", "why", err)
+		s.log.Debug("direct I/O is unavailable; using the page cache for the write-ahead log", "why", err)
 	}
 	return w, nil
 }
 
-// bufferedLog is a log file as the engine sees it.
+// bufferedLog is the log file that Pebble writes to. It buffers writes to a guardedLog.
 type bufferedLog struct {
 	bufferedFile
 	log *guardedLog
 }
 
 func (g *guardedFS) newLog(name string, f vfs.File) bufferedLog {
-	log := &guardedLog{File: neededFile{f, g}, fs: g}
+	log := &guardedLog{File: essentialFile{f, g}, fs: g}
 	if g.direct != nil {
-		log.direct, _ = g.direct(name, f) // the log does without
+		log.direct, _ = g.direct(name, f) // on error, fall back to regular writes
 	}
 	if log.direct != nil {
-		log.pages = make([]byte, 0, logBufferBytes+zeroStep+2*pageBytes) // Go aligns what is so large to a page
+		log.pages = make([]byte, 0, logBufferBytes+zeroStep+2*pageBytes) // Go page-aligns allocations of this size
 	}
 	return bufferedLog{buffered(log, logBufferBytes), log}
 }
@@ -73,28 +73,31 @@ func (f bufferedLog) SyncData() error {
 	return f.bufferedFile.SyncData()
 }
 
-// guardedLog is a log file.
+// guardedLog is a log file that preallocates its space and treats write and sync errors as fatal.
 type guardedLog struct {
 	vfs.File
-	fs            *guardedFS
-	written, laid int64 // bytes
-	synced, size  int64 // bytes; the file may be larger than size
+	fs                    *guardedFS
+	written, preallocated int64 // bytes
+	synced, size          int64 // bytes; the file may be larger than size
 
-	// direct, unless nil, takes a write that a sync follows, if nothing before it needs that sync.
-	direct  durableWriter
-	pages   []byte // the log from the start of its last page, or of the first that is still to be written
-	syncing bool   // the next write is the last before a sync
-	clean   bool   // all that was written is on disk
+	// direct, if not nil, replaces a write followed by a sync with one durable write. It is used
+	// only if all earlier writes are already durable.
+	direct durableWriter
+	// the tail of the log, from the start of the first partial or unwritten page
+	pages   []byte
+	syncing bool // the next write is the last before a sync
+	clean   bool // all data written so far is durable
 }
 
-// Preallocate implements vfs.File. It leaves that to Write.
+// Preallocate implements vfs.File. It does nothing, because Write preallocates incrementally.
 func (f *guardedLog) Preallocate(int64, int64) error { return nil }
 
 // Write implements vfs.File.
 func (f *guardedLog) Write(p []byte) (int, error) {
-	// It makes syncs cheaper, and holds what is still written once the disk is full.
-	for ; f.laid < f.written+int64(len(p))+logStep; f.laid += logStep {
-		_ = f.File.Preallocate(f.laid, logStep)
+	// Preallocation makes syncs cheaper, and leaves room for writes in flight when the disk fills
+	// up.
+	for ; f.preallocated < f.written+int64(len(p))+logStep; f.preallocated += logStep {
+		_ = f.File.Preallocate(f.preallocated, logStep)
 	}
 	if f.direct == nil {
 		f.written += int64(len(p))
@@ -113,7 +116,7 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// writePages writes the end of the log, with zeros up to the end of a page.
+// writePages writes the tail of the log, padded with zeros to a page boundary.
 func (f *guardedLog) writePages() error {
 	start := f.written - int64(len(f.pages))
 	if f.syncing && f.clean {
@@ -125,16 +128,18 @@ func (f *guardedLog) writePages() error {
 		if err == nil || errors.Is(err, syscall.EIO) {
 			return err
 		}
-		// All that may be lost is written once more, in the way that can wait for space.
+		// The direct write may be incomplete. Repeat it as a regular write, which can wait for disk
+		// space.
 	}
 	f.clean = false
-	return f.fs.onceThereIsSpace(func() error {
+	return f.fs.retryOnDiskFull(func() error {
 		_, err := f.WriteAt(padded(f.pages, 0), start)
 		return err
 	})
 }
 
-// padded is b with so many zeros and more, up to the end of a page. b has room for them.
+// padded extends b with at least the given number of zeros, up to a page boundary. b must have
+// enough capacity.
 func padded(b []byte, zeros int) []byte {
 	whole := b[:(len(b)+zeros+pageBytes-1)&^(pageBytes-1)]
 	clear(whole[len(b):])
@@ -144,7 +149,7 @@ func padded(b []byte, zeros int) []byte {
 // Close implements vfs.File.
 func (f *guardedLog) Close() error {
 	if f.direct != nil {
-		_ = f.direct.Close() // it holds nothing back
+		_ = f.direct.Close() // the direct writer buffers nothing
 	}
 	return f.File.Close()
 }
@@ -160,7 +165,7 @@ func (f *guardedLog) Sync() error {
 func (f *guardedLog) SyncData() (err error) {
 	if !f.clean || f.direct == nil {
 		if n := f.zerosWanted(); n > 0 {
-			_, _ = f.WriteAt(zeros[:n], f.written) // the log is sound without them
+			_, _ = f.WriteAt(zeros[:n], f.written) // best effort: the zeros are only an optimization
 			f.size = f.written + n
 		}
 		err = f.File.SyncData()
@@ -172,15 +177,16 @@ func (f *guardedLog) SyncData() (err error) {
 
 var zeros [zeroStep]byte
 
-// zerosWanted is how many zeros are to follow a busy log that has reached the end of its file. A
-// sync that extends a file must also write its inode, preallocated or not, and so takes twice as
-// long as one that overwrites. To the engine the zeros are like the stale end of a reused log.
+// zerosWanted returns the number of zeros to write ahead of a busy log that has reached the end of
+// its file. A sync that extends a file must also write the inode, even if the space was
+// preallocated, so it takes twice as long as a sync that overwrites. Pebble treats the zeros like
+// the stale tail of a recycled log.
 func (f *guardedLog) zerosWanted() int64 {
 	if f.written < max(f.size, zeroStep) || f.written-f.synced > smallSync {
 		return 0
 	}
 	if info, err := f.Stat(); err == nil && info.Size() > f.written {
-		f.size = info.Size() // it is a reused one, or its last page is padded
+		f.size = info.Size() // the log is recycled, or its last page is padded
 		return 0
 	}
 	return zeroStep

@@ -103,7 +103,7 @@ func TestDirectAndOrdinaryWritesMix(t *testing.T) {
 	}
 }
 
-func TestDirectWritesBringTheZerosAlong(t *testing.T) {
+func TestDirectWritesIncludeZeroFill(t *testing.T) {
 	log, m := modelLog(t, func() error { return nil }, func(err error) { t.Fatal(err) })
 	const syncs, each = 300, 1000
 	_ = log.SyncData()

@@ -17,39 +17,40 @@ import (
 )
 
 const (
-	// maxSuspects bounds how many damaged tables wait to be looked into. A read of
-	// one that was left out names it again.
+	// maxSuspects limits the number of sstables queued for inspection. An sstable that does not fit
+	// is reported again by the next read that fails on it.
 	maxSuspects = 256
-	// lookAgain is how soon a table in which no damage was found is looked into
-	// again. Reads that began before a damaged table was replaced still name it.
-	lookAgain = time.Minute
+	// reinspectDelay is the minimum time before an sstable in which no damage was found is
+	// inspected again. Reads that started before a repair may still report the replaced sstable.
+	reinspectDelay = time.Minute
 )
 
-// loss is what damaged tables, or rows, took from a store: partitions that have
-// to be repaired together. A damaged block may have held rows of several.
+// loss describes damage to sstables or rows, and the group of partitions that must be repaired
+// together because of it. A single damaged block may hold rows of several partitions.
 type loss struct {
 	partitions []uint32 // sorted
 	tables     []string // paths
-	gaps       []gap    // in order, and apart
+	gaps       []gap    // sorted and disjoint
 }
 
-// losses keeps what was lost and is not repaired yet.
+// losses tracks the damage that has not been repaired yet.
 type losses struct {
 	mu       sync.Mutex
 	list     []loss
-	suspects []string             // damaged tables to be looked into
-	looked   map[string]time.Time // tables that were, or wait for it
-	untold   bool                 // somebody is to be told of the list
-	work     chan struct{}
-	any      atomic.Bool // there is a loss or a suspect
+	suspects []string // sstables queued for inspection
+	// for each reported sstable, the earliest time at which it may be queued again
+	inspectAfter map[string]time.Time
+	unreported   bool // OnDamage has not been called since list last grew
+	work         chan struct{}
+	any          atomic.Bool // true if list or suspects is not empty
 }
 
 func newLosses() *losses {
-	return &losses{looked: make(map[string]time.Time), work: make(chan struct{}, 1)}
+	return &losses{inspectAfter: make(map[string]time.Time), work: make(chan struct{}, 1)}
 }
 
-// changed gives mu back after a change of the list or the suspects.
-func (l *losses) changed() {
+// updateAndUnlock recomputes l.any after a change to list or suspects, and releases l.mu.
+func (l *losses) updateAndUnlock() {
 	l.any.Store(len(l.list)+len(l.suspects) > 0)
 	l.mu.Unlock()
 }
@@ -64,9 +65,9 @@ func (l *losses) has(partition uint32) bool {
 	})
 }
 
-// swallowed reports whether a gap begins before a range and ends behind it, so that
-// nothing in it can be read.
-func (l *losses) swallowed(start, end []byte) bool {
+// insideGap reports whether [start, end) lies strictly inside a gap, in which case nothing in the
+// range is readable.
+func (l *losses) insideGap(start, end []byte) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.list, func(n loss) bool {
@@ -76,60 +77,61 @@ func (l *losses) swallowed(start, end []byte) bool {
 	})
 }
 
-// add takes in a loss, together with those that it shares a partition with, or
-// the edge of a gap.
+// add records a loss. It merges the loss with existing ones that share a partition or have a
+// touching gap.
 func (l *losses) add(n loss) {
 	l.mu.Lock()
-	defer l.changed()
+	defer l.updateAndUnlock()
 	l.list = slices.DeleteFunc(l.list, func(o loss) bool {
-		if !n.meets(o) {
+		if !n.overlaps(o) {
 			return false
 		}
-		n = n.with(o)
+		n = n.union(o)
 		return true
 	})
 	l.list = append(l.list, n)
-	l.untold = true
+	l.unreported = true
 	l.wake()
 }
 
-// meets reports whether two losses have to be repaired together.
-func (n loss) meets(o loss) bool {
+// overlaps reports whether two losses share a partition or have touching gaps, and so must be
+// repaired together.
+func (n loss) overlaps(o loss) bool {
 	return slices.ContainsFunc(n.partitions, func(p uint32) bool {
 		_, found := slices.BinarySearch(o.partitions, p)
 		return found
 	}) || slices.ContainsFunc(n.gaps, func(g gap) bool { return slices.ContainsFunc(o.gaps, g.touches) })
 }
 
-func (n loss) with(o loss) loss {
+func (n loss) union(o loss) loss {
 	n.partitions = slices.Concat(n.partitions, o.partitions)
 	slices.Sort(n.partitions)
 	n.partitions = slices.Compact(n.partitions)
 	n.tables = slices.Concat(n.tables, o.tables)
-	n.gaps = joined(slices.Concat(n.gaps, o.gaps))
+	n.gaps = mergeGaps(slices.Concat(n.gaps, o.gaps))
 	return n
 }
 
-// suspect asks for a look into a damaged table.
+// suspect queues an sstable for inspection, unless it was inspected recently or the queue is full.
 func (l *losses) suspect(table string, now time.Time) {
 	l.mu.Lock()
-	defer l.changed()
-	if until, ok := l.looked[table]; ok && now.Before(until) || len(l.suspects) == maxSuspects {
+	defer l.updateAndUnlock()
+	if until, ok := l.inspectAfter[table]; ok && now.Before(until) || len(l.suspects) == maxSuspects {
 		return
 	}
-	l.looked[table] = now.Add(24 * 365 * time.Hour) // until it was
+	l.inspectAfter[table] = now.Add(24 * 365 * time.Hour) // do not queue it again until it has been inspected
 	l.suspects = append(l.suspects, table)
 	l.wake()
 }
 
-// forgive has a table looked into again, from some time on, if it is named again.
-func (l *losses) forgive(table string, from time.Time) {
+// allowReinspection lets suspect queue the sstable again, starting at the time from.
+func (l *losses) allowReinspection(table string, from time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.looked[table] = from
+	l.inspectAfter[table] = from
 }
 
-// wake lets the worker look for work. mu is held.
+// wake signals watchLosses. The caller must hold l.mu.
 func (l *losses) wake() {
 	select {
 	case l.work <- struct{}{}:
@@ -137,49 +139,50 @@ func (l *losses) wake() {
 	}
 }
 
-// next gives a table to be looked into, which stays in the list until
-// lookedInto is called, or "", and whether somebody is to be told of a loss.
-func (l *losses) next() (table string, tell bool) {
+// next returns the next sstable to inspect, which stays queued until finishInspection is called. If
+// the queue is empty, it returns "" and reports whether OnDamage should be called.
+func (l *losses) next() (table string, notify bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.suspects) > 0 {
 		return l.suspects[0], false
 	}
-	tell = l.untold
-	l.untold = false
-	return "", tell
+	notify = l.unreported
+	l.unreported = false
+	return "", notify
 }
 
-// lookedInto takes the first table off the list.
-func (l *losses) lookedInto() {
+// finishInspection removes the first sstable from the queue.
+func (l *losses) finishInspection() {
 	l.mu.Lock()
-	defer l.changed()
+	defer l.updateAndUnlock()
 	l.suspects = l.suspects[1:]
 }
 
-// forget takes note that a partition was dropped. It may lose rows again.
+// forget is called when a partition is dropped. It removes a loss that affects only that partition
+// and has no gaps, so that new damage to the partition is recorded again.
 func (l *losses) forget(partition uint32) {
 	l.mu.Lock()
-	defer l.changed()
+	defer l.updateAndUnlock()
 	l.list = slices.DeleteFunc(l.list, func(n loss) bool {
 		return len(n.gaps) == 0 && slices.Equal(n.partitions, []uint32{partition})
 	})
 }
 
-// healed takes note that a loss is repaired, unless more came to it. A table that is
-// named after that has another damage, or is read by who began before.
-func (l *losses) healed(n loss, now time.Time) {
+// markRepaired removes the loss n, unless it has grown during the repair. Its sstables may be
+// queued again, either because of new damage or by reads that started before the repair.
+func (l *losses) markRepaired(n loss, now time.Time) {
 	l.mu.Lock()
-	defer l.changed()
+	defer l.updateAndUnlock()
 	l.list = slices.DeleteFunc(l.list, func(o loss) bool {
 		return slices.Equal(n.partitions, o.partitions) && len(n.gaps) == len(o.gaps)
 	})
 	for _, table := range n.tables {
-		l.looked[table] = now
+		l.inspectAfter[table] = now
 	}
 }
 
-// find gives the loss of just these partitions.
+// find returns the loss that affects exactly the given partitions.
 func (l *losses) find(partitions []uint32) (loss, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -190,8 +193,8 @@ func (l *losses) find(partitions []uint32) (loss, bool) {
 	return l.list[i], true
 }
 
-// Damaged lists the partitions that lost rows, in groups that [Store.Repair]
-// repairs together. A group may have none, where what was lost can be made anew.
+// Damaged returns the partitions that have lost rows, in groups that [Store.Repair] must repair
+// together. A group is empty if the lost rows can all be recomputed locally.
 func (s *Store) Damaged() [][]uint32 {
 	s.losses.mu.Lock()
 	defer s.losses.mu.Unlock()
@@ -202,27 +205,28 @@ func (s *Store) Damaged() [][]uint32 {
 	return groups
 }
 
-// failed wraps an error of the engine. A partition with rows that are damaged has
-// to be repaired.
-func (s *Store) failed(doing string, partition uint32, err error) error {
-	return s.lost(partition, wrap(doing, err))
+// partitionError wraps an error from Pebble. If the error indicates corruption, the partition is
+// scheduled for repair.
+func (s *Store) partitionError(action string, partition uint32, err error) error {
+	return s.reportIfCorrupt(partition, wrap(action, err))
 }
 
-// lost is failed for an error that is wrapped already, or nil.
-func (s *Store) lost(partition uint32, err error) error {
-	// The engine tells of a damaged table itself, which is looked into for all that it
-	// lost. A row that is no object has nobody else to tell.
+// reportIfCorrupt schedules the partition for repair if err indicates corruption. It returns err
+// unchanged, and accepts nil.
+func (s *Store) reportIfCorrupt(partition uint32, err error) error {
+	// Pebble reports a damaged sstable through its event listener, and the inspection then finds
+	// all affected partitions. Only rows that fail to decode need to be reported here.
 	if !errors.Is(err, ErrCorrupt) || pebble.ExtractDataCorruptionInfo(err) != nil || s.losses.has(partition) {
 		return err
 	}
-	s.log.Error("partition lost rows", "partition", partition, "error", err)
-	s.giveUp(loss{partitions: []uint32{partition}})
+	s.log.Error("partition has corrupt rows and needs repair", "partition", partition, "error", err)
+	s.recordLoss(loss{partitions: []uint32{partition}})
 	return err
 }
 
-// giveUp has the partitions of a loss repaired. They lost their memory, so their
-// actors must not mint again.
-func (s *Store) giveUp(n loss) {
+// recordLoss schedules the partitions of a loss for repair. It also retires their actors, because
+// some of those actors' writes may be lost.
+func (s *Store) recordLoss(n loss) {
 	for _, p := range n.partitions {
 		if !s.losses.has(p) {
 			s.actors.drop(p)
@@ -231,8 +235,7 @@ func (s *Store) giveUp(n loss) {
 	s.losses.add(n)
 }
 
-// watchLosses looks into damaged tables, and tells that something was lost, until
-// ctx is done.
+// watchLosses inspects suspect sstables and calls OnDamage for new losses, until ctx is done.
 func (s *Store) watchLosses(ctx context.Context) {
 	for {
 		select {
@@ -240,77 +243,79 @@ func (s *Store) watchLosses(ctx context.Context) {
 			return
 		case <-s.losses.work:
 		}
-		table, tell := s.losses.next()
-		for ; table != "" && ctx.Err() == nil; table, tell = s.losses.next() {
-			if _, err := s.lookInto(table); err != nil {
-				s.log.Error("looking into a damaged table", "table", table, "error", err)
+		table, notify := s.losses.next()
+		for ; table != "" && ctx.Err() == nil; table, notify = s.losses.next() {
+			if _, err := s.inspectTable(table); err != nil {
+				s.log.Error("failed to inspect a damaged sstable", "table", table, "error", err)
 			}
-			s.losses.lookedInto()
+			s.losses.finishInspection()
 		}
-		if tell {
+		if notify {
 			s.opts.OnDamage()
 		}
 	}
 }
 
-// lookInto finds out what a damaged table lost, and reports whether it lost anything.
-func (s *Store) lookInto(table string) (lost bool, err error) {
+// inspectTable determines which key ranges of an sstable are unreadable and records them as a loss.
+// It reports whether it found any.
+func (s *Store) inspectTable(table string) (lost bool, err error) {
 	gaps, err := s.gapsOf(table)
 	var partitions []uint32
 	if err == nil && len(gaps) > 0 {
-		partitions, err = s.losersOf(gaps)
+		partitions, err = s.affectedPartitions(gaps)
 	}
 	if err != nil || len(gaps) == 0 {
-		s.losses.forgive(table, time.Now().Add(lookAgain))
+		s.losses.allowReinspection(table, time.Now().Add(reinspectDelay))
 		return false, err
 	}
 	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps}
-	s.log.Error("a table is damaged", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
-	s.giveUp(n)
+	s.log.Error("found a damaged sstable", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
+	s.recordLoss(n)
 	return true, nil
 }
 
-// damaged returns a distance n of up to far behind which partitions can be
-// read again, with leaps that grow and then halve: a seek into the gap behind
-// a damaged block fails for as many partitions as the gap has.
-func damaged(far uint32, readable func(n uint32) bool) uint32 {
-	bad, leap := uint32(0), uint32(1)
-	for leap <= far && !readable(leap) {
-		bad, leap = leap, leap*2
+// damagedSpan returns an offset n <= limit such that the partition at offset n+1 is readable again,
+// or limit if it finds none. It uses exponential search followed by binary search, because a seek
+// fails for every partition that a damaged block spans.
+func damagedSpan(limit uint32, readable func(n uint32) bool) uint32 {
+	bad, step := uint32(0), uint32(1)
+	for step <= limit && !readable(step) {
+		bad, step = step, step*2
 	}
-	good := min(leap, far+1)
+	good := min(step, limit+1)
 	return bad + uint32(sort.Search(int(good-bad-1), func(i int) bool { return readable(bad + 1 + uint32(i)) }))
 }
 
-// gap is a range of keys, without its end, that a damaged table may have had rows
-// in and cannot give. It begins and ends between two cells.
+// gap is a key range [start, end) in which a damaged sstable may have unreadable rows. Both bounds
+// lie on segment boundaries.
 type gap struct{ start, end []byte }
 
 func (g gap) touches(o gap) bool {
 	return bytes.Compare(g.start, o.end) <= 0 && bytes.Compare(o.start, g.end) <= 0
 }
 
-// joined sorts gaps and makes one of those that touch.
-func joined(gaps []gap) (apart []gap) {
+// mergeGaps sorts gaps and merges the ones that overlap or are adjacent.
+func mergeGaps(gaps []gap) (merged []gap) {
 	slices.SortFunc(gaps, func(a, b gap) int { return bytes.Compare(a.start, b.start) })
 	for _, g := range gaps {
-		if n := len(apart); n > 0 && apart[n-1].touches(g) {
-			if bytes.Compare(apart[n-1].end, g.end) < 0 {
-				apart[n-1].end = g.end
+		if n := len(merged); n > 0 && merged[n-1].touches(g) {
+			if bytes.Compare(merged[n-1].end, g.end) < 0 {
+				merged[n-1].end = g.end
 			}
 			continue
 		}
-		apart = append(apart, g)
+		merged = append(merged, g)
 	}
-	return apart
+	return merged
 }
 
-// A cell is what is lost as a whole: the rows of one kind and partition, the
-// hints for one target and partition, the expiries, the slots, the totals, and the
-// store's records. It is named by what their keys begin with.
+// A segment is the smallest key range that is treated as lost. There is one segment for each row
+// kind and partition, and one for each hint target and partition. The expiry rows, the promise
+// slots, the hint totals and the store's records each form a single segment. A segment is
+// identified by the common prefix of its keys.
 
-// cellOf is the cell of a row's key.
-func cellOf(key []byte) []byte {
+// segmentOf returns the prefix of the segment that contains key.
+func segmentOf(key []byte) []byte {
 	size := 1
 	switch {
 	case slices.Contains(partitionKinds[:], key[0]):
@@ -321,64 +326,65 @@ func cellOf(key []byte) []byte {
 	return bytes.Clone(key[:min(size, len(key))])
 }
 
-// A run of cells differs by the partition alone.
+// A run is a sequence of segments whose prefixes differ only in the partition.
 
-// inRun reports whether a cell is one of a run.
-func inRun(cell []byte) bool {
-	return len(cell) == partitionBytes || len(cell) == targetBytes+partitionBytes
+// inRun reports whether a segment belongs to a run.
+func inRun(segment []byte) bool {
+	return len(segment) == partitionBytes || len(segment) == targetBytes+partitionBytes
 }
 
-// cellAfter is the n-th cell behind one of a run, whose number leaves room for it.
-func cellAfter(cell []byte, n uint32) []byte {
-	at := len(cell) - 4
-	return binary.BigEndian.AppendUint32(bytes.Clone(cell[:at]), binary.BigEndian.Uint32(cell[at:])+n)
+// segmentAfter returns the segment n partitions after the given one in its run. The partition
+// number must not overflow.
+func segmentAfter(segment []byte, n uint32) []byte {
+	at := len(segment) - 4
+	return binary.BigEndian.AppendUint32(bytes.Clone(segment[:at]), binary.BigEndian.Uint32(segment[at:])+n)
 }
 
-// behindRun is where the next run begins behind that of a cell: with the hints for
-// another target, which is not known, or with another kind of rows.
-func behindRun(cell []byte) []byte {
-	if len(cell) == targetBytes+partitionBytes {
-		return behindPrefix(cell[:1+targetBytes])
+// nextRunStart returns the key at which the run after the given segment's run begins. That run
+// holds either the hints for the next possible target, or the next row kind.
+func nextRunStart(segment []byte) []byte {
+	if len(segment) == targetBytes+partitionBytes {
+		return prefixEnd(segment[:1+targetBytes])
 	}
-	if kind := cell[0] + 1; slices.Contains(partitionKinds[:], kind) {
+	if kind := segment[0] + 1; slices.Contains(partitionKinds[:], kind) {
 		return appendPrefix(nil, kind, 0)
 	}
-	return []byte{cell[0] + 1}
+	return []byte{segment[0] + 1}
 }
 
-// behindCell is the first key behind a cell.
-func behindCell(cell []byte) []byte {
-	if inRun(cell) {
-		return cellAfter(cell, 1)
+// segmentEnd returns the exclusive upper bound of a segment's keys.
+func segmentEnd(segment []byte) []byte {
+	if inRun(segment) {
+		return segmentAfter(segment, 1)
 	}
-	return behindRun(cell)
+	return nextRunStart(segment)
 }
 
-// readableBehind finds the first key behind a cell, and between two, from which on
-// a table can be read. There are few tries, as each takes the engine long.
-func readableBehind(cell []byte, readable func(from []byte) bool) []byte {
+// nextReadable returns the first segment boundary after the given segment from which an sstable is
+// readable. It minimizes calls to readable, because Pebble is slow to fail on a damaged block.
+func nextReadable(segment []byte, readable func(from []byte) bool) []byte {
 	for {
-		if inRun(cell) {
-			far := MaxPartitions - 1 - binary.BigEndian.Uint32(cell[len(cell)-4:])
-			if n := damaged(far, func(n uint32) bool { return readable(cellAfter(cell, n)) }); n < far {
-				return cellAfter(cell, n+1)
+		if inRun(segment) {
+			limit := MaxPartitions - 1 - binary.BigEndian.Uint32(segment[len(segment)-4:])
+			if n := damagedSpan(limit, func(n uint32) bool { return readable(segmentAfter(segment, n)) }); n < limit {
+				return segmentAfter(segment, n+1)
 			}
 		}
-		if cell = behindRun(cell); cell[0] > kindMeta || readable(cell) {
-			return cell
+		if segment = nextRunStart(segment); segment[0] > kindMeta || readable(segment) {
+			return segment
 		}
 	}
 }
 
-// covers reports whether a gap has the rows of a kind and partition.
+// covers reports whether the gap contains the rows of the given kind and partition.
 func (g gap) covers(kind byte, partition uint32) bool {
 	start, _ := partitionRange(kind, partition)
 	return bytes.Compare(g.start, start) <= 0 && bytes.Compare(start, g.end) < 0
 }
 
-// lostRows reports whether a partition that has keys may have lost rows in gaps that
-// nothing else tells: counts can be made anew, and it has lost no candidate if it has
-// none.
+// lostRows reports whether a non-empty partition may have lost rows in the gaps that cannot be
+// recomputed. Lost counts do not qualify, because they can be recomputed. A gap in the candidate
+// rows qualifies only if the partition may have candidates.
 func (s *Store) lostRows(partition uint32, gaps []gap) bool {
 	for _, kind := range partitionKinds {
 		if kind == kindCounts || !slices.ContainsFunc(gaps, func(g gap) bool { return g.covers(kind, partition) }) {
@@ -394,8 +400,8 @@ func (s *Store) lostRows(partition uint32, gaps []gap) bool {
 	return false
 }
 
-// losersOf lists the partitions that may have lost rows in gaps.
-func (s *Store) losersOf(gaps []gap) ([]uint32, error) {
+// affectedPartitions returns the partitions that may have lost rows in the gaps.
+func (s *Store) affectedPartitions(gaps []gap) ([]uint32, error) {
 	held, err := s.heldPartitions()
 	if err != nil {
 		return nil, err
@@ -403,9 +409,9 @@ func (s *Store) losersOf(gaps []gap) ([]uint32, error) {
 	return slices.DeleteFunc(held, func(p uint32) bool { return !s.lostRows(p, gaps) }), nil
 }
 
-// newLosersOf lists the partitions that have rows in gaps since losersOf left them
-// out. The locks of all keys are held.
-func (s *Store) newLosersOf(n loss) (more []uint32) {
+// newlyAffectedPartitions returns the partitions that are not part of n, but have received rows in
+// its gaps since n was recorded. The caller must hold all stripe locks.
+func (s *Store) newlyAffectedPartitions(n loss) (more []uint32) {
 	for p := range s.states.changed() {
 		if _, known := slices.BinarySearch(n.partitions, p); !known && s.lostRows(p, n.gaps) {
 			more = append(more, p)
@@ -414,19 +420,19 @@ func (s *Store) newLosersOf(n loss) (more []uint32) {
 	return more
 }
 
-// heldPartitions lists the partitions that have keys, or may have: those of which
-// no kind of row can be read that each of them has.
+// heldPartitions returns the partitions that have keys. It also includes a partition if its leaves,
+// index rows and data rows are all unreadable, because it may have keys.
 func (s *Store) heldPartitions() (held []uint32, err error) {
 	it, err := s.db.NewIter(nil)
 	if err != nil {
-		return nil, wrap("looking for partitions", err)
+		return nil, wrap("listing partitions", err)
 	}
-	defer func() { _ = it.Close() }() // its errors are those of the reads
+	defer func() { _ = it.Close() }() // Close only repeats read errors
 	return appendHeld(nil, it, []byte{kindLeaf, kindIndex, kindData}, 0, MaxPartitions-1), nil
 }
 
-// appendHeld appends the partitions from first to last that have rows of the first
-// of the kinds, and where these cannot be read, of the next.
+// appendHeld appends the partitions in [first, last] that have rows of kinds[0]. Where those rows
+// are unreadable, it falls back to the next kind.
 func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last uint32) []uint32 {
 	end := appendPrefix(nil, kinds[0], last+1)
 	seek := func(p uint32) (found, readable bool) {
@@ -443,24 +449,24 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 		case readable:
 			return held
 		default:
-			behind := p + damaged(last-p, func(n uint32) bool {
+			lastDamaged := p + damagedSpan(last-p, func(n uint32) bool {
 				_, readable := seek(p + n)
 				return readable
 			})
 			if len(kinds) > 1 {
-				held = appendHeld(held, it, kinds[1:], p, behind)
+				held = appendHeld(held, it, kinds[1:], p, lastDamaged)
 			} else {
-				for ; p <= behind; p++ {
+				for ; p <= lastDamaged; p++ {
 					held = append(held, p)
 				}
 			}
-			p = behind
+			p = lastDamaged
 		}
 	}
 	return held
 }
 
-// openTable opens a table past the engine, which keeps what it read.
+// openTable opens an sstable directly, bypassing Pebble's caches.
 func (s *Store) openTable(path string) (*sstable.Reader, error) {
 	f, err := openForReading(s.opts.FS, path)
 	if err != nil {
@@ -468,18 +474,18 @@ func (s *Store) openTable(path string) (*sstable.Reader, error) {
 	}
 	readable, err := sstable.NewSimpleReadable(f)
 	if err != nil {
-		_ = f.Close() // the first error counts
+		_ = f.Close() // return the earlier error instead
 		return nil, err
 	}
 	r, err := sstable.NewReader(context.Background(), readable, s.tables)
 	if err != nil {
-		_ = readable.Close() // the first error counts
+		_ = readable.Close() // return the earlier error instead
 	}
 	return r, err
 }
 
-// gapsOf reads a damaged table and gives its gaps, as far as the engine uses it: it
-// may have replaced it, or a part of it, since.
+// gapsOf reads a damaged sstable and returns its unreadable ranges. It considers only the parts
+// that are still in use, because Pebble may have replaced all or part of the file.
 func (s *Store) gapsOf(path string) (gaps []gap, err error) {
 	levels, err := s.db.SSTables()
 	if err != nil {
@@ -495,19 +501,20 @@ func (s *Store) gapsOf(path string) (gaps []gap, err error) {
 		}
 		gaps = append(gaps, in...)
 	}
-	return joined(gaps), nil
+	return mergeGaps(gaps), nil
 }
 
-// tablePath is the path of the file that a table is in, or is a part of.
+// tablePath returns the path of the file that backs an sstable, which may be virtual.
 func (s *Store) tablePath(t pebble.SSTableInfo) string {
 	return s.tableFilePath(uint64(t.BackingSSTNum))
 }
 
 func (s *Store) tableFilePath(number uint64) string { return s.path(fmt.Sprintf("%06d.sst", number)) }
 
-// gapsWithin gives the gaps of a table's file between two keys, both included.
+// gapsWithin returns the unreadable ranges of an sstable file between the keys first and last,
+// inclusive.
 func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err error) {
-	all := []gap{{cellOf(first), behindCell(cellOf(last))}}
+	all := []gap{{segmentOf(first), segmentEnd(segmentOf(last))}}
 	r, err := s.openTable(path)
 	if pebble.IsCorruptionError(err) {
 		return all, nil
@@ -515,48 +522,47 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 	if err != nil {
 		return nil, wrap("opening a damaged table", err)
 	}
-	defer func() { _ = r.Close() }() // nothing was written
+	defer func() { _ = r.Close() }() // opened read-only
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return all, nil
 	}
-	defer func() { _ = it.Close() }() // its errors are those of the reads
+	defer func() { _ = it.Close() }() // Close only repeats read errors
 	readable := func(from []byte) bool {
 		it.SeekGE(from, 0)
 		return it.Error() == nil
 	}
-	for from := cellOf(first); bytes.Compare(from, last) <= 0; {
-		// The cell of the last row that can be read may go on in the gap. If there is
-		// no other before it, the gap begins where the one before has ended: a table
-		// is cut between two rows that can be read.
-		start, cell := from, []byte(nil)
+	for from := segmentOf(first); bytes.Compare(from, last) <= 0; {
+		// The gap starts at the segment of the last readable row, because that segment may continue
+		// into the damaged block. If it is the first segment read, the gap starts where the
+		// previous gap ended, because an sstable can only be excised between two readable rows.
+		start, segment := from, []byte(nil)
 		for kv := it.SeekGE(from, 0); kv != nil && bytes.Compare(kv.K.UserKey, last) <= 0; kv = it.Next() {
-			if cell != nil && bytes.HasPrefix(kv.K.UserKey, cell) {
+			if segment != nil && bytes.HasPrefix(kv.K.UserKey, segment) {
 				continue
 			}
-			if cell != nil {
-				start = cellOf(kv.K.UserKey)
+			if segment != nil {
+				start = segmentOf(kv.K.UserKey)
 			}
-			cell = cellOf(kv.K.UserKey)
+			segment = segmentOf(kv.K.UserKey)
 		}
 		if it.Error() == nil {
 			break
 		}
-		if cell == nil {
-			cell = from
+		if segment == nil {
+			segment = from
 		}
-		from = readableBehind(cell, readable)
+		from = nextReadable(segment, readable)
 		gaps = append(gaps, gap{start, from})
 	}
-	if !completes(r, it) {
+	if !hasReadableMetadata(r, it) {
 		return all, nil
 	}
 	return gaps, nil
 }
 
-// completes reports whether what a table has besides its rows can be read: the
-// filter, and deletions of ranges.
-func completes(r *sstable.Reader, it sstable.Iterator) bool {
+// hasReadableMetadata reports whether an sstable's filter block and range deletions are readable.
+func hasReadableMetadata(r *sstable.Reader, it sstable.Iterator) bool {
 	key := []byte{0xff, 0xff} // sorts after every row, so the seek reads no data block
 	it.SeekPrefixGE(key, key, 0)
 	if it.Error() != nil {

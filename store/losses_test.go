@@ -117,7 +117,7 @@ func TestDamagedTable(t *testing.T) {
 	o := small(fs)
 	o.OnDamage = func() { told <- struct{}{} }
 	s := openFor(t, o)
-	s.Vouch()
+	s.ConfirmIdentity()
 	lost := readAll(t, s)
 	if len(lost) != 1 || lost[0] == 0 || lost[0] == lossKeys {
 		t.Fatalf("one damaged block lost %v", lost)
@@ -235,7 +235,7 @@ func TestPowerFailureDuringRepair(t *testing.T) {
 // given up, and that of another is kept.
 func TestActorAfterLoss(t *testing.T) {
 	s := openFor(t, small(damagedStore(t, 0.005)))
-	s.Vouch()
+	s.ConfirmIdentity()
 	actor := func(p uint32) version.Actor {
 		return mustPut(t, s, testRef(p, "new key"), nil, "v").Dot.Actor
 	}
@@ -309,11 +309,11 @@ func content(t *testing.T, fs vfs.FS, name string) []byte {
 	return b
 }
 
-func TestDamagedLeaps(t *testing.T) {
+func TestDamagedSpan(t *testing.T) {
 	for far := range uint32(40) {
 		for bad := range far + 1 { // distances 1 to bad cannot be read
 			probes := 0
-			n := damaged(far, func(n uint32) bool {
+			n := damagedSpan(far, func(n uint32) bool {
 				if probes++; n > far {
 					t.Errorf("looked at %d of %d", n, far)
 				}

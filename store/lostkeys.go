@@ -20,27 +20,30 @@ import (
 const (
 	// lostKeysRecord is the name under which the lost keys are stored among the records of SaveMeta.
 	lostKeysRecord = "store/lost-keys"
-	// maxLostKeysBytes bounds that record, which is kept in memory and copied by every SaveMeta. It
-	// holds about 70,000 short names. Further keys are logged, and their partitions count as unnamed.
+	// maxLostKeysBytes limits the size of that record, which is kept in memory and rewritten by
+	// every SaveMeta. It fits about 70,000 short keys. Further keys are only logged, and their
+	// partitions are marked as unnamed.
 	maxLostKeysBytes = 2 << 20
-	// beforeRepairPrefix begins the name of a directory with tables as they were before a repair.
+	// beforeRepairPrefix is the name prefix of directories that hold sstables saved before a
+	// repair.
 	beforeRepairPrefix = "before-repair-"
 )
 
 var errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy", ErrCorrupt)
 
-// lostKeys is what repairs could not recover. It is immutable, and nil if there is nothing.
+// lostKeys lists the keys that repairs could not recover. It is immutable. A nil *lostKeys is an
+// empty list.
 type lostKeys struct {
 	named map[object.Ref]bool
-	// unnamed are the partitions that may have lost keys whose names are unknown.
+	// unnamed holds the partitions that may have lost keys whose names are unknown.
 	unnamed map[uint32]bool
-	// bytes is about the size of the encoding of named.
+	// bytes is the approximate encoded size of named.
 	bytes int
 	// sorted holds the keys of named in order. Health reports read it every second.
 	sorted func() []object.Ref
 }
 
-// covers reports whether a key may have been lost. absent says that the key has no row.
+// covers reports whether a key may have been lost. absent must be true if the key has no row.
 func (l *lostKeys) covers(ref object.Ref, absent bool) bool {
 	return l != nil && (l.named[ref] || absent && l.unnamed[ref.Partition])
 }
@@ -110,26 +113,27 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 		}
 		ref, err := parseDataKey(key)
 		if err != nil {
-			return nil, fmt.Errorf("list of lost keys: %w", err)
+			return nil, fmt.Errorf("decoding the list of lost keys: %w", err)
 		}
 		l.add(ref, false)
 	}
 	return l, nil
 }
 
-// LostKeys lists what [Store.Repair] could not recover: the keys that were lost or may have gone
-// back to an older version, and the partitions that may have lost keys whose names are unknown.
-// Until [Store.AcceptLostKeys], [Store.Get] returns [ErrCorrupt] for such a key if it has no row.
-// A write or a merge gives it a row again.
+// LostKeys returns the keys that [Store.Repair] could not recover, which were lost or may have
+// reverted to an older version. It also returns the partitions that may have lost keys whose names
+// are unknown. Until [Store.AcceptLostKeys] is called, [Store.Get] returns [ErrCorrupt] for any
+// such key that has no row. A write or merge creates the row again.
 func (s *Store) LostKeys() (named []object.Ref, unnamed []uint32) { return s.lostKeys.Load().list() }
 
-// AddLostKeys durably adds to [Store.LostKeys] the losses of a replica from which this store has copied
-// a partition. It must not run during a [Store.Repair] or [Store.AcceptLostKeys].
+// AddLostKeys durably adds entries to [Store.LostKeys]. It is used when this store has copied a
+// partition from a replica that had lost keys. It must not run concurrently with [Store.Repair] or
+// [Store.AcceptLostKeys].
 func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
 	lost := s.lostKeys.Load().clone()
 	for _, ref := range named {
 		o, err := s.Get(ref)
-		if unlessCorrupt(err) != nil {
+		if ignoreCorrupt(err) != nil {
 			return err
 		}
 		lost.add(ref, o.Absent())
@@ -148,8 +152,8 @@ func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
 	return nil
 }
 
-// IsLost reports whether [Store.LostKeys] covers a key, even if it has a row again. The replica may
-// have forgotten a promise for such a key, and must not vote on it.
+// IsLost reports whether [Store.LostKeys] covers a key, even if the key has been written since. The
+// replica may have lost a Paxos promise for such a key, so it must not vote on it.
 func (s *Store) IsLost(ref object.Ref) bool {
 	l := s.lostKeys.Load()
 	if l == nil || l.named[ref] || !l.unnamed[ref.Partition] {

@@ -17,47 +17,48 @@ import (
 //	2  exact vectors and replaced operations in objects
 const formatVersion = 2
 
-// The store's own records, under 'x' 's'. Numbers are big end first.
+// Names of the store's own records, which are stored under the prefix 'x' 's'. Numbers are
+// big-endian.
 const (
 	metaFormat   = "format"   // 4 bytes: formatVersion
 	metaID       = "id"       // 16 bytes
 	metaCluster  = "cluster"  // 16 bytes, once it is known
-	metaBoot     = "boot"     // 8 bytes: how often the store was opened
-	metaSequence = "sequence" // 8 bytes: no sequence from here on was given out
-	metaClean    = "clean"    // 8 bytes: the boot that stopped cleanly; gone while open
-	metaActors   = "actors"   // the actors that a clean stop kept; gone while open
+	metaBoot     = "boot"     // 8 bytes: the number of times that the store has been opened
+	metaSequence = "sequence" // 8 bytes: the first sequence number that is not reserved
+	// 8 bytes: the boot that shut down cleanly; absent while the store is open
+	metaClean  = "clean"
+	metaActors = "actors" // the actors saved by a clean shutdown; absent while the store is open
 )
 
-// Bounds of the records that [Store.SaveMeta] takes.
+// Size limits for the name and value passed to [Store.SaveMeta].
 const (
 	MaxMetaNameBytes = 64
 	MaxMetaBytes     = 32 << 20
 )
 
-// Identity says which store this is and how it was left.
+// Identity identifies a store and describes its last shutdown.
 type Identity struct {
-	// ID is the UUID that was minted when the store was created.
+	// ID is the UUID that was generated when the store was created.
 	ID [16]byte
-	// Boot counts how often the store was opened, from 1. It is on disk.
+	// Boot is the number of times that the store has been opened, starting at 1. It is persisted.
 	Boot uint64
-	// Cluster is the cluster that the store belongs to, zero for none yet.
+	// Cluster is the ID of the store's cluster, or zero if it has not joined one.
 	Cluster [16]byte
-	// Clean tells whether the last stop was clean. That of a new store is not.
+	// Clean is true if the last shutdown was clean. It is false for a new store.
 	Clean bool
-	// Created tells whether this is the first boot.
+	// Created is true on the first boot.
 	Created bool
 }
 
-// Identity says which store this is.
+// Identity returns the store's identity.
 func (s *Store) Identity() Identity {
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
 	return s.identity
 }
 
-// SetCluster makes the store a part of a cluster for ever. It is durable when
-// SetCluster returns. Another cluster than before is refused with
-// [ErrClusterSet], as is the zero ID with [ErrInvalid].
+// SetCluster permanently and durably assigns the store to a cluster. It returns [ErrClusterSet] if
+// the store already belongs to a different cluster, and [ErrInvalid] for the zero ID.
 func (s *Store) SetCluster(id [16]byte) error {
 	if !s.gate.enter() {
 		return ErrClosed
@@ -68,14 +69,14 @@ func (s *Store) SetCluster(id [16]byte) error {
 	switch s.identity.Cluster {
 	case id:
 		if id == ([16]byte{}) {
-			return fmt.Errorf("%w: zero cluster ID", ErrInvalid)
+			return fmt.Errorf("%w: cluster ID must not be zero", ErrInvalid)
 		}
 		return nil
 	case [16]byte{}:
 	default:
-		return fmt.Errorf("%w: %x, not %x", ErrClusterSet, s.identity.Cluster, id)
+		return fmt.Errorf("%w: its cluster ID is %x, not %x", ErrClusterSet, s.identity.Cluster, id)
 	}
-	if err := s.stuck(); err != nil {
+	if err := s.checkStalled(); err != nil {
 		return err
 	}
 	b := s.db.NewBatch()
@@ -85,31 +86,30 @@ func (s *Store) SetCluster(id [16]byte) error {
 	return s.copyRecords()
 }
 
-// SaveMeta stores a record under a name of 1 to [MaxMetaNameBytes] bytes, on
-// disk when it returns. It is for the state of other parts of a node, such as
-// the cluster map, and works on a disk that is full for puts, as long as the
-// engine has memory to take it: [ErrDiskFull] if not.
+// SaveMeta durably stores a record under a name of 1 to [MaxMetaNameBytes] bytes. Other parts of
+// the node use it for state such as the cluster map. It works even when the disk is too full for
+// puts, as long as the memtables have room. Otherwise it returns [ErrDiskFull].
 func (s *Store) SaveMeta(name string, b []byte) error {
 	if name == "" || len(name) > MaxMetaNameBytes || len(b) > MaxMetaBytes {
-		return fmt.Errorf("%w: record of %d bytes under a name of %d", ErrInvalid, len(b), len(name))
+		return fmt.Errorf("%w: record has %d bytes (limit %d) and a name of %d bytes (must be 1 to %d)", ErrInvalid, len(b), MaxMetaBytes, len(name), MaxMetaNameBytes)
 	}
 	if !s.gate.enter() {
 		return ErrClosed
 	}
 	defer s.gate.leave()
-	if err := s.stuck(); err != nil {
+	if err := s.checkStalled(); err != nil {
 		return err
 	}
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
 	batch := s.db.NewBatch()
-	_ = batch.Set(metaKey(scopeUser, name), b, nil) // fails for indexed batches alone
+	_ = batch.Set(metaKey(scopeUser, name), b, nil) // can fail only for an indexed batch
 	s.saveRows(batch)
 	s.records[name] = append([]byte{}, b...)
 	return s.copyRecords()
 }
 
-// LoadMeta reads the record under a name, nil if there is none.
+// LoadMeta returns the record that SaveMeta stored under name, or nil if there is none.
 func (s *Store) LoadMeta(name string) ([]byte, error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
@@ -120,12 +120,12 @@ func (s *Store) LoadMeta(name string) ([]byte, error) {
 	return bytes.Clone(s.records[name]), nil
 }
 
-// loadRecords reads what SaveMeta stored. It stays in memory, so that the table that
-// has it can be replaced if it is damaged.
+// loadRecords reads all records written by SaveMeta. They are kept in memory so that a damaged
+// sstable that contains them can be rewritten.
 func (s *Store) loadRecords() error {
 	s.records = make(map[string][]byte)
 	prefix := metaKey(scopeUser, "")
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: behindPrefix(prefix)})
+	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error {
 			s.records[string(key[len(prefix):])] = append([]byte{}, value...)
@@ -135,8 +135,8 @@ func (s *Store) loadRecords() error {
 	return wrap("reading records", err)
 }
 
-// metaRows gives all records as they are on disk while the store is open, in order.
-// metaMu is held. The sequence is current only while the locks of all keys are held too.
+// metaRows returns all records in key order, as they are stored while the store is open. The caller
+// must hold metaMu. The sequence record is current only if the caller also holds all stripe locks.
 func (s *Store) metaRows() (rows []keyValue) {
 	add := func(scope byte, name string, value []byte) {
 		rows = append(rows, keyValue{metaKey(scope, name), value})
@@ -144,7 +144,7 @@ func (s *Store) metaRows() (rows []keyValue) {
 	add(scopeStore, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
 	add(scopeStore, metaID, s.identity.ID[:])
 	add(scopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, s.identity.Boot))
-	add(scopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, s.actors.spent()))
+	add(scopeStore, metaSequence, binary.BigEndian.AppendUint64(nil, s.actors.reservedLimit()))
 	if s.identity.Cluster != ([16]byte{}) {
 		add(scopeStore, metaCluster, s.identity.Cluster[:])
 	}
@@ -155,7 +155,7 @@ func (s *Store) metaRows() (rows []keyValue) {
 	return rows
 }
 
-// meta reads one record, nil if there is none.
+// meta reads one record. It returns nil if the record does not exist.
 func (s *Store) meta(scope byte, name string) ([]byte, error) {
 	b, closer, err := s.db.Get(metaKey(scope, name))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -168,18 +168,18 @@ func (s *Store) meta(scope byte, name string) ([]byte, error) {
 	return b, wrap("reading record "+name, closer.Close())
 }
 
-// fixedMeta reads one of the store's own records that has a fixed size, nil if
-// there is none.
+// fixedMeta reads one of the store's own records and checks its size. It returns nil if the record
+// does not exist.
 func (s *Store) fixedMeta(name string, size int) ([]byte, error) {
 	b, err := s.meta(scopeStore, name)
 	if err == nil && b != nil && len(b) != size {
-		err = fmt.Errorf("%w: record %s of %d bytes", ErrCorrupt, name, len(b))
+		err = fmt.Errorf("%w: record %s has an invalid length of %d bytes", ErrCorrupt, name, len(b))
 	}
 	return b, err
 }
 
 func setMeta(b *pebble.Batch, name string, value []byte) {
-	_ = b.Set(metaKey(scopeStore, name), value, nil) // fails for indexed batches alone
+	_ = b.Set(metaKey(scopeStore, name), value, nil) // can fail only for an indexed batch
 }
 
 func setMetaNumber(b *pebble.Batch, name string, n uint64) {
@@ -187,32 +187,32 @@ func setMetaNumber(b *pebble.Batch, name string, n uint64) {
 }
 
 func deleteMeta(b *pebble.Batch, name string) {
-	_ = b.Delete(metaKey(scopeStore, name), nil) // fails for indexed batches alone
+	_ = b.Delete(metaKey(scopeStore, name), nil) // can fail only for an indexed batch
 }
 
-// known reports whether the directory holds a store. It refuses one that
-// another version or another program made.
-func (s *Store) known() (bool, error) {
+// isInitialized reports whether the database already contains a store. It returns ErrFormat if the
+// database has another format version or was written by another program.
+func (s *Store) isInitialized() (bool, error) {
 	b, err := s.fixedMeta(metaFormat, 4)
 	if err != nil {
 		return false, err
 	}
 	if b != nil {
 		if v := binary.BigEndian.Uint32(b); v != formatVersion {
-			return false, fmt.Errorf("%w: %s has version %d, this program knows %d; to keep the data, start it with the release that wrote it, export the buckets, and import them here", ErrFormat, s.opts.Dir, v, formatVersion)
+			return false, fmt.Errorf("%w: %s has format version %d, but this release requires version %d; to keep the data, start the release that wrote it, export the buckets, and import them here", ErrFormat, s.opts.Dir, v, formatVersion)
 		}
 		return true, nil
 	}
 	it, err := s.db.NewIter(nil)
 	if err != nil {
-		return false, wrap("looking for rows", err)
+		return false, wrap("checking whether the database is empty", err)
 	}
 	foreign := it.First()
 	if err := it.Close(); err != nil {
-		return false, wrap("looking for rows", err)
+		return false, wrap("checking whether the database is empty", err)
 	}
 	if foreign {
-		return false, fmt.Errorf("%w: %s holds a database that is not a store", ErrFormat, s.opts.Dir)
+		return false, fmt.Errorf("%w: %s contains a database that was not created by Starling", ErrFormat, s.opts.Dir)
 	}
 	return false, nil
 }
@@ -221,7 +221,7 @@ func (s *Store) known() (bool, error) {
 func (s *Store) create() error {
 	var id [16]byte
 	if _, err := io.ReadFull(s.opts.Rand, id[:]); err != nil {
-		return fmt.Errorf("store: drawing an ID: %w", err)
+		return fmt.Errorf("store: generating the store ID: %w", err)
 	}
 	id[6] = id[6]&0x0f | 0x40 // a random UUID, RFC 9562
 	id[8] = id[8]&0x3f | 0x80
@@ -234,10 +234,9 @@ func (s *Store) create() error {
 	return nil
 }
 
-// boot reads the store's records and the totals of its hints, and begins a new
-// boot, all in one durable step: the counter is raised, the clean mark and the
-// kept actors are removed, and the sequences that might have been given out are
-// left behind.
+// boot loads the store's records and hint totals, and starts a new boot. In one durable batch, it
+// increments the boot counter, deletes the clean-shutdown marker and the saved actors, and skips
+// all sequence numbers that the previous boot may have used.
 func (s *Store) boot() error {
 	id, err1 := s.fixedMeta(metaID, 16)
 	cluster, err2 := s.fixedMeta(metaCluster, 16)
@@ -249,7 +248,7 @@ func (s *Store) boot() error {
 		return err
 	}
 	if id == nil || boot == nil || sequence == nil {
-		return fmt.Errorf("%w: identity of the store", ErrCorrupt)
+		return fmt.Errorf("%w: the store's ID, boot counter or sequence record is missing", ErrCorrupt)
 	}
 	last := binary.BigEndian.Uint64(boot)
 	s.identity = Identity{ID: [16]byte(id), Boot: last + 1, Created: last == 0}
@@ -268,32 +267,33 @@ func (s *Store) boot() error {
 	if err := s.loadHints(b); err != nil {
 		return errors.Join(err, b.Close())
 	}
-	setMeta(b, metaID, id) // makes the first record of this log differ from that of any other store's
+	setMeta(b, metaID, id) // makes the log's first record unique to this store
 	setMetaNumber(b, metaBoot, s.identity.Boot)
 	setMetaNumber(b, metaSequence, s.actors.limit)
 	deleteMeta(b, metaClean)
 	deleteMeta(b, metaActors)
 	s.saveRows(b)
 	if err := s.recordsCopy.open(s.opts.FS, s.opts.Dir, recordsName); err != nil {
-		return s.explain(err)
+		return s.classifyOpenError(err)
 	}
 	return s.copyRecords()
 }
 
-// recordsName is the slotFile that holds a copy of the records. With it, a store that loses its
-// log still knows who it is, and everything that its node has told other nodes.
+// recordsName is the name of the slotFile that holds a copy of the records. The copy lets a store
+// that loses its log keep its identity, and all the state that its node has announced to other
+// nodes.
 const recordsName = "RECORDS"
 
-// encodeRecords returns the records in the form of a batch. metaMu is held.
+// encodeRecords returns the records encoded as a Pebble batch. The caller must hold metaMu.
 func (s *Store) encodeRecords() []byte {
 	var b pebble.Batch
 	for _, row := range s.metaRows() {
-		_ = b.Set(row.key, row.value, nil) // fails for indexed batches alone
+		_ = b.Set(row.key, row.value, nil) // can fail only for an indexed batch
 	}
 	return b.Repr()
 }
 
-// copyRecords makes the copy of the records current and durable. metaMu is held.
+// copyRecords durably updates the copy of the records. The caller must hold metaMu.
 func (s *Store) copyRecords() error {
 	err := s.recordsCopy.save(s.encodeRecords())
 	if isDiskFull(err) {
@@ -311,8 +311,9 @@ func (s *Store) isDamaged(kind byte) bool {
 	return pebble.IsCorruptionError(err)
 }
 
-// restoreRecords takes the records from their copy if the log was lost or their block is damaged. It
-// also removes the mark of a clean stop, so that no actor which may have forgotten a write mints again.
+// restoreRecords restores the records from their copy if the log was lost or their block is
+// damaged. It also deletes the clean-shutdown marker, so that actors whose writes may be lost are
+// not reused.
 func (s *Store) restoreRecords() error {
 	saved := s.savedRecords
 	s.savedRecords = nil
@@ -323,8 +324,8 @@ func (s *Store) restoreRecords() error {
 	b := s.db.NewBatch()
 	if damaged {
 		// The tombstone keeps reads of the records away from the block until a repair has replaced it.
-		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // fails for indexed batches alone
-		s.log.Error("the store's own records are damaged, and are restored from their copy")
+		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // can fail only for an indexed batch
+		s.log.Error("store metadata is damaged; restoring it from the backup copy")
 	}
 	for r := batchrepr.Read(saved); ; {
 		_, key, value, ok, _ := r.Next() // the slotFile has verified the checksum
@@ -337,25 +338,24 @@ func (s *Store) restoreRecords() error {
 				return errors.Join(err, b.Close())
 			}
 			if bytes.Compare(stored, value) > 0 {
-				continue // these counters never go back
+				continue // these counters must never decrease
 			}
 		}
-		_ = b.Set(key, value, nil) // fails for indexed batches alone
+		_ = b.Set(key, value, nil) // can fail only for an indexed batch
 	}
 	deleteMeta(b, metaClean)
 	s.saveRows(b)
 	return nil
 }
 
-// reserve makes durable that sequences below next are spent.
+// reserve durably marks all sequence numbers below next as used.
 func (s *Store) reserve(next uint64) {
 	b := s.db.NewBatch()
 	setMetaNumber(b, metaSequence, next)
 	s.saveRows(b)
 }
 
-// markClean makes durable that the store stopped as it should, with the actors
-// that the next boot may go on with.
+// markClean durably records a clean shutdown, along with the actors that the next boot may reuse.
 func (s *Store) markClean() {
 	b := s.db.NewBatch()
 	setMetaNumber(b, metaClean, s.identity.Boot)

@@ -12,7 +12,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// counts are the store's own counters since it was opened.
+// counts holds the store's counters. They start at zero when the store is opened.
 type counts struct {
 	actors, retries, recalled, corruptions, backgroundErrors, slowDisk atomic.Uint64
 	hintsStored, hintsRefused, hintsDeleted                            atomic.Uint64
@@ -24,7 +24,7 @@ type counts struct {
 	mu         sync.Mutex
 	stalls     uint64
 	stalled    time.Duration
-	stallSince time.Time // zero while writes flow
+	stallSince time.Time // zero unless writes are stalled
 }
 
 func (c *counts) stallBegins() {
@@ -43,14 +43,14 @@ func (c *counts) stallEnds() {
 	}
 }
 
-// stalling reports whether writes are held up now.
+// stalling reports whether Pebble is currently stalling writes.
 func (c *counts) stalling() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.stallSince.IsZero()
 }
 
-// stallTotals gives the number of stalls and their time, the one now included.
+// stallTotals returns the number and total duration of write stalls, including one in progress.
 func (c *counts) stallTotals() (n uint64, total time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -61,11 +61,11 @@ func (c *counts) stallTotals() (n uint64, total time.Duration) {
 	return c.stalls, total
 }
 
-// slowSync is how long a write may wait for the disk before that counts as slow.
+// slowSync is the wait time above which a sync is counted as slow.
 const slowSync = 100 * time.Millisecond
 
-// synced counts a write that has waited for the disk.
-func (s *Store) synced(took time.Duration) {
+// observeSyncWait records how long a write waited for a sync.
+func (s *Store) observeSyncWait(took time.Duration) {
 	s.syncWaits.Observe(took.Seconds())
 	s.counts.syncs.Add(1)
 	if took > slowSync {
@@ -73,27 +73,29 @@ func (s *Store) synced(took time.Duration) {
 	}
 }
 
-// Stats says how a store is. What it counts, it has counted since it was opened.
+// Stats describes the state of a store. Counters start at zero when the store is opened.
 type Stats struct {
-	// UsedBytes is its size, up to ten seconds ago. FreeBytes and TotalBytes are those of
-	// its disk, -1 if unknown. While it is Full it refuses new values.
+	// UsedBytes is the store's size on disk, measured up to ten seconds ago. FreeBytes and
+	// TotalBytes describe the disk, and are -1 if unknown. Full is true while new values are
+	// rejected.
 	UsedBytes, FreeBytes, TotalBytes int64
 	Full                             bool
-	// Syncs counts the writes that waited for the disk, SlowSyncs those that waited over
-	// 100 ms, and Hangs the disk operations that took seconds.
+	// Syncs is the number of writes that waited for a sync, and SlowSyncs is the number that waited
+	// more than 100 ms. Hangs is the number of disk operations that took several seconds.
 	Syncs, SlowSyncs, Hangs uint64
-	// Stalled is how long the engine held up writes.
+	// Stalled is the total time for which Pebble stalled writes.
 	Stalled time.Duration
-	// Corruptions counts the damaged blocks that were met, Damaged the partitions that
-	// have yet to be healed.
+	// Corruptions is the number of damaged blocks encountered. Damaged is the number of partitions
+	// awaiting repair.
 	Corruptions uint64
 	Damaged     int
-	// Hints and HintBytes are those that it keeps now.
+	// Hints and HintBytes are the number and total size of the hints currently stored.
 	Hints, HintBytes int64
 	HintsDeleted     uint64
 }
 
-// Stats does not ask the engine, so it answers even while the disk hangs.
+// Stats returns the store's statistics. It does not call into Pebble, so it returns even while the
+// disk hangs.
 func (s *Store) Stats() Stats {
 	c, hints := &s.counts, s.hints.total()
 	_, stalled := c.stallTotals()
@@ -105,11 +107,11 @@ func (s *Store) Stats() Stats {
 	}
 }
 
-// sample is what a scrape sees.
+// sample holds the values collected for one scrape.
 type sample struct {
 	*pebble.Metrics
 	store      *Store
-	levels     pebble.LevelMetrics // all of them together
+	levels     pebble.LevelMetrics // totals over all levels
 	hints      hintTotals
 	purge      purgeCounts
 	stalls     uint64
@@ -120,7 +122,7 @@ type sample struct {
 	fsyncCount float64
 }
 
-// metric is one value of a sample under its name.
+// metric describes a Prometheus metric and how to read its value from a sample.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
@@ -150,69 +152,69 @@ var metricList = []metric{
 	counter("write_stall_seconds_total", "Total time that writes were stalled.", func(s sample) float64 { return s.stallTime.Seconds() }),
 	counter("block_cache_hits_total", "Blocks found in the cache.", func(s sample) float64 { return float64(s.BlockCache.Hits) }),
 	counter("block_cache_misses_total", "Blocks read from disk.", func(s sample) float64 { return float64(s.BlockCache.Misses) }),
-	counter("hash_cache_hits_total", "Reads of a key that were not needed, because its version was known to be that of the coordinator.", func(s sample) float64 { return load(&s.store.counts.recalled) }),
-	counter("file_cache_hits_total", "Tables that were open already when needed.", func(s sample) float64 { return float64(s.FileCache.Hits) }),
-	counter("file_cache_misses_total", "Tables that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
-	gauge("open_files", "Tables that are kept open.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
-	gauge("open_iterators", "Iterators over tables that are open now.", func(s sample) float64 { return float64(s.TableIters) }),
+	counter("hash_cache_hits_total", "Key reads avoided because the cached hash matched the coordinator's version.", func(s sample) float64 { return load(&s.store.counts.recalled) }),
+	counter("file_cache_hits_total", "Accesses to an sstable that was already open.", func(s sample) float64 { return float64(s.FileCache.Hits) }),
+	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
+	gauge("open_files", "Number of open sstables.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
+	gauge("open_iterators", "Number of open sstable iterators.", func(s sample) float64 { return float64(s.TableIters) }),
 	// Only level 0 receives flushes. Pebble's total over the levels would add the bytes of the log.
 	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 { return float64(s.Levels[0].TableBytesFlushed) }),
 	counter("flushes_total", "Memtables flushed.", func(s sample) float64 { return float64(s.Flush.Count) }),
-	counter("compactions_total", "Compactions that ended.", func(s sample) float64 { return float64(s.Compact.Count) }),
+	counter("compactions_total", "Compactions completed.", func(s sample) float64 { return float64(s.Compact.Count) }),
 	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 { return s.Compact.Duration.Seconds() }),
 	counter("compaction_read_bytes_total", "Bytes of tables that compactions read.", func(s sample) float64 { return float64(s.levels.TableBytesRead) }),
 	counter("compaction_written_bytes_total", "Bytes of tables that compactions wrote.", func(s sample) float64 { return float64(s.levels.TableBytesCompacted) }),
-	counter("paced_seconds_total", "Total time that flushes and compactions rested, so as not to delay requests.", func(s sample) float64 { return time.Duration(s.store.pacer.rested.Load()).Seconds() }),
+	counter("paced_seconds_total", "Total time that flushes and compactions were paused to reduce request latency.", func(s sample) float64 { return time.Duration(s.store.pacer.pausedNanos.Load()).Seconds() }),
 	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 { return float64(s.Compact.NumInProgress) }),
 	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 { return load(&s.store.counts.backgroundErrors) }),
 	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 { return load(&s.store.counts.slowDisk) }),
 	counter("corruption_events_total", "Damaged blocks or files that a read, a compaction or the scrub found.", func(s sample) float64 { return load(&s.store.counts.corruptions) }),
 	counter("damage_healed_total", "Times that damaged tables were rewritten from their readable rows and from other replicas.", func(s sample) float64 { return load(&s.store.counts.healed) }),
-	counter("actors_minted_total", "New actors: one for the first put of a partition, more after unclean starts and losses, and one for each hint that coordinates puts.", func(s sample) float64 { return load(&s.store.counts.actors) }),
-	counter("retries_answered_total", "Repeated puts that were already stored, here or at another replica, and were answered with the same dot.", func(s sample) float64 { return load(&s.store.counts.retries) }),
+	counter("actors_minted_total", "Actor IDs created: one on the first put to each partition, one for each hint that coordinates puts, and more after an unclean shutdown or data loss.", func(s sample) float64 { return load(&s.store.counts.actors) }),
+	counter("retries_answered_total", "Retried puts that were recognized as already applied, here or on another replica, and returned the original dot.", func(s sample) float64 { return load(&s.store.counts.retries) }),
 	counter("hints_stored_total", "Hints stored for other nodes.", func(s sample) float64 { return load(&s.store.counts.hintsStored) }),
-	counter("hints_refused_total", "Hints refused for lack of space.", func(s sample) float64 { return load(&s.store.counts.hintsRefused) }),
+	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 { return load(&s.store.counts.hintsRefused) }),
 	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 { return load(&s.store.counts.hintsDeleted) }),
-	gauge("hints", "Hints kept for other nodes.", func(s sample) float64 { return float64(s.hints.hints) }),
+	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 { return float64(s.hints.hints) }),
 	gauge("hint_bytes", "Bytes of the hints' keys and values.", func(s sample) float64 { return float64(s.hints.bytes) }),
 	counter("purged_total", "Keys that were purged.", func(s sample) float64 { return load(&s.store.counts.purged) }),
 	counter("expired_dropped_total", "Keys and hints whose expired values were dropped before the key was purged.", func(s sample) float64 { return load(&s.store.counts.expired) }),
-	counter("pruned_total", "Objects whose vectors lost entries of retired actors.", func(s sample) float64 { return load(&s.store.counts.pruned) }),
-	gauge("tombstones", "Keys with nothing but tombstones, those of dropped expired values included; -1 if unknown.", func(s sample) float64 { return float64(s.purge.tombstones) }),
-	gauge("purge_candidates", "Keys that a purge may delete or shorten: all their values are deleted or have a ttl, or their vectors are long; -1 if unknown.", func(s sample) float64 { return float64(s.purge.candidates) }),
-	gauge("hints_limit_bytes", "Limit of the bytes of hints; beyond it, writes that need another hint are refused.", func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),
+	counter("pruned_total", "Objects whose version vectors were pruned of retired actors.", func(s sample) float64 { return load(&s.store.counts.pruned) }),
+	gauge("tombstones", "Keys that contain only tombstones, including keys whose expired values were dropped; -1 if unknown.", func(s sample) float64 { return float64(s.purge.tombstones) }),
+	gauge("purge_candidates", "Keys that may be purged or pruned, because all their values are deleted or have a TTL, or because their version vector is long; -1 if unknown.", func(s sample) float64 { return float64(s.purge.candidates) }),
+	gauge("hints_limit_bytes", "Maximum total size of hints. Above it, writes that need another hint are rejected.", func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),
 	gauge("block_cache_limit_bytes", "Memory limit of the block cache and the memtables together.", func(s sample) float64 { return float64(s.store.opts.CacheBytes) }),
-	gauge("hash_cache_bytes", "Size of the cache of hashes, which is taken from the block cache.", func(s sample) float64 { return float64(s.store.counts.hashCacheBytes.Load()) }),
+	gauge("hash_cache_bytes", "Size of the hash cache. This memory is taken from the block cache.", func(s sample) float64 { return float64(s.store.counts.hashCacheBytes.Load()) }),
 	gauge("block_cache_bytes", "Size of the cached blocks.", func(s sample) float64 { return float64(s.BlockCache.Size) }),
 	gauge("memtable_bytes", "Memory of the memtables.", func(s sample) float64 { return float64(s.MemTable.Size) }),
 	gauge("memtables", "Memtables, including those waiting to be flushed.", func(s sample) float64 { return float64(s.MemTable.Count) }),
 	gauge("compaction_debt_bytes", "Estimated bytes that are waiting to be compacted.", func(s sample) float64 { return float64(s.Compact.EstimatedDebt) }),
 	gauge("l0_files", "Tables in level 0.", func(s sample) float64 { return float64(s.Levels[0].TablesCount) }),
-	gauge("l0_sublevels", "Tables of level 0 that a read may visit.", func(s sample) float64 { return float64(s.Levels[0].Sublevels) }),
+	gauge("l0_sublevels", "Number of level 0 sublevels. A read may visit one sstable in each.", func(s sample) float64 { return float64(s.Levels[0].Sublevels) }),
 	gauge("disk_used_bytes", "Disk space that the store uses.", func(s sample) float64 { return float64(s.DiskSpaceUsage()) }),
 	gauge("disk_free_bytes", "Free disk space as last measured; -1 if unknown.", func(s sample) float64 { return s.freeBytes }),
 	gauge("disk_total_bytes", "Size of the disk as last measured; -1 if unknown.", func(s sample) float64 { return s.totalBytes }),
-	gauge("disk_floor_bytes", "Free disk space below which new values are refused.", func(s sample) float64 { return float64(s.store.space.floor) }),
+	gauge("disk_floor_bytes", "Free disk space below which new values are rejected.", func(s sample) float64 { return float64(s.store.space.floor) }),
 	gauge("read_amplification", "Tables that a read of an absent key may visit.", func(s sample) float64 { return float64(s.ReadAmp()) }),
-	gauge("disk_full", "1 while new values are refused for lack of space.", func(s sample) float64 { return s.diskFull }),
+	gauge("disk_full", "1 while new values are rejected because the disk is full, otherwise 0.", func(s sample) float64 { return s.diskFull }),
 }
 
 var (
 	fsyncDesc = describe("wal_fsync_seconds", "Duration of syncs of the write-ahead log; each covers all writes before it.")
 
-	levelFilesDesc = describe("level_files", "Tables of a level.", "level")
-	levelBytesDesc = describe("level_bytes", "Bytes of the tables of a level.", "level")
+	levelFilesDesc = describe("level_files", "Number of sstables in each LSM level.", "level")
+	levelBytesDesc = describe("level_bytes", "Total size of the sstables in each LSM level.", "level")
 )
 
-// newSyncWaits makes the histogram of what durability costs a write.
+// newSyncWaits returns the histogram of the time that writes wait for a sync.
 func newSyncWaits() prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "starling_store_sync_wait_seconds",
-		Help:                        "Time from applying a write until it was on disk, whichever write's sync covered it.",
+		Help:                        "Time from applying a write until a sync made it durable.",
 		Buckets:                     prometheus.ExponentialBuckets(0.0001, 2, 16),
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})
 }
 
-// collector gives the metrics of one store.
+// collector exports the metrics of one store.
 type collector struct{ s *Store }
 
 // Describe implements prometheus.Collector.
@@ -239,7 +241,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	v.stalls, v.stallTime = s.counts.stallTotals()
 	var err error
 	if v.purge, err = s.purgeCounts(); err != nil {
-		v.purge = purgeCounts{-1, -1} // who asks for the rows themselves gets the error
+		v.purge = purgeCounts{-1, -1} // -1 means unknown; callers that read the rows get the error
 	}
 	if s.space.full.Load() {
 		v.diskFull = 1
@@ -259,8 +261,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// fsyncHistogram turns the engine's histogram, in nanoseconds and a hundred
-// buckets, into one in seconds and a tenth of the buckets.
+// fsyncHistogram converts Pebble's fsync latency histogram from nanoseconds to seconds, and reduces
+// its hundred buckets to about a tenth as many.
 func fsyncHistogram(h prometheus.Histogram) (uint64, prometheus.Metric, error) {
 	var m dto.Metric
 	if err := h.Write(&m); err != nil {

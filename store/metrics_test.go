@@ -72,7 +72,7 @@ func TestMetrics(t *testing.T) {
 	mustGet(t, s, testRef(1, "k"))
 	mustGet(t, s, testRef(2, "k")) // another row of the same block
 	s.counts.stallBegins()
-	s.space.note(ErrDiskFull)
+	s.space.recordFull(ErrDiskFull)
 	now := scrape(t, r)
 	change := func(name string) float64 { return now["starling_store_"+name] - before["starling_store_"+name] }
 	for name, want := range map[string]float64{

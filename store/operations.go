@@ -12,17 +12,18 @@ import (
 	"starling/store/object"
 )
 
-// MaxOperationBytes bounds the record of an operation.
+// MaxOperationBytes is the maximum size of an operation record.
 const MaxOperationBytes = 4 << 10
 
-// UpdateOperations changes what is kept of some operations on a key in one atomic
-// step. change gets the record of each by its place in ops, nil if there is none, and
-// gives the new one; nil leaves it as it is. It runs under the key's lock and must
-// call no method of the store. The records are as durable as puts once wait has
-// returned nil, and in the log before whatever is written later. They may be written
-// on a full disk, down to the reserve, as deletes. Below that the error is [ErrDiskFull]
-// if change would have changed any, and nothing was: what is there can always be read, as
-// others have to hear from such a node what it has not counted.
+// UpdateOperations atomically updates the records of the operations ops on a key. It calls change
+// with each index into ops and the current record, or nil if there is none. change returns the new
+// record, or nil to leave it unchanged. It runs under the key's lock and must not call the store.
+//
+// Once wait returns nil, the records are as durable as puts. They precede all later writes in the
+// log. Like deletes, updates may use the disk reserve. If the reserve is exhausted and change
+// modifies a record, UpdateOperations writes nothing and returns [ErrDiskFull]. A call that only
+// reads never fails for lack of space, because other nodes must be able to learn which operations
+// this node has not counted.
 func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int, record []byte) []byte) (wait func() error, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
@@ -41,22 +42,22 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 		record, err := s.operation(key)
 		if err == nil {
 			if record = change(i, record); len(record) > MaxOperationBytes {
-				err = fmt.Errorf("%w: a record of %d bytes, at most %d", ErrInvalid, len(record), MaxOperationBytes)
+				err = fmt.Errorf("%w: operation record has %d bytes, limit is %d", ErrInvalid, len(record), MaxOperationBytes)
 			}
 		}
 		if err != nil {
-			_ = b.Close() // it only gives back memory
-			return nil, s.lost(ref.Partition, err)
+			_ = b.Close() // only releases memory
+			return nil, s.reportIfCorrupt(ref.Partition, err)
 		}
 		if record != nil {
-			_ = b.Set(key, record, nil) // fails for indexed batches alone
+			_ = b.Set(key, record, nil) // can fail only for an indexed batch
 		}
 	}
 	if b.Empty() {
 		_ = b.Close()
 		return s.waitFor(stripe.last), nil
 	}
-	if err := cmp.Or(s.intercept(CallWriteOperations, ref), s.mayDelete()); err != nil {
+	if err := cmp.Or(s.intercept(CallWriteOperations, ref), s.admitDelete()); err != nil {
 		_ = b.Close()
 		return nil, err
 	}
@@ -67,7 +68,7 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 	return wait, nil
 }
 
-// operation reads a record, with memory of its own.
+// operation returns a copy of the operation record at key, or nil if there is none.
 func (s *Store) operation(key []byte) ([]byte, error) {
 	value, closer, err := s.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -80,8 +81,8 @@ func (s *Store) operation(key []byte) ([]byte, error) {
 	return value, wrap("reading an operation", closer.Close())
 }
 
-// ScanOperations ranges over the records of a partition behind one, in an order of
-// their own, from the first for the zero value. The first error ends it.
+// ScanOperations iterates over a partition's operation records in storage order, starting after the
+// given one, or at the beginning for the zero value. Iteration stops at the first error.
 func (s *Store) ScanOperations(partition uint32, after object.Operation) iter.Seq2[object.Operation, error] {
 	start, end := partitionRange(kindOperation, partition)
 	if after.Ref != (object.Ref{}) {
@@ -101,12 +102,12 @@ func (s *Store) ScanOperations(partition uint32, after object.Operation) iter.Se
 	}
 }
 
-// pruneRows is how many records are deleted at a time.
+// pruneRows is the number of records that PruneOperations deletes per pass.
 const pruneRows = 512
 
-// PruneOperations deletes the records of a partition that stale says so of. It may
-// read the store, and may be asked about one twice. After a crash some may be there
-// again.
+// PruneOperations deletes the operation records of a partition for which stale returns true. stale
+// may read from the store, and may be called twice for the same record. Some records may reappear
+// after a crash.
 func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op uint64, record []byte) bool) error {
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
@@ -141,13 +142,14 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 	return nil
 }
 
-// deleteOperations deletes the records that are still as they were seen.
+// deleteOperations deletes each of the keys whose value still equals the corresponding entry in
+// records.
 func (s *Store) deleteOperations(keys, records [][]byte) error {
 	if !s.gate.enter() {
 		return ErrClosed
 	}
 	defer s.gate.leave()
-	if err := s.stuck(); err != nil {
+	if err := s.checkStalled(); err != nil {
 		return err
 	}
 	for i, key := range keys {
@@ -156,8 +158,8 @@ func (s *Store) deleteOperations(keys, records [][]byte) error {
 		now, err := s.operation(key)
 		if err == nil && bytes.Equal(now, records[i]) {
 			b := s.db.NewBatch()
-			_ = b.Delete(key, nil) // fails for indexed batches alone
-			s.applyLazily(b)
+			_ = b.Delete(key, nil) // can fail only for an indexed batch
+			s.applyNoSync(b)
 		}
 		stripe.mu.Unlock()
 		if err != nil {

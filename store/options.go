@@ -15,27 +15,25 @@ import (
 	"starling/store/object"
 )
 
-// Durability says when a write is safe from a crash of the process or the
-// machine. Whatever it is, a clean stop loses nothing, meta records and the
-// store's own bookkeeping are always synced, and an actor that may have
-// forgotten a write is never used again.
+// Durability determines when a write is safe from a process or machine crash. Under every setting,
+// a clean shutdown loses nothing, metadata is always synced, and an actor whose writes may have
+// been lost is never reused.
 type Durability uint8
 
 const (
-	// Sync: Wait returns when the write is in a write-ahead log that was
-	// synced to the disk.
+	// Sync makes Wait block until the write has been synced to the write-ahead log.
 	Sync Durability = iota
-	// Interval: Wait returns at once and the log is synced every SyncEvery.
-	// A crash of the process or the machine loses up to that much.
+	// Interval makes Wait return immediately, and syncs the log every SyncEvery. A process or
+	// machine crash can lose the writes of one interval.
 	Interval
-	// None: the log is synced only when it happens to be rotated. A crash of
-	// the process loses the last tens of KiB, one of the machine minutes.
+	// None syncs the log only when it is rotated. A process crash can lose the last tens of KiB,
+	// and a machine crash can lose minutes of writes.
 	None
 )
 
 var durabilityNames = [...]string{"sync", "interval", "none"}
 
-// String is the name of the durability in a configuration.
+// String returns the name used for d in configuration files.
 func (d Durability) String() string {
 	if int(d) < len(durabilityNames) {
 		return durabilityNames[d]
@@ -50,7 +48,7 @@ func ParseDurability(s string) (Durability, error) {
 			return Durability(d), nil
 		}
 	}
-	return 0, fmt.Errorf("%w: durability %q: sync, interval or none", ErrInvalid, s)
+	return 0, fmt.Errorf("%w: unknown durability %q: must be sync, interval or none", ErrInvalid, s)
 }
 
 // Defaults of [Options].
@@ -69,65 +67,62 @@ const (
 	MaxMemtableBytes = 1 << 30
 )
 
-// memtableShare: by default a memtable is one part in so many of the cache, so
-// that four of them and a full hash cache leave a seventh of it to blocks. Were they to fill it,
-// every read of a table would read and decompress its index too.
+// memtableShare limits the default memtable size to CacheBytes/memtableShare. Four memtables and a
+// full hash cache then leave a seventh of the cache for blocks. With no room for blocks, every
+// sstable read would also have to read and decompress the index.
 const memtableShare = 8
 
 // Options configure a store. Without cgo the cache lies in the Go heap, so a limit
 // on that heap must be well above CacheBytes.
 type Options struct {
-	// Dir is the data directory; it is made if it is not there.
+	// Dir is the data directory. It is created if it does not exist.
 	Dir string
-	// FS is the file system; nil is the operating system's.
+	// FS is the file system to use. If nil, the operating system's file system is used.
 	FS vfs.FS
-	// Durability of puts and merges, those of hints included.
+	// Durability applies to puts and merges, including writes to hints.
 	Durability Durability
 	// SyncEvery is the longest time between two syncs under [Interval].
 	SyncEvery time.Duration
-	// Partitions, a power of two up to [MaxPartitions], is how many the
-	// cluster has. If it is given, a key that lies in another partition than
-	// its Ref says is refused. 0 while it is unknown.
+	// Partitions is the number of partitions in the cluster, a power of two up to [MaxPartitions],
+	// or 0 if it is not known yet. If it is set, the store rejects a Ref whose key does not hash to
+	// its partition.
 	Partitions int
-	// CacheBytes is the memory for rows, hashes, blocks and memtables together, and
-	// MemtableBytes that of one memtable; by default it is
-	// [DefaultMemtableBytes], and not more than an eighth of CacheBytes. There
-	// are up to four memtables when writes come faster than they are flushed,
-	// and what they take is taken from the blocks.
+	// CacheBytes is the total memory for cached rows, hashes, blocks and memtables. MemtableBytes
+	// is the size of one memtable. It defaults to [DefaultMemtableBytes] or an eighth of
+	// CacheBytes, whichever is smaller. When writes outpace flushes, there can be up to four
+	// memtables, and their memory is taken from the block cache.
 	CacheBytes, MemtableBytes int64
-	// MaxConcurrentLoads bounds the rows that are read from the engine at once; 0 is no bound.
+	// MaxConcurrentLoads limits the number of rows that are read from Pebble concurrently. 0 means
+	// no limit.
 	MaxConcurrentLoads int
 	// MaxSublevels bounds the depth of level 0, because a compaction or a scan keeps one block of
 	// each sublevel in memory, and a block is as large as its largest value. The default and maximum
 	// is 36. With a lower bound, large writes are slowed down gradually before they reach it.
 	MaxSublevels int
-	// Limits bound what a put may bring an object to. 0 takes the default,
-	// a negative number is no bound.
+	// Limits restricts the size and sibling count of an object after a put. A zero field selects
+	// the default, and a negative field means no limit.
 	Limits object.Limits
-	// HintsMaxBytes bounds the hints for all targets together, and
-	// HintsMaxTargetBytes those for one: the keys and values of their rows. A
-	// write that would grow them beyond is refused with [ErrHintsFull]. 0 is
-	// no room, so that no hint is taken; those that are there stay.
+	// HintsMaxBytes limits the total size of all hints, and HintsMaxTargetBytes limits the hints
+	// for a single target. Both count keys and values. A write that would exceed a limit fails with
+	// [ErrHintsFull]. A limit of 0 rejects all new hints, but keeps existing ones.
 	HintsMaxBytes, HintsMaxTargetBytes int64
-	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes]
-	// reads no values. It costs a row more in the batch of every update.
+	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes] does not have
+	// to read values. It adds one row write to every update.
 	IndexHashes bool
-	// FreeFloorBytes of disk space are left free by writes. 0 takes the
-	// default; a negative number is no floor, and then a full disk may end
-	// the process.
+	// FreeFloorBytes is the amount of free disk space below which new values are rejected. 0
+	// selects the default. A negative value disables the check, in which case a full disk may
+	// terminate the process.
 	FreeFloorBytes int64
-	// Rand is where actors and the store's ID come from; nil is crypto/rand.
-	// It must not repeat itself over the stores of a cluster and their restarts.
+	// Rand is the source of actor IDs and the store's ID. If nil, crypto/rand is used. Its output
+	// must not repeat across the stores of a cluster or across restarts.
 	Rand io.Reader
-	// Logger gets what an operator should know; nil discards it.
+	// Logger receives messages for operators. If nil, they are discarded.
 	Logger *slog.Logger
-	// Metrics gets a collector of starling_store_*; may be nil.
+	// Metrics, if not nil, is used to register the starling_store_* metrics.
 	Metrics prometheus.Registerer
-	// OnDamage is called when [Store.Damaged] names more than before: partitions
-	// where stored rows cannot be read any more. Those reads fail with [ErrCorrupt]
-	// until the partitions are repaired. It is called from a
-	// goroutine of the store that Close waits for, so it must not call Close. May be
-	// nil.
+	// OnDamage, if not nil, is called when [Store.Damaged] has new entries. Reads of the damaged
+	// rows fail with [ErrCorrupt] until their partitions are repaired. OnDamage runs on a goroutine
+	// that Close waits for, so it must not call Close.
 	OnDamage func()
 	// HasReplicas reports whether other stores hold copies of this store's data, given the records
 	// of [Store.SaveMeta]. Open calls it if the manifest and its mirror are both lost. If it returns
@@ -135,39 +130,40 @@ type Options struct {
 	// [Store.LogLoss]. If it is nil or returns false, Open fails with [ErrCorrupt]. Likewise, only a
 	// store with replicas opens without a table that the manifest names, and reports it as damaged.
 	HasReplicas func(record func(name string) []byte) bool
-	// OnFatal is called when the log cannot be written: what was told to be
-	// durable might not be, so nothing may go on. It is called with locks
-	// held and must neither return nor unwind its goroutine. nil logs the
-	// error and exits the process with status 1.
+	// OnFatal is called when the write-ahead log cannot be written. Acknowledged writes may then
+	// not be durable, so the process must stop. OnFatal is called with locks held, and must neither
+	// return nor unwind its goroutine. If it is nil, the store logs the error and exits with status
+	// 1.
 	OnFatal func(err error)
 	// TestHook is nil outside tests. Package storetest sets it.
 	TestHook TestHook
 
-	// blockBytes is the size of a block in a table; 0 is 16 KiB. Tests of damage take
-	// less: the engine tries out every bit of a damaged block.
+	// blockBytes is the sstable block size. 0 means 16 KiB. Corruption tests use smaller blocks,
+	// because Pebble tries flipping every bit of a damaged block.
 	blockBytes int
 }
 
-// withDefaults returns o with every zero field set, or what is wrong with it.
+// withDefaults validates o and returns it with defaults filled in.
 func (o Options) withDefaults() (Options, error) {
 	switch {
 	case o.Dir == "":
-		return o, fmt.Errorf("%w: no directory", ErrInvalid)
+		return o, fmt.Errorf("%w: Dir is required", ErrInvalid)
 	case int(o.Durability) >= len(durabilityNames):
-		return o, fmt.Errorf("%w: %s", ErrInvalid, o.Durability)
+		return o, fmt.Errorf("%w: unknown %s", ErrInvalid, o.Durability)
 	case o.Partitions < 0 || o.Partitions > MaxPartitions || bits.OnesCount(uint(o.Partitions)) > 1:
-		return o, fmt.Errorf("%w: %d partitions: a power of two up to %d", ErrInvalid, o.Partitions, MaxPartitions)
+		return o, fmt.Errorf("%w: Partitions is %d, must be a power of two up to %d", ErrInvalid, o.Partitions, MaxPartitions)
 	case o.CacheBytes < 0 || o.MemtableBytes < 0 || o.SyncEvery < 0 || o.HintsMaxBytes < 0 || o.HintsMaxTargetBytes < 0:
-		return o, fmt.Errorf("%w: negative size or time", ErrInvalid)
+		return o, fmt.Errorf("%w: cache size, memtable size, hint limits and sync interval must not be negative", ErrInvalid)
 	case o.MemtableBytes != 0 && (o.MemtableBytes < MinMemtableBytes || o.MemtableBytes > MaxMemtableBytes):
-		return o, fmt.Errorf("%w: memtable of %d bytes: %d to %d", ErrInvalid, o.MemtableBytes, MinMemtableBytes, MaxMemtableBytes)
+		return o, fmt.Errorf("%w: memtable size is %d bytes, must be between %d and %d", ErrInvalid, o.MemtableBytes, MinMemtableBytes, MaxMemtableBytes)
 	}
 	if o.FS == nil || o.FS == vfs.Default {
 		o.FS = privateFS{vfs.Default}
-		// One directory has one name, or the lock would not hold inside a process.
+		// Use the absolute path, because within a process the directory lock is identified by its
+		// path.
 		dir, err := filepath.Abs(o.Dir)
 		if err != nil {
-			return o, wrap("finding the directory", err)
+			return o, wrap("resolving the data directory path", err)
 		}
 		o.Dir = dir
 	}

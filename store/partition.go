@@ -15,11 +15,10 @@ import (
 	"starling/store/object"
 )
 
-// DropPartition removes all that the store holds of a partition, on disk when
-// it returns. The partition's next put takes a new actor, and retries of puts
-// that are gone are new puts. Hints for keys of the partition stay: they are
-// other nodes', and may be the only copy of a write. The disk space comes back
-// in the background. Like [Store.Purge] it works on a full disk.
+// DropPartition durably deletes all data of a partition. The partition's next put uses a new actor,
+// and a retry of a deleted put is treated as a new put. Hints for the partition's keys are kept,
+// because they belong to other nodes and may be the only copy of a write. Disk space is reclaimed
+// in the background. Like [Store.Purge], DropPartition works on a full disk.
 func (s *Store) DropPartition(partition uint32) error {
 	if err := s.intercept(CallDrop, object.Ref{Partition: partition}); err != nil {
 		return err
@@ -31,23 +30,24 @@ func (s *Store) DropPartition(partition uint32) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
-	if err := s.mayDelete(); err != nil {
+	if err := s.admitDelete(); err != nil {
 		return err
 	}
 	defer s.lockAll()()
 	start, end := garbageRange(partition, partition)
 	size, err := s.db.EstimateDiskUsage(start, end)
 	if err != nil {
-		size = 0 // a damaged table, of which the space comes back as it is replaced
+		size = 0 // an sstable is damaged; its space is reclaimed when it is repaired
 	}
-	s.states.of(partition).drops.Add(1)
+	s.states.get(partition).drops.Add(1)
 	for i := range s.stripes {
-		s.stripes[i].cache.forgetRows() // writers would wait for a search, and a hot row is back after one miss
+		// clear all rows: searching would delay writers, and hot rows return after one miss
+		s.stripes[i].cache.forgetRows()
 	}
 	b := s.db.NewBatch()
 	for _, kind := range partitionKinds {
 		start, end := partitionRange(kind, partition)
-		_ = b.DeleteRange(start, end, nil) // fails for indexed batches alone
+		_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	}
 	s.removals.commit(func() { s.saveRows(b) })
 	for _, ref := range s.unlisted.keys() {
@@ -55,7 +55,7 @@ func (s *Store) DropPartition(partition uint32) error {
 			s.unlisted.remove(ref)
 		}
 	}
-	s.states.of(partition).reset(merkle.Node{})
+	s.states.get(partition).reset(merkle.Node{})
 	s.actors.drop(partition)
 	s.losses.forget(partition)
 	s.surveys.set(partition, nil)
@@ -63,10 +63,10 @@ func (s *Store) DropPartition(partition uint32) error {
 	return nil
 }
 
-// Checkpoint writes a copy of the store, as it is now, to a directory that
-// must not exist, on the same file system. The copy shares files with the
-// store where it can. A store opened from it has the same ID, is no clean
-// stop, and so takes new actors. Nothing may be written meanwhile, or the copy of the log may have a hole.
+// Checkpoint writes a snapshot of the store to dir, which must not exist and must be on the same
+// file system. Files are hard-linked where possible. A store opened from the checkpoint has the
+// same ID and appears to have shut down uncleanly, so it uses new actors. There must be no
+// concurrent writes, or the copied log may have a hole.
 func (s *Store) Checkpoint(dir string) error {
 	if !s.gate.enter() {
 		return ErrClosed
@@ -97,13 +97,13 @@ func appendLeaf(dst []byte, l merkle.Node) []byte {
 
 func decodeLeaf(b []byte) (merkle.Node, error) {
 	if len(b) != leafValueBytes {
-		return merkle.Node{}, fmt.Errorf("%w: leaf of %d bytes", ErrCorrupt, len(b))
+		return merkle.Node{}, fmt.Errorf("%w: Merkle leaf has an invalid length of %d bytes", ErrCorrupt, len(b))
 	}
 	return merkle.Node{Sum: binary.BigEndian.Uint64(b), Keys: binary.BigEndian.Uint64(b[8:])}, nil
 }
 
-// leafMerger adds leaf rows. Adding is associative and commutative, so the
-// engine may combine updates in any grouping. The name is stored on disk.
+// leafMerger is the Pebble merge operator that sums leaf rows. Addition is associative and
+// commutative, so Pebble may combine operands in any grouping. The name is stored on disk.
 var leafMerger = &pebble.Merger{
 	Name: "starling.leaf.1",
 	Merge: func(_, value []byte) (pebble.ValueMerger, error) {
@@ -112,7 +112,7 @@ var leafMerger = &pebble.Merger{
 	},
 }
 
-// leafSum is the engine's accumulator of one leaf row.
+// leafSum accumulates the merge operands of one leaf row.
 type leafSum struct{ merkle.Node }
 
 // MergeNewer adds an operand.
@@ -125,33 +125,35 @@ func (s *leafSum) MergeNewer(value []byte) error {
 // MergeOlder adds an operand; the order does not matter.
 func (s *leafSum) MergeOlder(value []byte) error { return s.MergeNewer(value) }
 
-// Finish gives the sum.
+// Finish returns the encoded sum.
 func (s *leafSum) Finish(bool) ([]byte, io.Closer, error) {
 	return appendLeaf(make([]byte, 0, leafValueBytes), s.Node), nil, nil
 }
 
-// partitionState is what a store keeps in memory of one partition.
+// partitionState holds the in-memory state of one partition.
 type partitionState struct {
-	drops atomic.Uint64 // calls of DropPartition; it changes while the locks of all keys are held
+	drops atomic.Uint64 // number of DropPartition calls; changed only with all stripe locks held
 
-	mu      sync.Mutex
-	writing int // batches that may be readable and are not yet in the numbers below
-	// sum is the partition's root once it is known. Until then it is what the
-	// leaves have changed by since the store was opened.
+	mu sync.Mutex
+	// in-flight batches, which may be visible but are not yet included in the fields below
+	writing int
+	// sum is the partition's Merkle root if known is true. Otherwise it is the total change to the
+	// leaves since the store was opened.
 	sum        merkle.Node
 	known      bool
 	hintWrites uint64 // see HintWrites
 }
 
-// begin announces a batch with rows of the partition. end must follow.
+// begin registers an in-flight batch that writes to the partition. The caller must call end
+// afterwards.
 func (p *partitionState) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writing++
 }
 
-// end says that the announced batch can be read: what it changed the leaves by,
-// and how many hints it wrote.
+// end records that a batch registered by begin is now visible. change is its delta to the leaves,
+// and hintWrites is the number of hints that it wrote.
 func (p *partitionState) end(change merkle.Node, hintWrites uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -160,24 +162,24 @@ func (p *partitionState) end(change merkle.Node, hintWrites uint64) {
 	p.hintWrites += hintWrites
 }
 
-// reset sets the root after the partition was dropped or rebuilt. No batch may be announced.
+// reset sets the root after the partition was dropped or rebuilt. No batch may be in flight.
 func (p *partitionState) reset(root merkle.Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sum, p.known = root, true
 }
 
-// statePage is how many partitions' states are made at a time, so that a store
-// of few partitions needs few.
+// statePage is the number of partition states allocated at a time. Allocating them on demand saves
+// memory when there are few partitions.
 const statePage = 256
 
-// partitionStates finds the state of a partition without a lock.
+// partitionStates is a lock-free table of partition states.
 type partitionStates struct {
 	pages [MaxPartitions / statePage]atomic.Pointer[[statePage]partitionState]
 }
 
-// of gives the state of a partition below MaxPartitions.
-func (p *partitionStates) of(partition uint32) *partitionState {
+// get returns the state of a partition, which must be less than MaxPartitions.
+func (p *partitionStates) get(partition uint32) *partitionState {
 	page := &p.pages[partition/statePage]
 	if page.Load() == nil {
 		page.CompareAndSwap(nil, new([statePage]partitionState))
@@ -185,9 +187,8 @@ func (p *partitionStates) of(partition uint32) *partitionState {
 	return &page.Load()[partition%statePage]
 }
 
-// changed ranges over the partitions whose leaves have another sum than when the
-// store was opened, or one that is known and not zero. All that got keys since some
-// time are among them.
+// changed iterates over the partitions whose sum is not zero. These include all partitions that
+// have gained keys since the store was opened.
 func (p *partitionStates) changed() iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for i := range p.pages {
@@ -208,10 +209,10 @@ func (p *partitionStates) changed() iter.Seq[uint32] {
 	}
 }
 
-// Root is the sum of a partition's leaves. It is added up once, and then follows
-// every write. It has every write that returned before Root was called, a purge
-// and a drop included; one that is under way it has wholly or not at all. The
-// errors are [ErrInvalid], [ErrCorrupt] and [ErrClosed].
+// Root returns a partition's Merkle root, which is the sum of its leaves. The root is computed once
+// and then updated incrementally. It reflects every write, purge and drop that returned before the
+// call. A concurrent write is included either fully or not at all. Root can fail with [ErrInvalid],
+// [ErrCorrupt] or [ErrClosed].
 func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	if err := s.intercept(CallRoot, object.Ref{Partition: partition}); err != nil {
 		return merkle.Node{}, err
@@ -223,15 +224,15 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 		return merkle.Node{}, ErrClosed
 	}
 	defer s.gate.leave()
-	p := s.states.of(partition)
+	p := s.states.get(partition)
 	p.mu.Lock()
 	if p.known {
 		defer p.mu.Unlock()
 		return p.sum, nil
 	}
-	// While no batch is announced, what can be read and what was told of are
-	// the same writes, so the sum over the leaves as they are now stands for
-	// the changes up to here, and those that come later can be added to it.
+	// If no batch is in flight, the iterator sees exactly the writes that p.sum includes. The sum
+	// of the leaves can then replace the deltas accumulated so far, and later deltas can be added
+	// to it.
 	start, end := partitionRange(kindLeaf, partition)
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	exact, changed := p.writing == 0, p.sum
@@ -241,7 +242,7 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 		err = visitAll(it, leafVisitor(func(_ int, l merkle.Node) { root = root.Plus(l) }))
 	}
 	if err != nil {
-		return merkle.Node{}, s.failed("adding up leaves", partition, err)
+		return merkle.Node{}, s.partitionError("summing Merkle leaves", partition, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -251,8 +252,8 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	return root, nil
 }
 
-// LeafOf gives the number of the Merkle leaf that a key lies in, and the leaf.
-// The errors are those of [Store.Get].
+// LeafOf returns the index and value of the Merkle leaf that contains a key. It returns the same
+// errors as [Store.Get].
 func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 	if !s.gate.enter() {
 		return 0, merkle.Node{}, ErrClosed
@@ -264,11 +265,11 @@ func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 	}
 	leaf = int(merkle.LeafOf(hash))
 	l, err = s.readLeaf(appendLeafKey(nil, ref.Partition, merkle.LeafOf(hash)))
-	return leaf, l, s.lost(ref.Partition, err)
+	return leaf, l, s.reportIfCorrupt(ref.Partition, err)
 }
 
-// readLeaf reads one row that has the form of a leaf. One that is not there is
-// zero.
+// readLeaf reads a row that is encoded as a Merkle leaf. It returns the zero Node if the row does
+// not exist.
 func (s *Store) readLeaf(key []byte) (merkle.Node, error) {
 	b, closer, err := s.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -281,23 +282,22 @@ func (s *Store) readLeaf(key []byte) (merkle.Node, error) {
 	return l, errors.Join(err, wrap("reading a leaf", closer.Close()))
 }
 
-// checkPartitionNumber refuses what is no number of a partition.
+// checkPartitionNumber returns ErrInvalid if partition is out of range.
 func checkPartitionNumber(partition uint32) error {
 	if partition >= MaxPartitions {
-		return fmt.Errorf("%w: partition %d", ErrInvalid, partition)
+		return fmt.Errorf("%w: partition %d is out of range", ErrInvalid, partition)
 	}
 	return nil
 }
 
-// sampleKeys is how many keys of a partition are looked at, at least, for the
-// mean size of its objects.
+// sampleKeys is the minimum number of keys that PartitionBytes samples to estimate the mean object
+// size.
 const sampleKeys = 12
 
-// Holds reports whether the store has rows of a partition: those of objects,
-// tombstones included, or what counts them, which stays when all are purged.
-// After [Store.DropPartition] it is false. Hints for keys of the partition are
-// other nodes' and do not count. The errors are [ErrInvalid], [ErrCorrupt] and
-// [ErrClosed].
+// Holds reports whether the store has any rows of a partition. These include objects, tombstones,
+// and the leaf and count rows that remain after all keys are purged, but not hints, which belong to
+// other nodes. It returns false after [Store.DropPartition]. Holds can fail with [ErrInvalid],
+// [ErrCorrupt] or [ErrClosed].
 func (s *Store) Holds(partition uint32) (held bool, err error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
@@ -316,21 +316,21 @@ func (s *Store) Holds(partition uint32) (held bool, err error) {
 	return held, err
 }
 
-// PartitionBytes estimates the bytes of a partition's objects, encoded and with
-// their names, which is what a copy of them takes to send: the number of keys,
-// which is exact, times the mean size of some. These are the keys of the first
-// leaves, 12 at least and as many leaves as it takes. The leaf comes from the
-// hash of the name, so neither age nor name nor bucket decides who is among
-// them. Up to 12 keys the figure is exact. It is far off where few objects hold
-// most of the bytes. The errors are [ErrInvalid], [ErrCorrupt] and [ErrClosed].
+// PartitionBytes estimates the number of bytes needed to transfer a partition, counting encoded
+// objects and their names. It multiplies the exact number of keys by the mean size of a sample. The
+// sample consists of the first Merkle leaves that together hold at least 12 keys. Leaves are
+// assigned by hash, so the sample is not biased by age, name or bucket.
+//
+// The result is exact for up to 12 keys, but can be far off if a few objects hold most of the
+// bytes. PartitionBytes can fail with [ErrInvalid], [ErrCorrupt] or [ErrClosed].
 func (s *Store) PartitionBytes(partition uint32) (int64, error) {
 	root, err := s.Root(partition)
 	if err != nil || root.Keys == 0 {
 		return 0, err
 	}
-	var seen sizing
+	var seen sizeSample
 	start, end := partitionRange(kindIndex, partition)
-	s.scan(partition, start, end, func(key, _ []byte) error { return seen.take(s, key) },
+	s.scan(partition, start, end, func(key, _ []byte) error { return seen.add(s, key) },
 		func(failure error) { err = failure })
 	if err != nil || seen.keys == 0 {
 		return 0, err
@@ -338,18 +338,18 @@ func (s *Store) PartitionBytes(partition uint32) (int64, error) {
 	return int64(float64(seen.bytes) / float64(seen.keys) * float64(root.Keys)), nil
 }
 
-// sizing adds up the data rows of some keys.
-type sizing struct {
+// sizeSample accumulates the sizes of sampled data rows.
+type sizeSample struct {
 	keys, bytes int64
-	leaf        uint16 // of the last key
+	leaf        uint16 // the leaf of the last sampled key
 	dataKey     []byte
 }
 
-// take adds the data row that an index row names, and ends the scan with the
-// leaf in which the sample became large enough.
-func (p *sizing) take(s *Store, indexKey []byte) error {
+// add adds the data row that indexKey refers to. Once the sample is large enough, it returns
+// errStop at the next leaf boundary.
+func (p *sizeSample) add(s *Store, indexKey []byte) error {
 	if len(indexKey) < leafBytes {
-		return fmt.Errorf("%w: index key %x", ErrCorrupt, indexKey)
+		return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, indexKey)
 	}
 	leaf := binary.BigEndian.Uint16(indexKey[partitionBytes:])
 	if p.keys >= sampleKeys && leaf != p.leaf {

@@ -100,7 +100,7 @@ func TestScanIsASnapshot(t *testing.T) {
 func TestDropPartition(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, small(fs))
-	s.Vouch()
+	s.ConfirmIdentity()
 	put := func(p uint32, i int) object.WriteResult {
 		t.Helper()
 		w, err := s.Put(testRef(p, key(i)), nil, object.Sibling{Value: []byte("v"), Op: op(i + 1)})

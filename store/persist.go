@@ -16,7 +16,7 @@ import (
 type removals struct {
 	mu        sync.RWMutex // held for reading from the commit of a removal until it is counted
 	committed atomic.Uint64
-	flushed   atomic.Uint64 // at least this many are in tables
+	flushed   atomic.Uint64 // at least this many removals have been flushed to sstables
 }
 
 // commit runs apply, which commits a removal.
@@ -49,7 +49,7 @@ func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 	if s.removals.flushed.Load() == committed && s.areFlushed(refs) {
 		return nil
 	}
-	if err := s.mayDelete(); err != nil {
+	if err := s.admitDelete(); err != nil {
 		return err
 	}
 	if err := s.flushUntil(ctx); err != nil {
@@ -59,7 +59,7 @@ func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 	return nil
 }
 
-// areFlushed reports whether the tables hold the current data rows of the keys.
+// areFlushed reports whether the current data rows of all refs have been flushed to sstables.
 func (s *Store) areFlushed(refs []object.Ref) (flushed bool) {
 	all, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {

@@ -83,7 +83,7 @@ func decodePositions(b []byte) (p positionSet, ok bool) {
 	return p, true
 }
 
-// positionTracker follows the engine's writes to logs and manifests.
+// positionTracker tracks how far Pebble has synced its logs and manifests.
 type positionTracker struct {
 	changed chan struct{}
 	file    *slotFile // used by one goroutine at a time: Open, recordPositions, then Close
@@ -93,7 +93,7 @@ type positionTracker struct {
 	// synced has the positions of all tracked files. A file is recorded only once its
 	// directory entry is durable, and a manifest only once its marker is durable too.
 	synced map[int]position
-	// unlinked lists the files that wait for a sync of the directory.
+	// unlinked lists the new files whose directory entries have not been synced yet.
 	unlinked []engineFile
 }
 
@@ -159,8 +159,8 @@ func (t *positionTracker) advance(number int, p position) {
 	})
 }
 
-// forget stops tracking a file that the engine no longer needs. The record on disk need not change
-// first, because recovery ignores the logs that the manifest declares flushed.
+// forget stops tracking a file that Pebble no longer needs. The positions on disk do not have to be
+// updated first, because recovery ignores logs that the manifest marks as flushed.
 func (t *positionTracker) forget(number int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -177,8 +177,8 @@ func (t *positionTracker) encode() []byte {
 // save records the positions durably.
 func (t *positionTracker) save() error { return t.file.save(t.encode()) }
 
-// recordPositions writes the positions whenever they change, until ctx is done. No write of a
-// client waits for it.
+// recordPositions writes the positions whenever they change, until ctx is done. Client writes never
+// wait for it.
 func (s *Store) recordPositions(ctx context.Context) {
 	t := s.positions
 	var syncDue, pause <-chan time.Time
@@ -203,7 +203,7 @@ func (s *Store) recordPositions(ctx context.Context) {
 			}
 		}
 		if err != nil && !failing {
-			s.log.Error("cannot record how far the log is synced, so a shortened log may go undetected", "error", err)
+			s.log.Error("failed to record the synced log position; a truncated log may go undetected", "error", err)
 		}
 		failing = err != nil
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// privateFS is the machine's file system, on which new files are their owner's alone, whatever
-// the umask is. Pebble has no option for that.
+// privateFS wraps the operating system's file system so that new files are accessible only to their
+// owner, regardless of the umask. Pebble has no option for this.
 type privateFS struct{ vfs.FS }
 
 // Unwrap implements vfs.FS.
@@ -20,12 +20,12 @@ func (p privateFS) Unwrap() vfs.FS { return p.FS }
 func (p privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.Create(name, c)
 	if err == nil {
-		_ = os.Chmod(name, 0o600) // if the file system has no modes, makePrivate has said so
+		_ = os.Chmod(name, 0o600) // if chmod is unsupported, Open has already logged a warning
 	}
 	return f, err
 }
 
-// makePrivate takes the access of group and others away from a directory and the files in it.
+// makePrivate removes group and other permissions from a directory and the files in it.
 func makePrivate(dir string) error {
 	entries, err := os.ReadDir(dir)
 	err = errors.Join(err, restrict(dir))

@@ -14,29 +14,32 @@ import (
 	"starling/store/object"
 )
 
-// A register begins as a bare promise, which is a candidate for a purge, and gets its value a
-// moment later. To list it and strike it off again would take four rows, and start purges that
-// come to nothing. So it is only noted in a slot: in memory, and in one row that is overwritten
-// by the slot's next use. A promise that stays is listed later, also after a crash.
+// A new register starts as a bare Paxos promise and receives its value a moment later. A bare
+// promise is a purge candidate, but listing it as one and then removing it again would cost four
+// row writes and trigger useless purges. Instead, the promise is recorded in a slot, which consists
+// of an in-memory entry and one row that the slot's next use overwrites. A promise that receives no
+// value is listed as a candidate later, even after a crash.
 
 const (
-	// promiseSlots is how many promises may be unlisted at a time. Others are listed at once.
+	// promiseSlots is the maximum number of unlisted promises. Further promises are listed
+	// immediately.
 	promiseSlots = 256
-	// listEvery is how often they are listed.
+	// listEvery is how often unlisted promises are listed as purge candidates.
 	listEvery = 10 * time.Second
 )
 
-// unlisted are keys whose data row is a bare promise that has no candidate row and is not
-// counted. An entry is made and removed under its key's lock.
+// unlisted tracks the keys that hold a bare promise and are not yet in the candidate rows or the
+// counts. Entries are added and removed under the key's lock.
 type unlisted struct {
 	mu    sync.Mutex
 	slots map[object.Ref]byte
 	taken [promiseSlots]bool
 }
 
-func barePromise(o object.Object) bool { return len(o.Siblings) == 0 && o.IsRegister() }
+func isBarePromise(o object.Object) bool { return len(o.Siblings) == 0 && o.IsRegister() }
 
-// add gives a key the first free slot, since the engine is quickest to write where it wrote last.
+// add assigns the lowest free slot to a key, because Pebble is fastest at rewriting recently
+// written keys. ok is false if all slots are taken.
 func (u *unlisted) add(ref object.Ref) (slot byte, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -54,7 +57,7 @@ func (u *unlisted) has(ref object.Ref) bool {
 	return ok
 }
 
-// remove frees a key's slot. The batch that makes it needless must be in the log already.
+// remove frees a key's slot. The batch that makes the slot unnecessary must already be in the log.
 func (u *unlisted) remove(ref object.Ref) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -70,19 +73,20 @@ func (u *unlisted) keys() []object.Ref {
 	return slices.SortedFunc(maps.Keys(u.slots), func(a, b object.Ref) int { return int(u.slots[a]) - int(u.slots[b]) })
 }
 
-// notePromise adds to the batch what leaves a row's new object unlisted, if it may be.
+// notePromise records next in a promise slot if it is a bare promise for a new key and a slot is
+// free. It reports whether it added the slot's row to the batch.
 func (s *Store) notePromise(b *pebble.Batch, r *row, next object.Object) bool {
-	if r.old.size > 0 || !barePromise(next) {
+	if r.old.size > 0 || !isBarePromise(next) {
 		return false
 	}
 	slot, ok := s.unlisted.add(r.ref)
 	if ok {
-		_ = b.Set([]byte{kindPromise, slot}, r.key, nil) // fails for indexed batches alone
+		_ = b.Set([]byte{kindPromise, slot}, r.key, nil) // can fail only for an indexed batch
 	}
 	return ok
 }
 
-// listPromisesEvery lists them until ctx ends.
+// listPromisesEvery calls listPromises periodically until ctx is done.
 func (s *Store) listPromisesEvery(ctx context.Context) {
 	tick := time.NewTicker(listEvery)
 	defer tick.Stop()
@@ -99,10 +103,10 @@ func (s *Store) listPromisesEvery(ctx context.Context) {
 	}
 }
 
-// listPromises makes candidates of the unlisted promises, unless the disk is too full for that.
+// listPromises lists all unlisted promises as purge candidates, unless the disk is too full.
 func (s *Store) listPromises() {
 	for _, ref := range s.unlisted.keys() {
-		if s.mayDelete() == nil {
+		if s.admitDelete() == nil {
 			s.listPromise(ref)
 		}
 	}
@@ -115,19 +119,19 @@ func (s *Store) listPromise(ref object.Ref) {
 	defer stripe.mu.Unlock()
 	if s.unlisted.has(ref) {
 		b := s.db.NewBatch()
-		countStanding(b, &r, standing{tombstones: true, deleteMS: always, pruneMS: never})
-		s.applyLazily(b)
+		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: always, pruneMS: never})
+		s.applyNoSync(b)
 		s.unlisted.remove(ref)
 	}
 }
 
-// loadPromises finds the promises that a crash has left unlisted. Damage is passed over:
-// it is for others to find, and at worst such a promise is never purged.
+// loadPromises loads the promises that were still unlisted at the time of a crash. It ignores
+// corruption, which other code detects. At worst, an affected promise is never purged.
 func (s *Store) loadPromises() error {
 	err := s.visitRange([]byte{kindPromise}, []byte{kindPromise + 1}, func(key, dataKey []byte) (err error) {
 		r := row{key: dataKey}
 		if r.ref, err = parseDataKey(dataKey); err != nil || len(key) != 2 {
-			return fmt.Errorf("%w: slot %x of a promise", ErrCorrupt, key)
+			return fmt.Errorf("%w: malformed promise slot %x", ErrCorrupt, key)
 		}
 		if r.old.Object, _, err = s.read(dataKey); err == nil {
 			r.unlisted, err = s.isUnlisted(&r)
@@ -135,15 +139,15 @@ func (s *Store) loadPromises() error {
 		if r.unlisted && !s.unlisted.has(r.ref) {
 			s.unlisted.slots[r.ref], s.unlisted.taken[key[1]] = key[1], true
 		}
-		return unlessCorrupt(err)
+		return ignoreCorrupt(err)
 	})
-	return unlessCorrupt(wrap("reading the slots of promises", err))
+	return ignoreCorrupt(wrap("reading promise slots", err))
 }
 
-// isUnlisted reports whether a data row holds a bare promise without a candidate row. For
-// one that has no slot the engine is asked, since the slot may have been lost to damage.
+// isUnlisted reports whether a data row holds a bare promise that has no candidate row. If the key
+// has no slot, it looks up the candidate row, because the slot may have been lost to corruption.
 func (s *Store) isUnlisted(r *row) (bool, error) {
-	if bare := barePromise(r.old.Object); !bare || s.unlisted.has(r.ref) {
+	if bare := isBarePromise(r.old.Object); !bare || s.unlisted.has(r.ref) {
 		return bare, nil
 	}
 	_, closer, err := s.db.Get(append([]byte{kindCandidate}, r.key[1:]...))
@@ -153,10 +157,10 @@ func (s *Store) isUnlisted(r *row) (bool, error) {
 	if errors.Is(err, pebble.ErrNotFound) {
 		return true, nil
 	}
-	return false, s.failed("reading a candidate", r.ref.Partition, err)
+	return false, s.partitionError("reading a candidate", r.ref.Partition, err)
 }
 
-func unlessCorrupt(err error) error {
+func ignoreCorrupt(err error) error {
 	if errors.Is(err, ErrCorrupt) {
 		return nil
 	}

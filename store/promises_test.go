@@ -112,7 +112,7 @@ func TestLostSlotLeavesTheCountsExact(t *testing.T) {
 }
 
 // The engine stalls, the listing of a promise and a sync queue up behind that, and then the disk is full.
-func TestCloseGivesUpOnWhatAStallHoldsUp(t *testing.T) {
+func TestCloseTimesOutDuringWriteStall(t *testing.T) {
 	t.Parallel()
 	var full atomic.Bool
 	flush := make(chan struct{})

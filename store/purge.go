@@ -14,25 +14,23 @@ import (
 	"starling/store/version"
 )
 
-// Purge deletes what the store holds of a key, without a trace, if it is the
-// object with that [object.Object.Hash], and reports whether nothing is left of
-// the key, whoever deleted it. If the key has changed, nothing happens: a put
-// either comes first, and the purge reports false, or finds the key absent. A
-// retry of a put that was purged is a new put. The wait returns when the deletion
-// is on disk, this one or an earlier one of the key, whatever the durability of
-// puts: others may delete the object that supersedes this one then. It is nil only
-// with an error. Who purges many keys waits for the last one first: that covers
-// all before it with one sync.
+// Purge deletes a key without leaving a tombstone, provided that its object has the given
+// [object.Object.Hash]. It does nothing if the object has changed. gone reports whether the key is
+// now absent, even if an earlier call deleted it. A concurrent put either comes first, in which
+// case gone is false, or finds the key absent. A retry of a purged put is treated as a new put.
 //
-// The caller has the proof that nothing in the object is live, or that all
-// owners hold an object that supersedes it, and that no copy of a part of it
-// that is not superseded is anywhere. The object itself may come back: it is a
-// tombstone as before.
+// wait blocks until this or the earlier deletion is on disk, regardless of [Options].Durability.
+// Other replicas may then delete the object that supersedes this one. wait is nil only if err is
+// not. When purging many keys, call the last wait first, so that one sync covers them all.
 //
-// The errors are [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed],
-// after which nothing has happened. It works on a full disk, down to the reserve.
+// The caller must have established that nothing in the object is live, or that all owners hold an
+// object that supersedes it, and that no unsuperseded copy of any part of it exists anywhere. The
+// object itself may safely be merged back in later, and is then a tombstone again.
+//
+// Purge can fail with [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or [ErrClosed], and then has no
+// effect. On a full disk, it works until the reserve is exhausted.
 func (s *Store) Purge(ref object.Ref, hash uint64) (gone bool, wait func() error, err error) {
-	if err := s.mayDelete(); err != nil {
+	if err := s.admitDelete(); err != nil {
 		return false, nil, err
 	}
 	r, err := s.lock(ref)
@@ -40,29 +38,28 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (gone bool, wait func() error
 		return false, nil, err
 	}
 	defer s.release(r)
-	if !r.holds(hash) {
+	if !r.hasHash(hash) {
 		return r.old.size == 0, s.waitFor(r.stripe.last), nil
 	}
 	b := s.db.NewBatch()
-	change := s.countData(b, r, object.Object{})
-	_ = b.Delete(r.key, nil) // fails for indexed batches alone
-	s.actors.purged(r.key, ref.Partition, r.old.Vector)
-	s.announce(r)
-	seq := s.applyLazily(b)
-	s.applied(r, seq, change)
+	change := s.updateDerivedRows(b, r, object.Object{})
+	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
+	s.actors.recordPurge(r.key, ref.Partition, r.old.Vector)
+	s.beginCommit(r)
+	seq := s.applyNoSync(b)
+	s.endCommit(r, seq, change)
 	s.garbage.add(ref.Partition, int64(r.old.size))
 	s.counts.purged.Add(1)
 	return true, s.waitFor(seq), nil
 }
 
-// Prune takes entries out of the vector of a key's object, whatever it is by
-// now, as [object.Object.Forget] does, and reports whether the object has none of
-// them any more. The wait is [object.Written].Wait, nil only with an error.
+// Prune removes the entries in dead from the version vector of the key's current object, using
+// [object.Object.PruneVector]. pruned reports whether the vector no longer contains any actor of
+// dead. wait behaves like [object.WriteResult].Wait, and is nil only if err is not.
 //
-// The caller has the proof that no sibling which such an entry covers is left
-// anywhere.
+// The caller must have established that no sibling covered by these entries exists anywhere.
 //
-// The errors are those of Purge.
+// Prune returns the same errors as Purge.
 func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait func() error, err error) {
 	r, err := s.lock(ref)
 	if err != nil {
@@ -71,93 +68,92 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 	defer s.release(r)
 	next := r.old.PruneVector(dead)
 	if len(next.Vector) == len(r.old.Vector) {
-		return !names(next.Vector, dead), s.waitFor(r.stripe.last), nil
+		return !sharesActor(next.Vector, dead), s.waitFor(r.stripe.last), nil
 	}
 	wait, err = s.commit(r, next)
 	if err != nil {
 		return false, nil, err
 	}
 	s.counts.pruned.Add(1)
-	return !names(next.Vector, dead), wait, nil
+	return !sharesActor(next.Vector, dead), wait, nil
 }
 
-// names reports whether v has entries of actors of dead.
-func names(v, dead version.Vector) bool {
+// sharesActor reports whether v contains any actor that is in dead.
+func sharesActor(v, dead version.Vector) bool {
 	return slices.ContainsFunc(v, func(d version.Dot) bool { return dead.Max(d.Actor) > 0 })
 }
 
-// holds reports whether the row has an object with that hash.
-func (r *row) holds(hash uint64) bool {
+// hasHash reports whether the row exists and its object has the given hash.
+func (r *row) hasHash(hash uint64) bool {
 	return r.old.size > 0 && r.old.Hash(r.ref.Bucket, r.ref.Key) == hash
 }
 
 const (
-	// pruneEntries is how many entries a vector may have before its key is a
-	// candidate. N replicas and a few of their restarts fit.
+	// pruneEntries is the number of vector entries above which a key becomes a candidate for
+	// pruning. It leaves room for N replicas and a few restarts.
 	pruneEntries = 8
-	// always is before any time, never is the time of what does not come.
+	// always and never are timestamps before and after all real times.
 	always = 0
 	never  = math.MaxInt64
 )
 
-// Candidate is a key of which something could be purged, once it is proven
-// that nothing older is left anywhere.
+// Candidate is a key that can be purged or pruned once the caller has established that no older
+// version of it exists anywhere.
 type Candidate struct {
 	Ref object.Ref
-	// Hash and Vector are those of the object.
+	// Hash and Vector are the hash and version vector of the key's object.
 	Hash   uint64
 	Vector version.Vector
-	// Delete: nothing in the object can be live, so the row could go. Else its
-	// vector has many entries, and those of retired actors could.
+	// Delete is true if nothing in the object is live, so the whole row can be purged. Otherwise
+	// the object has a long vector, from which retired actors can be pruned.
 	Delete bool
 }
 
-// standing is what a purge could make of an object.
-type standing struct {
-	// tombstones: the object holds tombstones alone, and is not absent.
+// purgeStatus describes when an object can be purged or pruned.
+type purgeStatus struct {
+	// tombstones is true if the object exists and contains only tombstones.
 	tombstones bool
-	// deleteMS is from when on nothing in the object is live, Unix
-	// milliseconds: its last delete or expiry; or never.
+	// deleteMS is the time of the object's last delete or expiry, in Unix milliseconds, after which
+	// nothing in it is live. It is never if a value does not expire.
 	deleteMS int64
-	// pruneMS is always if the vector has many entries, else never. The time of
-	// the last write must not count: there may always have been one just now.
+	// pruneMS is always if the vector is long, and never otherwise. It does not depend on the time
+	// of the last write, or a frequently written key would never be pruned.
 	pruneMS int64
 }
 
-// dueMS is when the object becomes a candidate: as the tombstone is made or the
-// value expires, not before; always while its vector has many entries; never if it
-// is none.
-func (s standing) dueMS() int64 { return min(s.deleteMS, s.pruneMS) }
+// dueMS returns the time at which the object becomes a candidate. That is the time of its deletion
+// or expiry, always if its vector is long, or never.
+func (s purgeStatus) dueMS() int64 { return min(s.deleteMS, s.pruneMS) }
 
-func (s standing) candidate() bool { return s.dueMS() != never }
+func (s purgeStatus) isCandidate() bool { return s.dueMS() != never }
 
-// standingOf looks at an object. An object without siblings is taken for one
-// with tombstones: there is nothing else in it.
-func standingOf(o object.Object) standing {
+// purgeStatusOf returns the purge status of o. An object that exists but has no siblings counts as
+// containing only tombstones.
+func purgeStatusOf(o object.Object) purgeStatus {
 	if o.Absent() {
-		return standing{deleteMS: never, pruneMS: never}
+		return purgeStatus{deleteMS: never, pruneMS: never}
 	}
-	st := standing{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: never}
+	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: never}
 	for i := range o.Siblings {
 		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
 	}
-	if entries(o.Vector) > pruneEntries {
+	if countActors(o.Vector) > pruneEntries {
 		st.pruneMS = always
 	}
 	return st
 }
 
-// entries counts the actors of a vector.
-func entries(v version.Vector) (n int) {
+// countActors returns the number of distinct actors in v.
+func countActors(v version.Vector) (n int) {
 	for ; len(v) > 0; n++ {
 		v = v[len(v.ForActor(v[0].Actor)):]
 	}
 	return n
 }
 
-// purgeCounts counts the keys of a partition that a purge is about.
+// purgeCounts holds a partition's numbers of tombstones and purge candidates.
 type purgeCounts struct {
-	tombstones int64 // objects that hold tombstones alone
+	tombstones int64 // objects that contain only tombstones
 	candidates int64 // rows of kindCandidate
 }
 
@@ -168,31 +164,31 @@ func (s *Store) countsOf(partition uint32) (purgeCounts, error) {
 	}
 	defer s.gate.leave()
 	l, err := s.readLeaf(appendPrefix(nil, kindCounts, partition))
-	return purgeCounts{int64(l.Sum), int64(l.Keys)}, s.lost(partition, err)
+	return purgeCounts{int64(l.Sum), int64(l.Keys)}, s.reportIfCorrupt(partition, err)
 }
 
-// value is the value of a row of counts. It has the form of a leaf's, so that
-// the same merge operator adds it.
+// value appends c to dst in the same format as a Merkle leaf, so that the same merge operator can
+// sum both.
 func (c purgeCounts) value(dst []byte) []byte {
 	return appendLeaf(dst, merkle.Node{Sum: uint64(c.tombstones), Keys: uint64(c.candidates)})
 }
 
-func (s standing) counts() (c purgeCounts) {
+func (s purgeStatus) counts() (c purgeCounts) {
 	if s.tombstones {
 		c.tombstones = 1
 	}
-	if s.candidate() {
+	if s.isCandidate() {
 		c.candidates = 1
 	}
 	return c
 }
 
-// countStanding adds to the batch what keeps a key's candidate row and its
-// partition's counts true: nothing while the key is no candidate.
-func countStanding(b *pebble.Batch, r *row, after standing) {
-	before := standingOf(r.old.Object)
+// updatePurgeRows adds the changes to the batch that make r's candidate row and its partition's
+// counts match after. It adds nothing if the key neither was nor becomes a candidate.
+func updatePurgeRows(b *pebble.Batch, r *row, after purgeStatus) {
+	before := purgeStatusOf(r.old.Object)
 	if r.unlisted {
-		before = standingOf(object.Object{})
+		before = purgeStatusOf(object.Object{})
 	}
 	if before.dueMS() != after.dueMS() {
 		setCandidate(b, r.key, after)
@@ -204,14 +200,14 @@ func countStanding(b *pebble.Batch, r *row, after standing) {
 	c = purgeCounts{c.tombstones - d.tombstones, c.candidates - d.candidates}
 	op := b.MergeDeferred(partitionBytes, leafValueBytes)
 	appendPrefix(op.Key[:0], kindCounts, r.ref.Partition)
-	filled(op, c.value(op.Value[:0]), leafValueBytes)
+	finishOp(op, c.value(op.Value[:0]), leafValueBytes)
 }
 
-// setCandidate writes or deletes the candidate row of a key, which is named as
-// its data row is.
-func setCandidate(b *pebble.Batch, dataKey []byte, st standing) {
+// setCandidate adds a write or deletion of a key's candidate row to the batch. The row's key
+// differs from dataKey only in the kind.
+func setCandidate(b *pebble.Batch, dataKey []byte, st purgeStatus) {
 	var op *pebble.DeferredBatchOp
-	if st.candidate() {
+	if st.isCandidate() {
 		op = b.SetDeferred(len(dataKey), dueBytes)
 		binary.BigEndian.PutUint64(op.Value, uint64(st.dueMS()))
 	} else {
@@ -219,7 +215,7 @@ func setCandidate(b *pebble.Batch, dataKey []byte, st standing) {
 	}
 	copy(op.Key, dataKey)
 	op.Key[0] = kindCandidate
-	_ = op.Finish() // fails for indexed batches alone
+	_ = op.Finish() // can fail only for an indexed batch
 }
 
 // dueBytes is the size of the value of a candidate row.
@@ -227,22 +223,21 @@ const dueBytes = 8
 
 func decodeDue(b []byte) (dueMS int64, err error) {
 	if len(b) != dueBytes {
-		return 0, fmt.Errorf("%w: candidate row of %d bytes", ErrCorrupt, len(b))
+		return 0, fmt.Errorf("%w: candidate row has an invalid length of %d bytes", ErrCorrupt, len(b))
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil
 }
 
-// Candidates ranges over the keys of a partition that a purge could be tried
-// for, in the order of bucket, then key, starting behind after, or with the
-// first if after is the zero Ref. Those come whose last delete and last expiry
-// are before dueBeforeMS, Unix milliseconds, and those whose vector has more
-// than 8 entries. Each comes as it is when its turn is; what is written in the
-// meantime may be in the range or not. The first error ends it.
+// Candidates iterates over a partition's purge candidates, ordered by bucket and key. It starts
+// after the given Ref, or at the beginning for the zero Ref. It yields the keys whose last delete
+// and last expiry are before dueBeforeMS, in Unix milliseconds, and the keys whose vector has more
+// than 8 entries. Each object is read when the iteration reaches it, and concurrent writes may or
+// may not be included. Iteration stops at the first error.
 func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[Candidate, error] {
-	start, end := rangeBehind(kindCandidate, partition, after)
+	start, end := rangeAfter(kindCandidate, partition, after)
 	return func(yield func(Candidate, error) bool) {
-		// Most partitions have none. To look for them nevertheless could meet
-		// damage that is another's, and pass for a loss of this one.
+		// Most partitions have no candidates. Scanning anyway could hit a damaged block of another
+		// partition, and wrongly mark this partition as damaged.
 		counts, err := s.countsOf(partition)
 		if err != nil {
 			yield(Candidate{}, err)
@@ -268,40 +263,39 @@ func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64
 	}
 }
 
-// candidate reads what is under the key of a data row, and whether it is a
-// candidate that is due.
+// candidate reads the object at dataKey and reports whether it is a candidate that is due before
+// dueBeforeMS.
 func (s *Store) candidate(dataKey []byte, dueBeforeMS int64) (c Candidate, due bool, err error) {
 	d, st, err := s.digest(dataKey)
 	c = Candidate{Ref: d.Ref, Hash: d.Hash, Vector: d.Vector, Delete: st.deleteMS < dueBeforeMS}
 	return c, st.dueMS() < dueBeforeMS, err
 }
 
-// digest reads the digest and the standing of the object under the key of a
-// data row. The hash of a row that is not there is 0, and it is no candidate.
-func (s *Store) digest(dataKey []byte) (object.Digest, standing, error) {
+// digest returns the digest and purge status of the object at dataKey. A missing row has hash 0 and
+// is not a candidate.
+func (s *Store) digest(dataKey []byte) (object.Digest, purgeStatus, error) {
 	ref, err := parseDataKey(dataKey)
 	if err != nil {
-		return object.Digest{}, standing{}, err
+		return object.Digest{}, purgeStatus{}, err
 	}
 	o, err := s.load(dataKey)
 	if err != nil {
-		return object.Digest{}, standing{}, err
+		return object.Digest{}, purgeStatus{}, err
 	}
 	d := object.Digest{Ref: ref, Hash: o.Hash(ref.Bucket, ref.Key), Vector: o.Vector}
-	return d, standingOf(o.Object), o.close()
+	return d, purgeStatusOf(o.Object), o.close()
 }
 
-// Tombstones counts the keys that hold tombstones alone, in all partitions. It is
-// exact but for unlisted promises, and reads some rows for each partition. The errors are [ErrCorrupt] and
-// [ErrClosed].
+// Tombstones returns the number of keys in all partitions that contain only tombstones. The count
+// is exact, except that it omits unlisted promises. It reads a few rows per partition, and can fail
+// with [ErrCorrupt] or [ErrClosed].
 func (s *Store) Tombstones() (int64, error) {
 	c, err := s.purgeCounts()
 	return c.tombstones, err
 }
 
-// purgeCounts adds up the counts of all partitions. It reads them one by one, so
-// that damage is that of the partitions whose counts it hit, and is gone with
-// them.
+// purgeCounts sums the counts of all partitions. It reads each partition's row separately, so that
+// corruption is attributed to the affected partitions and goes away when they are dropped.
 func (s *Store) purgeCounts() (sum purgeCounts, err error) {
 	if !s.gate.enter() {
 		return sum, ErrClosed

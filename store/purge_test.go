@@ -250,8 +250,8 @@ func TestHintWrites(t *testing.T) {
 	check("a drop of the partition", 0)
 }
 
-// TestActorsThatMayMint lists the actors of a partition over its lives.
-func TestActorsThatMayMint(t *testing.T) {
+// TestActorsListsActiveActors lists the actors of a partition over its lives.
+func TestActorsListsActiveActors(t *testing.T) {
 	fs := vfs.NewMem()
 	o := hinting(fs)
 	s := mustOpen(t, o)

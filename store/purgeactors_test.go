@@ -43,7 +43,7 @@ func (r *reborn) restart(clean, vouch bool) {
 	r.fs, r.o.FS = after, after
 	r.s = mustOpen(r.t, r.o)
 	if vouch {
-		r.s.Vouch()
+		r.s.ConfirmIdentity()
 	}
 }
 
@@ -142,8 +142,8 @@ func (r *reborn) drop() {
 	mustMerge(r.t, r.s, testRef(1, "other"), foreign(9, 1, "v"))
 }
 
-// TestAmnesiaAfterPurge shows a store more of its writes than it purged.
-func TestAmnesiaAfterPurge(t *testing.T) {
+// TestLostWriteAfterPurge shows a store more of its writes than it purged.
+func TestLostWriteAfterPurge(t *testing.T) {
 	other := testRef(1, "other")
 	for name, show := range map[string]func(r *reborn, d version.Dot){
 		"of the key":            func(r *reborn, d version.Dot) { mustMerge(r.t, r.s, r.ref, foreign(d.Actor, d.Seq+1, "lost")) },
@@ -165,20 +165,20 @@ func TestAmnesiaAfterPurge(t *testing.T) {
 
 // TestPurgeRequestsAreBounded purges more keys than the store remembers, some again.
 func TestPurgeRequestsAreBounded(t *testing.T) {
-	a := actors{held: map[uint32]tenancy{1: {actor: 5}}, purgeServer: map[uint64]version.Dot{}, seed: newRecent().seed}
+	a := actors{byPartition: map[uint32]partitionActor{1: {actor: 5}}, purgedDots: map[uint64]version.Dot{}, seed: newRecent().seed}
 	for i := range maxPurged - 100 {
-		a.purgeServer[uint64(i)] = version.Dot{Actor: 5, Seq: 3}
+		a.purgedDots[uint64(i)] = version.Dot{Actor: 5, Seq: 3}
 	}
 	for i := range 200 {
-		a.purged([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 3}})
-		a.purged([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 2}}) // an older object came back
+		a.recordPurge([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 3}})
+		a.recordPurge([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 2}}) // an older object came back
 	}
-	a.purged([]byte("foreign"), 1, version.Vector{{Actor: 6, Seq: 3}})
-	a.purged([]byte("nobody's"), 2, version.Vector{{Actor: 5, Seq: 3}})
-	if len(a.purgeServer) != maxPurged {
-		t.Errorf("%d purged keys are remembered, want %d", len(a.purgeServer), maxPurged)
+	a.recordPurge([]byte("foreign"), 1, version.Vector{{Actor: 6, Seq: 3}})
+	a.recordPurge([]byte("nobody's"), 2, version.Vector{{Actor: 5, Seq: 3}})
+	if len(a.purgedDots) != maxPurged {
+		t.Errorf("%d purged keys are remembered, want %d", len(a.purgedDots), maxPurged)
 	}
-	for _, d := range a.purgeServer {
+	for _, d := range a.purgedDots {
 		if d != (version.Dot{Actor: 5, Seq: 3}) {
 			t.Fatalf("the last dot is %v", d)
 		}

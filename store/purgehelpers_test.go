@@ -48,7 +48,7 @@ func wide(entries int, sib object.Sibling) object.Object {
 	return o
 }
 
-// twinDue is the dumb twin of standingOf: when an object is due for deletion
+// twinDue is the dumb twin of purgeStatusOf: when an object is due for deletion
 // and for pruning. A time that does not come is left out.
 func twinDue(o object.Object) (dueMS []int64) {
 	var ends []int64

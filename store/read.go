@@ -15,33 +15,34 @@ import (
 	"starling/store/object"
 )
 
-// checkRef refuses a ref that is out of bounds. hash is that of its name.
+// checkRef returns ErrInvalid if ref violates a limit or names the wrong partition. hash is the
+// nameHash of its key.
 func (s *Store) checkRef(ref object.Ref, hash uint64) error {
 	switch {
 	case ref.Partition >= MaxPartitions:
-		return fmt.Errorf("%w: partition %d", ErrInvalid, ref.Partition)
+		return fmt.Errorf("%w: partition %d is out of range", ErrInvalid, ref.Partition)
 	case ref.Bucket == "" || len(ref.Bucket) > MaxBucketBytes || strings.IndexByte(ref.Bucket, 0) >= 0:
-		return fmt.Errorf("%w: bucket of %d bytes: 1 to %d, none zero", ErrInvalid, len(ref.Bucket), MaxBucketBytes)
+		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte", ErrInvalid, len(ref.Bucket), MaxBucketBytes)
 	case ref.Key == "" || len(ref.Key) > MaxKeyBytes:
-		return fmt.Errorf("%w: key of %d bytes: 1 to %d", ErrInvalid, len(ref.Key), MaxKeyBytes)
+		return fmt.Errorf("%w: key has %d bytes, must have 1 to %d", ErrInvalid, len(ref.Key), MaxKeyBytes)
 	}
 	if q := s.opts.Partitions; q > 0 {
 		if p := uint32(hash >> (64 - bits.TrailingZeros(uint(q)))); p != ref.Partition {
-			return fmt.Errorf("%w: key of partition %d sent to %d", ErrInvalid, p, ref.Partition)
+			return fmt.Errorf("%w: key belongs to partition %d, not %d", ErrInvalid, p, ref.Partition)
 		}
 	}
 	return nil
 }
 
-// stored is the object of one row.
+// stored is an object that was read from a row.
 type stored struct {
-	object.Object           // values share memory with the engine until close
-	size          int       // of the row's value; 0: there is no row
-	value         []byte    // of the row, if it is in the engine's memory
-	closer        io.Closer // nil if nothing is in the engine's memory
+	object.Object           // the values alias Pebble's memory until close is called
+	size          int       // size of the row's value, or 0 if there is no row
+	value         []byte    // the row's value, if it was read from Pebble
+	closer        io.Closer // nil if no Pebble memory is referenced
 }
 
-// close gives the engine its memory back.
+// close releases the Pebble memory that o references.
 func (o *stored) close() error {
 	if o.closer == nil {
 		return nil
@@ -49,11 +50,10 @@ func (o *stored) close() error {
 	return wrap("reading an object", o.closer.Close())
 }
 
-// load reads the object under a row's key. Its values share memory with the
-// engine until it is closed.
+// load reads the object at a row key. Its values alias Pebble's memory until the result is closed.
 //
-// It is an iterator's work, since the engine's Get does not ask the filters of the
-// last level: a put of a new key would read a block to learn that there is none.
+// load uses an iterator because Pebble's Get skips the Bloom filters of the last level. With Get,
+// every put of a new key would read a block only to find that the key is absent.
 func (s *Store) load(key []byte) (stored, error) {
 	s.loads.acquire()
 	defer s.loads.release()
@@ -61,7 +61,7 @@ func (s *Store) load(key []byte) (stored, error) {
 	if err != nil {
 		return stored{}, wrap("reading an object", err)
 	}
-	if !it.SeekPrefixGE(key) { // the prefix of a key is all of it
+	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
 		return stored{}, wrap("reading an object", it.Close())
 	}
 	b, err := it.ValueAndErr()
@@ -75,23 +75,23 @@ func (s *Store) load(key []byte) (stored, error) {
 	return stored{o, len(b), b, it}, nil
 }
 
-// loadData is load for a data row, which may be cached or known to be absent.
-// hash is that of its name.
+// loadData is like load for a data row, but first checks the row cache and the key filter. hash is
+// the key's nameHash.
 func (s *Store) loadData(key []byte, hash uint64) (o stored, gen generation, err error) {
 	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
 	switch {
 	case value != nil:
 		o.size = len(value)
 		o.Object, err = decode(value)
-	case gen.changing() || !s.filter.excludes(hash): // the filter hears of a key after its commit
+	case gen.changing() || !s.filter.excludes(hash): // a key is added to the filter only after its commit
 		if o, err = s.load(key); o.size == 0 && !gen.changing() {
-			s.filter.missed()
+			s.filter.recordMiss()
 		}
 	}
-	return o, gen, s.lost(partitionOf(key), err)
+	return o, gen, s.reportIfCorrupt(partitionOf(key), err)
 }
 
-// detach closes o and returns its object, with values that are not the engine's.
+// detach copies o's values out of Pebble's memory, closes o and returns the object.
 func (o *stored) detach() (object.Object, error) {
 	if o.closer != nil {
 		for i := range o.Siblings {
@@ -101,8 +101,7 @@ func (o *stored) detach() (object.Object, error) {
 	return o.Object, o.close()
 }
 
-// read reads the object under a row's key, with values of its own. found tells
-// whether there is a row.
+// read returns a copy of the object at a row key. found reports whether the row exists.
 func (s *Store) read(key []byte) (o object.Object, found bool, err error) {
 	r, err := s.load(key)
 	if err != nil {
@@ -112,7 +111,7 @@ func (s *Store) read(key []byte) (o object.Object, found bool, err error) {
 	return o, r.size > 0, err
 }
 
-// decode reads an object out of a row's value.
+// decode decodes a row's value. It returns ErrCorrupt if the value is malformed.
 func decode(b []byte) (object.Object, error) {
 	o, err := object.Decode(b)
 	if err != nil {
@@ -121,9 +120,9 @@ func decode(b []byte) (object.Object, error) {
 	return o, err
 }
 
-// Get reads the object of a key; that of a key never heard of is the zero
-// object. Rows that cannot be read are [ErrCorrupt] or another error, never an
-// absent object. The values may be shared with other readers and must not be changed.
+// Get returns the object of a key, or the zero object if the key does not exist. An unreadable row
+// causes an error such as [ErrCorrupt], and is never reported as absent. The values may be shared
+// with other readers and must not be modified.
 func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if err := s.intercept(CallGet, ref); err != nil {
 		return object.Object{}, err
@@ -132,9 +131,9 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 		return object.Object{}, ErrClosed
 	}
 	defer s.gate.leave()
-	s.pacer.use()
-	r := rows.Get().(*row)
-	defer rows.Put(r)
+	s.pacer.markUsed()
+	r := rowPool.Get().(*row)
+	defer rowPool.Put(r)
 	r.key = appendDataKey(r.key[:0], ref)
 	hash := nameHash(r.key)
 	if err := s.checkRef(ref, hash); err != nil {
@@ -153,7 +152,7 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if o.value != nil {
 		cache := &s.stripes[hash%stripeCount].cache
 		var t tag
-		if recallable(o.Object) {
+		if isHashCacheable(o.Object) {
 			t = s.tagOf(r.key, o.Hash(ref.Bucket, ref.Key))
 		}
 		cache.fill(hash, cache.copyOf(r.key, o.value), t, gen)
@@ -161,11 +160,11 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	return o.detach()
 }
 
-// Scan ranges over the objects of a partition in the order of bucket, then
-// key, starting behind after, or with the first if after is the zero Ref. It
-// sees the partition as it was when the loop began. The first error ends it.
+// Scan iterates over a partition's objects, ordered by bucket and key. It starts after the given
+// Ref, or at the beginning for the zero Ref. It uses a snapshot from the start of the iteration,
+// and stops at the first error.
 func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error] {
-	start, end := rangeBehind(kindData, partition, after)
+	start, end := rangeAfter(kindData, partition, after)
 	return func(yield func(object.Entry, error) bool) {
 		s.scan(partition, start, end, func(key, value []byte) error {
 			ref, err := parseDataKey(key)
@@ -184,8 +183,8 @@ func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry,
 	}
 }
 
-// LeafKeys ranges over the keys of one leaf of a partition, in the order of
-// bucket, then key, as they were when the loop began. The first error ends it.
+// LeafKeys iterates over the keys in one Merkle leaf of a partition, ordered by bucket and key. It
+// uses a snapshot from the start of the iteration, and stops at the first error.
 func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, error] {
 	start, end := leafRange(partition, leaf, object.Ref{})
 	return func(yield func(object.Ref, error) bool) {
@@ -202,12 +201,12 @@ func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, er
 	}
 }
 
-// leafRange is the range of the index rows of a leaf that come behind a key,
-// all of them for the zero Ref.
+// leafRange returns the key range of a leaf's index rows that sort after the given Ref, or of all
+// of them for the zero Ref.
 func leafRange(partition uint32, leaf uint16, after object.Ref) (start, end []byte) {
 	start = appendIndexPrefix(nil, partition, leaf)
 	if after != (object.Ref{}) {
-		start = append(appendName(start, after.Bucket, after.Key), 0) // the first key that is greater
+		start = append(appendName(start, after.Bucket, after.Key), 0) // the immediate successor of after
 	}
 	_, end = partitionRange(kindIndex, partition)
 	if leaf < merkle.Leaves-1 {
@@ -216,17 +215,17 @@ func leafRange(partition uint32, leaf uint16, after object.Ref) (start, end []by
 	return start, end
 }
 
-// KeyDigests ranges over the keys of one leaf of a partition, in the order of
-// bucket, then key, starting behind after, or with the first if after is the
-// zero Ref. Each comes as it is when its turn is; what is written in the
-// meantime may be in the range or not. The first error ends it.
+// KeyDigests iterates over the digests of the keys in one Merkle leaf of a partition, ordered by
+// bucket and key. It starts after the given Ref, or at the beginning for the zero Ref. Each object
+// is read when the iteration reaches it, and concurrent writes may or may not be included.
+// Iteration stops at the first error.
 func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
 	start, end := leafRange(partition, leaf, after)
 	return func(yield func(object.Digest, error) bool) {
 		var dataKey []byte
 		s.scan(partition, start, end, func(key, _ []byte) error {
 			if len(key) < leafBytes {
-				return fmt.Errorf("%w: index key %x", ErrCorrupt, key)
+				return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 			}
 			if err := s.intercept(CallDigest, object.Ref{Partition: partition}); err != nil {
 				return err
@@ -242,8 +241,8 @@ func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter
 	}
 }
 
-// Leaves gives the merkle.Leaves leaves of a partition, by number. They are exact:
-// every batch that changes an object changes its leaf.
+// Leaves returns all [merkle.Leaves] leaves of a partition, indexed by leaf number. They are always
+// exact, because every batch that changes an object also updates its leaf.
 func (s *Store) Leaves(partition uint32) ([]merkle.Node, error) {
 	leaves := make([]merkle.Node, merkle.Leaves)
 	start, end := partitionRange(kindLeaf, partition)
@@ -255,7 +254,7 @@ func (s *Store) Leaves(partition uint32) ([]merkle.Node, error) {
 	return leaves, nil
 }
 
-// leafVisitor visits the leaves of rows that hold some.
+// leafVisitor returns a row visitor that decodes leaf rows and passes them to visit.
 func leafVisitor(visit func(n int, l merkle.Node)) func(key, value []byte) error {
 	return func(key, value []byte) error {
 		l, err := decodeLeaf(value)
@@ -267,18 +266,18 @@ func leafVisitor(visit func(n int, l merkle.Node)) func(key, value []byte) error
 			n = int(key[partitionBytes])<<8 | int(key[partitionBytes+1])
 		}
 		if n < 0 || n >= merkle.Leaves {
-			return fmt.Errorf("%w: leaf row %x", ErrCorrupt, key)
+			return fmt.Errorf("%w: malformed leaf key %x", ErrCorrupt, key)
 		}
 		visit(n, l)
 		return nil
 	}
 }
 
-// errStop ends a scan without a failure.
+// errStop is returned by a visitor to end a scan early. It is not a failure.
 var errStop = errors.New("store: stop")
 
-// scan calls visit for every row in a range of a partition's rows, in order
-// and as they are now, until it returns an error. It calls fail at most once.
+// scan calls visit for each of a partition's rows in [start, end), in order and from one snapshot,
+// until visit returns an error. It reports any error other than errStop by calling fail once.
 func (s *Store) scan(partition uint32, start, end []byte, visit func(key, value []byte) error, fail func(error)) {
 	if err := s.intercept(CallScan, object.Ref{Partition: partition}); err != nil {
 		fail(err)
@@ -297,7 +296,7 @@ func (s *Store) scan(partition uint32, start, end []byte, visit func(key, value 
 		err = visitAll(it, visit)
 	}
 	if err != nil && !errors.Is(err, errStop) {
-		fail(s.failed("scanning", partition, err))
+		fail(s.partitionError("scanning", partition, err))
 	}
 }
 
@@ -325,24 +324,23 @@ func visitRows(it *pebble.Iterator, visit func(key, value []byte) error) error {
 	return it.Error()
 }
 
-// KeyList reads the keys of one bucket as they were when it was opened,
-// partition by partition, with one iterator that is moved from one to the next.
-// It is for one goroutine, and must be closed: an open one holds up
-// [Store.Close].
+// KeyList lists the keys of one bucket from a snapshot taken when it was opened. It reuses a single
+// iterator for all partitions. A KeyList is not safe for concurrent use. It must be closed, or it
+// blocks [Store.Close].
 type KeyList struct {
 	store *Store
 	it    *pebble.Iterator
-	// base is how the names of all keys with the prefix begin, end the first name
-	// behind them.
+	// base and end are the inclusive and exclusive bounds of the encoded names that match the
+	// prefix.
 	base, end []byte
-	// lower and upper are the bounds of one read, for use again.
+	// lower and upper are reusable buffers for the iterator bounds.
 	lower, upper []byte
 }
 
-// List opens the keys of a bucket that have a prefix, which may be empty.
+// List returns a KeyList for the keys of a bucket that start with prefix, which may be empty.
 func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 	if bucket == "" || len(bucket) > MaxBucketBytes || strings.IndexByte(bucket, 0) >= 0 {
-		return nil, fmt.Errorf("%w: bucket of %d bytes: 1 to %d, none zero", ErrInvalid, len(bucket), MaxBucketBytes)
+		return nil, fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte", ErrInvalid, len(bucket), MaxBucketBytes)
 	}
 	if !s.gate.enter() {
 		return nil, ErrClosed
@@ -355,30 +353,29 @@ func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 		return nil, wrap("opening a list of keys", err)
 	}
 	base := appendName(nil, bucket, prefix)
-	return &KeyList{store: s, it: it, base: base, end: behindPrefix(base)}, nil
+	return &KeyList{store: s, it: it, base: base, end: prefixEnd(base)}, nil
 }
 
-// behindPrefix is the least name that is greater than all that begin with
-// prefix, which has a byte that is not 0xff.
-func behindPrefix(prefix []byte) []byte {
+// prefixEnd returns the smallest key that is greater than all keys that start with prefix. prefix
+// must contain a byte other than 0xff.
+func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
-	for end[len(end)-1] == 0xff { // bytes.TrimRight would take any byte that is not UTF-8 for this one
+	for end[len(end)-1] == 0xff { // bytes.TrimRight would treat every invalid UTF-8 byte as 0xff
 		end = end[:len(end)-1]
 	}
 	end[len(end)-1]++
 	return end
 }
 
-// Close gives the iterator back. Reads have reported its errors.
+// Close releases the iterator. Any read errors have already been returned by Read.
 func (l *KeyList) Close() error {
 	defer l.store.gate.leave()
 	return wrap("closing a list of keys", l.it.Close())
 }
 
-// Read gives the first keys of a partition behind after, in byte order and at
-// most limit: as many as there are, if it gives fewer. Their objects have the
-// vector and the siblings, but of a sibling only what says whether it is there:
-// its dot, its operation, its times and whether it is a tombstone.
+// Read returns up to limit keys of a partition that sort after the key after, in byte order. Fewer
+// than limit results mean that there are no more keys. The objects include their vectors and
+// siblings, but each sibling has only its dot, operation ID, timestamps and tombstone flag.
 func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
@@ -387,7 +384,7 @@ func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entr
 	l.lower = append(appendPrefix(l.lower[:0], kindData, partition), l.base...)
 	l.upper = append(appendPrefix(l.upper[:0], kindData, partition), l.end...)
 	if prefix := l.base[len(bucket)+1:]; after >= string(prefix) && after != "" {
-		l.lower = append(append(l.lower[:partitionBytes+len(bucket)+1], after...), 0) // the first key that is greater
+		l.lower = append(append(l.lower[:partitionBytes+len(bucket)+1], after...), 0) // the immediate successor of after
 	}
 	if limit <= 0 || bytes.Compare(l.lower, l.upper) >= 0 {
 		return nil, nil
@@ -397,14 +394,14 @@ func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entr
 	for ok := l.it.First(); ok && len(entries) < limit; ok = len(entries) < limit && l.it.Next() {
 		e, err := l.entry(partition, string(bucket))
 		if err != nil {
-			return nil, l.store.failed("listing", partition, err)
+			return nil, l.store.partitionError("listing", partition, err)
 		}
 		entries = append(entries, e)
 	}
-	return entries, l.store.failed("listing", partition, l.it.Error())
+	return entries, l.store.partitionError("listing", partition, l.it.Error())
 }
 
-// entry is the row under the iterator.
+// entry decodes the row at the iterator's position, omitting the values.
 func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 	value, err := l.it.ValueAndErr()
 	if err != nil {
@@ -420,7 +417,7 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 	}
 	key := l.it.Key()
 	if len(key) <= partitionBytes+len(bucket)+1 {
-		return object.Entry{}, fmt.Errorf("%w: data key %x", ErrCorrupt, key)
+		return object.Entry{}, fmt.Errorf("%w: malformed data key %x", ErrCorrupt, key)
 	}
 	return object.Entry{
 		Ref:    object.Ref{Partition: partition, Bucket: bucket, Key: string(key[partitionBytes+len(bucket)+1:])},

@@ -11,47 +11,45 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// What is deleted takes disk space until the engine compacts the tables that it
-// lies in. While much is written, the engine does so by itself; an idle store
-// would keep it for good, and so would one where the writes go elsewhere.
+// Deleted data occupies disk space until Pebble compacts the sstables that contain it. Pebble does
+// that on its own in key ranges that receive many writes. In an idle store or an idle key range,
+// the space would never be freed, so the store triggers the compactions itself.
 const (
-	// reclaimEvery is how often a store looks for space to give back, while its disk
-	// is not full.
+	// reclaimEvery is how often the store checks for reclaimable space while the disk is not full.
 	reclaimEvery = 10 * time.Second
-	// reclaimLeast is how many bytes are worth a compaction, and reclaimShare
-	// one in how many of those that it has to read and write.
-	reclaimLeast = 1 << 20
-	reclaimShare = 8
-	// reclaimBytes of tables are compacted at a time, or less if half of the free
-	// space is: what is left of them is written anew before they go.
+	// A compaction is worthwhile if it frees at least minReclaimBytes, and at least 1/reclaimShare
+	// of the data that it must rewrite.
+	minReclaimBytes = 1 << 20
+	reclaimShare    = 8
+	// reclaimBytes is the maximum size of the sstables compacted at a time. It is further limited
+	// to half of the free space, because the output is written before the input is deleted.
 	reclaimBytes = 64 << 20
-	// quietBytes are the most that a quiet store writes in reclaimEvery. One that
-	// is not gives nine tenths of the time to its writers.
-	quietBytes = 4 << 20
-	busyRests  = 9
-	// flushDepth is how many tables may lie over each other before compactions that do not
-	// end keep more from being written: half of those at which writes stall.
+	// A store is quiet if it writes at most quietBytes per reclaimEvery. A store that is not quiet
+	// pauses after each compaction for busyPauseRatio times its duration.
+	quietBytes     = 4 << 20
+	busyPauseRatio = 9
+	// flushDepth is the number of L0 sublevels at which compact stops triggering flushes while it
+	// waits. It is half the number at which writes stall.
 	flushDepth = 18
-	// keptLogBytes is the size up to which an idle store keeps its log files, and
-	// fullLogBytes one on a full disk.
+	// keptLogBytes is the total size of log files that an idle store may keep. fullLogBytes is the
+	// limit on a full disk.
 	keptLogBytes = 8 << 20
 	fullLogBytes = 2 << 20
 )
 
-// hintGarbage stands for the hints among partitions.
+// hintGarbage is the pseudo-partition under which deleted hints are counted.
 const hintGarbage = MaxPartitions
 
-// garbageOf is where the bytes of a row are counted once they are deleted.
+// garbageOf returns the partition under which the row's deleted bytes are counted.
 func (r *row) garbageOf() uint32 {
-	if r.hint() {
+	if r.isHint() {
 		return hintGarbage
 	}
 	return r.ref.Partition
 }
 
-// garbage counts the bytes of what was deleted, by partition, since the tables
-// of the partition were compacted. It begins at nothing with every start: what it
-// misses then is left to the engine.
+// garbage counts the bytes deleted from each partition since its sstables were last compacted. The
+// counts are not persisted, so data deleted before a restart is left to Pebble's own compactions.
 type garbage struct {
 	mu    sync.Mutex
 	bytes map[uint32]int64
@@ -59,7 +57,7 @@ type garbage struct {
 
 func newGarbage() *garbage { return &garbage{bytes: make(map[uint32]int64)} }
 
-// add counts the bytes that a deletion took from a partition's rows.
+// add records that bytes were deleted from a partition.
 func (g *garbage) add(partition uint32, bytes int64) {
 	if bytes <= 0 {
 		return
@@ -69,7 +67,7 @@ func (g *garbage) add(partition uint32, bytes int64) {
 	g.bytes[partition] += bytes
 }
 
-// take empties the counts.
+// take returns the counts and resets them.
 func (g *garbage) take() map[uint32]int64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -78,7 +76,7 @@ func (g *garbage) take() map[uint32]int64 {
 	return taken
 }
 
-// total is the sum of the counts.
+// total returns the sum over all partitions.
 func (g *garbage) total() (sum int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -88,13 +86,13 @@ func (g *garbage) total() (sum int64) {
 	return sum
 }
 
-// reclaim gives disk space back until ctx is done.
+// reclaim periodically reclaims disk space until ctx is done.
 func (s *Store) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimEvery)
 	defer tick.Stop()
 	for {
 		s.counts.usedBytes.Store(int64(s.db.Metrics().DiskSpaceUsage()))
-		quiet := true // there is nothing more urgent on a full disk
+		quiet := true // on a full disk, reclaiming space takes priority
 		select {
 		case <-ctx.Done():
 			return
@@ -102,21 +100,21 @@ func (s *Store) reclaim(ctx context.Context) {
 		case <-tick.C:
 			quiet = s.space.quiet() || s.space.full.Load()
 		}
-		if s.garbage.total() >= reclaimLeast {
+		if s.garbage.total() >= minReclaimBytes {
 			if err := s.compactGarbage(ctx, quiet); err != nil && ctx.Err() == nil {
-				s.log.Warn("could not reclaim the space of deleted values yet", "error", err)
+				s.log.Warn("failed to reclaim the space of deleted values; will retry", "error", err)
 			}
 		}
 		if quiet {
 			if err := s.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
-				s.log.Warn("could not reclaim the space of old log files yet", "error", err)
+				s.log.Warn("failed to reclaim the space of old log files; will retry", "error", err)
 			}
 		}
 	}
 }
 
-// compactGarbage compacts the tables of the partitions where that frees enough.
-// What is not compacted counts on.
+// compactGarbage compacts the partitions in which a compaction would free enough space. The other
+// partitions keep their garbage counts.
 func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 	dead := s.garbage.take()
 	defer func() {
@@ -126,7 +124,7 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 	}()
 	parts, flushed := slices.Sorted(maps.Keys(dead)), false
 	for len(parts) > 0 {
-		n, size, err := s.neighbours(parts)
+		n, size, err := s.groupAdjacent(parts)
 		if err != nil {
 			return err
 		}
@@ -134,14 +132,15 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 		for _, p := range parts[:n] {
 			freed += dead[p]
 		}
-		worth := freed >= reclaimLeast && freed >= size/reclaimShare
-		// Garbage that is not worth a compaction may stay for good, and must not cost a flush each time.
+		worth := freed >= minReclaimBytes && freed >= size/reclaimShare
+		// Flush only if it will help. A small amount of garbage may remain indefinitely, and must
+		// not cause a flush on every round.
 		if !flushed && (worth || s.space.full.Load()) {
 			if err := s.flushUntil(ctx); err != nil {
 				return err
 			}
 			flushed = true
-			continue // the tables have grown
+			continue // the flush added sstables, so estimate again
 		}
 		if worth {
 			begun := time.Now()
@@ -152,7 +151,7 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 			for _, p := range parts[:n] {
 				delete(dead, p)
 			}
-			if !quiet && !rest(ctx, busyRests*time.Since(begun)) {
+			if !quiet && !sleep(ctx, busyPauseRatio*time.Since(begun)) {
 				return ctx.Err()
 			}
 		}
@@ -161,11 +160,11 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 	return nil
 }
 
-// compact has the engine compact the tables of a range. Where it prefers others, and the
-// disk is full, these free nothing of what was deleted in memory only: that is written out
-// meanwhile.
+// compact runs a manual compaction of [start, end). On a full disk, it also flushes new deletions
+// while it waits. Pebble may run other compactions first, and they cannot free space for deletions
+// that are still in a memtable.
 func (s *Store) compact(ctx context.Context, start, end []byte) error {
-	defer s.pacer.hurry()() // the caller has a pace of its own
+	defer s.pacer.suspend()() // the caller does its own throttling
 	done := make(chan error, 1)
 	go func() { done <- s.db.Compact(ctx, start, end, false) }()
 	for flushed := int64(0); ; {
@@ -174,7 +173,7 @@ func (s *Store) compact(ctx context.Context, start, end []byte) error {
 			return err
 		case <-s.space.tight:
 			dead := s.garbage.total()
-			if dead >= flushed+reclaimLeast && s.db.Metrics().Levels[0].Sublevels < flushDepth {
+			if dead >= flushed+minReclaimBytes && s.db.Metrics().Levels[0].Sublevels < flushDepth {
 				if err := s.flushUntil(ctx); err != nil {
 					return errors.Join(err, <-done)
 				}
@@ -184,13 +183,13 @@ func (s *Store) compact(ctx context.Context, start, end []byte) error {
 	}
 }
 
-// neighbours gives how many of the first partitions are to be compacted together,
-// one at least, and the size of the tables between them. Small partitions share
-// tables, which would be written anew for each.
-func (s *Store) neighbours(parts []uint32) (n int, size int64, err error) {
-	most := uint64(reclaimBytes)
+// groupAdjacent returns how many of the leading partitions in parts should be compacted together,
+// which is at least one, and the size of their sstables. Small partitions share sstables, which
+// would otherwise be rewritten once per partition.
+func (s *Store) groupAdjacent(parts []uint32) (n int, size int64, err error) {
+	limit := uint64(reclaimBytes)
 	if free := s.space.avail.Load(); free >= 0 {
-		most = min(most, uint64(free)/2)
+		limit = min(limit, uint64(free)/2)
 	}
 	for n < len(parts) && (n == 0 || parts[n] != hintGarbage) {
 		start, end := garbageRange(parts[0], parts[n])
@@ -198,7 +197,7 @@ func (s *Store) neighbours(parts []uint32) (n int, size int64, err error) {
 		if err != nil {
 			return 0, 0, wrap("estimating the size of tables", err)
 		}
-		if n > 0 && bytes > most { // one alone may be larger
+		if n > 0 && bytes > limit { // a single partition may exceed the limit
 			break
 		}
 		n, size = n+1, int64(bytes)
@@ -206,7 +205,8 @@ func (s *Store) neighbours(parts []uint32) (n int, size int64, err error) {
 	return n, size, nil
 }
 
-// garbageRange is the range of the rows with values of some partitions.
+// garbageRange returns the key range of the data rows of partitions first through last, or of all
+// hints if first is hintGarbage.
 func garbageRange(first, last uint32) (start, end []byte) {
 	if first == hintGarbage {
 		return []byte{kindHint}, []byte{kindHint + 1}
@@ -216,8 +216,8 @@ func garbageRange(first, last uint32) (start, end []byte) {
 	return start, end
 }
 
-// shrinkLogs gives back the space of log files. The engine keeps some to write
-// over them, which makes syncs cheaper under load.
+// shrinkLogs frees the space of old log files. Pebble keeps them for recycling, which makes syncs
+// cheaper under load.
 func (s *Store) shrinkLogs(ctx context.Context) error {
 	files, newest, err := s.files.logFiles()
 	if err != nil {
@@ -234,17 +234,17 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 	if size <= kept {
 		return nil
 	}
-	// What the log files up to the newest hold is in tables after that.
+	// After the flush, all log files up to newest are obsolete.
 	if err := s.flushUntil(ctx); err != nil {
 		return err
 	}
 	return s.files.emptyLogs(newest)
 }
 
-// flushUntil writes the memtables out, or gives up with the error of ctx: on a
-// full disk that may take for ever.
+// flushUntil flushes the memtables and waits until the flush completes or ctx is done. On a full
+// disk, the flush may never complete.
 func (s *Store) flushUntil(ctx context.Context) error {
-	defer s.endOnPanic()
+	defer s.exitOnPanic()
 	done, err := s.db.AsyncFlush()
 	if err != nil {
 		return wrap("flushing", err)
@@ -257,8 +257,8 @@ func (s *Store) flushUntil(ctx context.Context) error {
 	}
 }
 
-// rest reports whether it could pause for so long.
-func rest(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -269,18 +269,18 @@ func rest(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Pauses after a compaction that failed, and how often the engine is asked again
-// while it has more to do than it may at once.
+// compactionPause and maxCompactionPause bound the backoff after a failed compaction.
+// compactionPollInterval is how often the scheduler retries while compactions are waiting to run.
 const (
-	compactionPause    = 100 * time.Millisecond
-	maxCompactionPause = 30 * time.Second
-	compactionLook     = time.Second
+	compactionPause        = 100 * time.Millisecond
+	maxCompactionPause     = 30 * time.Second
+	compactionPollInterval = time.Second
 )
 
-// scheduler lets the engine do as many compactions at once as it wants to. But after
-// one that failed it makes the engine wait, longer each time: it would begin the same
-// one again at once, and without end, where a table is damaged or the disk full.
-// While there is nothing to compact it does nothing.
+// scheduler is a pebble.CompactionScheduler that allows as many concurrent compactions as Pebble's
+// own limit, but backs off exponentially after a failure. Without the backoff, Pebble would retry
+// the same compaction in a tight loop when an sstable is damaged or the disk is full. The scheduler
+// does not poll while there is nothing to compact.
 type scheduler struct {
 	db   pebble.DBForCompaction
 	poke chan struct{}
@@ -290,9 +290,9 @@ type scheduler struct {
 	mu      sync.Mutex
 	closed  bool
 	running int
-	waiting bool          // the engine was refused one
-	pause   time.Duration // after the next failure is twice this one
-	until   time.Time     // when the pause ends
+	waiting bool          // a compaction was denied and is waiting
+	pause   time.Duration // the current backoff, which doubles with each failure
+	until   time.Time     // the end of the current backoff
 }
 
 func newScheduler() *scheduler {
@@ -323,7 +323,7 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	return false, nil
 }
 
-// begin counts a compaction, if one more may run.
+// begin reports whether another compaction may start, and if so counts it as running.
 func (s *scheduler) begin() bool {
 	allowed := s.db.GetAllowedWithoutPermission()
 	s.mu.Lock()
@@ -358,15 +358,15 @@ func (s *scheduler) Done() {
 	s.UpdateGetAllowedWithoutPermission()
 }
 
-// end counts a compaction that has ended, or that was not begun.
+// end undoes begin, after a compaction has finished or failed to start.
 func (s *scheduler) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
 }
 
-// ended is told how a compaction went.
-func (s *scheduler) ended(i pebble.CompactionInfo) {
+// recordResult resets the backoff after a successful compaction, and extends it after a failed one.
+func (s *scheduler) recordResult(i pebble.CompactionInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -378,38 +378,39 @@ func (s *scheduler) ended(i pebble.CompactionInfo) {
 	}
 }
 
-// run offers the engine what it was refused until Unregister is called.
+// run grants waiting compactions when they become allowed, until Unregister is called.
 func (s *scheduler) run() {
 	defer close(s.done)
-	look := time.NewTimer(compactionLook)
-	defer look.Stop()
+	timer := time.NewTimer(compactionPollInterval)
+	defer timer.Stop()
 	for {
-		var again <-chan time.Time
+		var retry <-chan time.Time
 		if wait := s.next(); wait > 0 {
-			look.Reset(wait)
-			again = look.C
+			timer.Reset(wait)
+			retry = timer.C
 		}
 		select {
 		case <-s.stop:
 			return
 		case <-s.poke:
-		case <-again:
+		case <-retry:
 		}
 		s.grant()
 	}
 }
 
-// next is when the engine is to be asked again without an occasion; 0: never.
+// next returns the delay until the scheduler should retry a waiting compaction, or 0 if none is
+// waiting.
 func (s *scheduler) next() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.waiting {
 		return 0
 	}
-	return min(compactionLook, max(time.Until(s.until), time.Millisecond))
+	return min(compactionPollInterval, max(time.Until(s.until), time.Millisecond))
 }
 
-// grant begins as many compactions as wait and may run.
+// grant starts as many waiting compactions as are allowed.
 func (s *scheduler) grant() {
 	for {
 		if waiting, _ := s.db.GetWaitingCompaction(); !waiting {

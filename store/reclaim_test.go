@@ -32,9 +32,9 @@ func filesBytes(t testing.TB, fs vfs.FS, suffix string) (sum int64) {
 	return sum
 }
 
-// TestDeletedBytesComeBack deletes values in every way that there is. A store where
+// TestDeletedBytesAreReclaimed deletes values in every way that there is. A store where
 // nothing else happens gives their space back within a minute.
-func TestDeletedBytesComeBack(t *testing.T) {
+func TestDeletedBytesAreReclaimed(t *testing.T) {
 	const keys, valueBytes, expiresMS = 40, 100_000, 1000
 	target := [16]byte{7}
 	ways := map[string]func(s *Store, ref object.Ref) error{
@@ -120,7 +120,7 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
 		defer mustClose(t, s)
 		for i := range 20 {
-			if _, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: noise(uint64(i), reclaimLeast)}); err != nil {
+			if _, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: noise(uint64(i), minReclaimBytes)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -133,7 +133,7 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		if n := s.db.Metrics().Compact.Count; n > 0 {
 			t.Errorf("%d compactions for a twentieth", n)
 		}
-		if n := s.garbage.total(); n < reclaimLeast {
+		if n := s.garbage.total(); n < minReclaimBytes {
 			t.Errorf("%d deleted bytes are remembered", n)
 		}
 		flushes := s.db.Metrics().Flush.Count
@@ -220,7 +220,7 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 		var seen version.Vector
 		for range flushDepth + 6 {
 			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
-			s.garbage.add(1, reclaimLeast)
+			s.garbage.add(1, minReclaimBytes)
 			s.space.tight <- struct{}{}
 			synctest.Wait()
 		}

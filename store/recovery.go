@@ -27,12 +27,12 @@ import (
 // bad, the store recovers in these steps, each of which may be repeated after a crash:
 //
 //  1. It writes the file lossName, which stays until [Store.AcknowledgeLogLoss].
-//  2. It renames all logs that were not flushed. Replaying the logs behind a hole would leave
+//  2. It renames all logs that were not flushed. Replaying the logs after a hole would leave
 //     Merkle leaves and counts that disagree with the rows.
 //  3. It opens the engine on the tables, and restores its own records from their copy.
 //  4. It merges every object that can be read from the renamed logs, and then removes them.
 //
-// If the manifest and its mirror are both bad, nothing says which tables are current, and merging
+// If the manifest and its mirror are both bad, it is unknown which tables are current, and merging
 // them all would bring deleted keys back. A store that has replicas then moves all the engine's
 // files aside and continues with step 3, as if everything had been in a log that was lost.
 //
@@ -40,17 +40,18 @@ import (
 // damaged: the store keeps its other tables, and the keys in that table's range are repaired.
 
 const (
-	// lossName is the file that describes a loss which has not been acknowledged.
+	// lossName is the file that describes a log loss until the loss is acknowledged.
 	lossName = "LOST-WRITES"
-	// salvagePrefix begins the name of a log whose objects are still to be merged.
+	// salvagePrefix is the name prefix of logs whose objects have not been merged yet.
 	salvagePrefix = "salvage-"
-	// foreignPrefix begins the name of a log that this store did not write. It is left to the operator.
+	// foreignPrefix is the name prefix of logs that this store did not write. The store never
+	// deletes them.
 	foreignPrefix = "foreign-"
-	// setAsidePrefix begins the name of a directory with the files of a database that lost its
-	// manifest. It is left to the operator.
+	// setAsidePrefix is the name prefix of directories that hold a database whose manifest was
+	// lost. The store never deletes them.
 	setAsidePrefix = "set-aside-"
-	// wrongSizePrefix begins the name of a table whose size contradicts the manifest. It is left to
-	// the operator.
+	// wrongSizePrefix is the name prefix of sstables whose size does not match the manifest. The
+	// store never deletes them.
 	wrongSizePrefix = "wrong-size-"
 	// logBlockBytes is the size of the blocks of a Pebble log. Reading can resume at any block.
 	logBlockBytes = 32 << 10
@@ -58,12 +59,14 @@ const (
 
 var errNoManifest = errors.New("the manifest and its mirror are both missing or damaged")
 
-// LogLoss describes how the write-ahead log was found missing, shortened, replaced or damaged, or
+// LogLoss describes how the write-ahead log was found missing, truncated, replaced or damaged, or
 // returns "" if it was intact. A lost manifest counts as the loss of all data; see
-// [Options].HasReplicas. After a loss the store is consistent and has all that could be
-// read, and its identity and the records of [Store.SaveMeta] are current. But it may lack any
-// write that it acknowledged, so the caller must not count it in a quorum before it has caught up
-// with other replicas. The loss is reported by every Open until [Store.AcknowledgeLogLoss].
+// [Options].HasReplicas.
+//
+// After a loss, the store is consistent and contains everything that could be read. Its identity
+// and the records of [Store.SaveMeta] are current. However, it may lack any acknowledged write, so
+// the caller must not count it in a quorum until it has caught up with other replicas. Every Open
+// reports the loss until [Store.AcknowledgeLogLoss] is called.
 func (s *Store) LogLoss() string {
 	if loss := s.logLoss.Load(); loss != nil {
 		return *loss
@@ -112,7 +115,7 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	}
 	engine, err := pebble.Peek(dir, fsys)
 	if err != nil {
-		return c, s.explain(err)
+		return c, s.classifyOpenError(err)
 	}
 	if engine.Exists && !c.known && s.savedRecords == nil {
 		return c, fmt.Errorf("%w: %s has a database without the files %s-* and %s-*: another program or an older release wrote it, or the files were deleted; "+
@@ -122,7 +125,7 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	c.firstLog, err = s.checkManifest(current, c.recorded)
 	if errors.Is(err, errNoManifest) && s.hasReplicas() {
 		if err := s.setDatabaseAside(file); err != nil {
-			return c, s.explain(err)
+			return c, s.classifyOpenError(err)
 		}
 		return s.checkFiles()
 	}
@@ -144,15 +147,16 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	}
 	s.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
 	if err := file.open(fsys, dir, positionsName); err != nil {
-		return c, s.explain(err)
+		return c, s.classifyOpenError(err)
 	}
 	if loss != "" {
 		return c, s.setLogsAside(c, loss)
 	}
 	if !c.known {
-		// A new directory gets its positions first, so that a database without them is never ours.
+		// Write the positions before creating the database, so that a database without them is
+		// known to be foreign.
 		if err := s.positions.save(); err != nil {
-			return c, s.explain(err)
+			return c, s.classifyOpenError(err)
 		}
 	}
 	return c, nil
@@ -201,7 +205,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	// The mirror may also be one edit ahead after a power failure. Either copy is correct then.
 	if mirrorEdits > edits {
 		if err := writeFile(fsys, s.path(name), mirror); err != nil {
-			return 0, s.explain(err)
+			return 0, s.classifyOpenError(err)
 		}
 		firstLog = mirrorFirstLog
 	}
@@ -211,7 +215,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 			err = errors.Join(marker.Move(name), marker.Close())
 		}
 		if err != nil {
-			return 0, s.explain(err)
+			return 0, s.classifyOpenError(err)
 		}
 	}
 	if edits == 0 || marked != number {
@@ -220,7 +224,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	}
 	for _, other := range names {
 		if n, ok := numberAfter(other, mirrorPrefix); ok && n < number {
-			_ = fsys.Remove(s.path(other)) // it only takes space
+			_ = fsys.Remove(s.path(other)) // best effort: a leftover mirror only wastes space
 		}
 	}
 	return firstLog, nil
@@ -291,7 +295,7 @@ func (s *Store) openWithPlaceholders() error {
 	if missing := missingTable.FindAllStringSubmatch(err.Error(), -1); len(missing) > 0 {
 		for _, m := range missing {
 			if err := writeFile(s.opts.FS, s.path(m[1]+".sst"), nil); err != nil {
-				return s.explain(err)
+				return s.classifyOpenError(err)
 			}
 		}
 		if err = s.openOnce(); err == nil {
@@ -312,7 +316,7 @@ func (s *Store) openWithPlaceholders() error {
 			err = writeFile(s.opts.FS, s.path(name), make([]byte, want))
 		}
 		if err != nil {
-			return s.explain(err)
+			return s.classifyOpenError(err)
 		}
 		s.counts.corruptions.Add(1)
 		s.losses.suspect(s.path(name), time.Now())
@@ -386,14 +390,14 @@ func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	return "", nil
 }
 
-// setLogsAside records a loss, and takes the unflushed logs away from the engine.
+// setLogsAside records a loss and renames the unflushed logs, so that Pebble does not replay them.
 func (s *Store) setLogsAside(c fileCheck, loss string) error {
 	if s.savedRecords == nil {
 		return fmt.Errorf("%w: in %s %s, and the files %s-* are missing or damaged too; no file was deleted", ErrCorrupt, s.opts.Dir, loss, recordsName)
 	}
 	fsys := s.opts.FS
 	if err := writeFile(fsys, s.path(lossName), []byte(loss)); err != nil {
-		return s.explain(err)
+		return s.classifyOpenError(err)
 	}
 	s.logLoss.Store(&loss)
 	s.counts.corruptions.Add(1)
@@ -413,7 +417,7 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 		// The engine may use the number again, so the generation keeps the new name unique.
 		name := fmt.Sprintf("%s%020d-%06d", prefix, s.positions.file.generation, l.number)
 		if err := fsys.Rename(l.path, s.path(name)); err != nil {
-			return s.explain(err)
+			return s.classifyOpenError(err)
 		}
 	}
 	for number := range c.recorded.files {
@@ -425,7 +429,7 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 		err = s.positions.save()
 	}
 	if err != nil {
-		return s.explain(err)
+		return s.classifyOpenError(err)
 	}
 	return nil
 }
@@ -440,7 +444,7 @@ func (s *Store) isForeign(l logFile, p position) bool {
 	if err != nil {
 		return false
 	}
-	defer func() { _ = f.Close() }() // nothing was written
+	defer func() { _ = f.Close() }() // opened read-only
 	var head [len(p.Head)]byte
 	_, _ = f.ReadAt(head[:], 0) // a file that is too short has no intact record
 	for r := newLogReader(record.NewReader, f, l.number); ; {
@@ -479,13 +483,13 @@ func (s *Store) salvageLogs() error {
 	return nil
 }
 
-// salvageLog merges every batch of a log that can be read, before and behind any damage.
+// salvageLog merges every readable batch of a log, both before and after any damage.
 func (s *Store) salvageLog(name string) error {
 	f, err := s.opts.FS.Open(s.path(name))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // nothing was written
+	defer func() { _ = f.Close() }() // opened read-only
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -493,7 +497,7 @@ func (s *Store) salvageLog(name string) error {
 	number, _ := numberAfter(name, "-")
 	for start := int64(0); start < info.Size(); {
 		r := newLogReader(record.NewReader, io.NewSectionReader(f, start, info.Size()-start), number)
-		var intact int64 // bytes behind start
+		var intact int64 // length of the intact records from start
 		batch, err := nextRecord(r)
 		for ; err == nil; batch, err = nextRecord(r) {
 			intact = r.Offset()
@@ -527,7 +531,7 @@ func (s *Store) mergeBatch(batch []byte) error {
 			continue
 		}
 		// A key in a damaged table is recovered from the other replicas later.
-		if err := unlessCorrupt(s.mergeRow(key, value)); err != nil && !errors.Is(err, ErrHintsFull) {
+		if err := ignoreCorrupt(s.mergeRow(key, value)); err != nil && !errors.Is(err, ErrHintsFull) {
 			return err
 		}
 	}
@@ -554,8 +558,8 @@ func (s *Store) mergeRow(key, value []byte) error {
 		return err
 	case kindOperation:
 		b := s.db.NewBatch()
-		_ = b.Set(key, value, nil) // fails for indexed batches alone
-		s.applyLazily(b)
+		_ = b.Set(key, value, nil) // can fail only for an indexed batch
+		s.applyNoSync(b)
 	}
 	return nil
 }

@@ -410,7 +410,7 @@ func TestHintsAreCountedAgainIfTheirTotalsAreDamaged(t *testing.T) {
 	s = mustOpen(t, o)
 	got := s.HintTotals()
 	mustClose(t, s)
-	if !slices.Equal(got, want) || !strings.Contains(log.String(), "counted again") {
+	if !slices.Equal(got, want) || !strings.Contains(log.String(), "have been recomputed") {
 		t.Errorf("the totals are %v, want %v; the log has:\n%s", got, want, &log)
 	}
 }
@@ -438,7 +438,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	}
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
-	if got := s.hints.of(target).hints; got != 2 {
+	if got := s.hints.forTarget(target).hints; got != 2 {
 		t.Errorf("%d hints are counted, want 2", got)
 	}
 }

@@ -143,9 +143,9 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 	}
 }
 
-// TestRetryOfTwoStampings merges two stampings of one put: the first one known
+// TestRetryOfPutWithTwoDots merges two stampings of one put: the first one known
 // answers, for as long as the row knows it.
-func TestRetryOfTwoStampings(t *testing.T) {
+func TestRetryOfPutWithTwoDots(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
 	stamped := func(actor version.Actor) object.Object {
@@ -210,9 +210,9 @@ func TestRetriesOfHints(t *testing.T) {
 	wantValues(t, hintOf(t, s, name), "1")
 }
 
-// TestFillingForgetsNothing merges more objects than the table has room for,
+// TestBootstrapDoesNotEvictRecentPuts merges more objects than the table has room for,
 // as the filling of a partition does: only superseded puts take room.
-func TestFillingForgetsNothing(t *testing.T) {
+func TestBootstrapDoesNotEvictRecentPuts(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
 	first := putOp(t, s, ref, nil, 1)

@@ -87,9 +87,9 @@ func TestRootUnderWrites(t *testing.T) {
 	}
 }
 
-// TestRootAddedUpByMany has several ask for a root for the first time at once,
+// TestRootComputedConcurrently has several ask for a root for the first time at once,
 // while the partition is written to or dropped.
-func TestRootAddedUpByMany(t *testing.T) {
+func TestRootComputedConcurrently(t *testing.T) {
 	const partitions, keys = 50, 15
 	o := small(vfs.NewMem())
 	o.Durability = None
@@ -130,17 +130,17 @@ func TestRootAddedUpByMany(t *testing.T) {
 	}
 }
 
-// TestRootOfAnUntoldWrite asks for the root between the moment when a write can
+// TestRootWithInFlightWrite asks for the root between the moment when a write can
 // be read and that when its partition is told.
-func TestRootOfAnUntoldWrite(t *testing.T) {
+func TestRootWithInFlightWrite(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	change := merkle.Node{Sum: 5, Keys: 1}
-	s.states.of(1).begin()
+	s.states.get(1).begin()
 	if err := s.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 	mustRoot(t, s, 1)
-	s.states.of(1).end(change, 0)
+	s.states.get(1).end(change, 0)
 	mustRoot(t, s, 1)
 	mustRoot(t, s, 1)
 }

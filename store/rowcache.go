@@ -6,38 +6,39 @@ import (
 )
 
 const (
-	// rowCacheShare: the row caches together take one part in so many of CacheBytes.
+	// rowCacheShare limits the total size of the row caches to CacheBytes/rowCacheShare.
 	rowCacheShare = 8
-	// cachedRowOverhead is roughly what a cached row costs beyond its bytes.
+	// cachedRowOverhead is the approximate memory overhead of a cached row, in bytes.
 	cachedRowOverhead = 96
-	// minCachedRows bounds the size of a cached row: so many must fit into a stripe.
+	// minCachedRows limits the size of a cached row: at least this many must fit in a stripe's
+	// cache.
 	minCachedRows = 4
 )
 
-// rowCache holds copies of some data rows of one stripe, and the tags of many more. A lookup in the
-// engine searches every memtable and level even if all of them are in memory; this is one in a map.
+// rowCache caches some data rows of one stripe, and the tags of many more. A hit costs one map
+// lookup, whereas Pebble searches every memtable and level even if they are all in memory.
 //
-// It never disagrees with the engine (invariant 14). Whoever changes a data row calls begin
-// before the commit and end after it, with the stripe locked. In between the
-// cache answers nothing. Readers do not take the stripe's lock, because a writer holds that
-// for as long as the disk is full.
+// The cache is always consistent with Pebble (invariant 14). A writer holds the stripe lock, and
+// calls begin before its commit and end after it. In between, all lookups miss. Readers do not take
+// the stripe lock, because a writer can hold it for as long as the disk is full.
 type rowCache struct {
 	limit int // bytes
 
 	mu     sync.Mutex
-	rows   map[uint64]cachedRow // by the hash of the name
+	rows   map[uint64]cachedRow // keyed by nameHash
 	bytes  int
 	hashes hashCache
 	gen    generation
 }
 
-// generation counts the beginnings and ends of changes to a stripe.
+// generation is incremented at the start and at the end of each change to a stripe, so it is odd
+// during a change.
 type generation uint64
 
 func (g generation) changing() bool { return g%2 == 1 }
 
-// cachedRow is a row's key followed by its value. The bytes never change, so objects may
-// share them. The zero cachedRow is no row.
+// cachedRow holds a row's key followed by its value. The bytes are immutable, so objects may alias
+// them. The zero value means no row.
 type cachedRow struct {
 	data     []byte
 	keyBytes int
@@ -65,15 +66,15 @@ func (c *rowCache) get(hash uint64, key []byte) ([]byte, generation) {
 	return r.value(), gen
 }
 
-// has reports whether a row is known to have the object with that tag.
+// has reports whether the cache contains the tag t. It returns false during a change.
 func (c *rowCache) has(t tag) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.gen.changing() && c.hashes.has(t)
 }
 
-// fill keeps a row that was read from the engine after get returned gen, and its tag,
-// unless it may have changed since.
+// fill caches a row that was read from Pebble, and its tag. gen is the generation that get returned
+// before the read. If the stripe may have changed since then, fill does nothing.
 func (c *rowCache) fill(hash uint64, r cachedRow, t tag, gen generation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -83,15 +84,15 @@ func (c *rowCache) fill(hash uint64, r cachedRow, t tag, gen generation) {
 	}
 }
 
-// begin announces a change.
+// begin marks the start of a change. Lookups miss until end or endForgotten is called.
 func (c *rowCache) begin() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gen++
 }
 
-// end follows a change to one row, from the object with one tag to that with another. If r is
-// zero the row is forgotten.
+// end completes a change to one row. It caches r and replaces the tag from with the tag to. If r is
+// zero, the row is evicted.
 func (c *rowCache) end(hash uint64, r cachedRow, from, to tag) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -101,14 +102,15 @@ func (c *rowCache) end(hash uint64, r cachedRow, from, to tag) {
 	c.hashes.add(to)
 }
 
-// endForgotten follows a change to any number of rows, all of which were forgotten since begin.
+// endForgotten completes a change to any number of rows. The caller must have evicted all of them
+// since calling begin.
 func (c *rowCache) endForgotten() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gen++
 }
 
-// forget takes a row and its tag out.
+// forget evicts a row and its tag.
 func (c *rowCache) forget(hash uint64, t tag) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,7 +118,7 @@ func (c *rowCache) forget(hash uint64, t tag) {
 	c.hashes.remove(t)
 }
 
-// forgetRows takes all rows out, and leaves the tags.
+// forgetRows evicts all rows, but keeps the tags.
 func (c *rowCache) forgetRows() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

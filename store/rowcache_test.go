@@ -86,13 +86,13 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 			t.Fatalf("%s: the row is not cached", name)
 		}
 		hash := old.Hash(ref.Bucket, ref.Key)
-		if !s.Recalls(ref, hash) {
+		if !s.HasCachedHash(ref, hash) {
 			t.Fatalf("%s: the hash is not cached", name)
 		}
 		if err := change(); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if s.Recalls(ref, hash) {
+		if s.HasCachedHash(ref, hash) {
 			t.Errorf("after %s the old object is recalled", name)
 		}
 		want, _, err := s.read(appendDataKey(nil, ref))
@@ -120,9 +120,9 @@ func TestGetIsNeverBehindTheEngine(t *testing.T) {
 		if b, _, change, err := s.prepare(r, foreign(7, uint64(i+1), value)); err != nil {
 			t.Error(err)
 		} else {
-			seq := s.applyLazily(b)
+			seq := s.applyNoSync(b)
 			wantValues(t, mustGet(t, s, ref), value)
-			s.applied(r, seq, change)
+			s.endCommit(r, seq, change)
 		}
 		s.release(r)
 	}
@@ -142,7 +142,7 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 		for i := 0; kept.Key == "" || stripeOf(kept) != stripeOf(dropped); i++ {
 			kept.Key = key(i)
 		}
-		recalled := func(ref object.Ref) bool { return s.Recalls(ref, o.Hash(ref.Bucket, ref.Key)) }
+		recalled := func(ref object.Ref) bool { return s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key)) }
 		mustMerge(t, s, kept, o)
 		mustGet(t, s, kept)
 		cached := &mustGet(t, s, kept).Siblings[0].Value[0]

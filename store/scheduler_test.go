@@ -72,21 +72,21 @@ func TestScheduler(t *testing.T) {
 		e.mu.Unlock()
 		time.Sleep(time.Minute)
 		want("while two run", 0)
-		s.ended(pebble.CompactionInfo{})
+		s.recordResult(pebble.CompactionInfo{})
 		s.Done()
 		want("after one has ended", 1)
-		s.ended(pebble.CompactionInfo{Err: errors.New("damaged")})
+		s.recordResult(pebble.CompactionInfo{Err: errors.New("damaged")})
 		s.Done()
 		want("after one has failed", 0)
 		time.Sleep(compactionPause)
 		want("after the pause", 1)
-		s.ended(pebble.CompactionInfo{Err: errors.New("damaged")})
+		s.recordResult(pebble.CompactionInfo{Err: errors.New("damaged")})
 		s.Done()
 		time.Sleep(2*compactionPause - time.Nanosecond)
 		want("within the second pause", 0)
 		time.Sleep(time.Nanosecond)
 		want("after the second pause", 1)
-		s.ended(pebble.CompactionInfo{})
+		s.recordResult(pebble.CompactionInfo{})
 		s.Done()
 		s.Done()
 		if !try() {
@@ -95,9 +95,9 @@ func TestScheduler(t *testing.T) {
 	})
 }
 
-// TestDamageDoesNotBurn: the engine repeats a compaction of a damaged table without
+// TestFailingCompactionBacksOff: the engine repeats a compaction of a damaged table without
 // end, while nobody else has the partition. That must not cost a processor.
-func TestDamageDoesNotBurn(t *testing.T) {
+func TestFailingCompactionBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewMem()
 		s := mustOpen(t, small(fs))

@@ -87,12 +87,13 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 	path := s.tableFilePath(number)
 	restored, intact, err := s.verifyBlocks(path, throttle)
 	if !intact && (err == nil || pebble.IsCorruptionError(err)) {
-		// An earlier repair leaves the damaged block in the file, and only takes it out of use. The
-		// examination tells such a block from new damage. It has to see what is on the disk.
+		// A repair takes a damaged block out of use, but leaves it in the file. inspectTable
+		// distinguishes such a block from new damage. Evict the file first, so that it reads from
+		// the disk.
 		if fsys, ok := s.opts.FS.(pageCachedFS); ok {
 			fsys.evict(path)
 		}
-		damaged, err = s.lookInto(path)
+		damaged, err = s.inspectTable(path)
 	}
 	if err != nil {
 		files, listErr := s.TableFiles()
@@ -122,7 +123,7 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 	if err != nil {
 		return false, false, err
 	}
-	defer func() { _ = cached.Close() }() // nothing was written
+	defer func() { _ = cached.Close() }() // opened read-only
 	// Opening the table has verified the footer's checksum, but possibly in the page cache.
 	footer := make([]byte, layout.Footer.Length)
 	if _, err := cached.ReadAt(footer, int64(layout.Footer.Offset)); err != nil {
@@ -131,7 +132,7 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 	disk := newChunkReader(cached, throttle)
 	if fsys, ok := s.opts.FS.(pageCachedFS); ok {
 		if direct := fsys.openDirect(path, disk.buf); direct != nil {
-			defer func() { _ = direct.Close() }() // nothing was written
+			defer func() { _ = direct.Close() }() // opened read-only
 			disk.file = direct
 		}
 	}
@@ -223,7 +224,7 @@ func (e extent) verify(r *chunkReader) error {
 type chunkReader struct {
 	file     io.ReaderAt
 	throttle func(bytes int) error
-	// exact turns reading ahead off, so that a bad sector only fails the reads that need it.
+	// exact disables read-ahead, so that a bad sector fails only the reads that include it.
 	exact bool
 	buf   []byte
 	// chunk is the part of buf that holds the file's contents from offset on.

@@ -16,7 +16,7 @@ func (privateFS) openDirect(path string, buf []byte) readerAtCloser {
 	}
 	// Some file systems accept the flag, and then reject the reads or need a larger alignment.
 	if _, err := unix.Pread(int(f.Fd()), buf[:directAlignment], 0); errors.Is(err, unix.EINVAL) {
-		_ = f.Close() // nothing was written
+		_ = f.Close() // opened read-only
 		return nil
 	}
 	return f
@@ -25,6 +25,6 @@ func (privateFS) openDirect(path string, buf []byte) readerAtCloser {
 func (privateFS) evict(path string) {
 	if f, err := os.Open(path); err == nil {
 		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
-		_ = f.Close() // nothing was written
+		_ = f.Close() // opened read-only
 	}
 }

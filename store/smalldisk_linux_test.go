@@ -32,9 +32,9 @@ func smallDisk(t *testing.T, size string) (dir string) {
 	return dir
 }
 
-// TestWayOutOfAFullDisk fills a small file system to the last byte, by the store
+// TestRecoveryFromFullDisk fills a small file system to the last byte, by the store
 // and by another program, and goes the way that the runbook DiskFull describes.
-func TestWayOutOfAFullDisk(t *testing.T) {
+func TestRecoveryFromFullDisk(t *testing.T) {
 	disk := smallDisk(t, "64m")
 	o := Options{
 		Dir: filepath.Join(disk, "data"), FreeFloorBytes: 24 << 20, CacheBytes: 8 << 20, MemtableBytes: 1 << 20, FS: vfs.Default,
@@ -88,7 +88,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	defer other.Close()
 	const little = 14 << 20
 	var taken int64
-	waittest.Eventually(t, "deletes are refused too", func() bool {
+	waittest.Eventually(t, "deletes are rejected too", func() bool {
 		quiet := settled()
 		n, err := io.Copy(other, endless{}) // also what the store gives back
 		if !errors.Is(err, syscall.ENOSPC) {

@@ -13,30 +13,30 @@ import (
 const (
 	// spaceEvery is how often free space is measured.
 	spaceEvery = time.Second
-	// spaceQuiet is how long no write may have met a full disk before writes
-	// are taken again. The engine's background work goes on trying.
-	spaceQuiet = time.Second
-	// spacePause holds back each write that met a full disk, so that the
-	// engine's retries do not burn a core.
-	spacePause = 100 * time.Millisecond
-	// spacePatience is how long Close waits for the operations in flight while
-	// the disk is full. A write that had passed the check may hang inside the
-	// engine until there is space.
-	spacePatience = 10 * time.Second
-	// spaceStep to spaceBytes of writes trigger a measurement between two ticks: the lower
-	// the floor, the fewer.
-	spaceStep  = 1 << 20
-	spaceBytes = 16 << 20
-	// spaceLeast is the space that must be free to start, and to go on after
-	// a write met a full disk, when there is no higher floor.
-	spaceLeast = 16 << 20
-	// spaceReserve is what deletes leave free, or a quarter of the floor if that
-	// is less: the engine needs room to write them out before it can free any.
+	// diskFullCooldown is how long after the last disk-full error the store waits before it accepts
+	// new values again. Pebble keeps retrying its background work during that time.
+	diskFullCooldown = time.Second
+	// diskFullBackoff is the delay after each write that hits a full disk. It keeps Pebble's
+	// retries from spinning.
+	diskFullBackoff = 100 * time.Millisecond
+	// diskFullTimeout is how long Close waits for in-flight operations while the disk is full. A
+	// write that has passed the space check may block in Pebble until space is available.
+	diskFullTimeout = 10 * time.Second
+	// Free space is also measured after every minMeasureBytes to maxMeasureBytes of writes. A lower
+	// floor means more frequent measurements.
+	minMeasureBytes = 1 << 20
+	maxMeasureBytes = 16 << 20
+	// minFreeBytes is the free space required to open the store, and to resume writes after a
+	// disk-full error, unless the floor is higher.
+	minFreeBytes = 16 << 20
+	// spaceReserve is the free space below which even deletes are rejected, because Pebble must
+	// flush deletes before it can free any space. It is capped at a quarter of the floor.
 	spaceReserve = 64 << 20
 )
 
-// space decides whether there is room for writes. Below the floor, which is for
-// values, lies the reserve, down to which room can be made by deleting.
+// space monitors free disk space and decides whether to admit writes. Below the floor, new values
+// are rejected, but deletes are still accepted so that users can free space. Below the smaller
+// reserve, deletes are rejected too.
 type space struct {
 	fs      vfs.FS
 	dir     string
@@ -45,36 +45,36 @@ type space struct {
 	step    int64 // bytes of writes between two measurements
 	log     *slog.Logger
 
-	errFull, errSpent error // for values, for deletes
+	errFull, errExhausted error // returned for new values and for deletes, respectively
 
-	full    atomic.Bool  // no new values
-	spent   atomic.Bool  // no deletes either
-	avail   atomic.Int64 // bytes, at the last measurement; -1: not known
-	total   atomic.Int64 // bytes of the whole disk; -1: not known
-	written atomic.Int64 // since the last measurement
-	logged  atomic.Int64 // since quiet was asked last
-	kick    chan struct{}
-	tight   chan struct{} // gets an element with each measurement while the disk is full
-	stop    <-chan struct{}
+	full      atomic.Bool  // new values are rejected
+	exhausted atomic.Bool  // deletes are rejected too
+	avail     atomic.Int64 // free bytes at the last measurement, or -1 if unknown
+	total     atomic.Int64 // size of the disk in bytes, or -1 if unknown
+	written   atomic.Int64 // bytes written since the last measurement
+	logged    atomic.Int64 // bytes written since the last call to quiet
+	kick      chan struct{}
+	tight     chan struct{} // signaled after each measurement while the disk is full
+	stop      <-chan struct{}
 
 	mu         sync.Mutex
-	refused    time.Time // when a write last met a full disk
-	compacting int       // compactions under way
-	compacted  time.Time // when one last ended
+	lastFull   time.Time // time of the last disk-full error
+	compacting int       // number of running compactions
+	compacted  time.Time // time at which a compaction last started or ended
 }
 
 func newSpace(o Options, stop <-chan struct{}) *space {
 	floor := max(0, o.FreeFloorBytes)
 	reserve := min(floor/4, spaceReserve)
 	return &space{
-		fs: o.FS, dir: o.Dir, floor: floor, reserve: reserve, step: min(max(floor/16, spaceStep), spaceBytes), log: o.Logger,
-		errFull:  fmt.Errorf("%w: new values are refused while fewer than %d bytes are free: delete some, or free up space on the disk", ErrDiskFull, floor),
-		errSpent: fmt.Errorf("%w: deletes are refused too while fewer than %d bytes are free: free up space on the disk", ErrDiskFull, reserve),
-		kick:     make(chan struct{}, 1), tight: make(chan struct{}, 1), stop: stop,
+		fs: o.FS, dir: o.Dir, floor: floor, reserve: reserve, step: min(max(floor/16, minMeasureBytes), maxMeasureBytes), log: o.Logger,
+		errFull:      fmt.Errorf("%w: new values are rejected while fewer than %d bytes are free: delete some keys, or free up space on the disk", ErrDiskFull, floor),
+		errExhausted: fmt.Errorf("%w: deletes are rejected too while fewer than %d bytes are free: free up space on the disk", ErrDiskFull, reserve),
+		kick:         make(chan struct{}, 1), tight: make(chan struct{}, 1), stop: stop,
 	}
 }
 
-// check answers ErrDiskFull while writes must not add values.
+// check returns ErrDiskFull if new values are being rejected.
 func (s *space) check() error {
 	if s.full.Load() {
 		return s.errFull
@@ -82,18 +82,18 @@ func (s *space) check() error {
 	return nil
 }
 
-// checkDelete answers ErrDiskFull while there is no room for deletes either.
+// checkDelete returns ErrDiskFull if deletes are being rejected.
 func (s *space) checkDelete() error {
-	if s.spent.Load() {
-		return s.errSpent
+	if s.exhausted.Load() {
+		return s.errExhausted
 	}
 	return nil
 }
 
-// quiet reports whether little was written since it was asked last.
+// quiet reports whether at most quietBytes were written since the previous call.
 func (s *space) quiet() bool { return s.logged.Swap(0) <= quietBytes }
 
-// wrote counts written bytes and asks for a measurement when they are many.
+// wrote counts n written bytes, and triggers a measurement after every s.step bytes.
 func (s *space) wrote(n int) {
 	s.logged.Add(int64(n))
 	if s.written.Add(int64(n)) < s.step {
@@ -106,15 +106,15 @@ func (s *space) wrote(n int) {
 	}
 }
 
-// onFull is called when a write met a full disk. The write is tried once more when
-// onFull returns. It pauses while the store closes, too: a write has a number of tries
-// then, and would use them up at once.
+// onFull is called when a write hits a full disk. The write is retried when onFull returns. It
+// sleeps even while the store is closing, because a write then has a limited number of attempts and
+// would otherwise use them up immediately.
 func (s *space) onFull() {
-	s.note(ErrDiskFull)
-	time.Sleep(spacePause)
+	s.recordFull(ErrDiskFull)
+	time.Sleep(diskFullBackoff)
 }
 
-// stopped reports whether the store closes.
+// stopped reports whether the store is closing.
 func (s *space) stopped() bool {
 	select {
 	case <-s.stop:
@@ -124,23 +124,23 @@ func (s *space) stopped() bool {
 	}
 }
 
-// note records that a write met a full disk just now.
-func (s *space) note(err error) {
+// recordFull records that a write has just hit a full disk.
+func (s *space) recordFull(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refused = time.Now()
+	s.lastFull = time.Now()
 	s.set(true, "reason", err)
 }
 
-// compacts counts the compactions under way.
-func (s *space) compacts(more int) {
+// addCompactions adjusts the number of running compactions by delta.
+func (s *space) addCompactions(delta int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.compacting += more
+	s.compacting += delta
 	s.compacted = time.Now()
 }
 
-// run measures until stop is closed.
+// run measures free space periodically and on demand, until s.stop is closed.
 func (s *space) run() {
 	tick := time.NewTicker(spaceEvery)
 	defer tick.Stop()
@@ -155,9 +155,9 @@ func (s *space) run() {
 	}
 }
 
-// measure looks at the free space. Values are refused below the floor, deletes
-// below the reserve, and both are taken again a quarter above it, so that they do
-// not flutter.
+// measure reads the free space and updates the state. New values are rejected below the floor, and
+// deletes below the reserve. To avoid flapping, each is accepted again only at 25% above its
+// threshold.
 func (s *space) measure() {
 	usage, err := s.fs.GetDiskUsage(s.dir)
 	known := err == nil
@@ -169,25 +169,26 @@ func (s *space) measure() {
 	s.total.Store(total)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A compaction may take half of the reserve and gives it back, so deletes go on. Once
-	// they are refused, the whole reserve has to be there again.
-	least := s.reserve
-	if s.compacting > 0 || time.Since(s.compacted) < spaceQuiet {
-		least /= 4
+	// A compaction may temporarily use half of the reserve, so lower the threshold to keep
+	// accepting deletes. Once deletes are rejected, the full reserve must be free before they
+	// resume.
+	threshold := s.reserve
+	if s.compacting > 0 || time.Since(s.compacted) < diskFullCooldown {
+		threshold /= 4
 	}
 	switch {
-	case known && avail < least:
-		if !s.spent.Swap(true) {
-			s.log.Error("disk is full, down to the reserve: deletes are refused too", "free_bytes", avail, "reserve_bytes", s.reserve)
+	case known && avail < threshold:
+		if !s.exhausted.Swap(true) {
+			s.log.Error("disk reserve is exhausted: rejecting deletes as well as new values", "free_bytes", avail, "reserve_bytes", s.reserve)
 		}
 	case !known || avail >= s.reserve+s.reserve/4:
-		s.spent.Store(false)
+		s.exhausted.Store(false)
 	}
 	switch {
 	case known && avail < s.floor:
 		s.set(true, "free_bytes", avail, "floor_bytes", s.floor)
-	case known && avail < max(s.floor+s.floor/4, spaceLeast):
-	case time.Since(s.refused) >= spaceQuiet:
+	case known && avail < max(s.floor+s.floor/4, minFreeBytes):
+	case time.Since(s.lastFull) >= diskFullCooldown:
 		s.set(false, "free_bytes", avail)
 	}
 	if s.full.Load() {
@@ -198,24 +199,24 @@ func (s *space) measure() {
 	}
 }
 
-// set changes the state and says so. mu is held.
+// set updates the full state and logs any change. The caller must hold s.mu.
 func (s *space) set(full bool, why ...any) {
 	if s.full.Swap(full) == full {
 		return
 	}
 	if full {
-		s.log.Error("disk is full: new values are refused until there is space", why...)
+		s.log.Error("disk is full: rejecting new values until space is freed", why...)
 	} else {
-		s.log.Info("disk has space again: new values are accepted", why...)
+		s.log.Info("disk has space again: accepting new values", why...)
 	}
 }
 
-// startable refuses to open a store where not even its bookkeeping can be
-// written, which would end the process on the way.
-func (s *space) startable() error {
+// checkStartable returns ErrDiskFull if there is too little space even for the store's metadata.
+// Opening the store would otherwise terminate the process partway through.
+func (s *space) checkStartable() error {
 	usage, err := s.fs.GetDiskUsage(s.dir)
-	if err == nil && usage.AvailBytes < spaceLeast {
-		return fmt.Errorf("%w: %d bytes are free in %s, %d are needed to start", ErrDiskFull, usage.AvailBytes, s.dir, spaceLeast)
+	if err == nil && usage.AvailBytes < minFreeBytes {
+		return fmt.Errorf("%w: %d bytes are free in %s, %d are needed to start", ErrDiskFull, usage.AvailBytes, s.dir, minFreeBytes)
 	}
 	return nil
 }

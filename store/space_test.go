@@ -146,7 +146,7 @@ func TestFloorBetweenTicks(t *testing.T) {
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
 	s := newSpace(Options{FS: fs, Dir: "/", FreeFloorBytes: floor, Logger: Options{}.mustDefaults(t).Logger}, nil)
 	for i, asks := range []bool{false, true, false, true} {
-		s.wrote(spaceBytes / 2)
+		s.wrote(maxMeasureBytes / 2)
 		asked := false
 		select {
 		case <-s.kick:
@@ -157,8 +157,8 @@ func TestFloorBetweenTicks(t *testing.T) {
 			t.Errorf("after %d writes a measurement is asked for: %v", i+1, asked)
 		}
 	}
-	s.wrote(spaceBytes)
-	s.wrote(spaceBytes) // nobody listens, nobody waits
+	s.wrote(maxMeasureBytes)
+	s.wrote(maxMeasureBytes) // nobody listens, nobody waits
 }
 
 // TestFullStaysFull measures right after a write met a full disk: neither an
@@ -169,13 +169,13 @@ func TestFullStaysFull(t *testing.T) {
 			fs := vfs.NewMem()
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: avail})
 			s := newSpace(Options{FS: fs, Dir: "/", Logger: Options{}.mustDefaults(t).Logger}, nil)
-			s.note(ErrDiskFull)
+			s.recordFull(ErrDiskFull)
 			for range 3 {
 				s.measure()
 				wantError(t, s.check(), ErrDiskFull)
-				time.Sleep(spaceQuiet / 4)
+				time.Sleep(diskFullCooldown / 4)
 			}
-			time.Sleep(spaceQuiet / 4)
+			time.Sleep(diskFullCooldown / 4)
 			s.measure()
 			if err := s.check(); err != nil {
 				t.Errorf("quiet for long enough, but %v", err)
@@ -233,7 +233,7 @@ func TestDiskFull(t *testing.T) {
 			}
 		}
 		on.Store(false)
-		time.Sleep(spaceQuiet + 2*spaceEvery)
+		time.Sleep(diskFullCooldown + 2*spaceEvery)
 		for i := range 100 {
 			if err := put(taken + i); err != nil {
 				t.Fatalf("after space came back: %v", err)
@@ -276,9 +276,9 @@ func TestCloseOnFullDisk(t *testing.T) {
 	})
 }
 
-// TestStuck fills the memtables before the disk turns out to be full, so that
+// TestStalledWriteDoesNotBlockOtherCalls fills the memtables before the disk turns out to be full, so that
 // a write hangs in the engine: nothing else may hang with it.
-func TestStuck(t *testing.T) {
+func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool
 		reached := make(chan struct{})
@@ -329,10 +329,10 @@ func TestStuck(t *testing.T) {
 
 func TestOpenOnFullDisk(t *testing.T) {
 	fs := vfs.NewMem()
-	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: spaceLeast - 1, TotalBytes: 1 << 40})
+	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes - 1, TotalBytes: 1 << 40})
 	_, err := Open(small(fs))
 	wantError(t, err, ErrDiskFull)
-	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: spaceLeast, TotalBytes: 1 << 40})
+	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes, TotalBytes: 1 << 40})
 	s := openFor(t, small(fs))
 	_, err = s.Put(testRef(1, "k"), nil, object.Sibling{})
 	wantError(t, err, ErrDiskFull) // below the default floor, but open
@@ -343,7 +343,7 @@ func TestOpenOnFullDisk(t *testing.T) {
 func TestReserveDuringCompaction(t *testing.T) {
 	fs := vfs.NewMem()
 	s := newSpace(Options{FS: fs, FreeFloorBytes: 1 << 30}.mustDefaults(t), nil)
-	s.compacts(1)
+	s.addCompactions(1)
 	for i, step := range []struct {
 		free uint64
 		want error

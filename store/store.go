@@ -26,29 +26,29 @@ import (
 	"starling/store/version"
 )
 
-// flushDelay is how soon the space of a dropped partition begins to be freed.
+// flushDelay is how long Pebble waits after a range deletion before it flushes, which starts
+// freeing the space of a dropped partition.
 const flushDelay = 10 * time.Second
 
-// Store is one replica's objects on disk. Its methods may be called by many
-// goroutines at once.
+// Store holds one node's objects on disk. It is safe for concurrent use.
 type Store struct {
 	loads loadThrottle
 	opts  Options
 	log   *slog.Logger
 	db    *pebble.DB
 	dir   *pebble.Lock
-	// blocks is the engine's cache.
+	// blocks is Pebble's block cache.
 	blocks *pebble.Cache
-	// files is the file system as the engine sees it.
+	// files is the file system that Pebble uses.
 	files *guardedFS
-	// tables and newTables are how a table is read and written past the engine.
+	// tables and newTables are the options for reading and writing sstables directly.
 	tables    sstable.ReaderOptions
 	newTables sstable.WriterOptions
 
 	gate     *gate
 	stripes  [stripeCount]stripe
 	filter   *keyFilter
-	salt     maphash.Seed // of tags
+	salt     maphash.Seed // seeds the hash cache's tags
 	actors   actors
 	recent   *recent
 	hints    *hints
@@ -64,15 +64,15 @@ type Store struct {
 	delay    *writeDelay
 	counts   counts
 
-	thenSynced func(func(error)) // syncer.after, made once
+	thenSynced func(func(error)) // syncer.after, stored to avoid an allocation per write
 	syncWaits  prometheus.Histogram
 
-	serving  atomic.Bool // Open is through
-	unsynced atomic.Bool // the log has writes that Interval has yet to sync
+	serving  atomic.Bool // set when Open has finished
+	unsynced atomic.Bool // the log has writes that syncEvery has not synced yet
 
 	metaMu   sync.Mutex
 	identity Identity
-	records  map[string][]byte // those of SaveMeta
+	records  map[string][]byte // the records written by SaveMeta
 	// recordsCopy holds the records outside the log. savedRecords is its value at the start of Open.
 	recordsCopy  *slotFile
 	savedRecords []byte
@@ -81,16 +81,17 @@ type Store struct {
 	logLoss   atomic.Pointer[string] // see LogLoss
 	removals  removals
 
-	cancel    context.CancelFunc
-	tasks     sync.WaitGroup
-	writers   sync.WaitGroup // the tasks that commit, which a full disk can hold up for good
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+	// background tasks that commit, and so can block indefinitely on a full disk
+	writers   sync.WaitGroup
 	closeOnce sync.Once
 	closeErr  error
 }
 
-// Open opens the store in a directory, or makes a new one there. When it
-// returns, the boot counter has been raised on disk. The errors wrap
-// [ErrLocked], [ErrFormat], [ErrCorrupt], [ErrDiskFull] or [ErrInvalid].
+// Open opens the store in o.Dir, or creates a new one there. It durably increments the boot counter
+// before returning. Errors wrap [ErrLocked], [ErrFormat], [ErrCorrupt], [ErrDiskFull] or
+// [ErrInvalid].
 func Open(o Options) (*Store, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -103,15 +104,15 @@ func Open(o Options) (*Store, error) {
 	}
 	s.loads, s.delay = newLoadThrottle(o), s.newWriteDelay()
 	s.salt, s.pacer = maphash.MakeSeed(), newPacer(o.MemtableBytes)
-	s.syncer = newSyncer(s.syncLog, s.synced)
+	s.syncer = newSyncer(s.syncLog, s.observeSyncWait)
 	s.unlisted.slots = map[object.Ref]byte{}
 	s.thenSynced = s.syncer.after
 	if o.TestHook != nil {
 		s.thenSynced = s.interceptedThen
 	}
 	s.actors = actors{
-		rand: o.Rand, reserve: s.reserve, minted: func() { s.counts.actors.Add(1) },
-		held: make(map[uint32]tenancy), hinted: make(map[uint64]version.Dot), purgeServer: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		rand: o.Rand, reserve: s.reserve, onNewActor: func() { s.counts.actors.Add(1) },
+		byPartition: make(map[uint32]partitionActor), hinted: make(map[uint64]version.Dot), purgedDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	hashes := hashCache{maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes), reserve: s.reserveForHashes}
 	for i := range s.stripes {
@@ -129,10 +130,10 @@ func Open(o Options) (*Store, error) {
 	return s, nil
 }
 
-// start does what Open does once it has the directory. What it opened is to be
-// closed if it fails.
+// start performs the part of Open that follows locking the directory. If it fails, the caller must
+// call closeEngine.
 func (s *Store) start(ctx context.Context) error {
-	if err := s.space.startable(); err != nil {
+	if err := s.space.checkStartable(); err != nil {
 		return err
 	}
 	if err := s.openEngine(); err != nil {
@@ -141,7 +142,7 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.restoreRecords(); err != nil {
 		return err
 	}
-	known, err := s.known()
+	known, err := s.isInitialized()
 	if err != nil {
 		return err
 	}
@@ -169,30 +170,30 @@ func (s *Store) start(ctx context.Context) error {
 		return err
 	}
 	if err := s.positions.save(); err != nil {
-		return s.explain(err)
+		return s.classifyOpenError(err)
 	}
 	if err := s.registerMetrics(); err != nil {
-		return fmt.Errorf("store: metrics: %w", err)
+		return fmt.Errorf("store: registering metrics: %w", err)
 	}
 	s.serving.Store(true)
 	s.writers.Go(s.syncer.run)
 	s.writers.Go(func() { s.listPromisesEvery(ctx) })
 	s.tasks.Go(s.space.run)
 	s.tasks.Go(func() { s.recordPositions(ctx) })
-	s.tasks.Go(func() { s.pacer.run(ctx, s.rests) })
+	s.tasks.Go(func() { s.pacer.run(ctx, s.pauseRatio) })
 	s.tasks.Go(func() { s.reclaim(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
-	s.tasks.Go(func() { s.keepFilter(ctx) })
+	s.tasks.Go(func() { s.maintainFilter(ctx) })
 	if s.opts.Durability == Interval {
 		s.writers.Go(func() { s.syncEvery(ctx) })
 	}
 	return nil
 }
 
-// lockDir makes the directory and takes its lock.
+// lockDir creates the data directory if necessary and locks it.
 func (s *Store) lockDir() error {
 	if err := makeDir(s.opts.FS, s.opts.Dir); err != nil {
-		return wrap("making the directory", err)
+		return wrap("creating the data directory", err)
 	}
 	lock, err := pebble.LockDirectory(s.opts.Dir, s.opts.FS)
 	switch {
@@ -200,7 +201,7 @@ func (s *Store) lockDir() error {
 		s.dir = lock
 		if _, real := s.opts.FS.(privateFS); real {
 			if err := makePrivate(s.opts.Dir); err != nil {
-				s.opts.Logger.Warn("other users may be able to read the data: give the node a directory that it owns", "err", err)
+				s.opts.Logger.Warn("failed to restrict permissions on the data directory, so other users may be able to read it; use a directory owned by the node's user", "err", err)
 			}
 		}
 		return nil
@@ -210,7 +211,7 @@ func (s *Store) lockDir() error {
 	return fmt.Errorf("%w: %s is open in another process or in this one: %w", ErrLocked, s.opts.Dir, err)
 }
 
-// makeDir makes a directory with its parents, durably.
+// makeDir durably creates a directory and any missing parents.
 func makeDir(fsys vfs.FS, dir string) error {
 	var missing []string
 	for d := dir; ; d = fsys.PathDir(d) {
@@ -238,9 +239,9 @@ func syncDir(fsys vfs.FS, dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// openEngine opens Pebble. A directory that an older version wrote gets the
-// newer file formats on the way, except for the log that is already begun: so
-// it is opened once more.
+// openEngine opens Pebble. Opening upgrades an older database to the current format, but the first
+// log has already been created in the old format by then. In that case, openEngine opens Pebble a
+// second time.
 func (s *Store) openEngine() error {
 	check, err := s.checkFiles()
 	if err != nil {
@@ -248,11 +249,11 @@ func (s *Store) openEngine() error {
 	}
 	old, err := pebble.Peek(s.opts.Dir, s.opts.FS)
 	if err != nil {
-		return s.explain(err)
+		return s.classifyOpenError(err)
 	}
 	if old.OptionsFilename != "" {
 		if !old.Exists {
-			// Pebble would begin a new database here, and delete the tables of the old one.
+			// Pebble would create a new database here and delete the existing sstables.
 			return fmt.Errorf("%w: %s has a database, but no marker.manifest file", ErrCorrupt, s.opts.Dir)
 		}
 		if err := s.checkOptionsFile(old.OptionsFilename); err != nil {
@@ -261,7 +262,7 @@ func (s *Store) openEngine() error {
 	}
 	err = s.openWithPlaceholders()
 	if errors.Is(err, ErrCorrupt) && strings.Contains(err.Error(), "replaying WAL") {
-		// The damage lies behind the recorded position. The engine has not changed any file yet.
+		// The damage is beyond the recorded position. Pebble has not modified any file yet.
 		if err = s.setLogsAside(check, "a log file is damaged"); err == nil {
 			err = s.openOnce()
 		}
@@ -275,8 +276,9 @@ func (s *Store) openEngine() error {
 	return nil
 }
 
-// checkOptionsFile makes the check that Pebble makes of its OPTIONS file, whose
-// errors do not name the file. Damage to it is no [ErrCorrupt]: nothing is lost.
+// checkOptionsFile runs Pebble's compatibility check on the OPTIONS file in advance, because
+// Pebble's own errors do not name the file. A damaged OPTIONS file loses no data, so the error is
+// not [ErrCorrupt].
 func (s *Store) checkOptionsFile(path string) error {
 	f, err := s.opts.FS.Open(path)
 	if err != nil {
@@ -293,9 +295,9 @@ func (s *Store) checkOptionsFile(path string) error {
 	return nil
 }
 
-// reopenEngine closes Pebble and opens it again, so that the log in use was
-// begun under the current format and damage in its middle is found. A new
-// store needs it too: Pebble begins its first log under the oldest format.
+// reopenEngine closes and reopens Pebble, so that the active log uses the current format, in which
+// damage in the middle of a log is detectable. A new store needs this too, because Pebble creates
+// its first log in the oldest format.
 func (s *Store) reopenEngine() error {
 	db := s.db
 	s.db = nil
@@ -312,15 +314,15 @@ func (s *Store) openOnce() error {
 	s.tables = o.MakeReaderOptions()
 	db, err := pebble.Open(s.opts.Dir, o)
 	if err != nil {
-		return s.explain(err)
+		return s.classifyOpenError(err)
 	}
 	s.db, s.blocks = db, o.Cache
 	s.newTables = o.MakeWriterOptions(0, db.TableFormat())
 	return nil
 }
 
-// explain names the error of an engine that does not open.
-func (s *Store) explain(err error) error {
+// classifyOpenError wraps an error from opening the store in the matching sentinel error.
+func (s *Store) classifyOpenError(err error) error {
 	if m := err.Error(); strings.Contains(m, "unknown format major version") || strings.Contains(m, "no longer supported") {
 		return fmt.Errorf("%w: %s: %w; start it with the release that wrote it", ErrFormat, s.opts.Dir, err)
 	}
@@ -337,25 +339,24 @@ func (s *Store) explain(err error) error {
 	return wrap("opening "+s.opts.Dir, err)
 }
 
-// Vouch says that this directory is the only one of its ID, and no older copy:
-// a peer that knew the store before has met no boot of it that is later, nor
-// another use of this one. Actors that a clean stop kept may be used from then
-// on; before, a put takes a new actor.
-func (s *Store) Vouch() { s.actors.vouch() }
+// ConfirmIdentity declares that this directory is the only one with its ID, and is not an old copy.
+// Call it when a peer that knew the store has seen neither a later boot nor another use of the
+// current boot. Afterwards, the store reuses the actors saved by the last clean shutdown. Until
+// then, puts use new actors.
+func (s *Store) ConfirmIdentity() { s.actors.confirm() }
 
-// Actors lists the actors that may yet mint a dot for a key of the partition, in
-// no order: the partition's own, be it vouched for or not, and those of hints,
-// of whatever partition. All others that the store had mint no more, and one
-// that it takes later is in no vector yet. There are 65,537 at most.
-func (s *Store) Actors(partition uint32) []version.Actor { return s.actors.able(partition) }
+// Actors returns the actors that may still assign dots to keys of the partition, in no particular
+// order. These are the partition's actor, confirmed or not, and the hint actors of all partitions,
+// at most 65,537 in total. All other past actors of this store are retired, and future actors do
+// not appear in any vector yet.
+func (s *Store) Actors(partition uint32) []version.Actor { return s.actors.listActive(partition) }
 
-// Close lets the operations in flight end, writes everything to disk, marks
-// the stop as clean and gives the directory free. Operations that come later
-// get [ErrClosed]. Every call returns the same.
+// Close waits for in-flight operations, flushes all data, records a clean shutdown and unlocks the
+// directory. Later operations return [ErrClosed]. Repeated calls return the same result.
 //
-// If the disk is full and operations do not end for that reason, the error is
-// [ErrDiskFull] and the directory stays locked until the process ends. As
-// after a crash, acknowledged writes are in the log.
+// If operations are blocked by a full disk, Close returns [ErrDiskFull] and the directory stays
+// locked until the process exits. Acknowledged writes are then recovered from the log, as after a
+// crash.
 func (s *Store) Close() error {
 	s.closeOnce.Do(func() { s.closeErr = s.stop() })
 	return s.closeErr
@@ -368,15 +369,15 @@ func (s *Store) stop() error {
 	s.unregisterMetrics()
 	if !drained {
 		s.syncer.stop(ErrClosed)
-		return fmt.Errorf("%w: writes are held up, so the engine is left as it is", ErrDiskFull)
+		return fmt.Errorf("%w: cannot close the database because writes are blocked", ErrDiskFull)
 	}
-	s.syncLog() // for the writers that have yet to call Wait
+	s.syncLog() // for writers that have not called Wait yet
 	s.syncer.stop(nil)
 	s.writers.Wait()
 	var err error
 	if s.space.check() == nil {
-		// A full disk would hold up the flush for as long as it is full. The
-		// log has everything; without the mark the next boot takes new actors.
+		// Skip this on a full disk, where the flush would block. The log contains all writes, and
+		// without the clean marker the next boot uses new actors.
 		s.listPromises()
 		if err = s.flush(); err == nil {
 			s.markClean()
@@ -385,11 +386,11 @@ func (s *Store) stop() error {
 	return errors.Join(wrap("flushing", err), s.closeEngine())
 }
 
-// drain closes the gate and waits for the operations in flight. It reports
-// whether all have ended; it gives up on them only while the disk is full.
+// drain closes the gate and waits for in-flight operations. It returns false if they are still
+// running after diskFullTimeout and the disk is full.
 func (s *Store) drain() bool {
 	drained := s.gate.close()
-	tick := time.NewTicker(spacePatience)
+	tick := time.NewTicker(diskFullTimeout)
 	defer tick.Stop()
 	for {
 		select {
@@ -403,7 +404,7 @@ func (s *Store) drain() bool {
 	}
 }
 
-// closeEngine closes what is open and gives the directory free.
+// closeEngine closes all open files and unlocks the directory.
 func (s *Store) closeEngine() error {
 	var err error
 	if s.db != nil {
@@ -419,54 +420,54 @@ func (s *Store) closeEngine() error {
 	return errors.Join(err, wrap("unlocking the directory", s.dir.Close()))
 }
 
-// Errors of a store. They are wrapped with what led to them.
+// Errors returned by a Store. They are usually wrapped with details, so use errors.Is.
 var (
-	// ErrClosed: the store is closing or closed. Nothing happened.
+	// ErrClosed means that the store is closing or closed. The operation had no effect.
 	ErrClosed = errors.New("store: closed")
-	// ErrDiskFull: free space is below the floor, or a write met a full disk.
-	// Nothing happened. Reads go on, and writes are taken again once there is
-	// space.
+	// ErrDiskFull means that free space is below the floor, or that a write hit a full disk. The
+	// operation had no effect. Reads still work, and writes resume when space is available.
 	ErrDiskFull = errors.New("store: disk full")
-	// ErrHintsFull: the hint would take more room than [Options] give to hints.
-	// Nothing happened; room comes back as hints are delivered and deleted.
+	// ErrHintsFull means that a hint would exceed a size limit in [Options]. The operation had no
+	// effect. Space is freed as hints are delivered and deleted.
 	ErrHintsFull = errors.New("store: no room left for hints")
-	// ErrCorrupt: stored bytes are damaged. It never means that a key is absent.
+	// ErrCorrupt means that stored data is damaged. It never means that a key is absent.
 	ErrCorrupt = errors.New("store: corrupt data")
-	// ErrLocked: another process, or another Store of this one, has the directory.
+	// ErrLocked means that another process, or another Store in this process, has locked the
+	// directory.
 	ErrLocked = errors.New("store: directory is in use")
-	// ErrFormat: the directory was not written by a version that this one knows.
+	// ErrFormat means that the directory has a format that this release does not support.
 	ErrFormat = errors.New("store: unknown on-disk format")
-	// ErrClusterSet: the store already belongs to another cluster.
+	// ErrClusterSet means that the store already belongs to another cluster.
 	ErrClusterSet = errors.New("store: belongs to another cluster")
-	// ErrInvalid: the request is outside the bounds of a store.
+	// ErrInvalid means that an argument or option is invalid or exceeds a limit.
 	ErrInvalid = errors.New("store: invalid request")
 )
 
-// wrap says what was tried when the engine failed, and marks corruption.
-func wrap(doing string, err error) error {
+// wrap annotates err with the action that failed, and marks Pebble corruption errors as ErrCorrupt.
+// It returns nil if err is nil.
+func wrap(action string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, ErrCorrupt):
-		return fmt.Errorf("%s: %w", doing, err)
+		return fmt.Errorf("%s: %w", action, err)
 	case pebble.IsCorruptionError(err):
-		return fmt.Errorf("%w: %s: %w", ErrCorrupt, doing, err)
+		return fmt.Errorf("%w: %s: %w", ErrCorrupt, action, err)
 	}
-	return fmt.Errorf("store: %s: %w", doing, err)
+	return fmt.Errorf("store: %s: %w", action, err)
 }
 
-// isDiskFull reports whether an operating system's error says that there is
-// no space, or no quota.
+// isDiskFull reports whether err means that the disk is full or a quota is exceeded.
 func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// engineFormat is the version of Pebble's own files. From it on a damaged log
-// is told from one that ends early, and table footers have checksums.
+// engineFormat is Pebble's format version. From this version on, Pebble can distinguish a damaged
+// log from a truncated one, and sstable footers have checksums.
 const engineFormat = pebble.FormatTableFormatV6
 
-// engineOptions is how Pebble is set up. The cache must be released by the
-// caller once Pebble is open.
+// engineOptions returns the options for opening Pebble. The caller must unreference the cache once
+// Pebble is open.
 func (s *Store) engineOptions() *pebble.Options {
 	compactions := newScheduler()
 	o := &pebble.Options{
@@ -484,12 +485,13 @@ func (s *Store) engineOptions() *pebble.Options {
 		L0CompactionFileThreshold:   500,
 		L0StopWritesThreshold:       s.opts.MaxSublevels,
 		LBaseMaxBytes:               64 << 20,
-		MaxManifestFileSize:         64 << 10, // or about twice what describes the tables; by default it grows to 128 MiB
-		MaxOpenFiles:                2048,
-		BytesPerSync:                512 << 10,
-		WALBytesPerSync:             512 << 10,
-		FlushDelayDeleteRange:       flushDelay,
-		CompactionConcurrencyRange:  func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
+		// Pebble allows about twice the live size if that is larger; the default is 128 MiB
+		MaxManifestFileSize:        64 << 10,
+		MaxOpenFiles:               2048,
+		BytesPerSync:               512 << 10,
+		WALBytesPerSync:            512 << 10,
+		FlushDelayDeleteRange:      flushDelay,
+		CompactionConcurrencyRange: func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
 	}
 	o.Experimental.CompactionScheduler = compactions
 	o.TargetFileSizes[0] = 4 << 20 // doubles with every level
@@ -501,13 +503,13 @@ func (s *Store) engineOptions() *pebble.Options {
 			o.Levels[i].BlockSizeThreshold = 1
 		}
 		o.Levels[i].IndexBlockSize = 256 << 10
-		// That of the last level is asked by load alone.
+		// Only load uses the filters of the last level.
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
 	if vfs.Root(o.FS) == vfs.Default {
-		// This watches for a disk that hangs. It goes below the guard, or it would take
-		// the wait for space on a full disk for a slow write.
+		// This adds Pebble's slow-disk detection. It must be wrapped by guardedFS, or waiting for
+		// space on a full disk would be reported as a slow write.
 		o.WithFSDefaults()
 	}
 	s.files = s.guarded(o.FS)
@@ -515,25 +517,25 @@ func (s *Store) engineOptions() *pebble.Options {
 	return o
 }
 
-// guarded is the file system as the engine sees it: a write that meets a full
-// disk is tried once more, and a log that cannot be written ends the process.
+// guarded wraps fs for use by Pebble. Writes that hit a full disk are retried, and a failure to
+// write the log terminates the process.
 func (s *Store) guarded(fs vfs.FS) *guardedFS {
 	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, pacer: s.pacer, positions: s.positions, serving: &s.serving}
 	if _, real := s.opts.FS.(privateFS); real {
-		g.direct = s.ringFor
+		g.direct = s.newUringWriter
 	}
 	return g
 }
 
-// events listens to Pebble. A callback may run under Pebble's locks, so it
-// only counts, logs and leaves work for others.
+// events returns the listener for Pebble's events. The callbacks may run under Pebble's locks, so
+// they only update counters, log and queue work.
 func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: s.onBackgroundError,
-		CompactionBegin: func(pebble.CompactionInfo) { s.space.compacts(1) },
+		CompactionBegin: func(pebble.CompactionInfo) { s.space.addCompactions(1) },
 		CompactionEnd: func(i pebble.CompactionInfo) {
-			s.space.compacts(-1)
-			compactions.ended(i)
+			s.space.addCompactions(-1)
+			compactions.recordResult(i)
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
 			s.counts.corruptions.Add(1)
@@ -544,7 +546,7 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 		FlushEnd:   s.pacer.flushEnds,
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 			s.counts.stallBegins()
-			s.log.Warn("writes stall", "reason", i.Reason)
+			s.log.Warn("storage engine is stalling writes", "reason", i.Reason)
 		},
 		WriteStallEnd: s.counts.stallEnds,
 	}
@@ -558,14 +560,14 @@ func (s *Store) onSlowDisk(i pebble.DiskSlowInfo) {
 func (s *Store) onBackgroundError(err error) {
 	s.counts.backgroundErrors.Add(1)
 	if isDiskFull(err) {
-		s.space.note(err) // logs when the state changes; Pebble tries again and again
+		s.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
 		return
 	}
-	s.log.Error("background work of the engine failed", "error", err.Error()) // without its stack
+	s.log.Error("background flush or compaction failed", "error", err.Error()) // err.Error omits the stack trace
 }
 
-// engineLogger is Pebble's logger. Its word is worth an operator's time only
-// when something failed.
+// engineLogger adapts the store's logger for Pebble. Pebble's informational messages are logged at
+// debug level, because operators only need its errors.
 type engineLogger struct{ s *Store }
 
 func (l engineLogger) Infof(format string, args ...any) {
@@ -578,7 +580,7 @@ func (l engineLogger) Errorf(format string, args ...any) {
 	l.s.log.Error(fmt.Sprintf(format, args...))
 }
 
-// Fatalf is called where Pebble cannot go on. It does not return.
+// Fatalf is called by Pebble on an unrecoverable error. It does not return.
 func (l engineLogger) Fatalf(format string, args ...any) {
 	l.s.fatal(fmt.Errorf("store: engine: "+format, args...))
 }

@@ -18,19 +18,20 @@ import (
 )
 
 // A damaged partition is repaired in place, key by key. The store first surveys it to find the keys
-// that cannot be read. The caller fetches those keys from other replicas, and Repair (heal.go) rewrites
+// that cannot be read. The caller fetches those keys from other replicas, and Repair (repair.go) rewrites
 // the damaged parts of the tables. All other keys can be read and written in the meantime.
 
-// survey is what the store knows about the keys of a damaged partition.
+// survey records which keys of a damaged partition exist and which are unreadable.
 type survey struct {
 	// keys has every key that may have a row. The value is true if the row cannot be read. Such a
 	// key rejects all reads and writes until the repair, so a copy that was fetched stays current.
 	keys map[object.Ref]bool
-	// listed is true once keys includes the keys in the tables, and complete if none was hidden by damage.
+	// listed is true once the keys from the sstables have been added to keys. complete is true if
+	// damage hid none of them.
 	listed, complete bool
 }
 
-// surveys holds the surveys of the partitions that wait for a repair.
+// surveys holds the surveys of the partitions that are awaiting repair.
 type surveys struct {
 	any         atomic.Bool
 	mu          sync.Mutex
@@ -51,7 +52,8 @@ func (v *surveys) with(partition uint32, use func(*survey)) bool {
 	return one != nil
 }
 
-// set starts the survey of a partition, or ends it if one is nil. The locks of all keys are held.
+// set starts the survey of a partition, or ends it if the survey is nil. The caller must hold all
+// stripe locks.
 func (v *surveys) set(partition uint32, one *survey) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -82,10 +84,10 @@ func CompareRefs(a, b object.Ref) int {
 	return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
 }
 
-// Survey finds the keys of a damaged partition that cannot be read, among those that the store can
-// name and those in others. complete reports whether the store could name all its keys; if not, the
-// caller should call Survey again with the keys that other replicas have. Each key is tried only
-// once, because the engine takes up to a tenth of a second to fail.
+// Survey returns the unreadable keys of a damaged partition. It checks the keys that the store can
+// list itself, plus the keys in others. complete reports whether the store could list all its keys.
+// If not, the caller should call Survey again with the keys that other replicas hold. Each
+// unreadable key is tried only once, because Pebble takes up to 100 ms to fail a read.
 func (s *Store) Survey(ctx context.Context, partition uint32, others []object.Ref) (unreadable []object.Ref, complete bool, err error) {
 	if !s.gate.enter() {
 		return nil, false, ErrClosed
@@ -131,16 +133,17 @@ func (s *Store) Survey(ctx context.Context, partition uint32, others []object.Re
 func (s *Store) probe(partition uint32, ref object.Ref) error {
 	hash := nameHash(appendDataKey(nil, ref))
 	if ref.Partition != partition || s.checkRef(ref, hash) != nil {
-		return nil // the store cannot have a row of it
+		return nil // the store cannot contain this key
 	}
 	stripe := &s.stripes[hash%stripeCount]
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
 	_, err := s.readForRepair(ref)
-	return unlessCorrupt(err)
+	return ignoreCorrupt(err)
 }
 
-// readForRepair reads a key of a surveyed partition, and notes the outcome. The key's lock is held.
+// readForRepair reads a key of a surveyed partition, and records in the survey whether it is
+// readable. The caller must hold the key's lock.
 func (s *Store) readForRepair(ref object.Ref) (object.Object, error) {
 	if err := s.surveys.check(ref, true); err != nil {
 		return object.Object{}, err
@@ -187,7 +190,7 @@ func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
 	wait := s.waitFor(stripe.last)
 	stripe.mu.Unlock()
 	if err != nil {
-		return o, s.lost(ref.Partition, err)
+		return o, s.reportIfCorrupt(ref.Partition, err)
 	}
 	if s.lostKeys.Load().covers(ref, o.Absent()) {
 		return object.Object{}, errLostKey
@@ -236,17 +239,17 @@ func (s *Store) Names(ctx context.Context, partition uint32) (refs []object.Ref,
 	return slices.SortedFunc(maps.Keys(names), CompareRefs), complete && !slices.Contains(unnamed, partition), nil
 }
 
-// visitReadable visits the keys in a range that damage does not hide, and reports whether those are
-// all. If there is damage, it visits keys in no order, more than once, without their values, and
-// includes deleted keys.
+// visitReadable visits the readable keys in a range, and reports whether the whole range was
+// readable. If the range is damaged, keys may be visited out of order, more than once and without
+// their values, and deleted keys may be included.
 func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
-	if !s.losses.swallowed(g.start, g.end) {
+	if !s.losses.insideGap(g.start, g.end) {
 		if err := s.visitRange(g.start, g.end, visit); !errors.Is(err, ErrCorrupt) {
 			return err == nil, err
 		}
 	}
-	// One damaged table stops an iterator of the engine, so each table is read by itself.
-	if err := s.flushSoon(ctx); err != nil {
+	// A Pebble iterator stops at the first damaged sstable, so read each sstable separately.
+	if err := s.flushWithTimeout(ctx); err != nil {
 		return false, err
 	}
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
@@ -255,9 +258,9 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 	}
 	complete = true
 	for _, t := range slices.Concat(levels...) {
-		start, end := common(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
+		start, end := intersect(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
 		err := s.visitTable(s.tablePath(t), gap{start, end}, visit)
-		if complete = complete && err == nil; unlessCorrupt(err) != nil {
+		if complete = complete && err == nil; ignoreCorrupt(err) != nil {
 			return false, err
 		}
 	}
@@ -271,12 +274,12 @@ func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) 
 	if err != nil {
 		return wrap("opening "+path, err)
 	}
-	defer func() { _ = r.Close() }() // nothing was written
+	defer func() { _ = r.Close() }() // opened read-only
 	it, err := r.NewIter(sstable.NoTransforms, g.start, g.end, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return wrap("reading "+path, err)
 	}
-	defer func() { _ = it.Close() }() // its errors are those of the reads
+	defer func() { _ = it.Close() }() // Close only repeats read errors
 	for kv := it.SeekGE(g.start, 0); kv != nil; kv = it.Next() {
 		if err := visit(kv.K.UserKey, nil); err != nil {
 			return err
@@ -294,9 +297,9 @@ func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) 
 	return wrap("reading "+path, damage)
 }
 
-// flushSoon writes the memtables out, unless that takes longer than spacePatience.
-func (s *Store) flushSoon(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, spacePatience)
+// flushWithTimeout flushes the memtables, waiting at most diskFullTimeout.
+func (s *Store) flushWithTimeout(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, diskFullTimeout)
 	defer cancel()
 	return s.flushUntil(ctx)
 }

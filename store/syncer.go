@@ -8,27 +8,28 @@ import (
 	"time"
 )
 
-// syncYields is how often the syncer yields before a sync: a write passes through several
-// goroutines on its way here. Six saved 7 % of the CPU time of a put, and twenty no more.
+// syncYields is the number of times that the syncer yields before a sync, so that more writes can
+// join the group. A write passes through several goroutines on its way here. Six yields saved 7% of
+// the CPU time of a put, and twenty saved no more.
 const syncYields = 6
 
-// syncer is the group commit. Batches go into the log without a sync, and all who want
-// one while the disk is busy share the next. A sync passes through the engine as a commit
-// does, so a write stall also holds up the writers of the moment before it.
+// syncer implements group commit. Batches are written to the log without a sync, and all writers
+// that start waiting during one sync share the next. A sync goes through Pebble's commit pipeline,
+// so a write stall also delays writers that committed just before it.
 type syncer struct {
-	sync   func() (seq uint64) // syncs the log, and says how far
-	waited func(time.Duration) // hears of each writer's wait
+	sync   func() (seq uint64) // syncs the log and returns the last sequence number covered
+	waited func(time.Duration) // called with the wait time of each writer
 
-	// horizon is how far the log is known to be on disk, as an engine sequence number: the
-	// log holds batches in the order of these numbers, and a sync of one covers all before
-	// it, in older log files too, for those are synced when they are closed.
+	// horizon is the highest Pebble sequence number known to be durable. The log holds batches in
+	// sequence order, so syncing one batch covers all earlier ones. This includes older log files,
+	// which are synced when they are closed.
 	horizon atomic.Uint64
 
 	mu      sync.Mutex
 	wanted  sync.Cond
-	waiters []waiter // in the order of their coming
+	waiters []waiter // in arrival order
 	stopped bool
-	err     error // the answer once it has stopped
+	err     error // passed to waiters after stop
 }
 
 type waiter struct {
@@ -42,9 +43,9 @@ func newSyncer(sync func() uint64, waited func(time.Duration)) *syncer {
 	return s
 }
 
-func (s *syncer) reaches(seq uint64) bool { return s.horizon.Load() >= seq }
+func (s *syncer) isSynced(seq uint64) bool { return s.horizon.Load() >= seq }
 
-// after calls then once all that is in the log now is on disk. then must not wait for anything.
+// after calls then once everything currently in the log is durable. then must not block.
 func (s *syncer) after(then func(error)) {
 	s.mu.Lock()
 	if s.stopped {
@@ -57,9 +58,9 @@ func (s *syncer) after(then func(error)) {
 	s.wanted.Signal()
 }
 
-// wait returns when the commit with that sequence number is on disk.
+// wait blocks until the commit with sequence number seq is durable.
 func (s *syncer) wait(seq uint64) error {
-	if s.reaches(seq) {
+	if s.isSynced(seq) {
 		return nil
 	}
 	var w struct {
@@ -79,7 +80,8 @@ func (s *syncer) wait(seq uint64) error {
 func (s *syncer) run() {
 	var group []waiter
 	for s.awaitWaiter() {
-		// Writers that are about to wait go first. With nothing else to run, a yield returns at once.
+		// Let writers that are about to wait join this sync. A yield returns immediately if nothing
+		// else is runnable.
 		for range syncYields {
 			runtime.Gosched()
 		}
@@ -97,7 +99,7 @@ func (s *syncer) run() {
 	}
 }
 
-// awaitWaiter reports false once the syncer is stopped.
+// awaitWaiter blocks until there is a waiter. It returns false if the syncer has been stopped.
 func (s *syncer) awaitWaiter() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,7 +109,8 @@ func (s *syncer) awaitWaiter() bool {
 	return !s.stopped
 }
 
-// take moves the first n waiters to the end of group, unless stop has answered them.
+// take removes the first n waiters and appends them to group. It takes fewer if stop has already
+// notified them.
 func (s *syncer) take(group []waiter, n int) []waiter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,8 +120,8 @@ func (s *syncer) take(group []waiter, n int) []waiter {
 	return group
 }
 
-// stop ends run, and answers all who wait, now or later, with err. That may be nil only if
-// all that will ever be committed is on disk.
+// stop makes run return, and passes err to all current and future waiters. err may be nil only if
+// all commits are durable and no more will follow.
 func (s *syncer) stop(err error) {
 	s.mu.Lock()
 	left := s.waiters

@@ -28,7 +28,7 @@ func increment(o object.Object, _ version.Dot) (version.Vector, object.Sibling, 
 	return o.Vector, object.Sibling{Value: strconv.AppendInt(nil, int64(sum), 10)}, nil
 }
 
-func mustUpdate(t *testing.T, s *Store, ref object.Ref, op object.OpID, make Maker) object.WriteResult {
+func mustUpdate(t *testing.T, s *Store, ref object.Ref, op object.OpID, make UpdateFunc) object.WriteResult {
 	t.Helper()
 	w, err := s.Update(ref, op, make)
 	if err == nil {
@@ -60,7 +60,7 @@ func TestUpdate(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-func TestUpdateRefused(t *testing.T) {
+func TestUpdateRejected(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
 	refusal := errors.New("unfit")
@@ -138,9 +138,9 @@ func TestUpdateIsAtomic(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestUpdateByWhoForgot makes a context that knows more of the actor than the
+// TestUpdateAfterLostWriteUsesNewActor makes a context that knows more of the actor than the
 // row does: the dot must come from another, and be the one that make is given.
-func TestUpdateByWhoForgot(t *testing.T) {
+func TestUpdateAfterLostWriteUsesNewActor(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "other"), nil, "v")
 	ref := testRef(1, "k")
@@ -159,7 +159,7 @@ func TestUpdateByWhoForgot(t *testing.T) {
 	if next := mustPut(t, s, ref, nil, "v"); next.Dot.Actor != w.Dot.Actor {
 		t.Error("the new actor did not stay")
 	}
-	if slices.Contains(s.actors.able(1), claimed.Actor) {
+	if slices.Contains(s.actors.listActive(1), claimed.Actor) {
 		t.Error("the old actor mints on")
 	}
 }

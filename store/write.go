@@ -13,19 +13,20 @@ import (
 	"starling/store/version"
 )
 
-// stripeCount is how many locks the keys of a store share.
+// stripeCount is the number of lock stripes that keys are hashed to.
 const stripeCount = 1024
 
-// stripe guards the read-merge-write of the keys that fall into it.
+// stripe serializes the read-merge-write cycles of the keys that hash to it.
 type stripe struct {
 	mu sync.Mutex
-	// last is the engine's sequence number of the last commit under mu.
+	// last is the Pebble sequence number of the last commit made under mu.
 	last  uint64
 	cache rowCache
-	_     [24]byte // cache lines of its own
+	_     [24]byte // padding to prevent false sharing
 }
 
-// lockRows locks the stripe for a change to any of its rows. The cache must be made to forget them.
+// lockRows locks the stripe for changes to any of its rows. The caller must evict the changed rows
+// from the cache before calling unlockRows.
 func (s *stripe) lockRows() {
 	s.mu.Lock()
 	s.cache.begin()
@@ -36,57 +37,56 @@ func (s *stripe) unlockRows() {
 	s.mu.Unlock()
 }
 
-// row is a data row or a hint row under its key's lock, with the object that
-// it holds.
+// row is a locked data row or hint row, together with its current object.
 type row struct {
 	ref    object.Ref
-	target [targetBytes]byte // of a hint row; zero for a data row
-	key    []byte            // of the row
-	hash   uint64            // of the name
+	target [targetBytes]byte // the hint's target, or zero for a data row
+	key    []byte            // the row's Pebble key
+	hash   uint64            // the nameHash of the bucket and key
 	stripe *stripe
 	old    stored
-	// unlisted: old is a promise without its candidate row.
+	// unlisted is true if old is a bare promise that has no candidate row.
 	unlisted bool
-	// recalled: old was not read. It is bare, and its size is too small.
-	recalled bool
+	// unread is true if old was matched in the hash cache instead of being read. It then has no
+	// values, and its size is an underestimate.
+	unread bool
 
-	// For the cache, once the batch is applied.
+	// These fields update the row cache after the batch is applied.
 	next            cachedRow
 	oldTag, nextTag tag
 }
 
-// hint reports whether r is a hint row.
-func (r *row) hint() bool { return r.target != [targetBytes]byte{} }
+// isHint reports whether r is a hint row.
+func (r *row) isHint() bool { return r.target != [targetBytes]byte{} }
 
-var rows = sync.Pool{New: func() any { return new(row) }}
+var rowPool = sync.Pool{New: func() any { return new(row) }}
 
-// lock takes the key's lock and reads the object of its data row. It must be
-// released unless there is an error.
+// lock locks a key and reads its data row. On success, the caller must pass the row to release.
 func (s *Store) lock(ref object.Ref) (*row, error) { return s.lockExpecting(ref, object.Object{}) }
 
-// lockExpecting is lock, but takes base for the row's object if the hash cache knows it to be that.
-// base is bare, or absent.
+// lockExpecting is like lock, but skips the read if the hash cache shows that the stored object
+// matches base. base is either an object without values, or absent.
 func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) {
 	if err := s.intercept(CallWrite, ref); err != nil {
 		return nil, err
 	}
-	r := rows.Get().(*row)
+	r := rowPool.Get().(*row)
 	r.ref, r.key = ref, appendDataKey(r.key[:0], ref)
 	return s.lockRow(r, nameHash(r.key), base)
 }
 
-// lockHint does the same with the hint row of a key.
+// lockHint is like lock, but for the key's hint for target.
 func (s *Store) lockHint(target [targetBytes]byte, ref object.Ref) (*row, error) {
 	if target == ([targetBytes]byte{}) {
-		return nil, fmt.Errorf("%w: hint for nobody", ErrInvalid)
+		return nil, fmt.Errorf("%w: hint target must not be zero", ErrInvalid)
 	}
-	r := rows.Get().(*row)
+	r := rowPool.Get().(*row)
 	r.ref, r.target, r.key = ref, target, appendHintKey(r.key[:0], target, ref)
 	return s.lockRow(r, nameHash(r.key[targetBytes:]), object.Object{})
 }
 
-// lockRow does what lockExpecting does for a row whose key is set. All rows of a key
-// share one lock.
+// lockRow implements lockExpecting and lockHint for a row whose key is already set. A key's data
+// row and hint rows share one lock.
 func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 	if !s.gate.enter() {
 		r.free()
@@ -95,15 +95,15 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
 	err := s.checkRef(r.ref, hash)
-	if err == nil && !r.hint() {
+	if err == nil && !r.isHint() {
 		err = s.surveys.check(r.ref, true)
 	}
 	switch {
 	case err != nil:
-	case r.hint():
+	case r.isHint():
 		r.old, err = s.load(r.key)
-	case !base.Absent() && s.recalls(r.key, hash, base.Hash(r.ref.Bucket, r.ref.Key)):
-		r.old, r.recalled = stored{Object: base, size: base.Size()}, true
+	case !base.Absent() && s.hasCachedHash(r.key, hash, base.Hash(r.ref.Bucket, r.ref.Key)):
+		r.old, r.unread = stored{Object: base, size: base.Size()}, true
 	default:
 		if r.old, _, err = s.loadData(r.key, hash); err == nil {
 			r.unlisted, err = s.isUnlisted(r)
@@ -116,23 +116,23 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 	return r, nil
 }
 
-// release gives back the key's lock and all that the row holds.
+// release unlocks the key and frees the row's resources.
 func (s *Store) release(r *row) {
 	r.stripe.mu.Unlock()
-	_ = r.old.close() // it only gives back memory
+	_ = r.old.close() // only releases memory
 	r.free()
 	s.gate.leave()
 }
 
-// free makes the row's memory fit for the next one.
+// free resets the row and returns it to the pool.
 func (r *row) free() {
 	*r = row{key: r.key}
-	rows.Put(r)
+	rowPool.Put(r)
 }
 
-// own is o with every value that it has from the stored object copied out of
-// the engine's memory.
-func (r *row) own(o object.Object) object.Object {
+// detach returns o after copying any of its values that alias the stored object out of Pebble's
+// memory.
+func (r *row) detach(o object.Object) object.Object {
 	if r.old.closer == nil {
 		return o
 	}
@@ -156,58 +156,61 @@ func cloneValue(b []byte) []byte {
 	return append(make([]byte, 0, len(b)), b...)
 }
 
-// Put writes a sibling under a dot that it mints, superseding what the context
-// c covers: it is [Store.Update] with a constant. If the operation of the sibling
-// is stored already, or was stored lately, nothing changes and the answer bears
-// the dot of the first time.
+// Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.
+// It is equivalent to [Store.Update] with a function that returns c and sib. If the sibling's
+// operation is already stored or was recently superseded, Put changes nothing and returns the
+// original dot.
 //
-// The errors of [object.Object.Update] come through; others are [ErrInvalid],
-// [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. After an error nothing has been
-// written. Section 4.4 of the Dynamo paper, with dotted version vectors.
+// Put returns the errors of [object.Object.Update], or [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or
+// [ErrClosed]. On error, nothing has been written. See section 4.4 of the Dynamo paper; this
+// implementation uses dotted version vectors.
 func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	return s.Update(ref, sib.Op, constant(c, sib))
 }
 
-// Maker makes what a put writes of the object that a replica holds and the dot
-// that the put gets: the context that it supersedes by, and the sibling, of which
-// the dot and the operation are set by the store. It runs under the key's lock, so
-// it must be quick and call no method of the store. It may run more than once, with
-// another dot each time; the last result counts. The object must not be changed,
-// and neither it nor its values may be kept or be part of the sibling: their memory
-// is the engine's. It is an alias, so that others can declare Update without this package.
-type Maker = func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error)
+// UpdateFunc computes a write from the stored object and the dot assigned to the write. It returns
+// the causal context to supersede and the new sibling. The store sets the sibling's dot and
+// operation ID.
+//
+// The function runs under the key's lock, so it must be fast and must not call the store. It may be
+// called more than once, each time with a different dot, and the last result is used. It must not
+// modify o. It must not retain o or its values or use them in the sibling, because they alias
+// Pebble's memory.
+//
+// UpdateFunc is an alias so that other packages can declare an Update method without importing this
+// one.
+type UpdateFunc = func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error)
 
-// constant makes the same of every object.
-func constant(c version.Vector, sib object.Sibling) Maker {
+// constant returns an UpdateFunc that always returns c and sib.
+func constant(c version.Vector, sib object.Sibling) UpdateFunc {
 	return func(object.Object, version.Dot) (version.Vector, object.Sibling, error) { return c, sib, nil }
 }
 
-// Update is a put of what make makes of the stored object, in one atomic step of
-// the key. If the operation op, where it is not zero, is stored already, or was
-// stored lately, nothing changes, make is not called, and the answer bears the dot
-// of the first time. An error of make comes through as it is; the others are those
-// of [Store.Put]. After an error nothing has been written.
-func (s *Store) Update(ref object.Ref, op object.OpID, make Maker) (object.WriteResult, error) {
+// Update atomically applies fn to the stored object of a key and writes the result. If op is not
+// zero and is already stored or was recently superseded, Update changes nothing, does not call fn,
+// and returns the original dot. An error from fn is returned unchanged. The other errors are the
+// same as for [Store.Put]. On error, nothing has been written.
+func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
 	r, err := s.lock(ref)
 	if err != nil {
 		return object.WriteResult{}, err
 	}
 	defer s.release(r)
-	return s.update(r, op, make)
+	return s.update(r, op, fn)
 }
 
-// put does what Put does with a row that is locked.
+// put implements Put for a locked row.
 func (s *Store) put(r *row, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	return s.update(r, sib.Op, constant(c, sib))
 }
 
-// update does what Update does with a row that is locked.
-func (s *Store) update(r *row, op object.OpID, make Maker) (object.WriteResult, error) {
-	if d, known := s.answered(r, op); known {
+// update implements Update for a locked row.
+func (s *Store) update(r *row, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
+	if d, known := s.findRetry(r, op); known {
 		s.counts.retries.Add(1)
 		return s.unchanged(r, d), nil
 	}
-	c, sib, err := s.made(r, make)
+	c, sib, err := s.applyUpdate(r, fn)
 	if err != nil {
 		return object.WriteResult{}, err
 	}
@@ -215,7 +218,7 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.WriteResult, 
 	next, err := r.old.Update(c, sib, s.opts.Limits)
 	if err != nil {
 		if errors.Is(err, object.ErrDotReused) {
-			s.forgetActor(r)
+			s.retireActor(r)
 		}
 		return object.WriteResult{}, err
 	}
@@ -223,76 +226,77 @@ func (s *Store) update(r *row, op object.OpID, make Maker) (object.WriteResult, 
 	if err != nil {
 		return object.WriteResult{}, err
 	}
-	if r.hint() {
-		s.actors.keep(r.key, sib.Dot)
+	if r.isHint() {
+		s.actors.recordHintDot(r.key, sib.Dot)
 	}
-	w := object.WriteResult{Object: r.own(next), Dot: sib.Dot, Changed: true, Wait: wait, OnDurable: s.then(next)}
-	if recallable(r.old.Object) && replaceable(r.old.Object, next) {
+	w := object.WriteResult{Object: r.detach(next), Dot: sib.Dot, Changed: true, Wait: wait, OnDurable: s.onDurableFunc(next)}
+	if isHashCacheable(r.old.Object) && canReplaceUnread(r.old.Object, next) {
 		w.Base = r.old.WithoutValues()
 	}
 	return s.delay.apply(w), nil
 }
 
-// made is what make makes of a locked row, with its dot. What the writer has seen
-// of the key is known only then; if it is more of the dot's actor than the row
-// shows, the dot has to come from one that has forgotten nothing.
-func (s *Store) made(r *row, make Maker) (version.Vector, object.Sibling, error) {
+// applyUpdate assigns a dot and calls fn on the locked row. The writer's context is known only
+// after fn returns. If the context shows that the row has lost writes of the dot's actor,
+// applyUpdate calls fn again with a dot from a new actor.
+func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibling, error) {
 	var claimed version.Vector
 	for {
-		dot, err := s.mint(r, claimed)
+		dot, err := s.nextDot(r, claimed)
 		if err != nil {
 			return nil, object.Sibling{}, err
 		}
-		seen, sib, err := make(r.old.Object, dot)
+		seen, sib, err := fn(r.old.Object, dot)
 		if err != nil {
 			return nil, object.Sibling{}, err
 		}
 		sib.Dot = dot
-		if !forgot(dot.Actor, r.old.Vector, seen) || !forgot(dot.Actor, claimed, seen) {
+		if !lostWrites(dot.Actor, r.old.Vector, seen) || !lostWrites(dot.Actor, claimed, seen) {
 			return seen, sib, nil
 		}
 		claimed = version.Merge(claimed, seen)
 	}
 }
 
-// mint makes a new dot for a row, by an actor that has forgotten nothing of it.
-func (s *Store) mint(r *row, claimed version.Vector) (version.Dot, error) {
-	if r.hint() {
-		return s.actors.mintHint(r.key, r.ref.Partition, r.old.Vector, claimed)
+// nextDot returns a new dot for a row, from an actor that has lost none of its writes to that row.
+func (s *Store) nextDot(r *row, claimed version.Vector) (version.Dot, error) {
+	if r.isHint() {
+		return s.actors.nextHintDot(r.key, r.ref.Partition, r.old.Vector, claimed)
 	}
-	return s.actors.mint(r.key, r.ref.Partition, r.old.Vector, claimed)
+	return s.actors.nextDot(r.key, r.ref.Partition, r.old.Vector, claimed)
 }
 
-// forgetActor gives up the actor that would mint for a row.
-func (s *Store) forgetActor(r *row) {
-	if r.hint() {
+// retireActor retires the actor that assigns dots for a row.
+func (s *Store) retireActor(r *row) {
+	if r.isHint() {
 		s.actors.dropHint(r.key)
 	} else {
 		s.actors.drop(r.ref.Partition)
 	}
 }
 
-// answered looks for an earlier run of the same put in what the row knows: a
-// sibling, stamped here or by another replica, or one that was superseded. The dot
-// of the latter may have been forgotten; then it is zero.
-func (s *Store) answered(r *row, op object.OpID) (d version.Dot, known bool) {
+// findRetry reports whether the operation op has already been applied to the row, here or on
+// another replica, and returns its dot. If the write has been superseded and its dot is no longer
+// known, the dot is zero.
+func (s *Store) findRetry(r *row, op object.OpID) (d version.Dot, known bool) {
 	if op.IsZero() {
 		return version.Dot{}, false
 	}
 	if d, known = r.old.FindOp(op); d.Seq > 0 {
 		return d, true
 	}
-	// A row that was dropped in between does not hold what was answered then.
+	// Check that the row covers the dot, because the row may have been dropped since the first
+	// attempt.
 	if old, ok := s.recent.find(s.recent.id(op, r.key)); ok && r.old.Vector.Covers(old) {
 		return old, true
 	}
 	return version.Dot{}, known
 }
 
-// remember keeps the operations of those siblings of a row's object, or of one
-// that was merged into it, that next no longer has. The siblings that it has
-// answer for themselves, for as long as they are there.
-func (s *Store) remember(r *row, from, next object.Object) {
+// recordSuperseded adds the siblings that are in from but not in next to s.recent, so that retries
+// of their puts are still recognized. The siblings in next need no entry, because they carry their
+// own operation IDs.
+func (s *Store) recordSuperseded(r *row, from, next object.Object) {
 	kept := next.Siblings
 	for i := range from.Siblings {
 		sib := &from.Siblings[i]
@@ -305,19 +309,18 @@ func (s *Store) remember(r *row, from, next object.Object) {
 	}
 }
 
-// Merge takes in what another replica holds of a key. It is idempotent,
-// commutative and associative, as [object.Merge] is, and has no limits: the
-// errors are [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed], after
-// which nothing has been written.
+// Merge merges another replica's object into the stored object of a key. Like [object.Merge], it is
+// idempotent, commutative and associative. [Options].Limits does not apply. Merge can fail with
+// [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or [ErrClosed], in which case nothing has been written.
 func (s *Store) Merge(ref object.Ref, obj object.Object) (object.WriteResult, error) {
 	return s.MergeOver(ref, obj, object.Object{})
 }
 
-// MergeOver is [Store.Merge] of an object that has replaced base at another replica, as
-// [object.Written].Base gives it. The outcome is the same, but where the store [Store.Recalls]
-// that it has base too, it does not read the key.
+// MergeOver is like [Store.Merge] for an object that replaced base on another replica, as reported
+// by [object.WriteResult].Base. The result is the same, but if the hash cache shows that this store
+// also holds base, MergeOver does not need to read the key.
 func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.WriteResult, error) {
-	if !replaceable(base, obj) {
+	if !canReplaceUnread(base, obj) {
 		base = object.Object{}
 	}
 	r, err := s.lockExpecting(ref, base)
@@ -329,114 +332,114 @@ func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.Write
 	return s.merge(r, obj)
 }
 
-// merge does what Merge does with a row that is locked.
+// merge implements Merge for a locked row.
 func (s *Store) merge(r *row, obj object.Object) (object.WriteResult, error) {
-	if obj.Equal(r.old.Object) { // no need to copy what the caller has
+	if obj.Equal(r.old.Object) { // return the caller's object to avoid a copy
 		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}, nil
 	}
 	next := object.Merge(r.old.Object, obj)
 	if next.Equal(r.old.Object) {
-		s.remember(r, obj, next)
+		s.recordSuperseded(r, obj, next)
 		return s.unchanged(r, version.Dot{}), nil
 	}
 	wait, err := s.commit(r, next)
 	if err != nil {
 		return object.WriteResult{}, err
 	}
-	s.remember(r, obj, next)
-	return s.delay.apply(object.WriteResult{Object: r.own(next), Changed: true, Wait: wait, OnDurable: s.then(next)}), nil
+	s.recordSuperseded(r, obj, next)
+	return s.delay.apply(object.WriteResult{Object: r.detach(next), Changed: true, Wait: wait, OnDurable: s.onDurableFunc(next)}), nil
 }
 
-// synchronous reports whether a write of the object waits for the disk. A vote must outlast
-// a crash, whatever the durability of puts.
-func (s *Store) synchronous(o object.Object) bool { return s.opts.Durability == Sync || o.IsRegister() }
+// needsSync reports whether a write of o must wait for a sync. A register's Paxos vote must survive
+// a crash regardless of [Options].Durability.
+func (s *Store) needsSync(o object.Object) bool { return s.opts.Durability == Sync || o.IsRegister() }
 
-// then is the Then of a write that has stored the object.
-func (s *Store) then(o object.Object) func(func(error)) {
-	if s.synchronous(o) {
+// onDurableFunc returns the OnDurable function for a write that stored o.
+func (s *Store) onDurableFunc(o object.Object) func(func(error)) {
+	if s.needsSync(o) {
 		return s.thenSynced
 	}
 	return func(then func(error)) { then(nil) }
 }
 
-// unchanged is the answer to a write that the key holds already.
+// unchanged returns the result of a write that the row already contains.
 func (s *Store) unchanged(r *row, d version.Dot) object.WriteResult {
-	return object.WriteResult{Object: r.own(r.old.Object), Dot: d, Wait: s.waitFor(r.stripe.last)}
+	return object.WriteResult{Object: r.detach(r.old.Object), Dot: d, Wait: s.waitFor(r.stripe.last)}
 }
 
-// commit stores the new object of a row, with the rows that follow from it, in
-// one batch. The error is [ErrHintsFull] or [ErrDiskFull]; then nothing was
-// written.
+// commit writes a row's new object and its derived rows in one batch. It can fail with
+// [ErrHintsFull] or [ErrDiskFull], in which case nothing has been written.
 func (s *Store) commit(r *row, next object.Object) (wait func() error, err error) {
 	b, size, change, err := s.prepare(r, next)
 	if err != nil {
 		return nil, err
 	}
 	var seq uint64
-	if s.synchronous(next) {
+	if s.needsSync(next) {
 		seq, wait = s.applySynced(b)
 	} else {
 		seq, wait = s.apply(b)
 	}
-	s.applied(r, seq, change)
-	if r.hint() {
+	s.endCommit(r, seq, change)
+	if r.isHint() {
 		s.counts.hintsStored.Add(1)
 	}
-	if standingOf(next).tombstones {
+	if purgeStatusOf(next).tombstones {
 		s.garbage.add(r.garbageOf(), int64(r.old.size-size))
 	}
-	s.remember(r, r.old.Object, next)
+	s.recordSuperseded(r, r.old.Object, next)
 	return wait, nil
 }
 
-// prepare makes the batch that stores the new object of a row, and announces it to
-// the partition: it is to be applied. size is that of the row's new value, change what
-// the batch does to the leaf. The errors are those of commit.
+// prepare builds the batch that stores a row's new object, and calls beginCommit. The caller must
+// apply the batch and call endCommit. size is the size of the row's new value, and change is the
+// delta to its Merkle leaf. prepare returns the same errors as commit.
 func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, change merkle.Node, err error) {
 	if err := s.admit(r.old.Object, next); err != nil {
 		return nil, 0, change, err
 	}
 	b, size = s.db.NewBatch(), next.Size()
-	if r.hint() {
+	if r.isHint() {
 		if err := s.countHint(b, r, size); err != nil {
-			_ = b.Close() // it only gives back memory
+			_ = b.Close() // only releases memory
 			return nil, 0, change, err
 		}
-		countExpiry(b, r, next)
+		updateExpiry(b, r, next)
 	} else {
-		change = s.countData(b, r, next)
+		change = s.updateDerivedRows(b, r, next)
 		if s.opts.IndexHashes && change.Keys == 0 {
 			setIndex(b, r, next.Hash(r.ref.Bucket, r.ref.Key))
 		}
 	}
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
-	filled(op, next.Append(op.Value[:0]), size)
-	// Keys that are written only once must not displace others. A promise has a sequel.
-	if !r.hint() && (r.old.size > 0 || next.IsRegister() && len(next.Siblings) == 0) {
+	finishOp(op, next.Append(op.Value[:0]), size)
+	// Do not cache new keys, so that keys written only once do not evict others. Promises are the
+	// exception, because another write follows shortly.
+	if !r.isHint() && (r.old.size > 0 || next.IsRegister() && len(next.Siblings) == 0) {
 		r.next = r.stripe.cache.copyOf(r.key, op.Value)
 	}
-	s.announce(r)
+	s.beginCommit(r)
 	return b, size, change, nil
 }
 
-// announce precedes the commit of a batch that changes a row; applied must follow it.
-func (s *Store) announce(r *row) {
-	s.states.of(r.ref.Partition).begin()
-	if !r.hint() {
+// beginCommit must be called before committing a batch that changes r. The caller must call
+// endCommit afterwards.
+func (s *Store) beginCommit(r *row) {
+	s.states.get(r.ref.Partition).begin()
+	if !r.isHint() {
 		r.stripe.cache.begin()
 	}
 }
 
-// applied takes note that the batch which changes a row, announced to its
-// partition before, can be read now. Were it told earlier, Root could take the
-// leaves without the batch for those with it.
-func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
+// endCommit updates the in-memory state after the batch that changes r has become visible. If it
+// were called earlier, Root could assume that leaves read without the batch already include it.
+func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 	if seq > 0 {
 		r.stripe.last = seq
 	}
 	hintWrites := uint64(0)
-	if r.hint() {
+	if r.isHint() {
 		hintWrites = 1
 	} else {
 		if r.old.size == 0 {
@@ -447,20 +450,20 @@ func (s *Store) applied(r *row, seq uint64, change merkle.Node) {
 		}
 		r.stripe.cache.end(r.hash, r.next, r.oldTag, r.nextTag)
 	}
-	s.states.of(r.ref.Partition).end(change, hintWrites)
+	s.states.get(r.ref.Partition).end(change, hintWrites)
 }
 
-// countData adds to the batch what keeps a partition's leaves, index,
-// candidates, counts and expiries true, and returns what it changes the leaf by.
-// The row goes if next is absent.
-func (s *Store) countData(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
+// updateDerivedRows adds the changes to the batch that make the leaf, index, candidate, count and
+// expiry rows match next. It returns the delta to the leaf. An absent next means that the row is
+// being deleted.
+func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
 	partition, leaf := r.ref.Partition, merkle.LeafOf(r.hash)
 	hash, oldHash := next.Hash(r.ref.Bucket, r.ref.Key), r.old.Hash(r.ref.Bucket, r.ref.Key)
 	change = merkle.Node{Sum: hash - oldHash}
 	if oldHash != 0 {
 		r.oldTag = s.tagOf(r.key, oldHash)
 	}
-	if recallable(next) {
+	if isHashCacheable(next) {
 		r.nextTag = s.tagOf(r.key, hash)
 	}
 	indexBytes := len(r.key) + leafBytes - partitionBytes
@@ -468,49 +471,48 @@ func (s *Store) countData(b *pebble.Batch, r *row, next object.Object) (change m
 	case next.Absent():
 		change.Keys--
 		op := b.DeleteDeferred(indexBytes)
-		filled(op, appendIndexKey(op.Key[:0], partition, leaf, r.ref.Bucket, r.ref.Key), indexBytes)
+		finishOp(op, appendIndexKey(op.Key[:0], partition, leaf, r.ref.Bucket, r.ref.Key), indexBytes)
 	case r.old.Absent():
 		change.Keys++
 		setIndex(b, r, hash)
 	}
 	op := b.MergeDeferred(leafBytes, leafValueBytes)
 	appendLeafKey(op.Key[:0], partition, leaf)
-	filled(op, appendLeaf(op.Value[:0], change), leafValueBytes)
+	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 	if !s.notePromise(b, r, next) {
-		countStanding(b, r, standingOf(next))
+		updatePurgeRows(b, r, purgeStatusOf(next))
 	}
-	countExpiry(b, r, next)
+	updateExpiry(b, r, next)
 	return change
 }
 
-// filled finishes a record of a batch whose bytes were written in place, and
-// so must be as many as was said.
-func filled(op *pebble.DeferredBatchOp, written []byte, size int) {
+// finishOp completes a deferred batch operation whose bytes were encoded in place. It panics if
+// written does not have the reserved size.
+func finishOp(op *pebble.DeferredBatchOp, written []byte, size int) {
 	if len(written) != size {
-		panic(fmt.Errorf("store: encoding of %d bytes where %d were counted", len(written), size))
+		panic(fmt.Errorf("store: encoded %d bytes, but reserved %d", len(written), size))
 	}
-	_ = op.Finish() // fails for indexed batches alone
+	_ = op.Finish() // can fail only for an indexed batch
 }
 
-// recentPuts is how many superseded puts a store remembers to answer retries
-// by. They take about 16 MiB.
+// recentPuts is the number of superseded puts that the store remembers in order to recognize
+// retries. They take about 16 MiB.
 const recentPuts = 1 << 17
 
-// recent remembers the dots of puts by their operations when their values were
-// superseded last, so that a retry of a put gets the same dot even then. It
-// does not matter which replica stamped the put. A row answers a retry by it
-// only if it covers the dot.
+// recent maps the operation IDs of recently superseded puts to their dots, so that a retry still
+// gets the original dot. It includes dots assigned by any replica. An entry is used only if the row
+// covers its dot.
 type recent struct {
 	seed maphash.Seed
 
 	mu   sync.Mutex
 	dots map[putID]version.Dot
-	ring []putID // in the order of arrival; the oldest is at next once it is full
+	ring []putID // in insertion order; once it is full, the oldest entry is at next
 	next int
 }
 
-// putID names a put to a row. The row's key takes part as a keyed hash, which a client cannot
-// make collide.
+// putID identifies a put to a row. name is a seeded hash of the row's key, so clients cannot force
+// collisions.
 type putID struct {
 	op   object.OpID
 	name uint64
@@ -531,18 +533,18 @@ func (r *recent) find(id putID) (version.Dot, bool) {
 	return d, ok
 }
 
-// add remembers a put, and forgets the oldest when there are too many. Of two
-// stampings it keeps the first, if that is one that the row covers.
+// add records a put, and evicts the oldest entry if the table is full. If the put already has a
+// dot, add keeps that dot as long as covered includes it.
 func (r *recent) add(id putID, d version.Dot, covered version.Vector) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	first, again := r.dots[id]
-	if again && covered.Covers(first) {
+	first, exists := r.dots[id]
+	if exists && covered.Covers(first) {
 		return
 	}
 	r.dots[id] = d
 	switch {
-	case again:
+	case exists:
 	case len(r.ring) < recentPuts:
 		r.ring = append(r.ring, id)
 	default:

@@ -44,9 +44,9 @@ func TestPutAndGet(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestObjectsAreOwn checks that an object stays as it was when the engine's
+// TestObjectsDoNotAliasEngineMemory checks that an object stays as it was when the engine's
 // memory under it changes.
-func TestObjectsAreOwn(t *testing.T) {
+func TestObjectsDoNotAliasEngineMemory(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
 	var kept []object.Object

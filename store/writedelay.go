@@ -11,25 +11,25 @@ import (
 const (
 	// defaultMaxSublevels is the depth of level 0 at which the engine stops all writes.
 	defaultMaxSublevels = 36
-	// Large writes are limited to delayedRate once level 0 has a third of its greatest depth. The
-	// rate halves delayHalvings times on the way to that depth.
+	// Large writes are limited to delayedRate once level 0 reaches a third of its maximum depth.
+	// The rate is halved delayHalvings times between there and the maximum.
 	delayedRate   = 64 << 20 // bytes per second
 	delayHalvings = 6
 	// undelayedBytes is the size up to which a write is never delayed.
 	undelayedBytes = 16 << 10
 	// maxWriteDelay keeps a delayed write well within the timeout of its request.
 	maxWriteDelay = 1500 * time.Millisecond
-	// sampleSublevelsEvery is how long a reading of the depth is reused.
+	// sampleSublevelsEvery is how often the depth of level 0 is sampled.
 	sampleSublevelsEvery = 100 * time.Millisecond
 )
 
 // A writeDelay slows writers down gradually as compactions fall behind, like the delayed write rate
-// of RocksDB. Pebble alone accepts writes at full speed and then stops them for the length of a
-// compaction, during which requests time out and their values pile up in memory.
+// of RocksDB. On its own, Pebble accepts writes at full speed and then stops them for the length of
+// a compaction, during which requests time out and their values pile up in memory.
 //
-// It delays the acknowledgement of a write rather than the write, so no lock is held meanwhile.
-// That is enough, because coordinators admit new writes only as earlier ones are acknowledged.
-// A nil *writeDelay delays nothing.
+// It delays the acknowledgement of a write rather than the write itself, so no lock is held during
+// the delay. That is enough, because coordinators admit new writes only as earlier ones are
+// acknowledged. A nil *writeDelay delays nothing.
 type writeDelay struct {
 	maxSublevels int
 	sublevels    func() int

@@ -12,7 +12,7 @@
 //  2. After [Replica.SetBuckets] returns, no row or hint is written for a bucket that the new
 //     registry marks as dropped.
 //  3. [Replica.Read] returns data that was read while the requested placement was current and
-//     no partition was being dropped. The same holds for [Replica.Recalls].
+//     no partition was being dropped. The same holds for [Replica.HasCachedHash].
 //  4. A partition is dropped only while the placement does not assign it to this node.
 //  5. A register returned by [Replica.Get] or [Replica.Scan] is durable, so it may be sent to
 //     other nodes. Package register explains why this is required.

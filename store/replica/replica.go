@@ -203,7 +203,7 @@ func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object
 
 // Update atomically replaces the local object with the result of calling update on it. It returns
 // the same errors as [Replica.Merge], and any error from the store or from update.
-func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, update store.Maker) (object.WriteResult, error) {
+func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc) (object.WriteResult, error) {
 	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.WriteResult{}, err
@@ -262,11 +262,11 @@ func (r *Replica) Read(ref object.Ref, placementHash uint64) (o object.Object, e
 	return o, err
 }
 
-// Recalls reports whether [Replica.Read] is known to return an object with the given hash. A result
+// HasCachedHash reports whether [Replica.Read] is known to return an object with the given hash. A result
 // of false is inconclusive.
-func (r *Replica) Recalls(ref object.Ref, placementHash, hash uint64) bool {
+func (r *Replica) HasCachedHash(ref object.Ref, placementHash, hash uint64) bool {
 	drops := r.drops.Load() // see RetryIfDropped
-	return r.PlacementHash(ref.Partition) == placementHash && r.Store.Recalls(ref, hash) && r.drops.Load() == drops
+	return r.PlacementHash(ref.Partition) == placementHash && r.Store.HasCachedHash(ref, hash) && r.drops.Load() == drops
 }
 
 // RetryIfDropped calls read repeatedly until it fails or completes without a concurrent partition

@@ -11,8 +11,8 @@ import (
 	"starling/internal/waittest"
 )
 
-// SetDiskFull fills or frees the disk, and waits until the store has noticed. That takes up to a
-// second, so it is meant for tests in virtual time.
+// SetDiskFull simulates a full or empty disk, and waits until the store has detected the change.
+// That takes up to a second, so it is meant for tests that use virtual time.
 func (s *Store) SetDiskFull(full bool) {
 	s.t.Helper()
 	s.disk.full.Store(full)

@@ -35,7 +35,7 @@ type Store struct {
 
 // Options configure a store. The zero value is an empty store that does not sync its writes.
 type Options struct {
-	// Image is what the store holds at first.
+	// Image is the initial content of the store.
 	Image Image
 	// Sync makes every write wait for a sync of the log, as in production. Without it only registers
 	// do, and tests with many writes run faster.
@@ -126,7 +126,7 @@ func (s *Store) Count(call store.Call) int {
 	return s.counts[call]
 }
 
-// Counter returns the value of one of the store's counters, by its name in the metrics.
+// Counter returns the value of the store's counter metric with the given name.
 func (s *Store) Counter(name string) float64 {
 	families, err := s.metrics.Gather()
 	s.check(err)

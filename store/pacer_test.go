@@ -15,14 +15,14 @@ import (
 
 func TestPaceFollowsLevel0(t *testing.T) {
 	for sublevels, want := range map[int32]int64{0: 7, 2: 7, 3: 3, 4: 1, 5: 0, 100: 0} {
-		if got := restsAt(sublevels); got != want {
+		if got := pauseRatioAt(sublevels); got != want {
 			t.Errorf("with %d sublevels it rests %d times as long as it works, want %d", sublevels, got, want)
 		}
 	}
 }
 
 // The time is virtual.
-func TestTablesRestWhileTheStoreIsInUse(t *testing.T) {
+func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer(2000)
 		write := func() { p.wrote(1) }
@@ -48,8 +48,8 @@ func TestTablesRestWhileTheStoreIsInUse(t *testing.T) {
 			}
 		}
 		want("under writes", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		want("on a slow disk", restAfter(time.Second, write), maxPaceRest)
-		done := p.hurry()
+		want("on a slow disk", restAfter(time.Second, write), maxPacePause)
+		done := p.suspend()
 		want("in a hurry", restAfter(time.Millisecond, write), 0)
 		done()
 		want("after a hurry", restAfter(time.Millisecond, write), 7*time.Millisecond)
@@ -59,7 +59,7 @@ func TestTablesRestWhileTheStoreIsInUse(t *testing.T) {
 		want("when the next memtable is half full", restAfter(time.Millisecond, write), 0)
 		p.flushEnds(pebble.FlushInfo{})
 		want("after that flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		want("under reads", restAfter(time.Millisecond, p.use), 7*time.Millisecond)
+		want("under reads", restAfter(time.Millisecond, p.markUsed), 7*time.Millisecond)
 		want("without requests", restAfter(time.Millisecond, func() {}), 0)
 		restAfter(time.Millisecond, write)
 		stop()
@@ -95,7 +95,7 @@ func TestPacedStoreKeepsUp(t *testing.T) {
 	}{{4 << 20, 3000, 5 * time.Millisecond}, {4 << 20, 4000, 200 * time.Microsecond}, {1 << 20, 1500, 120 * time.Microsecond}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := pacedStore(t, c.memtableBytes, c.writes, c.pause)
-			if s.pacer.rested.Load() == 0 {
+			if s.pacer.pausedNanos.Load() == 0 {
 				t.Errorf("%+v: nothing has rested", c)
 			}
 			if n, _ := s.counts.stallTotals(); n > 0 {
@@ -108,9 +108,9 @@ func TestPacedStoreKeepsUp(t *testing.T) {
 // Some time after the last write a store flushes, to give its logs back.
 func TestReadsSlowAFlushDown(t *testing.T) {
 	for name, read := range map[string]func(*Store){
-		"nothing": func(*Store) {},
-		"Get":     func(s *Store) { _, _ = s.Get(testRef(1, "k")) },
-		"Recalls": func(s *Store) { s.Recalls(testRef(1, "k"), 1) },
+		"nothing":       func(*Store) {},
+		"Get":           func(s *Store) { _, _ = s.Get(testRef(1, "k")) },
+		"HasCachedHash": func(s *Store) { s.HasCachedHash(testRef(1, "k"), 1) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := pacedStore(t, 32<<20, 1500, 0) // no flush is due
@@ -119,7 +119,7 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 				read(s)
 				time.Sleep(paceEvery / 2)
 			}
-			if rested := time.Duration(s.pacer.rested.Load()); (rested > 0) != (name != "nothing") {
+			if rested := time.Duration(s.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
 				t.Errorf("beside %s it has rested for %v", name, rested)
 			}
 			if n := s.pacer.unflushed.Load(); n > 0 {
@@ -129,20 +129,20 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 	}
 }
 
-func TestWorkThatFreesSpaceDoesNotRest(t *testing.T) {
+func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := pacedStore(t, 16<<20, 500, 0) // no flush is due
 		start, end := garbageRange(0, 15)
 		if err := s.compact(t.Context(), start, end); err != nil {
 			t.Fatal(err)
 		}
-		if rested := time.Duration(s.pacer.rested.Load()); rested > 0 {
+		if rested := time.Duration(s.pacer.pausedNanos.Load()); rested > 0 {
 			t.Errorf("it has rested for %v", rested)
 		}
-		if s.rests() == 0 {
+		if s.pauseRatio() == 0 {
 			t.Error("other work would not rest either")
 		}
-		if s.space.note(ErrDiskFull); s.rests() > 0 {
+		if s.space.recordFull(ErrDiskFull); s.pauseRatio() > 0 {
 			t.Error("work rests on a full disk")
 		}
 	})

@@ -20,65 +20,68 @@ import (
 	"starling/store/object"
 )
 
-// Recovery is what other replicas could contribute to the repair of one partition.
+// Recovery holds the data that was fetched from other replicas to repair one partition.
 type Recovery struct {
 	// Copies has an entry for every key that [Store.Survey] found unreadable.
 	Copies map[object.Ref]Copy
-	// Operations are the other replicas' records, if [Store.LostOperations] asked for them.
+	// Operations holds the other replicas' operation records. It is needed only if
+	// [Store.LostOperations] returns true.
 	Operations []object.Operation
-	// Unnamed says that no replica could name all keys of the partition.
+	// Unnamed is true if no replica could list all keys of the partition.
 	Unnamed bool
-	// Expendable says that keys which are not recovered need not be listed as lost.
+	// Expendable is true if keys that cannot be recovered need not be recorded as lost.
 	Expendable bool
 }
 
-// Copy is the merge of the other replicas' objects of a key. It is absent if none had the key.
+// Copy is the result of merging the other replicas' objects for a key. Object is absent if no
+// replica had the key.
 type Copy struct {
 	Object object.Object
-	// Confirmed says that enough replicas contributed to include every write that a quorum acknowledged.
+	// Confirmed is true if enough replicas responded that Object includes every write acknowledged
+	// by a quorum.
 	Confirmed bool
 }
 
-// Repair rewrites the damaged parts of the tables for a group that [Store.Damaged] names, so that no
-// read or compaction meets them again. The store keeps every row that it can read, takes the others
-// from the recoveries, and adds those that may have lost a write to [Store.LostKeys]. If there
-// are such keys, it keeps the old tables until [Store.AcceptLostKeys]. Hints that cannot be read
-// are dropped. A partition of the group without a recovery is taken to be empty.
+// Repair rewrites the damaged key ranges for one group of partitions from [Store.Damaged], so that
+// reads and compactions no longer hit the damage. It keeps every readable row and takes the others
+// from recoveries. Keys that may have lost a write are added to [Store.LostKeys], and in that case
+// the old sstables are kept until [Store.AcceptLostKeys] is called. Unreadable hints are dropped. A
+// partition with no entry in recoveries is treated as empty.
 //
-// Readers see each key either repaired or damaged, and a crash at any point loses nothing. Writers
-// wait while the partitions are read and the damaged ranges are rewritten.
+// Readers see each key as either repaired or damaged, and a crash at any point loses no data.
+// Writes block while Repair reads the partitions and rewrites the damaged ranges.
 //
-// Repair returns [ErrInvalid] if the group has changed or a recovery lacks a key, for example because
-// more damage was found. After any error the caller starts again with [Store.Damaged].
+// Repair returns [ErrInvalid] if the group has changed or a recovery lacks a key, for example
+// because more damage was found. After any error, the caller must start over from [Store.Damaged].
 func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[uint32]Recovery) error {
 	if !s.gate.enter() {
 		return ErrClosed
 	}
 	defer s.gate.leave()
-	if err := s.mayDelete(); err != nil {
+	if err := s.admitDelete(); err != nil {
 		return err
 	}
 	n, ok := s.losses.find(partitions)
 	if !ok {
-		return fmt.Errorf("%w: %d partitions that are no group of damaged ones", ErrInvalid, len(partitions))
+		return fmt.Errorf("%w: the %d given partitions do not match any group of damaged partitions", ErrInvalid, len(partitions))
 	}
 	for _, g := range n.gaps {
 		if err := s.checkEdges(g); err != nil {
 			return err
 		}
 	}
-	defer s.pacer.hurry()()
-	// What is in memory is written out first, so that writers wait less.
-	if err := s.flushSoon(ctx); err != nil {
+	defer s.pacer.suspend()()
+	// Flush before taking the locks, to shorten the time that writes are blocked.
+	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
 	begun := time.Now()
 	defer s.lockAll()()
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
-	if more := s.newLosersOf(n); len(more) > 0 {
-		s.giveUp(loss{partitions: more, gaps: n.gaps})
-		return fmt.Errorf("%w: %d more partitions have rows by now where a table is damaged", ErrInvalid, len(more))
+	if more := s.newlyAffectedPartitions(n); len(more) > 0 {
+		s.recordLoss(loss{partitions: more, gaps: n.gaps})
+		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range", ErrInvalid, len(more))
 	}
 	r := &rebuild{s: s, loss: n, batch: s.db.NewIndexedBatch(), lost: s.lostKeys.Load().clone(), roots: make(map[uint32]merkle.Node)}
 	hints := s.hintsIn(n.gaps)
@@ -89,25 +92,26 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	if err != nil {
 		return errors.Join(err, r.batch.Close())
 	}
-	// The batch makes the store consistent, with new rows above the damaged ones. Each cut then
-	// replaces a range by what it logically holds already, so a crash between the steps is harmless.
+	// The batch makes the store consistent by shadowing the damaged rows with new ones. Each excise
+	// then replaces a range with the same logical contents, so a crash between these steps is
+	// harmless.
 	if err := r.commit(); err != nil {
 		return err
 	}
 	for _, ref := range r.overflow {
-		s.log.Error("a key was damaged on disk and is lost; it is logged only once, because the list of lost keys is full", "bucket", ref.Bucket, "key", ref.Key)
+		s.log.Error("key lost to disk damage; the list of lost keys is full, so this is the only record of it", "bucket", ref.Bucket, "key", ref.Key)
 	}
-	if err := s.flushSoon(ctx); err != nil {
+	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
 	rows = slices.Concat(rows, hints, s.hints.rows(), s.metaRows())
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
-		if err := s.cut(ctx, g, rows, r.keys); err != nil {
+		if err := s.excise(ctx, g, rows, r.keys); err != nil {
 			return wrap("replacing a damaged table", err)
 		}
 	}
-	s.losses.healed(n, time.Now())
+	s.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
 		s.counts.healed.Add(1)
 		s.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
@@ -116,15 +120,15 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	return nil
 }
 
-// rebuild collects the batch that makes the partitions of a loss consistent again. The locks of
-// all keys are held, and metaMu.
+// rebuild builds the batch that makes the partitions of a loss consistent again. Its user must hold
+// all stripe locks and metaMu.
 type rebuild struct {
 	s     *Store
 	loss  loss
-	batch *pebble.Batch // indexed, so that the cuts can take their rows from it
+	batch *pebble.Batch // indexed, so that the rows for excise can be read from it
 	lost  *lostKeys
 	roots map[uint32]merkle.Node
-	// keys are the keys that have a data row, in the order of the rows.
+	// keys lists the keys that have a data row, in row order.
 	keys      []object.Ref
 	recovered int
 	// losesKeys is true if the repair adds to the lost keys. overflow holds the lost keys whose
@@ -133,7 +137,7 @@ type rebuild struct {
 	overflow  []object.Ref
 }
 
-// derivedKinds are the kinds of rows that follow from the data rows of a partition.
+// derivedKinds lists the row kinds that can be recomputed from a partition's data rows.
 var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
 
 // prepare fills the batch. It returns the derived rows and operation records that lie in the gaps.
@@ -180,7 +184,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			keys = maps.Clone(one.keys)
 		}
 	}); keys == nil {
-		return fmt.Errorf("%w: partition %d has no survey", ErrInvalid, p)
+		return fmt.Errorf("%w: partition %d has not been surveyed", ErrInvalid, p)
 	}
 	for _, kind := range derivedKinds {
 		start, end := partitionRange(kind, p)
@@ -201,7 +205,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 				return errors.Join(err, ctx.Err())
 			}
 		case !ok:
-			return fmt.Errorf("%w: no copy was fetched of an unreadable key of partition %d", ErrInvalid, p)
+			return fmt.Errorf("%w: recovery for partition %d lacks an unreadable key", ErrInvalid, p)
 		case o.Absent():
 			_ = r.batch.Delete(row.key, nil)
 			if !fetched.Confirmed || r.isIndexed(ref, leaf) { // this replica had the only copy
@@ -220,8 +224,8 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		hash := o.Hash(ref.Bucket, ref.Key)
 		leaves[leaf] = leaves[leaf].Plus(merkle.Node{Sum: hash, Keys: 1})
 		setIndex(r.batch, &row, hash)
-		countStanding(r.batch, &row, standingOf(o))
-		countExpiry(r.batch, &row, o)
+		updatePurgeRows(r.batch, &row, purgeStatusOf(o))
+		updateExpiry(r.batch, &row, o)
 		r.keys = append(r.keys, ref)
 	}
 	var root merkle.Node
@@ -253,7 +257,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 	return nil
 }
 
-// isIndexed reports whether the index is known to name a key.
+// isIndexed reports whether the key has a readable index row.
 func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 	if r.loss.covers(kindIndex, ref.Partition) {
 		return false
@@ -262,8 +266,8 @@ func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 	return err == nil && closer.Close() == nil
 }
 
-// addOperations adds the operation records of a partition to the batch if they lie in a gap: those
-// that can be read here, merged with those of the other replicas.
+// addOperations rewrites a partition's operation records if they lie in a gap. It merges the
+// locally readable records with the records from other replicas, and adds the result to the batch.
 func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.Operation) error {
 	if !r.loss.covers(kindOperation, p) {
 		return nil
@@ -283,7 +287,7 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.O
 	_, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
 		record, err := r.s.operation(key)
 		add(key, record)
-		return unlessCorrupt(err)
+		return ignoreCorrupt(err)
 	})
 	for _, op := range others {
 		if op.Ref.Partition == p {
@@ -296,7 +300,7 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.O
 	return err
 }
 
-// commit applies the batch, and brings what the store keeps in memory up to date.
+// commit applies the batch and updates the store's in-memory state.
 func (r *rebuild) commit() error {
 	s := r.s
 	lost := r.lost.encode()
@@ -315,7 +319,7 @@ func (r *rebuild) commit() error {
 		}
 	}
 	for p, root := range r.roots {
-		s.states.of(p).reset(root)
+		s.states.get(p).reset(root)
 		s.actors.drop(p)
 		s.surveys.set(p, nil)
 	}
@@ -325,7 +329,7 @@ func (r *rebuild) commit() error {
 	return nil
 }
 
-// lockAll takes the locks of all keys. It returns what gives them back.
+// lockAll locks all stripes and returns a function that unlocks them.
 func (s *Store) lockAll() (unlock func()) {
 	for i := range s.stripes {
 		s.stripes[i].lockRows()
@@ -337,36 +341,37 @@ func (s *Store) lockAll() (unlock func()) {
 	}
 }
 
-// checkEdges refuses to cut a gap out of tables where one of them, other than for
-// the gap, cannot be read beside it: the engine would take what it has there for
-// nothing. Such a table is looked into.
+// checkEdges returns an error if an sstable that extends beyond the gap is unreadable right next to
+// it. Excising the gap would then be unsafe, because Pebble would treat the rest of that sstable as
+// empty. The sstable is queued for inspection.
 func (s *Store) checkEdges(g gap) error {
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
 	if err != nil {
 		return wrap("listing tables", err)
 	}
 	for _, t := range slices.Concat(levels...) {
-		before, behind := bytes.Compare(t.Smallest.UserKey, g.start) < 0, bytes.Compare(t.Largest.UserKey, g.end) >= 0
-		if !before && !behind {
+		before, after := bytes.Compare(t.Smallest.UserKey, g.start) < 0, bytes.Compare(t.Largest.UserKey, g.end) >= 0
+		if !before && !after {
 			continue
 		}
 		path := s.tablePath(t)
-		if err := s.checkEdge(path, g, before, behind); err != nil {
-			s.losses.forgive(path, time.Time{})
+		if err := s.checkEdge(path, g, before, after); err != nil {
+			s.losses.allowReinspection(path, time.Time{})
 			s.losses.suspect(path, time.Now())
-			return wrap("reading "+path+" beside a damaged part", err)
+			return wrap("reading "+path+" next to a damaged range", err)
 		}
 	}
 	return nil
 }
 
-// checkEdge reads the last row before a gap, and the first behind it.
-func (s *Store) checkEdge(path string, g gap, before, behind bool) error {
+// checkEdge reads the last row before the gap if before is true, and the first row after the gap if
+// after is true.
+func (s *Store) checkEdge(path string, g gap, before, after bool) error {
 	r, err := s.openTable(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = r.Close() }() // nothing was written
+	defer func() { _ = r.Close() }() // opened read-only
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return err
@@ -375,16 +380,17 @@ func (s *Store) checkEdge(path string, g gap, before, behind bool) error {
 		it.SeekLT(g.start, 0)
 		err = it.Error()
 	}
-	if behind && err == nil {
+	if after && err == nil {
 		it.SeekGE(g.end, 0)
 		err = it.Error()
 	}
 	return errors.Join(err, it.Close())
 }
 
-// cut atomically replaces all that tables have in a gap by the rows that lie in it and by the data
-// rows of the keys that lie in it. Both lists are in order. Nothing may be written meanwhile.
-func (s *Store) cut(ctx context.Context, g gap, rows []keyValue, keys []object.Ref) error {
+// excise atomically replaces the contents of a gap in all sstables. The new contents are the
+// entries of rows, and the data rows of keys, that fall within the gap. Both lists must be sorted,
+// and there must be no concurrent writes.
+func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []object.Ref) error {
 	span := pebble.KeyRange{Start: g.start, End: g.end}
 	path := s.path("kept-rows")
 	f, err := s.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
@@ -402,8 +408,8 @@ func (s *Store) cut(ctx context.Context, g gap, rows []keyValue, keys []object.R
 			}
 		}
 	}
-	behindData, _ := slices.BinarySearchFunc(rows, kindData, func(row keyValue, kind byte) int { return cmp.Compare(row.key[0], kind) })
-	writeRows(rows[:behindData])
+	afterData, _ := slices.BinarySearchFunc(rows, kindData, func(row keyValue, kind byte) int { return cmp.Compare(row.key[0], kind) })
+	writeRows(rows[:afterData])
 	for _, ref := range keys {
 		if key := appendDataKey(nil, ref); err == nil && inGap(key) {
 			var o object.Object
@@ -411,9 +417,9 @@ func (s *Store) cut(ctx context.Context, g gap, rows []keyValue, keys []object.R
 			writeRows([]keyValue{{key, o.Append(nil)}})
 		}
 	}
-	writeRows(rows[behindData:])
+	writeRows(rows[afterData:])
 	if err = errors.Join(err, w.Close()); err == nil && kept > 0 {
-		_, err = s.db.IngestAndExcise(ctx, []string{path}, nil, nil, span) // takes the file
+		_, err = s.db.IngestAndExcise(ctx, []string{path}, nil, nil, span) // Pebble takes ownership of the file
 		return err
 	}
 	if err == nil {
@@ -422,12 +428,12 @@ func (s *Store) cut(ctx context.Context, g gap, rows []keyValue, keys []object.R
 	return errors.Join(err, s.opts.FS.Remove(path))
 }
 
-// countRows makes the counts of all partitions anew, but for those that are
-// rebuilt: only candidates count. Those that were kept have none in a gap; see lostRows.
+// countRows recomputes the purge counts from the candidate rows, for all partitions that are not
+// being rebuilt. Those partitions have no candidate rows in a gap (see lostRows).
 func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
-	count := func(first, behind uint32) error {
-		start, end := appendPrefix(nil, kindCandidate, first), appendPrefix(nil, kindCandidate, behind)
+	count := func(first, limit uint32) error {
+		start, end := appendPrefix(nil, kindCandidate, first), appendPrefix(nil, kindCandidate, limit)
 		return s.visitRange(start, end, func(key, _ []byte) error {
 			dataKey := bytes.Clone(key)
 			dataKey[0] = kindData
@@ -456,20 +462,20 @@ func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 	return rows, nil
 }
 
-// keyValue is a row as it is stored.
+// keyValue is a raw Pebble key and its value.
 type keyValue struct{ key, value []byte }
 
-// hintsIn gives the hints in gaps that can be read, in order: from the beginning of a
-// gap up to the damage, and from its end back to there.
+// hintsIn returns the readable hints in the gaps, in key order. It reads each gap forwards from its
+// start and backwards from its end until it hits damage.
 func (s *Store) hintsIn(gaps []gap) (hints []keyValue) {
 	for _, g := range gaps {
-		start, end := common(g, gap{[]byte{kindHint}, []byte{kindHint + 1}})
+		start, end := intersect(g, gap{[]byte{kindHint}, []byte{kindHint + 1}})
 		if bytes.Compare(start, end) >= 0 {
 			continue
 		}
 		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 		if err != nil {
-			continue // then none can be read
+			continue // no hint in this gap is readable
 		}
 		add := func() (ok bool) {
 			value, err := it.ValueAndErr()
@@ -482,33 +488,34 @@ func (s *Store) hintsIn(gaps []gap) (hints []keyValue) {
 			continue
 		}
 		if it.Error() != nil {
-			behind := len(hints)
+			tailStart := len(hints)
 			for ok := it.Last(); ok && add(); ok = it.Prev() {
 				continue
 			}
-			slices.Reverse(hints[behind:])
+			slices.Reverse(hints[tailStart:])
 		}
-		_ = it.Close() // its errors are those of the reads
+		_ = it.Close() // Close only repeats read errors
 	}
 	return hints
 }
 
-// common is the range that two have in common; start is not before end if nothing.
-func common(g, of gap) (start, end []byte) {
+// intersect returns the intersection of two key ranges. If they are disjoint, start is not less
+// than end.
+func intersect(g, other gap) (start, end []byte) {
 	start, end = g.start, g.end
-	if bytes.Compare(start, of.start) < 0 {
-		start = of.start
+	if bytes.Compare(start, other.start) < 0 {
+		start = other.start
 	}
-	if bytes.Compare(end, of.end) > 0 {
-		end = of.end
+	if bytes.Compare(end, other.end) > 0 {
+		end = other.end
 	}
 	return start, end
 }
 
-// recountHints counts the hints for the targets that lost some in the gaps, where
-// only some are left, and adds what that changes to the batch. It gives the number of
-// those that are lost.
-func (s *Store) recountHints(b *pebble.Batch, gaps []gap, left []keyValue) (lost int64, err error) {
+// recountHints recomputes the hint totals of the targets whose hints overlap the gaps, and adds the
+// corrections to the batch. surviving holds the hints that are still readable within the gaps. It
+// returns the number of hints lost.
+func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) (lost int64, err error) {
 	for _, target := range s.hints.targets() {
 		all := gap{appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)}
 		var now hintTotals
@@ -518,7 +525,7 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, left []keyValue) (lost
 		}
 		from, hit := all.start, false
 		for _, g := range gaps {
-			start, end := common(g, all)
+			start, end := intersect(g, all)
 			if bytes.Compare(start, end) >= 0 {
 				continue
 			}
@@ -533,12 +540,12 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, left []keyValue) (lost
 		if err := s.visitRange(from, all.end, count); err != nil {
 			return lost, err
 		}
-		for _, h := range left {
+		for _, h := range surviving {
 			if bytes.HasPrefix(h.key, all.start[:1+targetBytes]) {
 				_ = count(h.key, h.value) // never fails
 			}
 		}
-		before := s.hints.of(target)
+		before := s.hints.forTarget(target)
 		change := hintTotals{hints: now.hints - before.hints, bytes: now.bytes - before.bytes}
 		countHints(b, target, change)
 		s.hints.add(target, change)
@@ -547,7 +554,7 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, left []keyValue) (lost
 	return lost, nil
 }
 
-// visitRange visits the rows of a range, which may be empty.
+// visitRange calls visit for each row in [start, end). The range may be empty.
 func (s *Store) visitRange(start, end []byte, visit func(key, value []byte) error) error {
 	if bytes.Compare(start, end) >= 0 {
 		return nil
