@@ -106,13 +106,9 @@ lint: ## run gofmt, go vet, staticcheck and shellcheck on all modules
 	fi
 
 .PHONY: cluster
-cluster: build ## start five local nodes, and give a short tour
-	deploy/local/cluster.sh up
-	deploy/local/tour.sh
-	@echo
-	@echo "The console: $$(deploy/local/cluster.sh endpoints | sed -n 1p)/"
-	@echo "For bin/starling: export STARLING_ENDPOINT=$$(deploy/local/cluster.sh endpoints | paste -sd , -)"
-	@echo "The cluster runs on. Stop it with deploy/local/cluster.sh down, remove its data with deploy/local/cluster.sh wipe."
+cluster: build ## start five local nodes and check that they work
+	@deploy/local/cluster.sh up
+	@deploy/local/tour.sh
 
 # docs/design/simulation.md says more; SIMFLAGS=-help lists the flags.
 SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
