@@ -171,7 +171,7 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 // staleDataDirError returns an ErrStaleDataDir with advice for the operator. what describes the
 // information that the data directory lacks.
 func staleDataDirError(self state.Member, what string) error {
-	return fmt.Errorf("%w: the cluster has newer information about %s (%v) than this directory: %s. The directory is an older copy, or another copy has been in use, and restarting will not help: start the node with an empty data directory. See \"Backups and copies\" in docs/how-to/operations.md for how to take over the old member's partitions and how to recover writes that exist only in this directory",
+	return fmt.Errorf("%w: the cluster has newer information about %s (%v) than this directory: %s. The directory is an older copy, or another copy has been in use, and restarting will not help: start the node with an empty data directory. See \"Copying or moving a data directory\" in docs/how-to/operations.md for how to take over the old member's partitions and how to recover writes that exist only in this directory",
 		ErrStaleDataDir, self.Name, self.ID, what)
 }
 

@@ -319,7 +319,7 @@ run this command with --old.`,
 			fingerprints = append(fingerprints, certs.Fingerprint(c))
 		}
 		if err = a.revokeCerts(cmd.Context(), fingerprints); err == nil && isNode {
-			a.note(`The node still has the gossip key: run starling cluster keys rotate. See "A node that was taken over" in docs/how-to/security.md.`)
+			a.note(`The node still has the gossip key: run starling cluster keys rotate. See "Responding to a compromised node" in docs/how-to/security.md.`)
 		}
 		return err
 	}

@@ -1,5 +1,5 @@
 // Package auth authenticates and authorizes callers for all protocols that a node serves. See
-// docs/how-to/security.md for the threat model.
+// docs/design/security.md for the threat model.
 //
 // A protocol front end calls [Guard.Identify] to obtain a [Caller] for each request or connection,
 // and [Guard.Check] before each operation. Both record rejections in the audit log. Users, grants

@@ -26,7 +26,7 @@ func (v View) Same(w View) bool {
 	return len(rest) == 0
 }
 
-// Restorer writes the values of saved objects anew. docs/how-to/backup.md says why they cannot
+// Restorer writes the values of saved objects anew. docs/design/backup.md says why they cannot
 // simply be merged back.
 type Restorer struct {
 	// Salt is random. It makes the dots of this restorer differ from all others.

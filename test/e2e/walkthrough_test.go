@@ -70,6 +70,9 @@ func TestWalkthroughs(t *testing.T) {
 	for page, prints := range map[string][]string{
 		"README.md":                 {"Try next:"},
 		"docs/getting-started.md":   nil,
+		"docs/how-to/backup.md":     nil,
+		"docs/how-to/buckets.md":    nil,
+		"docs/how-to/security.md":   nil,
 		"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},
 	} {
 		t.Run(filepath.Base(page), func(t *testing.T) {

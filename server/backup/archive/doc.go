@@ -1,6 +1,6 @@
 // Package archive stores backups in a target, which is a directory or S3-compatible storage. It
 // defines the file formats and decides when files may be deleted. It does not depend on the
-// cluster. docs/how-to/backup.md describes the layout and explains why no locking is needed.
+// cluster. docs/design/backup.md describes the layout and explains why no locking is needed.
 //
 // A run is one attempt to create a backup. Its objects are stored in part files, which later
 // backups can reuse.

@@ -19,7 +19,7 @@ func (j *judge) security() {
 	if len(open) > 0 {
 		j.find(insecure, "", "Insecure: %s %s neither TLS nor credentials.", words.List(open), words.Form(len(open), "requires", "require")).
 			means("Anybody who reaches one of these ports can read and change all data.").
-			do(`"Closing a cluster that runs" in docs/how-to/security.md says how to change that without stopping it.`, "")
+			do(`"Enabling TLS on a running cluster" in docs/how-to/security.md says how to change that without stopping it.`, "")
 	}
 	for _, n := range j.reporters {
 		r := n.report
