@@ -21,8 +21,8 @@ func (c *Coordinator) plan(w Write) (datatype.Type, datatype.Plan, error) {
 	return t, plan, err
 }
 
-// coordinate carries out a write at this node, an owner. The local commit and the fan-out run in
-// parallel.
+// coordinate executes a write at this node, which must be an owner. The local sync and the requests
+// to the other replicas run in parallel.
 func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Placement, w Write) (PutResult, error) {
 	t, plan, err := c.plan(w)
 	if err != nil {
@@ -40,8 +40,8 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	}
 	res, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, t, plan) })
 	switch {
-	case err == nil && len(p.beside) > 0:
-		return p.replaceOthers(ctx, res)
+	case err == nil && len(p.concurrent) > 0:
+		return p.supersedeConcurrent(ctx, res)
 	case err != nil && !errors.Is(err, datatype.ErrUnchanged):
 		return PutResult{}, err
 	}
@@ -49,7 +49,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	return res, nil
 }
 
-// apply updates this node's copy of the key.
+// apply updates this node's replica of the key.
 func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (object.WriteResult, error) {
 	c, prior := p.c, p.prior.Object
 	if dot, known := prior.FindOp(p.req.ID); known {
@@ -59,15 +59,15 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		return w, err
 	}
 	if plan.Claim {
-		claim, release, err := c.claimOperation(ctx, p.ref, p.pl, p.req.ID)
+		claim, release, err := c.reserveOperation(ctx, p.ref, p.pl, p.req.ID)
 		if err != nil {
 			return object.WriteResult{}, err
 		}
 		defer release()
-		if err := c.awake(); err != nil { // Another node may have claimed the operation during a pause.
+		if err := c.checkNotPaused(); err != nil { // Another node may have reserved the operation during a process pause.
 			return object.WriteResult{}, err
 		}
-		p.claim = claim
+		p.reservation = claim
 	}
 	p.nowMS = c.nowMS()
 	w, err := c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
@@ -88,7 +88,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	return w, err
 }
 
-// update computes the new sibling from o, this node's copy. It runs under the key's lock.
+// update computes the new sibling from o, this node's replica. It runs under the key's lock.
 func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 	if !p.prior.Object.Absent() {
 		o = object.Merge(o, p.prior.Object)
@@ -99,7 +99,7 @@ func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version
 	}
 	limits := p.c.properties(p.ref.Bucket)
 	u, err := t.Apply(p.req.Mutation, datatype.Target{
-		Object: o, Dot: dot, NowMS: p.nowMS, Claim: p.claim,
+		Object: o, Dot: dot, NowMS: p.nowMS, Claim: p.reservation,
 		MaxValueBytes: limits.MaxValueBytes, MaxSiblings: int(limits.MaxSiblings), MaxObjectBytes: p.c.opts.MaxObjectBytes,
 	})
 	p.edited = u.Edited
@@ -108,15 +108,16 @@ func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version
 
 // readBefore performs the read that precedes a write to a partition with the given number of owners.
 func (c *Coordinator) readBefore(ctx context.Context, w Write, kind datatype.PriorRead, owners int) (GetResult, error) {
-	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, held: true}
+	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, wantHeld: true}
 	switch cons := &get.Consistency; kind {
 	case datatype.NoRead:
 		return GetResult{}, nil
 	case datatype.ReadQuorum:
 		return c.Get(ctx, get)
 	case datatype.ReadToOrder:
-		// A caller who asks for a small W keeps the availability that comes with it.
-		cons.R, get.held = min(required(cons.R, cons.Level, owners), required(cons.W, cons.Level, owners)), false
+		// Read from at most W replicas, so that a small W still gives the caller higher
+		// availability.
+		cons.R, get.wantHeld = min(required(cons.R, cons.Level, owners), required(cons.W, cons.Level, owners)), false
 	}
 	return c.readToOverwrite(ctx, get)
 }
@@ -128,7 +129,7 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, kind datatype.Pri
 // no hint for the key does not count towards a read. So if a sloppy request finds no read
 // quorum, readToOverwrite returns what this node holds, and the clocks decide the order.
 func (c *Coordinator) readToOverwrite(ctx context.Context, req GetRequest) (GetResult, error) {
-	if !c.sloppy(req.Consistency) || req.Consistency.PR > 0 {
+	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
 		return c.Get(ctx, req)
 	}
 	ref, pl, err := c.place(req.Bucket, req.Key)

@@ -16,86 +16,84 @@ import (
 	"starling/store/object"
 )
 
-// A batch is many gets and puts that share their way to the other nodes, and
-// nothing else. Each operation is carried out as if it had come alone: with its
-// own core, stamp, hints, operation ID and outcome. Only the transport differs:
-// what the operations of one batch have for one node at about the same time
-// travels in one message (see batchqueue.go). The receiving node too handles each
-// entry as if it had come alone, but waits for the syncs of all of them together.
+// The operations of a batch share network messages and nothing else. Each runs as if it had been
+// sent alone, with its own quorum, placement hash, hints, operation ID and result. Requests that
+// one batch sends to the same node at about the same time are combined into one message (see
+// batchqueue.go). The receiver also handles each entry independently, but waits for all their syncs
+// together.
 //
-// A message has one answer, so entries that share one wait for each other. None
-// waits for the deadline of another: a node that coordinates forwarded puts
-// gives each up early enough for the answer about the others.
+// A message has a single response, so its entries wait for each other. To keep one slow entry from
+// making the others miss their deadline, a node that coordinates forwarded puts times each one out
+// shortly before the response is due.
 
-// ErrBatchFull: the gets of a batch before this one read as many bytes as those
-// of one batch may. Nothing was read; ask for the key in another batch.
+// ErrBatchFull is returned for a get in a batch whose earlier gets have reached
+// Options.BatchReadBytes. The key was not read, and can be requested in another batch.
 var ErrBatchFull = errors.New("coordinator: the batch exceeded its read limit")
 
-// BatchOp is one operation of a batch: exactly one of the two is set.
+// BatchOp is one operation of a batch. Exactly one field must be set.
 type BatchOp struct {
 	Get *GetRequest
 	Put *Write
 }
 
-// BatchResult is what became of one operation. Where Err is nil, Get or Put has
-// what the operation alone would have answered; else Err is one that
-// [Coordinator.Get] or [Coordinator.Put] has, or [ErrBatchFull].
+// BatchResult is the result of one [BatchOp]. If Err is nil, Get or Put holds the result that the
+// operation would have returned on its own. Otherwise Err is [ErrBatchFull] or an error of
+// [Coordinator.Get] or [Coordinator.Put].
 type BatchResult struct {
 	Get GetResult
 	Put PutResult
 	Err error
 }
 
-// Answer is the outcome of one entry of a message.
-type Answer[T any] struct {
-	Value T // meant where Err is nil
+// EntryResult is the result of one entry of a batched message.
+type EntryResult[T any] struct {
+	Value T // valid only if Err is nil
 	Err   error
 }
 
 const (
-	// batchPlaces is how many operations of batches are under way at a node at
-	// once, and how many forwarded ones beside them; further ones wait. They are
-	// counted apart, so that two nodes that are full of each other's puts do
-	// not wait for each other.
-	batchPlaces = 2048
-	// maxTogether is how many operations of one batch are under way at once.
-	maxTogether = 256
-	// maxReading is how many gets of one batch are under way at once. Those that
-	// begin after Options.BatchReadBytes were read are refused: so one batch holds that
-	// much, and maxReading objects, at most.
-	maxReading = 64
+	// maxBatchOps limits the batch operations that a node runs concurrently. Further operations
+	// wait. The limit applies separately to the node's own operations and to forwarded ones, so
+	// that two saturated nodes that forward to each other cannot deadlock.
+	maxBatchOps = 2048
+	// maxOpsPerBatch limits the concurrent operations of a single batch.
+	maxOpsPerBatch = 256
+	// maxGetsPerBatch limits the concurrent gets of a single batch. Gets that start after
+	// Options.BatchReadBytes have been read are rejected, so a batch holds at most that many bytes
+	// plus maxGetsPerBatch objects.
+	maxGetsPerBatch = 64
 	// MaxBatchReadBytes is the default of Options.BatchReadBytes.
 	MaxBatchReadBytes = 16 << 20
-	// maxReplyBytes bounds the objects in the answer to a read of many keys: it
-	// ends behind the one that reaches it.
+	// maxReplyBytes limits the reply to a batched read. The reply ends with the object that reaches
+	// the limit.
 	maxReplyBytes = 1 << 20
-	// forwardMargin is how long before the deadline of a message of forwarded
-	// puts each of them is given up, but no more than a quarter of the time.
+	// forwardMargin is how long before the deadline of a batched message its forwarded puts time
+	// out. It is capped at a quarter of the remaining time.
 	forwardMargin = 50 * time.Millisecond
 )
 
-// batches is what the batches of a node share.
+// batches holds the state that all batches on a node share.
 type batches struct {
-	own, forwarded chan struct{} // an element for each operation under way
+	own, forwarded chan struct{} // semaphores for running operations
 	metrics        *batchMetrics
 }
 
 func newBatches(m *batchMetrics) batches {
-	return batches{own: make(chan struct{}, batchPlaces), forwarded: make(chan struct{}, batchPlaces), metrics: m}
+	return batches{own: make(chan struct{}, maxBatchOps), forwarded: make(chan struct{}, maxBatchOps), metrics: m}
 }
 
-// Batch carries out gets and puts of any keys at once, and answers when all of
-// them have ended, in their order. It is not atomic, and its operations run
-// beside each other, in no order: two puts of one key are concurrent writes.
-// The deadline of ctx, which must be set, is that of each.
+// Batch executes gets and puts on arbitrary keys concurrently. It returns when all have finished,
+// with the results in the order of ops. A batch is not atomic and its operations are unordered, so
+// two puts to one key are concurrent writes. ctx must have a deadline, which applies to every
+// operation.
 func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	trace.From(ctx).SetInt("operations", len(ops))
-	ctx = trace.With(ctx, nil) // or a batch would have thousands of spans
+	ctx = trace.With(ctx, nil) // Tracing each operation would create thousands of spans.
 	results := make([]BatchResult, len(ops))
 	c.batches.metrics.operations[batchOwn].Add(float64(len(ops)))
-	reads := &reading{c: c, places: make(chan struct{}, maxReading), rows: c.opts.Admission.Hold()}
+	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
-	c.together(ctx, c.batches.own, len(ops), func(ctx context.Context, i int, err error) {
+	c.runBatch(ctx, c.batches.own, len(ops), func(ctx context.Context, i int, err error) {
 		r := &results[i]
 		switch op := ops[i]; {
 		case err != nil:
@@ -105,23 +103,23 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 		case op.Put != nil:
 			r.Put, r.Err = c.Put(ctx, *op.Put)
 		default:
-			r.Err = fmt.Errorf("%w: an operation that is neither a get nor a put", rpc.ErrInvalid)
+			r.Err = fmt.Errorf("%w: batch operation is neither a get nor a put", rpc.ErrInvalid)
 		}
 	})
 	return results
 }
 
-// reading is the gets of one batch.
-type reading struct {
-	c      *Coordinator
-	places chan struct{} // an element for each get under way
-	bytes  atomic.Int64  // read so far
-	rows   admit.Hold    // counts the results, which outlive their gets
+// batchReader limits the concurrency and the total size of one batch's gets.
+type batchReader struct {
+	c     *Coordinator
+	slots chan struct{} // semaphore for running gets
+	bytes atomic.Int64  // read so far
+	rows  admit.Hold    // counts the results, which outlive their gets
 }
 
-func (r *reading) get(ctx context.Context, req GetRequest) (GetResult, error) {
-	r.places <- struct{}{} // those before end with ctx
-	defer func() { <-r.places }()
+func (r *batchReader) get(ctx context.Context, req GetRequest) (GetResult, error) {
+	r.slots <- struct{}{} // This cannot block past ctx, because the running gets end with it.
+	defer func() { <-r.slots }()
 	if r.bytes.Load() >= r.c.opts.BatchReadBytes {
 		return GetResult{}, ErrBatchFull
 	}
@@ -131,35 +129,35 @@ func (r *reading) get(ctx context.Context, req GetRequest) (GetResult, error) {
 	return res, err
 }
 
-// together calls do for each of n operations, maxTogether at once and as the
-// places allow, with a context by which they share messages. err is why an
-// operation cannot be begun.
-func (c *Coordinator) together(ctx context.Context, places chan struct{}, n int, do func(ctx context.Context, i int, err error)) {
+// runBatch calls do for each of n operations, with a context that makes them share messages. It
+// runs at most maxOpsPerBatch at a time, and each holds one of slots while it runs. If an operation
+// cannot be started, do receives the reason in err.
+func (c *Coordinator) runBatch(ctx context.Context, slots chan struct{}, n int, do func(ctx context.Context, i int, err error)) {
 	if n > 1 {
 		ctx = context.WithValue(ctx, batchKey{}, newBatch(c))
 	}
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for range min(n, c.opts.Admission.Parallelism(maxTogether)) {
+	for range min(n, c.opts.Admission.Parallelism(maxOpsPerBatch)) {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 				select {
-				case places <- struct{}{}:
+				case slots <- struct{}{}:
 					do(ctx, i, nil)
-					<-places
+					<-slots
 				case <-ctx.Done():
-					do(ctx, i, fmt.Errorf("%w: %d operations of batches are under way", rpc.ErrOverloaded, cap(places)))
+					do(ctx, i, fmt.Errorf("%w: %d batch operations are already in progress", rpc.ErrOverloaded, cap(slots)))
 				}
 			}
 		})
 	}
 }
 
-// HandleReadBatch answers this node's copies, until they are enough for one
-// answer.
-func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) ([]Answer[ReadReply], error) {
-	answers := make([]Answer[ReadReply], 0, len(reqs))
+// HandleReadBatch reads keys from this node's replica in order. It stops early if the reply reaches
+// maxReplyBytes or ctx ends, but always handles the first request.
+func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) ([]EntryResult[ReadReply], error) {
+	answers := make([]EntryResult[ReadReply], 0, len(reqs))
 	bytes := 0
 	for i, req := range reqs {
 		if i > 0 && (bytes >= maxReplyBytes || ctx.Err() != nil) {
@@ -167,42 +165,42 @@ func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) (
 		}
 		reply, err := c.HandleRead(ctx, req)
 		bytes += reply.Object.Size()
-		answers = append(answers, Answer[ReadReply]{reply, err})
+		answers = append(answers, EntryResult[ReadReply]{reply, err})
 	}
 	return answers, nil
 }
 
-// HandleReplicateBatch merges objects as HandleReplicate does, and returns when
-// all are durable that could be merged.
-func (c *Coordinator) HandleReplicateBatch(ctx context.Context, reqs []ReplicateRequest) ([]Answer[ReplicateReply], error) {
-	answers := make([]Answer[ReplicateReply], 0, len(reqs))
+// HandleReplicateBatch merges each object as HandleReplicate does. It returns when all successful
+// merges are durable.
+func (c *Coordinator) HandleReplicateBatch(ctx context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+	answers := make([]EntryResult[ReplicateReply], 0, len(reqs))
 	written := make([]object.WriteResult, 0, len(reqs))
 	for i, req := range reqs {
 		if i > 0 && ctx.Err() != nil {
 			break
 		}
 		w, err := c.receive(req)
-		written, answers = append(written, w), append(answers, Answer[ReplicateReply]{Err: err})
+		written, answers = append(written, w), append(answers, EntryResult[ReplicateReply]{Err: err})
 	}
 	for i := range answers {
 		if answers[i].Err == nil {
-			answers[i].Value, answers[i].Err = c.replyTo(reqs[i], written[i]), durable(written[i])
+			answers[i].Value, answers[i].Err = c.replyTo(reqs[i], written[i]), waitDurable(written[i])
 		}
 	}
 	return answers, nil
 }
 
-// HandleForwardBatch coordinates puts for a node that is no owner of their
-// keys. These too share their messages.
-func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequest) ([]Answer[PutResult], error) {
+// HandleForwardBatch coordinates writes that another node has forwarded. They run as a batch, so
+// their replica requests also share messages.
+func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequest) ([]EntryResult[PutResult], error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-min(forwardMargin, time.Until(deadline)/4)))
 		defer cancel()
 	}
-	answers := make([]Answer[PutResult], len(reqs))
+	answers := make([]EntryResult[PutResult], len(reqs))
 	c.batches.metrics.operations[batchForwarded].Add(float64(len(reqs)))
-	c.together(ctx, c.batches.forwarded, len(reqs), func(ctx context.Context, i int, err error) {
+	c.runBatch(ctx, c.batches.forwarded, len(reqs), func(ctx context.Context, i int, err error) {
 		if err == nil {
 			answers[i].Value, err = c.HandleForward(ctx, reqs[i])
 		}
@@ -211,7 +209,7 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 	return answers, nil
 }
 
-// Where the operations of a batch come from.
+// Origins of batch operations, used as a metric label.
 const (
 	batchOwn = iota
 	batchForwarded
@@ -227,9 +225,9 @@ type batchMetrics struct {
 
 func newBatchMetrics(reg prometheus.Registerer) (*batchMetrics, error) {
 	operations := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_batch_operations_total",
-		Help: "Operations that came in batches, from clients or forwarded by other nodes."}, []string{"from"})
+		Help: "Operations received in batches, from clients or forwarded by other nodes."}, []string{"from"})
 	m := &batchMetrics{entries: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "starling_batch_message_entries",
-		Help:                        "Requests that one message to another node carried for operations of batches.",
+		Help:                        "Number of requests per message sent to another node on behalf of a batch.",
 		Buckets:                     prometheus.ExponentialBuckets(1, 2, 9),
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})}
 	for o := range numBatchOrigins {

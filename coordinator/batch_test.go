@@ -87,7 +87,7 @@ func wantDone(t *testing.T, results []BatchResult) {
 	}
 }
 
-func TestABatchTravelsInFewMessages(t *testing.T) {
+func TestBatchCombinesMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 5)
 		const n = 200
@@ -116,7 +116,7 @@ func TestABatchTravelsInFewMessages(t *testing.T) {
 
 // The same operations done one by one at one cluster and in batches at another
 // have the same outcomes, through nodes that are down or have an old ring.
-func TestBatchesEqualSingles(t *testing.T) {
+func TestBatchMatchesSingleOperations(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { compareBatches(t, seed) })
@@ -267,7 +267,7 @@ func TestABatchWithAReplicaDownLeavesHints(t *testing.T) {
 	})
 }
 
-func TestABadOperationIsAlone(t *testing.T) {
+func TestInvalidBatchOperationDoesNotAffectOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 5)
 		ops := puts("k", 20, Consistency{})
@@ -299,7 +299,7 @@ func TestABadOperationIsAlone(t *testing.T) {
 
 // A put that waits for a replica that hangs does not keep the others, with
 // which it was forwarded, from being answered in time.
-func TestAForwardedPutThatHangsIsAlone(t *testing.T) {
+func TestHungForwardedPutDoesNotDelayBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 5)
 		at := c.IDs[0]
@@ -335,7 +335,7 @@ func TestAForwardedPutThatHangsIsAlone(t *testing.T) {
 }
 
 // Copies that are too large for one answer come in several.
-func TestReadsOfMuch(t *testing.T) {
+func TestLargeBatchReadSpansSeveralReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 3)
 		large := strings.Repeat("x", 300<<10)
@@ -364,7 +364,7 @@ func TestReadsOfMuch(t *testing.T) {
 }
 
 // A batch does not read more than fits into one answer.
-func TestABatchReadsSoMuch(t *testing.T) {
+func TestBatchReadLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 3)
 		c.mustPut(c.IDs[0], putReq("k", strings.Repeat("x", 1<<20), all))
@@ -381,13 +381,13 @@ func TestABatchReadsSoMuch(t *testing.T) {
 				t.Fatalf("get %d: %v", i, r.Err)
 			}
 		}
-		if read < MaxBatchReadBytes>>20 || read > MaxBatchReadBytes>>20+maxReading {
+		if read < MaxBatchReadBytes>>20 || read > MaxBatchReadBytes>>20+maxGetsPerBatch {
 			t.Errorf("%d gets of 1 MiB were done", read)
 		}
 	})
 }
 
-func TestABatchWaitsForAPlace(t *testing.T) {
+func TestBatchWaitsForFreeSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 3)
 		node := c.nodes[c.IDs[0]]
@@ -403,7 +403,7 @@ func TestABatchWaitsForAPlace(t *testing.T) {
 }
 
 // An entry that nobody waits for any more is not sent.
-func TestAnEntryIsWithdrawn(t *testing.T) {
+func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 3)
 		c.setFault(c.IDs[1], delayed)
@@ -411,7 +411,7 @@ func TestAnEntryIsWithdrawn(t *testing.T) {
 		batched := context.WithValue(t.Context(), batchKey{}, newBatch(node))
 		pl := c.placement("k")
 		read := func(ctx context.Context) error {
-			_, err := node.sendRead(ctx, c.IDs[1], ReadRequest{Ref: refOf("k"), Stamp: pl.Hash})
+			_, err := node.sendRead(ctx, c.IDs[1], ReadRequest{Ref: refOf("k"), PlacementHash: pl.Hash})
 			return err
 		}
 		first := make(chan error, 1)

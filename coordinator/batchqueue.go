@@ -15,18 +15,17 @@ import (
 	"starling/store/version"
 )
 
-// The bounds of a message that the operations of a batch share. It goes on the
-// connections of single requests: a larger one would delay those behind it.
+// Limits of a batched message. It uses the same connections as single requests, so a larger message
+// would delay the requests queued after it.
 const (
 	maxMessageEntries = 256
-	maxMessageBytes   = 256 << 10 // an entry larger than that goes alone
-	// messageLinger is how long entries wait for others to come, while an
-	// earlier message to their node is under way.
+	maxMessageBytes   = 256 << 10 // A larger entry is sent in a message of its own.
+	// messageLinger is how long entries wait to be combined with others while an earlier message to
+	// the same node is in flight.
 	messageLinger = time.Millisecond
 )
 
-// batch is how the operations of one batch reach the other nodes: what is for one
-// node is gathered.
+// batch holds the outgoing request queues of one batch, by request type and destination.
 type batch struct {
 	c *Coordinator
 
@@ -44,7 +43,7 @@ func newBatch(c *Coordinator) *batch {
 	}
 }
 
-// batchKey is where the context of an operation has the batch that it is of.
+// batchKey is the context key for the batch that an operation belongs to.
 type batchKey struct{}
 
 func batchOf(ctx context.Context) *batch {
@@ -52,38 +51,40 @@ func batchOf(ctx context.Context) *batch {
 	return b
 }
 
-// withoutBatch is for what does not go along with a batch.
+// withoutBatch returns a context whose requests are sent individually, even if ctx belongs to a
+// batch.
 func withoutBatch(ctx context.Context) context.Context {
 	return context.WithValue(ctx, batchKey{}, (*batch)(nil))
 }
 
-// sendRead asks a node for its copy, with others of the batch if the context has one.
+// sendRead sends a read request to a node. If ctx belongs to a batch, the request may share a
+// message with others.
 func (c *Coordinator) sendRead(ctx context.Context, to ring.NodeID, req ReadRequest) (ReadReply, error) {
 	b := batchOf(ctx)
 	if b == nil {
 		return readMethod.Call(ctx, c.opts.Peers, to, req)
 	}
-	l := queueOf(b, b.reads, to, carrier[ReadRequest, ReadReply]{opRead, opReadBatch, readMethod, readBatchMethod})
+	l := queueOf(b, b.reads, to, methodPair[ReadRequest, ReadReply]{opRead, opReadBatch, readMethod, readBatchMethod})
 	return l.call(ctx, req, refBytes(req.Ref))
 }
 
-// sendReplicate is sendRead for a copy that is given.
+// sendReplicate is like sendRead, for a replicate request.
 func (c *Coordinator) sendReplicate(ctx context.Context, to ring.NodeID, req ReplicateRequest) (ReplicateReply, error) {
 	b := batchOf(ctx)
 	if b == nil {
 		return replicateMethod.Call(ctx, c.opts.Peers, to, req)
 	}
-	l := queueOf(b, b.replicates, to, carrier[ReplicateRequest, ReplicateReply]{opReplicate, opReplicateBatch, replicateMethod, replicateBatchMethod})
+	l := queueOf(b, b.replicates, to, methodPair[ReplicateRequest, ReplicateReply]{opReplicate, opReplicateBatch, replicateMethod, replicateBatchMethod})
 	return l.call(ctx, req, refBytes(req.Ref)+req.Object.Size()+req.Base.Size())
 }
 
-// sendForward is sendRead for a put that another node coordinates.
+// sendForward is like sendRead, for a forwarded write.
 func (c *Coordinator) sendForward(ctx context.Context, to ring.NodeID, req ForwardRequest) (PutResult, error) {
 	b := batchOf(ctx)
 	if b == nil {
 		return forwardMethod.Call(ctx, c.opts.Peers, to, req)
 	}
-	l := queueOf(b, b.forwards, to, carrier[ForwardRequest, PutResult]{opForward, opForwardBatch, forwardMethod, forwardBatchMethod})
+	l := queueOf(b, b.forwards, to, methodPair[ForwardRequest, PutResult]{opForward, opForwardBatch, forwardMethod, forwardBatchMethod})
 	bytes := refBytes(object.Ref{Bucket: req.Bucket, Key: req.Key}) + version.SizeVector(req.Context) + len(req.Sibling.Value)
 	for _, f := range req.Sibling.Meta {
 		bytes += len(f.Name) + len(f.Value)
@@ -91,24 +92,24 @@ func (c *Coordinator) sendForward(ctx context.Context, to ring.NodeID, req Forwa
 	return l.call(ctx, req, bytes)
 }
 
-// refBytes is about what a reference and the rest of an entry take.
+// refBytes estimates the encoded size of r plus the fixed overhead of an entry.
 func refBytes(r object.Ref) int { return len(r.Bucket) + len(r.Key) + 64 }
 
-// carrier is how requests of one kind are sent, one and many.
-type carrier[Q, A any] struct {
+// methodPair holds the single and the batched RPC method for one request type.
+type methodPair[Q, A any] struct {
 	op, batchOp int
 	one         *rpc.Method[Q, A]
-	many        *rpc.Method[[]Q, []Answer[A]]
+	many        *rpc.Method[[]Q, []EntryResult[A]]
 }
 
-// send sends one message. A peer that is too old to know it gets the entries one by
-// one, all at once.
-func (k *carrier[Q, A]) send(ctx context.Context, peers rpc.Caller, to ring.NodeID, reqs []Q) ([]Answer[A], error) {
+// send sends reqs in one message. If the peer's version lacks the batched method, send falls back
+// to parallel single requests.
+func (k *methodPair[Q, A]) send(ctx context.Context, peers rpc.Caller, to ring.NodeID, reqs []Q) ([]EntryResult[A], error) {
 	answers, err := k.many.Call(ctx, peers, to, reqs)
 	if !errors.Is(err, rpc.ErrMethod) {
 		return answers, err
 	}
-	answers = make([]Answer[A], len(reqs))
+	answers = make([]EntryResult[A], len(reqs))
 	var wg sync.WaitGroup
 	for i, q := range reqs {
 		wg.Go(func() { answers[i].Value, answers[i].Err = k.one.Call(ctx, peers, to, q) })
@@ -117,44 +118,44 @@ func (k *carrier[Q, A]) send(ctx context.Context, peers rpc.Caller, to ring.Node
 	return answers, nil
 }
 
-// queue gathers the requests of one kind to one node. The first sets out almost
-// at once; those that come while it is under way wait for it, or for
-// messageLinger, or until they fill a message.
+// queue combines requests of one type to one node. The first request is sent almost immediately.
+// Requests that arrive while it is in flight wait until it completes, messageLinger passes, or they
+// fill a message.
 type queue[Q, A any] struct {
 	c       *Coordinator
 	to      ring.NodeID
-	carrier carrier[Q, A]
+	methods methodPair[Q, A]
 
 	mu       sync.Mutex
 	waiting  []*entry[Q, A]
-	bytes    int         // of waiting
-	drivers  int         // goroutines that send what waits
-	starting bool        // one of them has not looked at it yet
-	linger   *time.Timer // nil: not set
+	bytes    int         // total size of waiting
+	senders  int         // number of goroutines running sendLoop
+	starting bool        // a sender has been started but has not taken a message yet
+	linger   *time.Timer // nil unless the timer is running
 }
 
-// entry is one request of a queue.
+// entry is one queued request.
 type entry[Q, A any] struct {
 	ctx   context.Context
 	req   Q
 	bytes int
-	done  chan Answer[A] // of one, sent once
+	done  chan EntryResult[A] // receives exactly one result; buffered
 }
 
-func queueOf[Q, A any](b *batch, queues map[ring.NodeID]*queue[Q, A], to ring.NodeID, with carrier[Q, A]) *queue[Q, A] {
+func queueOf[Q, A any](b *batch, queues map[ring.NodeID]*queue[Q, A], to ring.NodeID, with methodPair[Q, A]) *queue[Q, A] {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l := queues[to]
 	if l == nil {
-		l = &queue[Q, A]{c: b.c, to: to, carrier: with}
+		l = &queue[Q, A]{c: b.c, to: to, methods: with}
 		queues[to] = l
 	}
 	return l
 }
 
-// call has a request sent with others, and waits for its answer.
+// call queues req and waits for its response.
 func (l *queue[Q, A]) call(ctx context.Context, req Q, bytes int) (A, error) {
-	e := &entry[Q, A]{ctx: ctx, req: req, bytes: bytes, done: make(chan Answer[A], 1)}
+	e := &entry[Q, A]{ctx: ctx, req: req, bytes: bytes, done: make(chan EntryResult[A], 1)}
 	l.add(e)
 	select {
 	case a := <-e.done:
@@ -163,7 +164,7 @@ func (l *queue[Q, A]) call(ctx context.Context, req Q, bytes int) (A, error) {
 	}
 	var none A
 	if l.withdraw(e) {
-		return none, fmt.Errorf("coordinator: not sent: %w", ctx.Err())
+		return none, fmt.Errorf("coordinator: request was not sent: %w", ctx.Err())
 	}
 	select {
 	case a := <-e.done:
@@ -178,10 +179,10 @@ func (l *queue[Q, A]) add(e *entry[Q, A]) {
 	defer l.mu.Unlock()
 	l.waiting = append(l.waiting, e)
 	l.bytes += e.bytes
-	l.urge()
+	l.scheduleSend()
 }
 
-// withdraw takes an entry back, unless it has been sent.
+// withdraw removes e from the queue. It returns false if e has already been sent.
 func (l *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -195,33 +196,34 @@ func (l *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 	return false
 }
 
-// urge sees to it that what waits is sent. The lock is held.
-func (l *queue[Q, A]) urge() {
+// scheduleSend starts a sender or the linger timer if the waiting entries need one. l.mu must be
+// held.
+func (l *queue[Q, A]) scheduleSend() {
 	full := l.bytes >= maxMessageBytes || len(l.waiting) >= maxMessageEntries
 	switch {
 	case len(l.waiting) == 0 || l.starting:
-	case l.drivers == 0 || full:
+	case l.senders == 0 || full:
 		l.start()
 	case l.linger == nil:
-		l.linger = time.AfterFunc(messageLinger, l.lingered)
+		l.linger = time.AfterFunc(messageLinger, l.onLingerExpired)
 	}
 }
 
-// start has a driver send what waits. The lock is held.
+// start starts a sender goroutine. l.mu must be held.
 func (l *queue[Q, A]) start() {
 	if !l.c.tasks.start(1) {
 		for _, e := range l.waiting {
-			e.done <- Answer[A]{Err: rpc.ErrNotReady}
+			e.done <- EntryResult[A]{Err: rpc.ErrNotReady}
 		}
 		l.waiting, l.bytes = nil, 0
 		return
 	}
-	l.drivers++
+	l.senders++
 	l.starting = true
-	go l.drive()
+	go l.sendLoop()
 }
 
-func (l *queue[Q, A]) lingered() {
+func (l *queue[Q, A]) onLingerExpired() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.linger = nil
@@ -230,17 +232,18 @@ func (l *queue[Q, A]) lingered() {
 	}
 }
 
-// drive sends messages until nothing waits.
-func (l *queue[Q, A]) drive() {
+// sendLoop sends messages until the queue is empty.
+func (l *queue[Q, A]) sendLoop() {
 	defer l.c.tasks.done(1)
-	runtime.Gosched() // others of the batch that have something for this node add it
-	for m := l.cut(); len(m) > 0; m = l.cut() {
+	runtime.Gosched() // Let the batch's other operations queue their requests first.
+	for m := l.nextMessage(); len(m) > 0; m = l.nextMessage() {
 		l.send(m)
 	}
 }
 
-// cut takes the next message out; none ends the driver.
-func (l *queue[Q, A]) cut() []*entry[Q, A] {
+// nextMessage dequeues the entries of the next message. If it returns none, the calling sender must
+// exit.
+func (l *queue[Q, A]) nextMessage() []*entry[Q, A] {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.starting = false
@@ -253,18 +256,18 @@ func (l *queue[Q, A]) cut() []*entry[Q, A] {
 	l.waiting = l.waiting[n:]
 	l.bytes -= bytes
 	if n == 0 {
-		l.drivers--
+		l.senders--
 	}
 	if len(l.waiting) == 0 && l.linger != nil {
 		l.linger.Stop()
 		l.linger = nil
 	}
-	l.urge()
+	l.scheduleSend()
 	return m
 }
 
-// again puts entries that were not begun before those that wait.
-func (l *queue[Q, A]) again(left []*entry[Q, A]) {
+// requeue returns entries that the peer did not start to the front of the queue.
+func (l *queue[Q, A]) requeue(left []*entry[Q, A]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	left = slices.DeleteFunc(left, func(e *entry[Q, A]) bool { return e.ctx.Err() != nil }) // their callers have returned
@@ -274,37 +277,37 @@ func (l *queue[Q, A]) again(left []*entry[Q, A]) {
 	l.waiting = append(left, l.waiting...)
 }
 
-// send carries one message and hands its answers out.
+// send sends one message and distributes the results to its entries.
 func (l *queue[Q, A]) send(m []*entry[Q, A]) {
-	answers, err := l.carry(m)
+	answers, err := l.roundTrip(m)
 	if err == nil && len(answers) == 0 {
-		err = fmt.Errorf("%w: no answer to any entry", rpc.ErrUnknown)
+		err = fmt.Errorf("%w: batch response has no entries", rpc.ErrUnknown)
 	}
 	for i, e := range m {
 		switch {
 		case err != nil:
-			e.done <- Answer[A]{Err: err}
+			e.done <- EntryResult[A]{Err: err}
 		case i < len(answers):
 			e.done <- answers[i]
 		default:
-			l.again(m[i:])
+			l.requeue(m[i:])
 			return
 		}
 	}
 }
 
-// carry sends a message. Its outcome, and not that of each entry, is what the
-// peer's health learns from.
-func (l *queue[Q, A]) carry(m []*entry[Q, A]) (answers []Answer[A], err error) {
-	k := &l.carrier
+// roundTrip sends a message and returns the response. The peer's health is updated once for the
+// message, not for each entry.
+func (l *queue[Q, A]) roundTrip(m []*entry[Q, A]) (answers []EntryResult[A], err error) {
+	k := &l.methods
 	l.c.batches.metrics.entries.Observe(float64(len(m)))
 	if len(m) == 1 {
 		var a A
-		err = l.c.timedAs(m[0].ctx, l.to, k.op, func() error {
+		err = l.c.timedMessage(m[0].ctx, l.to, k.op, func() error {
 			a, err = k.one.Call(m[0].ctx, l.c.opts.Peers, l.to, m[0].req)
 			return err
 		})
-		return []Answer[A]{{a, err}}, nil
+		return []EntryResult[A]{{a, err}}, nil
 	}
 	ctx, cancel := messageContext(m, k.op == opForward)
 	defer cancel()
@@ -312,7 +315,7 @@ func (l *queue[Q, A]) carry(m []*entry[Q, A]) (answers []Answer[A], err error) {
 	for i, e := range m {
 		reqs[i] = e.req
 	}
-	err = l.c.timedAs(ctx, l.to, k.batchOp, func() error {
+	err = l.c.timedMessage(ctx, l.to, k.batchOp, func() error {
 		answers, err = k.send(ctx, l.c.opts.Peers, l.to, reqs)
 		return err
 	})

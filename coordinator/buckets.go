@@ -10,41 +10,42 @@ import (
 	"starling/store/bucket"
 )
 
-// openPause is between two looks whether a bucket is open again.
-const openPause = 5 * time.Millisecond
+// bucketPollInterval is the time between checks of whether a bucket accepts writes again.
+const bucketPollInterval = 5 * time.Millisecond
 
-// untilOpen waits while a bucket is about to be forgotten or to get a new incarnation. Both take a moment.
-func (c *Coordinator) untilOpen(ctx context.Context, stored string) error {
+// waitUntilWritable blocks while the bucket's record is being purged or the bucket is getting a new
+// incarnation. Both normally finish quickly.
+func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) error {
 	for c.replica.Buckets().IsClosed(stored) {
 		select {
-		case <-time.After(openPause):
+		case <-time.After(bucketPollInterval):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: the bucket %q was dropped and is about to be forgotten, and the member that does so does not answer: bring it back, remove it, or take another name", rpc.ErrNotReady, stored)
+			return fmt.Errorf("%w: bucket %q was dropped, and the member that is purging its record is not responding: restart or remove that member, or use another bucket name", rpc.ErrNotReady, stored)
 		}
 	}
 	for c.replica.CheckSuspended(stored) != nil {
 		select {
-		case <-time.After(openPause):
+		case <-time.After(bucketPollInterval):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: writes to the bucket %q are suspended, because a member began to drop it or to make it linearizable and has not finished: bring that member back, remove it, or drop the bucket again", rpc.ErrNotReady, stored)
+			return fmt.Errorf("%w: writes to bucket %q are suspended, because a member started to drop it or make it linearizable and has not finished: restart or remove that member, or drop the bucket again", rpc.ErrNotReady, stored)
 		}
 	}
 	return c.replica.CheckBucket(stored)
 }
 
-// learnGone exchanges maps with a peer that answered replica.ErrGone, unless this node
-// knows already.
-func (c *Coordinator) learnGone(ctx context.Context, peer ring.NodeID, stored string) {
+// syncDroppedBucket exchanges cluster maps with a peer that returned replica.ErrGone, unless this
+// node has already recorded the drop.
+func (c *Coordinator) syncDroppedBucket(ctx context.Context, peer ring.NodeID, stored string) {
 	if c.replica.Gone(stored) {
 		return
 	}
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug("coordinator: exchanging maps after a bucket was gone", "peer", c.opts.PeerName(peer), "err", err)
+		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer reported a dropped bucket", "peer", c.opts.PeerName(peer), "err", err)
 	}
 }
 
-// properties are those of the bucket that is stored under a name, as far as this
-// node knows: the defaults for one that nobody declared.
+// properties returns the properties of the bucket with the given stored name, according to this
+// node's registry. An undeclared bucket has the default properties.
 func (c *Coordinator) properties(stored string) bucket.Properties {
 	g := c.replica.Buckets()
 	if len(g) == 0 {

@@ -63,7 +63,7 @@ func (c *cluster) rowsOf(key string) (n int) {
 
 var atAll = Consistency{Level: LevelAll}
 
-func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
+func TestDroppedBucketRejectsWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := learningCluster(t, 5)
 		for _, id := range c.IDs {
@@ -83,7 +83,7 @@ func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
 			t.Fatalf("a copy from another owner: %v", err)
 		}
 		for _, target := range []ring.NodeID{{}, c.owners("k")[1]} { // a copy, a hint
-			req := ReplicateRequest{Ref: ref, Stamp: stamp, Object: o, For: target}
+			req := ReplicateRequest{Ref: ref, PlacementHash: stamp, Object: o, For: target}
 			if _, err := owner.HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a write for %s: %v", target, err)
 			}
@@ -105,7 +105,7 @@ func TestNothingIsWrittenToABucketThatIsGone(t *testing.T) {
 
 // A node that has not heard of the drop learns of it from the first replica that
 // has, whatever it asks it for, and answers that the bucket is gone.
-func TestWhoHasNotHeardOfADropLearnsOfIt(t *testing.T) {
+func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 	for name, request := range map[string]func(c *cluster, at ring.NodeID) error{
 		"put": func(c *cluster, at ring.NodeID) error { _, err := c.put(at, putReq("k", "late", atAll)); return err },
 		"get": func(c *cluster, at ring.NodeID) error {
@@ -155,7 +155,7 @@ func TestWhoHasNotHeardOfADropLearnsOfIt(t *testing.T) {
 
 // A put that was done among those who have not heard of the drop came before
 // it. The owner that has heard takes no copy, and no hint for it is kept.
-func TestAPutAmongThoseWhoHaveNotHeardOfTheDrop(t *testing.T) {
+func TestPutSucceedsBeforeDropPropagates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := learningCluster(t, 3)
 		knows := c.owners("k")[2]
@@ -176,7 +176,7 @@ func TestAPutAmongThoseWhoHaveNotHeardOfTheDrop(t *testing.T) {
 
 // A hint of a bucket that is gone is delivered by forgetting it, whoever of the
 // two knows.
-func TestAHintOfABucketThatIsGoneIsDone(t *testing.T) {
+func TestHintForDroppedBucketIsDiscarded(t *testing.T) {
 	for _, known := range []string{"holder", "target"} {
 		t.Run(known, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestAHintOfABucketThatIsGoneIsDone(t *testing.T) {
 
 // A put that would bring the key over the bucket's bound is refused; one that
 // resolves what is there is not.
-func TestABucketBoundsSiblings(t *testing.T) {
+func TestBucketSiblingLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		few := bucket.Record{Name: "b"}.Declare(bucket.Properties{MaxSiblings: 2}, [16]byte{1})
@@ -257,7 +257,7 @@ func oneValue(value string) object.Object {
 
 // While a bucket is about to be forgotten nothing is written to it under any name,
 // and puts wait: for the bucket to be open again, or forgotten.
-func TestAClosedBucket(t *testing.T) {
+func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 	for _, forgotten := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := learningCluster(t, 3)

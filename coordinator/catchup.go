@@ -14,10 +14,10 @@ import (
 // catchUp merges the later proposal into this node's replica. It returns [ErrContended] on success,
 // which makes the caller start another attempt.
 func (p *proposer) catchUp(ctx context.Context) error {
-	q := &poll{proposer: p, req: voteRequest{Ref: p.ref, Stamp: p.pl.Hash}, votes: make(chan vote, 1)}
-	err := q.castOwn(register.Request{Merge: p.missed})
+	q := &poll{proposer: p, req: voteRequest{Ref: p.ref, PlacementHash: p.pl.Hash}, votes: make(chan vote, 1)}
+	err := q.castLocalVote(register.Request{Merge: p.missed})
 	if err == nil {
-		q.syncOwn(ctx, "catch up")
+		q.syncLocalVote(ctx, "catch up")
 	}
 	return cmp.Or(err, ErrContended)
 }

@@ -98,7 +98,7 @@ func TestASecondOwnerThatHasMissedWritesCostsNoExtraRound(t *testing.T) {
 	})
 }
 
-func TestAnOwnerThatSeemsDownIsAskedInTheEnd(t *testing.T) {
+func TestSuspectedOwnerIsContactedAsLastResort(t *testing.T) {
 	for _, next := range []fault{hung, refused} {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 			c.missWrite(owners[0], owners[2])

@@ -19,84 +19,87 @@ import (
 	"starling/store/replica"
 )
 
-// Census finds the buckets that hold keys, and counts these. It reads the rows when it is
-// asked, so writes and idle nodes pay nothing for it.
+// Census finds the non-empty buckets and counts their keys. It scans rows on demand, so it adds no
+// cost to writes or to idle nodes.
 //
-// Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a
-// fair sample of a bucket: once a node has read enough of one, it skips that bucket in its
-// other partitions, and extrapolates.
+// Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a fair
+// sample of a bucket. Once a node has read enough of a bucket, it skips the bucket in its remaining
+// partitions and extrapolates.
 type Census struct {
-	c     *Coordinator
-	store *store.Store
-	turn  chan struct{} // a node does one count at a time
+	c       *Coordinator
+	store   *store.Store
+	running chan struct{} // semaphore that allows one count at a time
 	// A sample ends with the partition in which it reaches sampleRows or sampleBytes.
 	sampleRows, sampleBytes int
 	pageSize                int
 }
 
-// maxCensusPage is the most buckets on a page.
+// maxCensusPage is the maximum number of buckets on a page.
 const maxCensusPage = 10_000
 
-// NewCensus returns the census of a node with this coordinator and store.
+// NewCensus returns a Census that counts the rows in s and reaches other nodes through c.
 func NewCensus(c *Coordinator, s *store.Store) *Census {
 	// The standard error of a sample of n keys is 1/√n: 0.45 % here.
-	return &Census{c: c, store: s, turn: make(chan struct{}, 1), sampleRows: 50_000, sampleBytes: 256 << 20, pageSize: maxCensusPage}
+	return &Census{c: c, store: s, running: make(chan struct{}, 1), sampleRows: 50_000, sampleBytes: 256 << 20, pageSize: maxCensusPage}
 }
 
-// CensusRequest says which buckets to count.
+// CensusRequest selects the buckets to count.
 type CensusRequest struct {
-	// Patterns are names of buckets, or their beginnings followed by "*".
+	// Patterns lists bucket names, or name prefixes followed by "*".
 	Patterns []string
-	// After leaves out the names up to and including this one.
+	// After excludes the names up to and including this one.
 	After string
-	// Exact asks for every row to be read, instead of samples.
+	// Exact disables sampling, so that every row is read.
 	Exact bool
 }
 
-func (r *CensusRequest) wants(name string) bool {
+func (r *CensusRequest) matches(name string) bool {
 	return name > r.After && slices.ContainsFunc(r.Patterns, func(pattern string) bool {
 		start, wild := strings.CutSuffix(pattern, "*")
 		return name == pattern || wild && strings.HasPrefix(name, start)
 	})
 }
 
-// BucketCount is what readers see of a bucket: no deleted or expired keys, and each key once.
+// BucketCount is the size of a bucket as readers see it. Each key counts once, regardless of
+// replication, and deleted or expired keys do not count.
 type BucketCount struct {
 	Name string
 	// Bytes is the size of the keys and their values, siblings included.
 	Keys, Bytes int64
-	// Estimated says that the numbers come from a sample. Only then can Keys be 0.
+	// Estimated is true if the numbers were extrapolated from a sample. Keys can be 0 only in that
+	// case.
 	Estimated bool
 }
 
-// CensusPage has counts, sorted by name.
+// CensusPage is a page of bucket counts, sorted by name.
 type CensusPage struct {
 	Buckets []BucketCount
-	// Next is the After of the next page, and empty on the last.
+	// Next is the value of After for the next page. It is empty on the last page.
 	Next string
-	// behind are the nodes for which those who counted keep hints.
-	behind []ring.NodeID
+	// lagging lists the nodes for which the counting nodes hold hints.
+	lagging []ring.NodeID
 }
 
-// countRequest asks an owner for its part of a census.
+// countRequest asks an owner to count the given partitions.
 type countRequest struct {
 	CensusRequest
 	Partitions []uint32
 }
 
-// Count returns a page of counts, or a [*QuorumError] if no owner of some partition answers.
-// ctx must have a deadline.
+// Count returns a page of counts, or a [*QuorumError] if no owner of some partition responds. ctx
+// must have a deadline.
 func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, error) {
 	page, err := s.gather(ctx, req, nil)
-	// A node that is just back would count too few. That shows only in the answers of the others.
-	if slices.ContainsFunc(page.behind, s.c.usable) {
-		return s.gather(ctx, req, page.behind)
+	// A node that has just come back lacks the writes that are still in hints, and would
+	// undercount. Only the other nodes' replies reveal this, so count again without it.
+	if slices.ContainsFunc(page.lagging, s.c.usable) {
+		return s.gather(ctx, req, page.lagging)
 	}
 	return page, err
 }
 
-// gather has each partition counted once, if possible by an owner that is not behind.
-func (s *Census) gather(ctx context.Context, req CensusRequest, behind []ring.NodeID) (CensusPage, error) {
+// gather counts each partition once, avoiding the owners in lagging where possible.
+func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.NodeID) (CensusPage, error) {
 	v := s.c.replica.View()
 	if v == nil {
 		return CensusPage{}, rpc.ErrNotReady
@@ -111,7 +114,7 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, behind []ring.No
 		open = append(open, uint32(p))
 	}
 	for len(open) > 0 {
-		shares, ok := s.share(open, failed, behind)
+		shares, ok := s.assignPartitions(open, failed, lagging)
 		if !ok || ctx.Err() != nil {
 			return CensusPage{}, &QuorumError{Op: "list", Required: 1, Timeout: ctx.Err() != nil, Causes: failed}
 		}
@@ -119,7 +122,7 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, behind []ring.No
 		var calls sync.WaitGroup
 		for node, partitions := range shares {
 			calls.Go(func() {
-				page, err := s.ask(ctx, node, countRequest{req, partitions})
+				page, err := s.countAt(ctx, node, countRequest{req, partitions})
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
@@ -134,8 +137,9 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, behind []ring.No
 	return addPages(pages, s.pageSize), nil
 }
 
-// share gives each partition to an owner that has not failed, preferably a usable one that is not behind.
-func (s *Census) share(partitions []uint32, failed []ReplicaError, behind []ring.NodeID) (shares map[ring.NodeID][]uint32, ok bool) {
+// assignPartitions assigns each partition to an owner that has not failed, preferring one that is
+// usable and not lagging. ok is false if all owners of a partition have failed.
+func (s *Census) assignPartitions(partitions []uint32, failed []ReplicaError, lagging []ring.NodeID) (shares map[ring.NodeID][]uint32, ok bool) {
 	v, shares := s.c.replica.View(), map[ring.NodeID][]uint32{}
 	for _, p := range partitions {
 		owners := slices.DeleteFunc(slices.Clone(v.Placement(int(p)).Owners), func(id ring.NodeID) bool {
@@ -144,7 +148,7 @@ func (s *Census) share(partitions []uint32, failed []ReplicaError, behind []ring
 		if len(owners) == 0 {
 			return nil, false
 		}
-		best := slices.IndexFunc(owners, func(id ring.NodeID) bool { return s.c.usable(id) && !slices.Contains(behind, id) })
+		best := slices.IndexFunc(owners, func(id ring.NodeID) bool { return s.c.usable(id) && !slices.Contains(lagging, id) })
 		if best < 0 {
 			best = max(0, slices.IndexFunc(owners, s.c.usable))
 		}
@@ -154,19 +158,21 @@ func (s *Census) share(partitions []uint32, failed []ReplicaError, behind []ring
 	return shares, true
 }
 
-// ask bypasses the record of the peer's latency: a count is slow at a healthy node too.
-func (s *Census) ask(ctx context.Context, node ring.NodeID, req countRequest) (CensusPage, error) {
+// countAt sends req to node. It does not record the latency, because a count is slow even on a
+// healthy node.
+func (s *Census) countAt(ctx context.Context, node ring.NodeID, req countRequest) (CensusPage, error) {
 	if node == s.c.self {
 		return s.handleCount(ctx, req)
 	}
 	return countMethod.Call(ctx, s.c.opts.Peers, node, req)
 }
 
-// addPages adds up the pages of several owners, as far as all of them reach.
+// addPages sums the pages of several owners. The result has at most size buckets, and ends at the
+// last name that all pages cover.
 func addPages(pages []CensusPage, size int) (sum CensusPage) {
 	var all []BucketCount
 	for _, p := range pages {
-		all, sum.behind = append(all, p.Buckets...), append(sum.behind, p.behind...)
+		all, sum.lagging = append(all, p.Buckets...), append(sum.lagging, p.lagging...)
 		if p.Next != "" {
 			sum.Next = min(p.Next, cmp.Or(sum.Next, p.Next))
 		}
@@ -187,22 +193,22 @@ func addPages(pages []CensusPage, size int) (sum CensusPage) {
 	return sum
 }
 
-// handleCount counts partitions that this node owns from start to end: one that is being
-// filled, or was given away, lacks keys.
+// handleCount counts the requested partitions. This node must own them for the whole count, because
+// a partition that is bootstrapping or was handed off lacks keys.
 func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage, error) {
 	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
+	case s.running <- struct{}{}:
+		defer func() { <-s.running }()
 	case <-ctx.Done():
 		return CensusPage{}, ctx.Err()
 	}
 	if err := s.checkOwner(req.Partitions); err != nil {
 		return CensusPage{}, err
 	}
-	hints := s.store.HintTotals() // first, for they may be delivered during the count
-	page, err := s.countHere(ctx, req)
+	hints := s.store.HintTotals() // Read these first, because hints may be delivered during the count.
+	page, err := s.countLocal(ctx, req)
 	for _, h := range hints {
-		page.behind = append(page.behind, h.Target)
+		page.lagging = append(page.lagging, h.Target)
 	}
 	return page, cmp.Or(err, s.checkOwner(req.Partitions))
 }
@@ -220,17 +226,18 @@ func (s *Census) checkOwner(partitions []uint32) error {
 	return nil
 }
 
-// sample is what a node has read of a bucket.
+// sample accumulates the rows that a node has read from one bucket.
 type sample struct {
 	BucketCount
-	rows, rowBytes int // deleted ones included
-	partitions     int // up to the last in which it was read
+	rows, rowBytes int // including deleted rows
+	partitions     int // number of partitions that the sample covers
 }
 
-func (s *Census) countHere(ctx context.Context, req countRequest) (page CensusPage, _ error) {
+func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusPage, _ error) {
 	samples := map[string]*sample{}
-	// cut forgets the buckets beyond the page, and returns the names of the others.
-	cut := func() []string {
+	// trim discards the buckets that do not fit on the page, and returns the remaining names in
+	// order.
+	trim := func() []string {
 		names := slices.Sorted(maps.Keys(samples))
 		if len(names) > s.pageSize {
 			names, page.Next = names[:s.pageSize], names[s.pageSize-1]
@@ -244,10 +251,10 @@ func (s *Census) countHere(ctx context.Context, req countRequest) (page CensusPa
 				return page, err
 			}
 			if len(samples) > 2*s.pageSize {
-				cut()
+				trim()
 			}
 			name, _, _ := bucket.ParseStoredName(stored)
-			if !req.wants(name) || page.Next != "" && name > page.Next || s.c.replica.Gone(stored) {
+			if !req.matches(name) || page.Next != "" && name > page.Next || s.c.replica.Gone(stored) {
 				continue
 			}
 			if samples[name] == nil {
@@ -263,7 +270,7 @@ func (s *Census) countHere(ctx context.Context, req countRequest) (page CensusPa
 			}
 		}
 	}
-	for _, name := range cut() {
+	for _, name := range trim() {
 		if b := samples[name].extrapolate(len(req.Partitions)); b.Keys > 0 || b.Estimated {
 			page.Buckets = append(page.Buckets, b)
 		}

@@ -126,7 +126,7 @@ func newClusterOf(t *testing.T, shape clustertest.Options, set func(*Options)) *
 			t.Fatal(err)
 		}
 		c.nodes[node.ID], c.stores[node.ID] = coordinator, node.Store
-		c.Net.Serve(node.ID, append(coordinator.Handlers(), coordinator.Diagnosis()...)...)
+		c.Net.Serve(node.ID, append(coordinator.Handlers(), coordinator.DiagnosticHandlers()...)...)
 		c.Run(coordinator.Run)
 	}
 	return c
@@ -200,13 +200,13 @@ func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 			}
 		}
 		return nil
-	}, waittest.Within(100*pulseEvery), waittest.Every(pulseEvery))
+	}, waittest.Within(100*tickInterval), waittest.Every(tickInterval))
 }
 
 // untilGivenUp waits until a node sends another no more requests.
 func (c *cluster) untilGivenUp(at, other ring.NodeID) {
 	c.t.Helper()
-	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].usable(other) }, waittest.Every(pulseEvery))
+	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].usable(other) }, waittest.Every(tickInterval))
 }
 
 // placement is where a key of bucket "b" lies.

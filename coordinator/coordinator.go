@@ -20,54 +20,52 @@ import (
 	"starling/store/replica"
 )
 
-// Membership knows the other members.
+// Membership provides the coordinator with information about the other members.
 type Membership interface {
-	// Alive is the failure detector's opinion; it may be wrong.
+	// Alive reports whether the failure detector considers the member up. It may be wrong.
 	Alive(id ring.NodeID) bool
-	// Refresh exchanges cluster maps with a member. When it returns nil both
-	// sides route by the merged map.
+	// Refresh exchanges cluster maps with a member. If it returns nil, both nodes route requests by
+	// the merged map.
 	Refresh(ctx context.Context, id ring.NodeID) error
 }
 
 // Options configures a [Coordinator].
 type Options struct {
-	// Replica is this node's copies, and says how keys are placed.
+	// Replica stores this node's data and provides the current view of the ring.
 	Replica *replica.Replica
-	// Peers carries requests to the other members.
+	// Peers sends requests to the other members.
 	Peers      rpc.Caller
 	Membership Membership
-	// Hints: writes for replicas that are down are kept. Else quorums are strict.
+	// Hints enables hinted handoff for replicas that are down. Without it, all quorums are strict.
 	Hints bool
 	// HintDropped, unless nil, is called when a replica has missed a write to a
 	// partition and no node keeps a hint for it. It must not block.
 	HintDropped func(target ring.NodeID, partition uint32)
-	// Transfer is how many bytes of how many have come to this node of the
-	// partitions that it is being filled with, LeaveWaits what its leaving
-	// waits for, "" if nothing. Both are for those who ask how it is; each may
-	// be nil.
+	// Transfer returns the bytes received and expected for the partitions that this node is
+	// bootstrapping. LeaveWaits describes what keeps this node from leaving the cluster, or returns
+	// "". Both are used only for status reports, and may be nil.
 	Transfer   func() (done, total int64)
 	LeaveWaits func() string
-	// ReadRepair sends merged objects to the stale owners that a get heard.
+	// ReadRepair makes a get send the merged object to the owners that returned stale data.
 	ReadRepair bool
-	// SlowAfter is how long a get waits at most for a node that it asked
-	// before it asks one more; default 100 ms. A node that is known to be
-	// quicker gets the 95th percentile of its answers.
+	// SlowAfter is the longest that a get waits for a replica before it sends a hedged request to
+	// another. The default is 100 ms. If the replica's 95th percentile latency is lower, that is
+	// used instead.
 	SlowAfter time.Duration
-	// HedgePerMille is how many of 1000 gets may ask one node more because
-	// another is slow; default 50.
+	// HedgePerMille is the number of hedged requests allowed per 1000 gets. The default is 50.
 	HedgePerMille int
-	// RepairQueue bounds the repairs waiting (default 1024); beyond it they
-	// are dropped and counted. RepairWorkers is how many run at once
-	// (default 2).
+	// RepairQueue limits the queued read repairs (default 1024). Further repairs are dropped and
+	// counted. RepairWorkers is the number that run concurrently (default 2).
 	RepairQueue, RepairWorkers int
-	// NextEpoch raises the epoch of the cluster map above the given one, when a register has used
-	// up its ballots. Default: that is an error.
+	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
+	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// Verified reports whether this node's copy of a partition is known not to be an older one.
-	// Until it is, the node's votes are provisional. Default: every copy is verified.
+	// Verified reports whether this node's replica of a partition is known not to have been rolled
+	// back, for example from a snapshot. Until then, the node's votes are provisional. The default
+	// always returns true.
 	Verified func(partition uint32) bool
-	// MaxObjectBytes bounds what edits may grow a register to, and the previous values that an lww key
-	// keeps; 0 is no bound.
+	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
+	// previous values that an lww key retains. Zero means no limit.
 	MaxObjectBytes int
 	// Admission counts the rows that operations hold in memory. An operation that would exceed its
 	// limit fails with rpc.ErrOverloaded before it writes anything. Admission may be nil.
@@ -84,7 +82,7 @@ type Options struct {
 	// Logger defaults to slog.Default; Metrics may be nil.
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
-	// PeerName labels a peer in the metrics; default its ID.
+	// PeerName returns a peer's label in metrics and logs. The default is its ID.
 	PeerName func(ring.NodeID) string
 }
 
@@ -101,7 +99,9 @@ func (o Options) withDefaults() (Options, error) {
 		o.Now = time.Now
 	}
 	if o.NextEpoch == nil {
-		o.NextEpoch = func(uint64) error { return errors.New("coordinator: the epoch cannot be raised") }
+		o.NextEpoch = func(uint64) error {
+			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")
+		}
 	}
 	if o.Verified == nil {
 		o.Verified = func(uint32) bool { return true }
@@ -122,10 +122,10 @@ func setDefault[T comparable](v *T, d T) {
 	}
 }
 
-// Coordinator takes puts and gets for any key. Make it with [New], give its
-// replica a view, and keep [Coordinator.Run] running.
+// Coordinator executes puts and gets for any key. Create one with [New], give its replica a view,
+// and keep [Coordinator.Run] running.
 type Coordinator struct {
-	// repairBytes is the size of the objects that wait for read repair.
+	// repairBytes is the total size of the objects queued for read repair.
 	repairBytes atomic.Int64
 
 	opts    Options
@@ -133,42 +133,42 @@ type Coordinator struct {
 	replica *replica.Replica
 	metrics *metrics
 
-	peers       sync.Map      // ring.NodeID → *peer
-	suspects    sync.Map      // the IDs of peers that may need a ping; see pingDue
-	turn        atomic.Uint32 // rotates among equally good peers
-	hedges      hedges
-	draining    atomic.Bool
-	asked       atomic.Uint64 // see Asked
-	pulse       pulse
-	repairs     chan repair
-	batches     batches
-	compactions compactions
-	tries       tries
-	turns       *turns
-	tasks       tasks
+	peers           sync.Map      // ring.NodeID → *peer
+	suspects        sync.Map      // the IDs of peers that may need a ping; see pingDue
+	rotation        atomic.Uint32 // rotates among equally good peers
+	hedges          hedges
+	draining        atomic.Bool
+	replicaRequests atomic.Uint64 // see ReplicaRequests
+	pauses          pauseDetector
+	repairs         chan repair
+	batches         batches
+	compactions     compactions
+	increments      attemptTracker
+	proposalLocks   *proposalLocks
+	tasks           tasks
 }
 
-// New makes a coordinator that answers [rpc.ErrNotReady] until it has a view.
+// New creates a Coordinator. Requests fail with [rpc.ErrNotReady] until its replica has a view.
 func New(o Options) (*Coordinator, error) {
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pulse: newPulse(), tries: newTries(o.Replica.Self()), turns: newTurns()}
+	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pauses: newPauseDetector(), increments: newAttemptTracker(o.Replica.Self()), proposalLocks: newProposalLocks()}
 	c.metrics, err = newMetrics(o.Metrics, peerCollector{c})
 	if err != nil {
-		return nil, fmt.Errorf("coordinator: metrics: %w", err)
+		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
 	batched, err := newBatchMetrics(o.Metrics)
 	if err != nil {
-		return nil, fmt.Errorf("coordinator: metrics: %w", err)
+		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
 	c.batches = newBatches(batched)
 	return c, nil
 }
 
-// Run repairs stale replicas and pings peers that are down until ctx ends, then waits for every request
-// that is still being carried out. Requests made after that are refused.
+// Run performs read repairs and pings unavailable peers until ctx ends. It then waits for all
+// requests in progress, and rejects new ones.
 func (c *Coordinator) Run(ctx context.Context) error {
 	c.tasks.pool.Open()
 	defer c.tasks.pool.Close()
@@ -176,7 +176,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	for range c.opts.RepairWorkers {
 		loops.Go(func() { c.repairLoop(ctx) })
 	}
-	loops.Go(func() { c.pulseLoop(ctx) })
+	loops.Go(func() { c.tickLoop(ctx) })
 	loops.Go(func() { c.pruneLoop(ctx) })
 	<-ctx.Done()
 	loops.Wait()
@@ -184,11 +184,11 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	return nil
 }
 
-// Drain refuses to coordinate for other nodes from now on. Requests of this
-// node's own clients, and copies, are still taken.
+// Drain makes the coordinator reject writes forwarded by other nodes. It continues to serve its own
+// clients and to act as a replica.
 func (c *Coordinator) Drain() { c.draining.Store(true) }
 
-// place finds a key's partition and replicas in the view in force.
+// place looks up a key's partition and replicas in the current view.
 func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, error) {
 	v := c.replica.View()
 	if v == nil {
@@ -198,7 +198,8 @@ func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, err
 	return object.Ref{Partition: uint32(p), Bucket: bucket, Key: key}, v.Placement(p), nil
 }
 
-// required turns a level or a number into a count of replicas.
+// required returns the number of replicas that must respond. It is number if that is positive, and
+// is otherwise derived from the level l.
 func required(number int, l Level, owners int) int {
 	if number > 0 {
 		return number
@@ -217,8 +218,8 @@ func required(number int, l Level, owners int) int {
 	}
 }
 
-// tasks counts goroutines that outlive the request that started them. Unlike
-// a bare WaitGroup it refuses new ones once it is closed.
+// tasks tracks goroutines that outlive the request that started them. Unlike a plain WaitGroup, it
+// rejects new tasks once it is closed.
 type tasks struct {
 	pool workers.Pool
 
@@ -227,8 +228,8 @@ type tasks struct {
 	wg     sync.WaitGroup
 }
 
-// start reports whether the caller may start n tasks, which it must report
-// done.
+// start registers n tasks, or returns false if t is closed. The caller must call done for each
+// registered task.
 func (t *tasks) start(n int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,7 +240,7 @@ func (t *tasks) start(n int) bool {
 	return true
 }
 
-// spawn is the go statement for the calls to replicas that every request makes.
+// spawn runs f on a pooled goroutine. It replaces the go statement on the hot path.
 func (t *tasks) spawn(f workers.Func) { t.pool.Go(f) }
 
 func (t *tasks) done(n int) { t.wg.Add(-n) }

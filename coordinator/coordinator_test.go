@@ -10,7 +10,7 @@ import (
 	"starling/store/replica"
 )
 
-func TestWithoutAViewNothingIsServed(t *testing.T) {
+func TestRequestsFailWithoutView(t *testing.T) {
 	c, _ := newLoneCoordinator(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
@@ -28,7 +28,7 @@ func TestWithoutAViewNothingIsServed(t *testing.T) {
 	}
 }
 
-func TestAStoppedCoordinatorRefuses(t *testing.T) {
+func TestStoppedCoordinatorRejectsRequests(t *testing.T) {
 	c, _ := newLoneCoordinator(t)
 	c.replica.SetView(settledView(t, 1))
 	stopped, stop := context.WithCancel(t.Context())

@@ -15,54 +15,55 @@ import (
 	"starling/store/object"
 )
 
-// A counter remembers operations by their IDs until it is known who may have counted
-// them: for almost all that is one node alone, and the next increment forgets them.
-// Where it may have been several, because one went away in the middle, every member
-// has to be asked for what it holds: see package datatype. While one does not answer
-// such operations stay. Increments with an ID are refused, with [datatype.ErrBusy], when
-// there are datatype.MaxRecent of them at one key.
+// A counter stores the ID of each recent increment until it is known which nodes may have applied
+// it. Almost always only one node can have done so, and the next increment removes the ID. If a
+// node failed in the middle of an increment, several nodes may have applied it, and removing the ID
+// requires a compaction that reads the counter from every member (see package datatype). Such IDs
+// remain for as long as any member does not respond. Once a key holds datatype.MaxRecent of them,
+// increments with an ID are rejected with [datatype.ErrBusy].
 
 const (
-	// compactTime is the longest that an increment waits for the copies of its
-	// counter, which it can do without.
-	compactTime = time.Second
-	// compactPause is how long a counter is left alone once its copies were read.
-	compactPause = 500 * time.Millisecond
-	// maxResting bounds how many counters are left alone.
-	maxResting = 1024
+	// compactTimeout is how long an increment waits for the reads of a compaction. The increment
+	// proceeds even if they time out.
+	compactTimeout = time.Second
+	// compactCooldown is the minimum time between two compactions of one counter.
+	compactCooldown = 500 * time.Millisecond
+	// maxCooldowns limits the number of counters whose cooldown is tracked.
+	maxCooldowns = 1024
 )
 
-// compactions paces the reading of all copies of counters at a node: one at a time.
+// compactions limits a node to one counter compaction at a time, and enforces compactCooldown.
 type compactions struct {
-	mu      sync.Mutex
-	under   bool
-	resting map[object.Ref]time.Time // until when a counter is left alone
+	mu        sync.Mutex
+	running   bool
+	notBefore map[object.Ref]time.Time // end of each counter's cooldown
 }
 
-// begin says whether it is time for that of a counter. Who was told so calls end.
+// begin reports whether the counter ref may be compacted now. If so, the caller must call end.
 func (c *compactions) begin(ref object.Ref, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.under || now.Before(c.resting[ref]) {
+	if c.running || now.Before(c.notBefore[ref]) {
 		return false
 	}
-	c.under = true
+	c.running = true
 	return true
 }
 
 func (c *compactions) end(ref object.Ref, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.under = false
-	if c.resting == nil || len(c.resting) >= maxResting { // the others are tried early
-		c.resting = make(map[object.Ref]time.Time)
+	c.running = false
+	if c.notBefore == nil || len(c.notBefore) >= maxCooldowns { // Resetting the map only ends some cooldowns early.
+		c.notBefore = make(map[object.Ref]time.Time)
 	}
-	c.resting[ref] = now.Add(compactPause)
+	c.notBefore[ref] = now.Add(compactCooldown)
 }
 
-// forgettable adds to a run what the counter may forget along with it, by what a
-// quorum of the owners said.
-func (c *Coordinator) forgettable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.Run, closed map[datatype.Tag]*[2]int, need int) {
+// addPrunable adds to run the operation IDs that the counter can drop as part of this increment.
+// closed holds, for each earlier operation, how many owners reported it as sole and as quiet, and
+// need is the quorum size.
+func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.Run, closed map[datatype.Tag]*[2]int, need int) {
 	for op, n := range closed {
 		switch {
 		case n[0] >= need:
@@ -71,20 +72,21 @@ func (c *Coordinator) forgettable(ctx context.Context, ref object.Ref, pl ring.P
 			run.Quiet = append(run.Quiet, op)
 		}
 	}
-	// One quiet operation keeps all that stand behind it, however many these are.
+	// A single quiet operation blocks the removal of all operations after it, so both kinds count
+	// towards the threshold.
 	if len(run.Quiet) == 0 || len(run.Quiet)+len(run.Sole) < datatype.CompactAt || !c.compactions.begin(ref, time.Now()) {
 		return
 	}
 	defer func() { c.compactions.end(ref, time.Now()) }()
 	var err error
 	if run.Copies, err = c.readCounter(ctx, ref, pl); err != nil {
-		c.opts.Logger.Debug("coordinator: a counter cannot forget increments yet", "bucket", ref.Bucket, "err", err)
+		c.opts.Logger.Debug("coordinator: failed to read a counter for compaction", "bucket", ref.Bucket, "err", err)
 	}
 }
 
-// readCounter reads from each member alone what it holds of a counter, hints
-// included, for any of them may have an increment that no other has. The owners,
-// and those that will be, are read last: what the others hold goes to them.
+// readCounter reads the counter from every member, including its hints, because any member may hold
+// an increment that no other has. Owners and pending owners are read last. Hints are delivered to
+// them, so a hint that moves during the reads is still seen.
 func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.Placement) ([]object.Object, error) {
 	var others, owners []ring.NodeID
 	for _, m := range c.replica.View().Ring().Members() {
@@ -97,7 +99,7 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 			others = append(others, m.ID)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, compactTime)
+	ctx, cancel := context.WithTimeout(ctx, compactTimeout)
 	defer cancel()
 	copies, err := c.readEach(ctx, others, ref, pl)
 	if err != nil {
@@ -110,7 +112,8 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 	return append(copies, owned...), nil
 }
 
-// readEach is all that each of some members holds of a key.
+// readEach reads the key from the given members in parallel, including their hints, and returns one
+// object per member.
 func (c *Coordinator) readEach(ctx context.Context, ids []ring.NodeID, ref object.Ref, pl ring.Placement) ([]object.Object, error) {
 	copies := make([]object.Object, len(ids))
 	reads, ctx := errgroup.WithContext(ctx)
@@ -123,13 +126,13 @@ func (c *Coordinator) readEach(ctx context.Context, ids []ring.NodeID, ref objec
 	return copies, reads.Wait()
 }
 
-// readFrom is all that one member holds of a key, hints included.
+// readFrom returns one member's replica of the key, merged with its hints for the key.
 func (c *Coordinator) readFrom(ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement) (object.Object, error) {
 	if id == c.self {
 		return c.read(ref, pl, true)
 	}
 	span := trace.From(ctx).Call("read", id)
-	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, Stamp: pl.Hash, Hints: true})
+	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, PlacementHash: pl.Hash, Hints: true})
 	endSpan(span, err)
 	return reply.Object, err
 }

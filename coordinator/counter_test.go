@@ -197,7 +197,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 					req := addReq("k", 1)
 					switch before {
 					case "claimed":
-						_, end, err := c.nodes[full].claimOperation(t.Context(), refOf("k"), c.placement("k"), req.ID)
+						_, end, err := c.nodes[full].reserveOperation(t.Context(), refOf("k"), c.placement("k"), req.ID)
 						if err != nil {
 							t.Fatal(err)
 						}
@@ -231,7 +231,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 }
 
 // Where too few owners can write, an increment is refused at once.
-func TestAnIncrementThatTooFewCanWriteDown(t *testing.T) {
+func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
@@ -295,7 +295,7 @@ func TestAnIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 }
 
 // Nobody stands in for the owners of a counter.
-func TestNobodyStandsInForACounter(t *testing.T) {
+func TestCountersDoNotUseFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		for _, id := range c.owners("k") {
@@ -313,7 +313,7 @@ func TestNobodyStandsInForACounter(t *testing.T) {
 
 // However long a member is away, a counter forgets who was counted as soon as the
 // next one comes, and knows them all the same when they come again.
-func TestACounterForgets(t *testing.T) {
+func TestCounterPrunesOperationIDs(t *testing.T) {
 	for _, away := range []string{"owner", "other", "holder of a hint"} {
 		t.Run(away, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -365,7 +365,7 @@ func TestACounterForgets(t *testing.T) {
 // Who counted operations and went away before anybody else had them comes back after
 // long: each still counts once, though others had to count them too, and none is
 // remembered for ever, be it one that many others stand behind.
-func TestAMemberComesBackWithItsOwnCount(t *testing.T) {
+func TestUnreplicatedIncrementsCountOnceAfterRejoin(t *testing.T) {
 	for _, lost := range []int{1, 40} {
 		t.Run(fmt.Sprint(lost), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { comeBackWith(t, lost) })
@@ -435,7 +435,7 @@ func comeBackWith(t *testing.T, lost int) {
 	}
 	for range 100 { // they go one after the other now
 		c.mustPut(owners[0], addReq("k", 1))
-		time.Sleep(compactPause)
+		time.Sleep(compactCooldown)
 		n++
 	}
 	c.deliverAll()
@@ -464,7 +464,7 @@ func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []
 
 // What two have counted is forgotten once a quorum of the owners have closed it for
 // long, and not when one of them has, though it hears of each twice.
-func TestOneOwnerClosesNothing(t *testing.T) {
+func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
@@ -494,7 +494,7 @@ func TestOneOwnerClosesNothing(t *testing.T) {
 
 // What nobody but a hint knows of goes to its owner while the copies are read, and
 // is seen all the same: a retry of it counts once.
-func TestAHintThatMovesWhileCopiesAreRead(t *testing.T) {
+func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners, holder := c.owners("k"), c.others("k")[0]
@@ -535,7 +535,7 @@ func TestAHintThatMovesWhileCopiesAreRead(t *testing.T) {
 
 // Two nodes that get the same increment at once count it once, and nothing of that
 // stays.
-func TestTwoNodesWithOneIncrement(t *testing.T) {
+func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		t.Run(fmt.Sprint("an owner away ", away), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -571,7 +571,7 @@ func TestTwoNodesWithOneIncrement(t *testing.T) {
 }
 
 // The copies of one counter are read at a time, and those of each now and then.
-func TestPaceOfCompactions(t *testing.T) {
+func TestCompactionsAreRateLimited(t *testing.T) {
 	var c compactions
 	now := time.Now()
 	a, b := refOf("a"), refOf("b")
@@ -579,25 +579,25 @@ func TestPaceOfCompactions(t *testing.T) {
 		t.Fatal("not one at a time")
 	}
 	c.end(a, now)
-	if c.begin(a, now.Add(compactPause-1)) || !c.begin(b, now) {
+	if c.begin(a, now.Add(compactCooldown-1)) || !c.begin(b, now) {
 		t.Fatal("the one that had its turn is not left alone, or the other is")
 	}
 	c.end(b, now)
-	if !c.begin(a, now.Add(compactPause)) {
+	if !c.begin(a, now.Add(compactCooldown)) {
 		t.Fatal("it is left alone for ever")
 	}
 	c.end(a, now)
-	for i := range 3 * maxResting {
+	for i := range 3 * maxCooldowns {
 		c.end(refOf(fmt.Sprint(i)), now)
-		if len(c.resting) > maxResting {
-			t.Fatalf("%d are left alone", len(c.resting))
+		if len(c.notBefore) > maxCooldowns {
+			t.Fatalf("%d are left alone", len(c.notBefore))
 		}
 	}
 }
 
 // A counter grows while its owners are overloaded. If a claim decoded it for each operation
 // that it is to close, they would never catch up.
-func TestAClaimDecodesItsCounterOnce(t *testing.T) {
+func TestReservationDecodesCounterOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(counting)
 		owner, ref := c.nodes[c.IDs[0]], refOf("k")
@@ -605,18 +605,18 @@ func TestAClaimDecodesItsCounterOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		allocations := func(closings int) float64 {
-			req := ClaimRequest{Ref: ref, Stamp: owner.replica.PlacementHash(ref.Partition), Op: datatype.TagOf(newOp())}
+			req := ReserveRequest{Ref: ref, PlacementHash: owner.replica.PlacementHash(ref.Partition), Op: datatype.TagOf(newOp())}
 			for range closings {
 				req.Close = append(req.Close, datatype.TagOf(newOp()))
 			}
 			return testing.AllocsPerRun(10, func() {
-				if _, err := owner.HandleClaim(t.Context(), req); err != nil {
+				if _, err := owner.HandleReserve(t.Context(), req); err != nil {
 					t.Fatal(err)
 				}
 			})
 		}
-		if none, many := allocations(0), allocations(closedAtOnce); many > 2*none {
-			t.Errorf("%.0f allocations with %d operations to close, %.0f without", many, closedAtOnce, none)
+		if none, many := allocations(0), allocations(closeBatchSize); many > 2*none {
+			t.Errorf("%.0f allocations with %d operations to close, %.0f without", many, closeBatchSize, none)
 		}
 	})
 }

@@ -11,34 +11,35 @@ import (
 	"starling/store/replica"
 )
 
-// placed sends a request about a key that goes by a stamp to a peer. A peer
-// whose ring is older than ours is brought up to date and asked once more; from
-// one that knows the bucket to be gone this node learns it.
-func (c *Coordinator) placed(ctx context.Context, to ring.NodeID, op int, ref object.Ref, stamp uint64, send func() error) error {
-	return c.followUp(ctx, to, op, ref, stamp, send, c.timed(ctx, to, op, send))
+// callReplica calls send, which sends a peer a request that carries the placement hash for ref. If
+// the peer's ring is older than this node's, callReplica updates it and retries once. If the peer
+// reports that the bucket was dropped, callReplica fetches its cluster map.
+func (c *Coordinator) callReplica(ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error) error {
+	return c.handleReplicaError(ctx, to, op, ref, placementHash, send, c.timed(ctx, to, op, send))
 }
 
-// followUp does what placed does once the first try has ended with err.
-func (c *Coordinator) followUp(ctx context.Context, to ring.NodeID, op int, ref object.Ref, stamp uint64, send func() error, err error) error {
-	if errors.Is(err, replica.ErrStaleRing) && c.refreshed(ctx, to, ref.Partition, stamp) {
+// handleReplicaError implements the error handling of callReplica, given the result err of the
+// first attempt.
+func (c *Coordinator) handleReplicaError(ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error, err error) error {
+	if errors.Is(err, replica.ErrStaleRing) && c.refreshPeer(ctx, to, ref.Partition, placementHash) {
 		err = c.timed(ctx, to, op, send)
 	}
 	if errors.Is(err, replica.ErrGone) {
-		c.learnGone(ctx, to, ref.Bucket)
+		c.syncDroppedBucket(ctx, to, ref.Bucket)
 	}
 	return err
 }
 
-// dispatch does what placed does, with no goroutine waiting for the answer. It is for the
-// calls to replicas that every request makes. The caller must have started a task for it.
+// dispatch is an asynchronous form of callReplica that needs no goroutine to wait for the response.
+// It is used on the hot path. The caller must have registered a task for it.
 type dispatch[Q, A any] struct {
-	method   *rpc.Method[Q, A]
-	request  Q
-	ref      object.Ref
-	stamp    uint64
-	deadline time.Time
-	// then is called once. It may wait for something only if it is given an error.
-	then func(A, error)
+	method        *rpc.Method[Q, A]
+	request       Q
+	ref           object.Ref
+	placementHash uint64
+	deadline      time.Time
+	// onDone is called exactly once. It may block only if its error argument is not nil.
+	onDone func(A, error)
 
 	timing
 }
@@ -55,7 +56,7 @@ func (d *dispatch[Q, A]) Receive(reply A, err error) {
 		return
 	}
 	d.end(nil, false)
-	d.then(reply, nil)
+	d.onDone(reply, nil)
 }
 
 func (d *dispatch[Q, A]) failed(err error) {
@@ -63,9 +64,9 @@ func (d *dispatch[Q, A]) failed(err error) {
 	defer cancel()
 	d.end(err, ctx.Err() != nil)
 	var reply A
-	err = d.c.followUp(ctx, d.to, d.op, d.ref, d.stamp, func() (err error) {
+	err = d.c.handleReplicaError(ctx, d.to, d.op, d.ref, d.placementHash, func() (err error) {
 		reply, err = d.method.Call(ctx, d.c.opts.Peers, d.to, d.request)
 		return err
 	}, err)
-	d.then(reply, err)
+	d.onDone(reply, err)
 }

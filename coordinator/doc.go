@@ -1,70 +1,70 @@
-// Package coordinator carries out puts and gets over the replicas of a key:
-// it fans them out, lets the cores of package quorum decide, answers, and
-// repairs stale replicas in the background. For a replica that is down another
-// node stands in and keeps a hint. The package is also the replica's side of the
-// same requests ([Coordinator.Handlers]), because both obey the same placement rule.
+// Package coordinator executes puts and gets across the replicas of a key. It sends the requests,
+// uses the state machines of package quorum to decide the outcome, and repairs stale replicas in
+// the background. If a replica is down, a fallback node stores a hint for it. The package also
+// implements the replica's side of these requests ([Coordinator.Handlers]), because both sides
+// follow the same placement rule.
 //
 // # Guarantees
 //
-//   - A put that returns nil is on disk at the node that coordinated it and at
-//     W + extra (pending or outgoing) replicas, or fallbacks, in all. Every
-//     replica that was known to have missed it has a hint on disk, unless no node took
-//     the hint before the deadline (see [Options.HintDropped]). A refused put ([replica.ErrStaleRing],
-//     [rpc.ErrNotReady], [rpc.ErrUnreachable], a store's refusal before any copy was
-//     made) left nothing behind; everything else says MaybeApplied.
-//   - A get or put of a bucket that this node, or a replica that it heard from
-//     in time, knows to be gone answers [replica.ErrGone]; this node knows it then too,
-//     unless it could not exchange maps with that replica.
-//   - A get that returns nil merged R copies, of owners or of fallbacks that
-//     hold something, and is not older than the session context it was given.
-//   - A page of keys that [Lister.List] gives lacks no key that R owners of its
-//     partition, as many as the request says, show when they are merged, up to
-//     where it says that it ends. It takes a bounded amount of work; see list.go.
-//   - [Coordinator.Deliver] returns nil only when the object is durable at every
-//     node that its hint is for, [Coordinator.Move] only when it is durable there
-//     or in the hint of another member.
+//   - If a put returns nil, it is durable on the coordinating node, and on W + extra replicas or
+//     fallbacks in total, where extra counts the pending and outgoing replicas. Every replica that
+//     is known to have missed the put has a durable hint, unless no node accepted the hint before
+//     the deadline (see [Options.HintDropped]).
+//   - A rejected put has written nothing. This covers [replica.ErrStaleRing], [rpc.ErrNotReady],
+//     [rpc.ErrUnreachable], and errors of the store before any replica was written. All other
+//     failures set MaybeApplied.
+//   - A get or put returns [replica.ErrGone] if this node, or a replica that responded in time, has
+//     recorded that the bucket was dropped. This node then records the drop too, unless it could
+//     not exchange cluster maps with that replica.
+//   - If a get returns nil, it has merged R responses from owners, or from fallbacks that hold data
+//     for the key. The result is not older than the given session context.
+//   - Up to its reported end, a page from [Lister.List] contains every key that is visible after
+//     merging R owners of its partition. A page takes a bounded amount of work; see list.go.
+//   - [Coordinator.Deliver] returns nil only if the object is durable on every node that the hint
+//     is meant for. [Coordinator.Move] returns nil only if it is durable there or in another
+//     member's hint.
 //
 // # Requirements
 //
-//   - The caller's context bears a deadline. A put goes on to the remaining
-//     replicas after it was answered, so it uses the deadline but not the
-//     cancellation of that context.
-//   - Objects and requests are not changed by anyone after they were passed.
+//   - The caller's context must have a deadline. A put continues to replicate after it returns, so
+//     it uses the context's deadline but ignores its cancellation.
+//   - Objects and requests must not be modified after they are passed in.
 //
 // # Invariants
 //
-//  1. Copies and hints are written through the replica of this node, under the stamp
-//     that the sender placed them by: see package replica.
-//  2. A put mints its dot at one node, an owner, or, when no owner can be
-//     reached, a fallback within its hint; the other replicas get
-//     the whole object. A put that must be repeated keeps its operation ID and says
-//     that it may be a repetition, so a replica that knows it answers with the same dot,
-//     two replicas' stampings are shown as one sibling, and both go when one is replaced.
-//     A put without a context replaces what there was before it; see plain.go.
-//  3. A put is forwarded at most once: a forwarded put that lands on a node
-//     which is no owner is refused, never passed on.
-//  4. Every task that a request starts ends by the request's deadline, or,
-//     where it places the hint for a replica that failed, a bounded time after,
-//     and Run waits for all of them.
-//  5. A hint is taken under the same stamp as a copy, and only for a replica of the
-//     partition. So it counts for a write under no ring that its fallback knows to be old.
-//  6. The nodes that keep hints of one put are all different, and none of them
-//     is a replica: W votes are W nodes. A hint kept by a replica is no vote.
-//  7. Whether a request goes to a peer, and in which order, is decided by the
-//     peer's health and the failure detector in one place; see peers.go.
-//     Whatever they say, it never changes who owns a key.
-//  8. A node that stood still mints no dot for a put that came before it went on,
-//     unless its client still waits: it may have been done elsewhere since; see pulse.go.
-//  9. A node that leaves keeps no new hint of a partition that it does not keep
-//     itself. Other nodes' coordinators pass it over, and it refuses.
-//  10. The coordinator does not know which type a bucket has. The type plans a write, and
-//     computes its update under the key's lock at the replica that assigns the dot. All
-//     other replicas merge whole objects. See apply.go. A fallback never applies an
-//     increment, and a counter forgets one only with the copies of all members. See counter.go.
-//  11. A key of a linearizable bucket is read and written only by rounds among its replicas,
-//     each under one stamp: there are no fallbacks, hints or read repairs. See register.go.
+//  1. Objects and hints are written through package replica, under the placement hash that the
+//     sender used.
+//  2. One node assigns a put's dot: an owner or, if no owner is reachable, a fallback within its
+//     hint. The other replicas receive the whole object. A retried put keeps its operation ID and
+//     is marked as a retry. A replica that already has it therefore returns the same dot, and if
+//     two replicas assign different dots, the two versions appear as one sibling and are superseded
+//     together. A put without a context supersedes all earlier values; see blind.go.
+//  3. A put is forwarded at most once. A node that is not an owner rejects a forwarded put instead
+//     of passing it on.
+//  4. Every task that a request starts ends by the request's deadline, except that storing a hint
+//     for a failed replica may take a bounded time longer. Run waits for all tasks.
+//  5. A hint is checked against the placement hash like any other write, and is accepted only for a
+//     replica of the partition. So it never counts towards a write under a ring that the fallback
+//     has recorded as outdated.
+//  6. The hints that count towards one put are on distinct nodes, none of which is a replica, so W
+//     votes come from W nodes. A hint stored on a replica is not a vote.
+//  7. Whether a peer receives requests, and in which order peers are tried, is decided in one place
+//     from the peer's health and the failure detector; see peers.go. Neither ever changes the
+//     ownership of a key.
+//  8. After a process pause, a node does not assign a dot to a put that arrived before it resumed,
+//     unless the put's client is still waiting. Such a put may have been retried elsewhere in the
+//     meantime; see pause.go.
+//  9. A leaving node accepts no new hints for partitions that it does not replicate. Other
+//     coordinators skip it, and it rejects such hints itself.
+//  10. The coordinator does not depend on a bucket's data type. The type plans a write, and computes
+//     the update under the key's lock on the replica that assigns the dot. All other replicas merge
+//     whole objects; see apply.go. A fallback never applies an increment, and a counter is
+//     compacted only after it has been read from all members; see counter.go.
+//  11. A key in a linearizable bucket is read and written only through consensus rounds among its
+//     replicas, each under a single placement hash. Fallbacks, hints and read repair are not used;
+//     see register.go.
 //
-// Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe
-// the scheme, hinted handoff included; the put's dotted version vectors are those of Preguiça et al.,
-// "Dotted Version Vectors: Logical Clocks for Optimistic Replication" (2010).
+// Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe the scheme, including
+// hinted handoff. Dotted version vectors are from Preguiça et al., "Dotted Version Vectors: Logical
+// Clocks for Optimistic Replication" (2010).
 package coordinator

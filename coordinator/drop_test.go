@@ -36,7 +36,7 @@ func (c *cluster) drop(id ring.NodeID, key string) error {
 
 // A read that was let in while the node was an owner, and goes on when the copy
 // is gone, must not say that the key was never written.
-func TestAReadDoesNotTakeADropForAnAbsence(t *testing.T) {
+func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		leaver, before := c.owners("k")[0], c.placement("k")
@@ -56,7 +56,7 @@ func TestAReadDoesNotTakeADropForAnAbsence(t *testing.T) {
 		old := c.nodes[leaver].replica.View()
 
 		c.stores[leaver].Before(store.CallGet, leaves)
-		reply, err := c.nodes[leaver].HandleRead(t.Context(), ReadRequest{Ref: refOf("k"), Stamp: before.Hash})
+		reply, err := c.nodes[leaver].HandleRead(t.Context(), ReadRequest{Ref: refOf("k"), PlacementHash: before.Hash})
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("another node's read: %+v, %v", reply, err)
 		}

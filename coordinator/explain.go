@@ -10,15 +10,15 @@ import (
 	"starling/store/object"
 )
 
-// Bounds of the questions to all members.
+// Limits for diagnostic requests that go to all members.
 const (
-	statusTimeout  = 500 * time.Millisecond
-	inspectTimeout = 2 * time.Second
-	askAtOnce      = 16
+	statusTimeout      = 500 * time.Millisecond
+	inspectTimeout     = 2 * time.Second
+	maxParallelQueries = 16
 )
 
-// Explain asks every replica and every fallback of a key what it holds. Nodes
-// that do not answer are part of the answer; the error is [rpc.ErrNotReady] alone.
+// Explain reports what every replica and fallback stores for a key. A node that fails to respond is
+// listed with its error. The only error that Explain itself returns is [rpc.ErrNotReady].
 func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanation, error) {
 	v := c.replica.View()
 	if v == nil {
@@ -34,7 +34,7 @@ func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanat
 		r := &e.Replicas[i]
 		r.Reply, r.Err = c.inspect(ctx, r.Node, ref)
 	})
-	e.Agree = agree(e.Replicas)
+	e.Agree = allAgree(e.Replicas)
 	return e, nil
 }
 
@@ -57,8 +57,8 @@ func roles(v *ring.View, pl ring.Placement) []ExplainedReplica {
 	return all
 }
 
-// agree reports whether every owner and pending node answered the same.
-func agree(replicas []ExplainedReplica) bool {
+// allAgree reports whether every owner and pending node responded with the same object hash.
+func allAgree(replicas []ExplainedReplica) bool {
 	var hash uint64
 	for i, r := range replicas {
 		if r.Role != RoleOwner && r.Role != RolePending {
@@ -79,8 +79,8 @@ func (c *Coordinator) inspect(ctx context.Context, id ring.NodeID, ref object.Re
 	return inspectMethod.Call(ctx, c.opts.Peers, id, ref)
 }
 
-// HandleInspect says what this node holds of a key, whoever it belongs to. Of a
-// bucket that is gone it holds nothing, whatever is yet to be deleted.
+// HandleInspect describes this node's replica and hints for a key, whether or not the node owns it.
+// For a dropped bucket the reply is empty, even if rows have yet to be deleted.
 func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectReply, error) {
 	if c.replica.Gone(ref.Bucket) {
 		return InspectReply{}, nil
@@ -112,7 +112,7 @@ func describe(ref object.Ref, o object.Object) Copy {
 	return d
 }
 
-// HandleStatus says how this node is.
+// HandleStatus returns this node's status.
 func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 	s := NodeStatus{Draining: c.draining.Load()}
 	for _, t := range c.replica.HintTotals() {
@@ -131,8 +131,8 @@ func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 	return s, nil
 }
 
-// Statuses asks every member that seems alive how it is, and gives those that
-// answered in time, this node included.
+// Statuses requests the status of every usable member, including this node. Members that do not
+// respond in time are omitted.
 func (c *Coordinator) Statuses(ctx context.Context) map[ring.NodeID]NodeStatus {
 	v := c.replica.View()
 	if v == nil {
@@ -167,10 +167,11 @@ func (c *Coordinator) status(ctx context.Context, id ring.NodeID) (NodeStatus, e
 	}
 }
 
-// forEach calls do for 0 to n-1, askAtOnce at a time, and waits for all.
+// forEach calls do for 0 to n-1, with up to maxParallelQueries calls running concurrently, and
+// waits for all of them.
 func forEach(n int, do func(i int)) {
 	var wg sync.WaitGroup
-	free := make(chan struct{}, askAtOnce)
+	free := make(chan struct{}, maxParallelQueries)
 	for i := range n {
 		free <- struct{}{}
 		wg.Go(func() {

@@ -54,7 +54,7 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 	})
 }
 
-func TestStatusesOfThoseThatAnswer(t *testing.T) {
+func TestStatusesOmitsUnresponsiveMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
 		c.nodes[c.IDs[1]].Drain()
@@ -67,7 +67,7 @@ func TestStatusesOfThoseThatAnswer(t *testing.T) {
 }
 
 // A node says how far its transfer is and what keeps it from leaving.
-func TestStatusOfANodeThatMoves(t *testing.T) {
+func TestStatusReportsTransferAndLeaveProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		waits := "3 hints"
 		c := newCluster(t, 4, func(o *Options) {

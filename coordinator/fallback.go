@@ -16,30 +16,30 @@ import (
 	"starling/store/replica"
 )
 
-// hintGrace is how long the hint for a replica that failed may take beyond the
-// deadline of the put, which was answered by then.
+// hintGrace is the minimum time allowed for storing a hint. It may extend past the deadline of the
+// put, which has returned by then.
 const hintGrace = 5 * time.Second
 
-// hintTry bounds the wait for one node that is to keep a hint.
-const hintTry = time.Second
+// hintTimeout is how long to wait for one fallback to store a hint.
+const hintTimeout = time.Second
 
-// fallbackNodes hands out the nodes that may keep hints of one put: each once, so
-// that no node holds two copies that count.
+// fallbackNodes hands out the fallbacks for one put. Each node is handed out only once, so that no
+// node contributes two votes.
 type fallbackNodes struct {
 	c  *Coordinator
 	pl ring.Placement
 
-	mu    sync.Mutex
-	known bool
-	nodes []ring.NodeID
+	mu     sync.Mutex
+	loaded bool
+	nodes  []ring.NodeID
 }
 
-// maxFallbacks bounds how many nodes one put, or one get, considers.
+// maxFallbacks limits the number of fallbacks that one put or get considers.
 const maxFallbacks = 8
 
-// fallbacks lists the usable nodes that are no replica of the partition, by
-// rank: at most maxFallbacks, and not this node. For a new hint those that leave are
-// left out; they may have old ones.
+// fallbacks returns up to maxFallbacks usable nodes that are not replicas of the partition, in
+// preference order and excluding this node. If newHint is true, it also excludes leaving nodes,
+// which accept no new hints but may still hold old ones.
 func (c *Coordinator) fallbacks(v *ring.View, pl ring.Placement, newHint bool) []ring.NodeID {
 	var nodes []ring.NodeID
 	for id := range v.Fallbacks(pl.Partition) {
@@ -53,11 +53,11 @@ func (c *Coordinator) fallbacks(v *ring.View, pl ring.Placement, newHint bool) [
 	return nodes
 }
 
-// next takes the next node out.
+// next removes and returns the next fallback, or returns false if none is left.
 func (s *fallbackNodes) next() (ring.NodeID, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fill()
+	s.load()
 	if len(s.nodes) == 0 {
 		return ring.NodeID{}, false
 	}
@@ -66,40 +66,40 @@ func (s *fallbackNodes) next() (ring.NodeID, bool) {
 	return id, true
 }
 
-// count is how many there are.
+// count returns the number of fallbacks left.
 func (s *fallbackNodes) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fill()
+	s.load()
 	return len(s.nodes)
 }
 
-func (s *fallbackNodes) fill() {
-	if !s.known {
-		s.known, s.nodes = true, s.c.fallbacks(s.c.replica.View(), s.pl, true)
+func (s *fallbackNodes) load() {
+	if !s.loaded {
+		s.loaded, s.nodes = true, s.c.fallbacks(s.c.replica.View(), s.pl, true)
 	}
 }
 
-// hint finds a node that keeps the write for replica i, which did not take it:
-// the next live one of the ring, or, when there is none, this node.
-func (p *put) hint(ctx context.Context, i int, o object.Object) {
+// placeHint stores a hint for replica i, which missed the write. It tries the fallbacks in ring
+// order, and uses this node if none accepts the hint.
+func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 	if !p.c.opts.Hints {
 		return
 	}
-	if !p.c.roomForHints(p.replicas[i]) {
+	if !p.c.hasRoomForHints(p.replicas[i]) {
 		p.dropHint(i, errNoRoomForHints)
 		return
 	}
 	deadline, _ := ctx.Deadline()
-	if least := time.Now().Add(hintGrace); deadline.Before(least) {
-		deadline = least
+	if earliest := time.Now().Add(hintGrace); deadline.Before(earliest) {
+		deadline = earliest
 	}
 	ctx, cancel := rpc.DetachedContext(ctx, deadline)
 	defer cancel()
-	req := ReplicateRequest{Ref: p.ref, Stamp: p.pl.Hash, Object: o, For: p.replicas[i]}
+	req := ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: o, For: p.replicas[i]}
 	var full ReplicaError
 	for id, ok := p.fallbacks.next(); ok; id, ok = p.fallbacks.next() {
-		tryCtx, cancel := context.WithTimeout(ctx, hintTry)
+		tryCtx, cancel := context.WithTimeout(ctx, hintTimeout)
 		_, err := p.c.replicate(tryCtx, id, req)
 		cancel()
 		if err == nil {
@@ -111,17 +111,17 @@ func (p *put) hint(ctx context.Context, i int, o object.Object) {
 			p.events <- putEvent{replica: i, kind: putGone, cause: ReplicaError{id, err}}
 			return
 		}
-		p.c.opts.Logger.Debug("coordinator: a node would not keep a hint", "peer", p.c.opts.PeerName(id), "err", err)
+		p.c.opts.Logger.Debug("coordinator: failed to store a hint on a fallback", "peer", p.c.opts.PeerName(id), "err", err)
 		if errors.Is(err, store.ErrHintsFull) {
 			full = ReplicaError{id, err}
 		}
 	}
-	p.keepHint(i, o, full)
+	p.storeHintLocally(i, o, full)
 }
 
-// keepHint keeps the hint for replica i at this node. full is the node, if any,
-// that had no room for it.
-func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
+// storeHintLocally stores the hint for replica i on this node. If a fallback rejected the hint for
+// lack of space, full holds its error.
+func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	if !p.c.opts.Hints {
 		return
 	}
@@ -130,12 +130,12 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
 	for try := 1; try < maxTries && errors.Is(err, replica.ErrStaleRing); try++ {
 		var req ReplicateRequest
-		if req, err = p.anew(); err == nil {
-			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.Stamp, req.Object)
+		if req, err = p.rebuildRequest(); err == nil {
+			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.PlacementHash, req.Object)
 		}
 	}
 	if err == nil {
-		err = durable(w)
+		err = waitDurable(w)
 	}
 	endSpan(span, err)
 	switch {
@@ -147,12 +147,12 @@ func (p *put) keepHint(i int, o object.Object, full ReplicaError) {
 		p.events <- putEvent{replica: i, kind: putGone, cause: ReplicaError{p.c.self, err}}
 		return
 	case errors.Is(err, store.ErrHintsFull):
-		p.c.hintsFull(p.replicas[i])
+		p.c.markHintsFull(p.replicas[i])
 	}
 	p.dropHint(i, err)
 }
 
-// dropHint reports that no node keeps the hint for replica i, for the reason err.
+// dropHint reports that no node stored the hint for replica i, with err as the cause.
 func (p *put) dropHint(i int, err error) {
 	p.c.metrics.hintsLost.Inc()
 	if p.c.opts.HintDropped != nil {
@@ -161,44 +161,48 @@ func (p *put) dropHint(i int, err error) {
 	p.events <- putEvent{replica: i, kind: putHintless, cause: ReplicaError{p.c.self, err}}
 }
 
-// anew is what a replica is owed that missed a put whose stamp is no longer in force. The
-// object of the put may not travel under the new stamp, because a purge may have come in
-// between. So it is what this node holds now, read after that stamp.
-func (p *put) anew() (ReplicateRequest, error) {
+// rebuildRequest builds the request for a replica that missed a put whose placement hash is now
+// outdated. The put's original object must not be sent under the new hash, because a tombstone
+// purge may have run in between and the object could resurrect deleted values. So rebuildRequest
+// reads the new hash first, and then this node's current object.
+func (p *put) rebuildRequest() (ReplicateRequest, error) {
 	pl := p.c.replica.View().Placement(p.pl.Partition)
 	o, err := p.c.read(p.ref, pl, true)
-	if o.Absent() { // purged, or in an old copy, which the owners get before it is dropped
+	// The key was purged, or is in a handed-off partition that the owners receive before it is
+	// dropped.
+	if o.Absent() {
 		err = cmp.Or(err, replica.StaleRing(p.ref.Partition))
 	}
-	return ReplicateRequest{Ref: p.ref, Stamp: pl.Hash, Object: o}, err
+	return ReplicateRequest{Ref: p.ref, PlacementHash: pl.Hash, Object: o}, err
 }
 
-// resend serves replica i, which refused the stamp of the put. That is no vote, but it saves
-// a hint whenever a purge bumps the epoch.
+// resend sends the write again to replica i, which rejected the put's placement hash, and stores a
+// hint if that fails. Success does not count towards the quorum, but avoids creating a hint every
+// time a purge raises the epoch.
 func (p *put) resend(ctx context.Context, i int, o object.Object) {
-	ctx, cancel := outliving(ctx)
+	ctx, cancel := detach(ctx)
 	defer cancel()
-	if req, err := p.anew(); err == nil && req.Stamp != p.pl.Hash {
+	if req, err := p.rebuildRequest(); err == nil && req.PlacementHash != p.pl.Hash {
 		if _, err := p.c.replicate(ctx, p.replicas[i], req); err == nil {
 			return
 		}
 	}
-	p.keepHint(i, o, ReplicaError{})
+	p.storeHintLocally(i, o, ReplicaError{})
 }
 
-// takeHint keeps an object for another replica.
-func (c *Coordinator) takeHint(req ReplicateRequest) (object.WriteResult, error) {
+// acceptHint stores the object in req as a hint for another replica.
+func (c *Coordinator) acceptHint(req ReplicateRequest) (object.WriteResult, error) {
 	switch {
 	case !c.opts.Hints:
-		return object.WriteResult{}, fmt.Errorf("%w: it keeps no hints", rpc.ErrNotReady)
+		return object.WriteResult{}, fmt.Errorf("%w: hinted handoff is disabled on this node", rpc.ErrNotReady)
 	case c.replica.Leaving():
 		return object.WriteResult{}, replica.ErrLeaving
 	}
-	return c.replica.MergeHint(req.For, req.Ref, req.Stamp, req.Object)
+	return c.replica.MergeHint(req.For, req.Ref, req.PlacementHash, req.Object)
 }
 
-// hinted is the merge of what this node's hints hold of a key.
-func (c *Coordinator) hinted(ref object.Ref) (o object.Object, err error) {
+// readHints returns the merge of all hints that this node holds for a key.
+func (c *Coordinator) readHints(ref object.Ref) (o object.Object, err error) {
 	if !c.opts.Hints {
 		return o, nil
 	}
@@ -209,16 +213,16 @@ func (c *Coordinator) hinted(ref object.Ref) (o object.Object, err error) {
 	return o, err
 }
 
-// Usable says whether hints can be delivered to a node now. Those for a node
-// that is no member any more go to others, and so it is.
+// Usable reports whether hints for target can be delivered now. It is true for a removed member,
+// because its hints go to other nodes.
 func (c *Coordinator) Usable(target ring.NodeID) bool {
 	v := c.replica.View()
 	return v != nil && (!v.Ring().Has(target) || c.usable(target))
 }
 
-// Deliver brings the object of a hint to its target, or, where the target keeps
-// the partition no more, to every node that does. When it returns nil the
-// object is durable there, or of a bucket that is gone.
+// Deliver sends a hinted object to target or, if target no longer replicates the partition, to
+// every node that does. It returns nil once the object is durable there, or if its bucket has been
+// dropped.
 func (c *Coordinator) Deliver(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	v := c.replica.View()
 	if v == nil {
@@ -231,10 +235,10 @@ func (c *Coordinator) Deliver(ctx context.Context, target ring.NodeID, ref objec
 	return c.deliverToAll(ctx, ref, pl, o)
 }
 
-// deliverToAll brings an object to every node that keeps the partition.
+// deliverToAll sends an object to every replica of the partition.
 func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.Placement, o object.Object) error {
 	if len(pl.Owners)+len(pl.Pending) == 0 {
-		return fmt.Errorf("%w: nobody keeps partition %d", rpc.ErrUnreachable, ref.Partition)
+		return fmt.Errorf("%w: partition %d has no replicas", rpc.ErrUnreachable, ref.Partition)
 	}
 	var errs []error
 	for _, id := range pl.AppendWriters(nil) {
@@ -243,17 +247,17 @@ func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.
 	return errors.Join(errs...)
 }
 
-// deliverTo brings an object to one node that keeps the partition. One of a
-// bucket that is gone belongs nowhere: there is nothing left to do for it.
+// deliverTo sends an object to one replica of the partition. It returns nil if the bucket has been
+// dropped, because the object is then no longer needed.
 func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement, o object.Object) error {
 	if c.replica.Gone(ref.Bucket) {
 		return nil
 	}
-	req := ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o}
-	return orGone(c.replicateTo(ctx, id, req))
+	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o}
+	return ignoreDropped(c.replicateTo(ctx, id, req))
 }
 
-// replicateTo is replicate where the node may be this one.
+// replicateTo is like replicate, but id may be this node.
 func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req ReplicateRequest) error {
 	if id == c.self {
 		_, err := c.HandleReplicate(ctx, req)
@@ -263,28 +267,31 @@ func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req Repli
 	return err
 }
 
-// orGone is nil for replica.ErrGone, of whoever knows it: it stays true of what was sent.
-func orGone(err error) error {
+// ignoreDropped returns nil if err is replica.ErrGone, and err otherwise. A drop is permanent, so
+// it does not matter which node reported it.
+func ignoreDropped(err error) error {
 	if errors.Is(err, replica.ErrGone) {
 		return nil
 	}
 	return err
 }
 
-// A node that leaves takes in no more hints: it could not end before they are
-// delivered, and their targets may be down for long. It answers from those that
-// it has, and hands them on. One kind it still takes: as an owner it coordinates
-// puts until it is none any more, and keeps the hint of such a put where no other
-// node would. Once it keeps no partition, and its view says so, it takes none.
+// A leaving node accepts no new hints, because it could not finish leaving until they are
+// delivered, and their targets may be down for a long time. It still serves reads from its existing
+// hints, and moves them to other members.
+//
+// There is one exception. For as long as it is an owner, the node coordinates puts, and stores
+// their hints itself if no other node accepts them. Once its view shows that it replicates no
+// partition, it stores no hints at all.
 
-// Leaving says whether the view in force has this node as one that leaves.
+// Leaving reports whether this node is leaving the cluster, according to its current view.
 func (c *Coordinator) Leaving() bool { return c.replica.Leaving() }
 
-// Move brings the object of a hint to another member, which keeps it as its own
-// hint for the target: what a node that leaves does with the hints of a target
-// that is down. Where the target keeps the partition no more it is
-// [Coordinator.Deliver]. When it returns nil the object is durable there, or of a
-// bucket that is gone. It is [rpc.ErrUnreachable] where no member that stays is up.
+// Move transfers a hint for target to another member. A leaving node uses it for hints whose target
+// is down. If target no longer replicates the partition, Move behaves like [Coordinator.Deliver].
+//
+// Move returns nil once the object is durable on the receiver, or if its bucket has been dropped.
+// It returns [rpc.ErrUnreachable] if all other members are down or leaving.
 func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	v := c.replica.View()
 	if v == nil {
@@ -297,14 +304,14 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	if c.replica.Gone(ref.Bucket) {
 		return nil
 	}
-	req := ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o, For: target}
+	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, For: target}
 	var errs []error
 	for _, id := range c.hintFallbacks(v, pl) {
 		if ctx.Err() != nil {
 			break
 		}
-		tryCtx, cancel := context.WithTimeout(ctx, hintTry)
-		err := orGone(c.replicateTo(tryCtx, id, req))
+		tryCtx, cancel := context.WithTimeout(ctx, hintTimeout)
+		err := ignoreDropped(c.replicateTo(tryCtx, id, req))
 		cancel()
 		if err == nil {
 			return nil
@@ -312,14 +319,15 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		errs = append(errs, ReplicaError{Node: id, Err: err})
 	}
 	if len(errs) == 0 {
-		return fmt.Errorf("%w: no other member that stays is up to keep a hint for %s", rpc.ErrUnreachable, c.opts.PeerName(target))
+		return fmt.Errorf("%w: cannot move a hint for %s: all other members are down or leaving", rpc.ErrUnreachable, c.opts.PeerName(target))
 	}
 	return errors.Join(errs...)
 }
 
-// hintFallbacks lists the usable members that may take a hint from this node: those
-// first that a reader looks for hints at, the partition's own replicas last. The
-// target may be among these, back just now: it takes the object as its own.
+// hintFallbacks returns the usable members that may take over a hint from this node. The fallbacks
+// come first, because reads look for hints there, followed by the partition's replicas. The list
+// may include the hint's target if it has just come back. The target then merges the object into
+// its own replica.
 func (c *Coordinator) hintFallbacks(v *ring.View, pl ring.Placement) []ring.NodeID {
 	ids := c.fallbacks(v, pl, true)
 	for _, id := range pl.AppendWriters(nil) {

@@ -28,7 +28,7 @@ func outcomes(res PutResult) string {
 	return fmt.Sprintf("acked %d hinted %d failed %d unknown %d", n[OutcomeAcked], n[OutcomeHinted], n[OutcomeFailed], n[OutcomeUnknown])
 }
 
-func TestAFallbackStandsInForARefusedConnection(t *testing.T) {
+func TestFallbackReplacesUnreachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		c.credulous.Store(true) // nobody knows yet that it is down
@@ -147,7 +147,7 @@ func TestNoOwnerLeft(t *testing.T) {
 
 // In a cluster of owners alone the coordinating one keeps the hint: it counts
 // for nothing, and it brings the replica up to date.
-func TestTheCoordinatorKeepsTheHintWhereNobodyElseCan(t *testing.T) {
+func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
 		c.setFault(c.IDs[1], refused)
@@ -184,7 +184,7 @@ func TestALateFailureLeavesAHint(t *testing.T) {
 }
 
 // The hint is owed even if the placement of the put is no longer in force by then.
-func TestALateFailureLeavesAHintUnderANewStamp(t *testing.T) {
+func TestLateFailureLeavesHintAfterPlacementChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		c.credulous.Store(true)
@@ -200,7 +200,7 @@ func TestALateFailureLeavesAHintUnderANewStamp(t *testing.T) {
 	})
 }
 
-func TestACopyThatMeetsANewStampIsSentAgain(t *testing.T) {
+func TestWriteIsResentAfterPlacementChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		c.credulous.Store(true)
@@ -244,7 +244,7 @@ func TestWithoutRoomForHintsOnlyPutsThatNeedThemFail(t *testing.T) {
 		}
 		c.wantValues(owners[0], GetRequest{Key: "k"}, "sloppy", "strict")
 		// Hints are placed again once a node has room.
-		time.Sleep(fullPause)
+		time.Sleep(hintsFullBackoff)
 		c.stores[owners[0]].Fail(nil, store.CallWriteHint)
 		if res := c.mustPut(owners[0], putReq("k", "x", Consistency{})); res.Hinted != 1 {
 			t.Errorf("%s, want one hint", outcomes(res))
@@ -277,11 +277,11 @@ func TestHintsObeyThePlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		pl, other := c.placement("k"), c.others("k")[0]
-		req := ReplicateRequest{Ref: refOf("k"), Stamp: pl.Hash + 1, Object: objectOf("v"), For: pl.Owners[0]}
+		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash + 1, Object: objectOf("v"), For: pl.Owners[0]}
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint under another stamp: %v", err)
 		}
-		req.Stamp, req.For = pl.Hash, c.others("k")[1]
+		req.PlacementHash, req.For = pl.Hash, c.others("k")[1]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint for a node that is no replica: %v", err)
 		}
@@ -329,7 +329,7 @@ func TestHintsOfARemovedMemberGoToThePresentOwners(t *testing.T) {
 	})
 }
 
-func TestADrainingNodeCoordinatesForNobody(t *testing.T) {
+func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		owners, at := c.owners("k"), c.others("k")[0]

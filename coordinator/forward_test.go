@@ -41,7 +41,7 @@ func TestForwardTriesTheNextOwnerWithTheSameOperation(t *testing.T) {
 	})
 }
 
-func TestForwardToNobody(t *testing.T) {
+func TestForwardFailsWithoutReachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		for _, id := range c.owners("k") {

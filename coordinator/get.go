@@ -18,10 +18,9 @@ import (
 	"starling/store/version"
 )
 
-// Get reads one key from R owners, or fallbacks that hold hints, and merges
-// what they hold. Its errors are
-// [*QuorumError], [ErrNotVisible], [rpc.ErrNotReady], and what this node's own
-// store said if too few others answered.
+// Get reads a key from R owners, or from fallbacks that hold hints for it, and merges their
+// responses. It returns a [*QuorumError], [ErrNotVisible] or [rpc.ErrNotReady], or the local
+// store's error if too few other replicas responded.
 func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error) {
 	if req.Consistency.linearizable {
 		return c.getRegister(ctx, req)
@@ -36,13 +35,13 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 		if err == nil {
 			return res, nil
 		}
-		if !c.again(ctx, err, try, before) {
-			return GetResult{}, c.metrics.failure("get", err)
+		if !c.waitToRetry(ctx, err, try, before) {
+			return GetResult{}, c.metrics.recordFailure("get", err)
 		}
 	}
 }
 
-// getEvent is what one node answered.
+// getEvent is one node's response to a read.
 type getEvent struct {
 	node int
 	copy object.Object
@@ -51,30 +50,29 @@ type getEvent struct {
 	err    error
 }
 
-// get is one read on its way. Its nodes are the owners and, behind them, the
-// fallbacks that may be asked.
+// get is a read in progress. nodes lists the owners, followed by any fallbacks.
 type get struct {
-	c       *Coordinator
-	ref     object.Ref
-	pl      ring.Placement
-	sloppy  bool
-	batched bool // its answers come with those to others
-	session version.Vector
-	nodes   []ring.NodeID
-	core    *quorum.Get
-	events  chan *getEvent // with room for every node; few are asked, as a rule
-	local   object.Object  // this node's copy, with its hash where it has one
-	have    uint64
-	reads   []rpc.Pending
-	causes  []ReplicaError
-	late    bool  // a node could not answer before the deadline
-	gone    error // ends the get: a replica knows that the bucket was dropped, or memory is used up
-	rows    admit.Hold
-	needed  int // the number of replicas that must respond
-	// hedgeAt is when one of the nodes under way will have taken longer than
-	// it almost always does; zero: there is nobody to hedge for.
+	c         *Coordinator
+	ref       object.Ref
+	pl        ring.Placement
+	sloppy    bool
+	batched   bool // part of a batch, so its requests share messages
+	session   version.Vector
+	nodes     []ring.NodeID
+	core      *quorum.Get
+	events    chan *getEvent // has capacity for every node, though usually few are queried
+	local     object.Object  // this node's replica; localHash is its hash, or 0 if it is absent
+	localHash uint64
+	reads     []rpc.Pending
+	causes    []ReplicaError
+	late      bool  // a node failed to respond before the deadline
+	abortErr  error // set if the bucket was dropped or memory is exhausted
+	rows      admit.Hold
+	needed    int // the number of replicas that must respond
+	// hedgeAt is the earliest time at which an outstanding request counts as slow. It is zero if
+	// there is no request to hedge.
 	hedgeAt time.Time
-	hedging bool        // the next node is asked because another is slow
+	hedging bool        // the next request is a hedge
 	span    *trace.Span // of the request
 }
 
@@ -91,16 +89,16 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	case ring.MajorityLost:
 		return GetResult{}, ErrInDoubt
 	case ring.MinorityLost:
-		needed = max(needed, len(pl.Owners)) // an acknowledged write may be on any one of them
+		needed = max(needed, len(pl.Owners)) // An acknowledged write may survive on only one owner.
 	}
-	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.sloppy(req.Consistency), session: c.requiredOf(req.Bucket, req.Session), nodes: pl.Owners}
-	order, usable := c.preferred(pl.Owners, breaker.Read)
+	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.isSloppy(req.Consistency), session: c.sessionVector(req.Bucket, req.Session), nodes: pl.Owners}
+	order, usable := c.rankNodes(pl.Owners, breaker.Read)
 	cfg := quorum.GetConfig{
 		Owners: len(pl.Owners), Order: order,
 		R: needed, PR: req.Consistency.PR, Session: g.session,
 	}
 	if usable < len(order) && g.sloppy {
-		cfg.Order = slices.Insert(order, usable, g.fallbacks()...)
+		cfg.Order = slices.Insert(order, usable, g.addFallbacks()...)
 	}
 	g.span = trace.From(ctx)
 	g.span.SetInt("partition", pl.Partition)
@@ -110,36 +108,36 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.rows, g.needed = c.opts.Admission.Hold(), needed
 	defer g.rows.Release()
 	timeout := g.run(ctx)
-	if g.gone != nil {
-		return GetResult{}, g.gone
+	if g.abortErr != nil {
+		return GetResult{}, g.abortErr
 	}
-	switch g.core.Verdict() {
+	switch g.core.Status() {
 	case quorum.Done:
 		g.repairStale()
 		res := GetResult{Object: g.core.Merged(), Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}
-		if req.held {
-			res.held = g.core.Same() >= max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW)
+		if req.wantHeld {
+			res.held = g.core.UpToDate() >= max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW)
 		}
 		return res, nil
 	case quorum.NotVisible:
-		o, ok := g.searched(ctx)
-		if g.gone != nil {
-			return GetResult{}, g.gone
+		o, ok := g.searchAllMembers(ctx)
+		if g.abortErr != nil {
+			return GetResult{}, g.abortErr
 		}
 		if ok {
 			return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, nil
 		}
-		return GetResult{}, fmt.Errorf("%w: %d replicas were asked", ErrNotVisible, g.core.Received())
+		return GetResult{}, fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, g.core.Received())
 	default:
-		need, got := g.core.Lacking()
+		need, got := g.core.Shortfall()
 		return GetResult{}, &QuorumError{Op: "get", Required: need, Received: got, Timeout: timeout, Causes: g.causes}
 	}
 }
 
-// fallbacks appends the nodes that may answer from hints to those of the get,
-// and gives their numbers. This node is the first of them if it is no owner.
-func (g *get) fallbacks() []int {
-	g.sloppy = false // once
+// addFallbacks appends the nodes that may hold hints for the key to g.nodes, and returns their
+// indexes. This node comes first, unless it is an owner.
+func (g *get) addFallbacks() []int {
+	g.sloppy = false // Add the fallbacks only once.
 	fallbacks := g.c.fallbacks(g.c.replica.View(), g.pl, false)
 	if ownerIndex(g.pl, g.c.self) < 0 {
 		fallbacks = append([]ring.NodeID{g.c.self}, fallbacks...)
@@ -152,8 +150,7 @@ func (g *get) fallbacks() []int {
 	return numbers
 }
 
-// run asks nodes until the core has a verdict, the bucket turns out to be gone,
-// or ctx ends.
+// run queries nodes until the quorum is decided, the get is aborted, or ctx ends.
 func (g *get) run(ctx context.Context) (timeout bool) {
 	if g.batched {
 		var cancel context.CancelFunc
@@ -162,17 +159,17 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 	}
 	defer g.cancelReads()
 	g.c.hedges.earn()
-	if g.core.Verdict() == quorum.Impossible {
+	if g.core.Status() == quorum.Impossible {
 		g.causes = []ReplicaError{{Node: g.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners))}}
 		return false
 	}
-	g.askMore(ctx)
-	if g.core.Verdict() != quorum.Waiting {
-		return false // this node's copy was enough
+	g.sendReads(ctx)
+	if g.core.Status() != quorum.Waiting {
+		return false // The local replica was sufficient.
 	}
 	slow := time.NewTimer(g.untilHedge())
 	defer slow.Stop()
-	for g.core.Verdict() == quorum.Waiting && g.gone == nil {
+	for g.core.Status() == quorum.Waiting && g.abortErr == nil {
 		select {
 		case e := <-g.events:
 			g.report(e)
@@ -182,24 +179,25 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		case <-ctx.Done():
 			return true
 		}
-		if !over(ctx) {
-			g.askMore(ctx)
+		if !isExpired(ctx) {
+			g.sendReads(ctx)
 		}
 	}
-	timeout = over(ctx) || g.late
-	if g.core.Verdict() == quorum.Impossible && g.gone == nil {
+	timeout = isExpired(ctx) || g.late
+	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
 		drain(ctx, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
 	}
 	return timeout
 }
 
-// over reports whether ctx has ended, or is about to: a read with the same deadline may hear of it first.
-func over(ctx context.Context) bool {
+// isExpired reports whether ctx has ended or its deadline has passed. A request with the same
+// deadline may time out just before ctx.Err is set.
+func isExpired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
 }
 
-// untilHedge is how long to wait before one more node is asked.
+// untilHedge returns the time until the next hedged request is due.
 func (g *get) untilHedge() time.Duration {
 	if g.hedgeAt.IsZero() {
 		return g.c.opts.SlowAfter
@@ -207,64 +205,65 @@ func (g *get) untilHedge() time.Duration {
 	return max(0, time.Until(g.hedgeAt))
 }
 
-// hedge has one more node asked, if there is one and the budget allows it.
+// hedge allows a request to one more node, if one is left and the hedging budget permits it.
 func (g *get) hedge() {
 	g.hedgeAt = time.Time{}
 	switch {
 	case !g.core.CanHedge():
 	case g.c.hedges.spend():
 		g.c.metrics.hedges.Inc()
-		g.core.Slow()
+		g.core.Hedge()
 		g.hedging = true
 	default:
 		g.c.metrics.hedgesDenied.Inc()
 	}
 }
 
-// expect notes when a node that is asked now will be slow.
-func (g *get) expect(id ring.NodeID) {
+// scheduleHedge moves g.hedgeAt up to the time at which a request sent to id now would count as
+// slow.
+func (g *get) scheduleHedge(id ring.NodeID) {
 	after := g.c.readP95(id)
 	if after == 0 || after > g.c.opts.SlowAfter || g.batched {
 		after = g.c.opts.SlowAfter
 	}
-	at := time.Now().Add(max(after, leastHedge))
+	at := time.Now().Add(max(after, minHedgeDelay))
 	if g.hedgeAt.IsZero() || at.Before(g.hedgeAt) {
 		g.hedgeAt = at
 	}
 }
 
-// leastHedge keeps hedges from chasing the scheduler's noise.
-const leastHedge = time.Millisecond
+// minHedgeDelay keeps scheduling jitter from triggering hedged requests.
+const minHedgeDelay = time.Millisecond
 
-// askMore asks every node that the core wants now. What this node holds is
-// read in place: it costs less than handing it to another goroutine, and
-// peers asked after it need not send a copy that is the same.
-func (g *get) askMore(ctx context.Context) {
-	for i, ok := g.core.Ask(); ok && g.gone == nil; i, ok = g.core.Ask() {
+// sendReads sends all requests that the quorum currently needs. The local replica is read
+// synchronously. That is cheaper than using another goroutine, and lets later requests carry its
+// hash, so that peers with the same object need not return it.
+func (g *get) sendReads(ctx context.Context) {
+	for i, ok := g.core.Next(); ok && g.abortErr == nil; i, ok = g.core.Next() {
 		hints := i >= len(g.pl.Owners)
-		span := g.startRead(i)
+		span := g.startReadSpan(i)
 		if g.nodes[i] == g.c.self {
 			o, err := g.c.read(g.ref, g.pl, hints)
 			endSpan(span, err)
 			if err == nil && !o.Absent() {
-				g.local, g.have = o, o.Hash(g.ref.Bucket, g.ref.Key)
+				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
 			g.report(&getEvent{node: i, copy: o, err: err})
 			continue
 		}
-		req := ReadRequest{Ref: g.ref, Stamp: g.pl.Hash, Have: g.have, Hints: hints}
+		req := ReadRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Have: g.localHash, Hints: hints}
 		if !g.c.tasks.start(1) {
 			endSpan(span, rpc.ErrNotReady)
 			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
 			continue
 		}
-		g.expect(g.nodes[i])
-		g.ask(ctx, i, req, span)
+		g.scheduleHedge(g.nodes[i])
+		g.readRemote(ctx, i, req, span)
 	}
 }
 
-// startRead begins the span of asking node i.
-func (g *get) startRead(i int) (span *trace.Span) {
+// startReadSpan starts the trace span for the read from node i.
+func (g *get) startReadSpan(i int) (span *trace.Span) {
 	if g.nodes[i] == g.c.self {
 		span = g.span.Start("read")
 	} else {
@@ -280,7 +279,7 @@ func (g *get) startRead(i int) (span *trace.Span) {
 	return span
 }
 
-var errNoMemory = fmt.Errorf("%w: the rows of other requests have used up the coordinator's memory", rpc.ErrOverloaded)
+var errNoMemory = fmt.Errorf("%w: other requests have exhausted the coordinator's memory budget", rpc.ErrOverloaded)
 
 // outOfMemory is the error of an operation whose row does not fit into memory. It is a QuorumError
 // so that a forwarded put is not tried at the next owner, which would no longer serialize it with
@@ -289,9 +288,10 @@ func (c *Coordinator) outOfMemory(op string, required int) error {
 	return &QuorumError{Op: op, Required: required, Causes: []ReplicaError{{Node: c.self, Err: errNoMemory}}}
 }
 
-// ask sends a request to node i, another one, for which a task was started.
-func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
-	to, local := g.nodes[i], g.local // both may change meanwhile
+// readRemote sends req to node i, which must be a peer. The caller must have registered a task for
+// it.
+func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
+	to, local := g.nodes[i], g.local // Copy both, because they may change before the reply arrives.
 	then := func(reply ReadReply, err error) {
 		defer g.c.tasks.done(1)
 		endSpan(span, err)
@@ -305,20 +305,20 @@ func (g *get) ask(ctx context.Context, i int, req ReadRequest, span *trace.Span)
 		return
 	}
 	deadline, _ := ctx.Deadline()
-	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, request: req, ref: req.Ref, stamp: req.Stamp, deadline: deadline, then: then}
+	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, request: req, ref: req.Ref, placementHash: req.PlacementHash, deadline: deadline, onDone: then}
 	g.reads = append(g.reads, d.start(g.c, to, opRead))
 }
 
-// cancelReads gives up the answers that are no longer needed.
+// cancelReads cancels the outstanding requests.
 func (g *get) cancelReads() {
 	for _, read := range g.reads {
 		read.Cancel()
 	}
 }
 
-// readAt asks a peer for its copy.
+// readAt reads a key from a peer and waits for the reply.
 func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
-	err = c.placed(ctx, to, opRead, req.Ref, req.Stamp, func() (err error) {
+	err = c.callReplica(ctx, to, opRead, req.Ref, req.PlacementHash, func() (err error) {
 		reply, err = c.sendRead(ctx, to, req)
 		return err
 	})
@@ -327,7 +327,7 @@ func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadReques
 
 func (g *get) report(e *getEvent) {
 	if e.err == nil && !e.shared && !g.rows.TryAdd(e.copy.Size()) {
-		g.gone = g.c.outOfMemory("get", g.needed)
+		g.abortErr = g.c.outOfMemory("get", g.needed)
 		return
 	}
 	if e.err == nil {
@@ -335,13 +335,13 @@ func (g *get) report(e *getEvent) {
 		return
 	}
 	if errors.Is(e.err, replica.ErrGone) {
-		g.gone = e.err
+		g.abortErr = e.err
 		return
 	}
 	g.causes = append(g.causes, ReplicaError{Node: g.nodes[e.node], Err: e.err})
 	g.late = g.late || errors.Is(e.err, context.DeadlineExceeded)
 	if g.sloppy {
-		g.core.Extend(g.fallbacks())
+		g.core.Extend(g.addFallbacks())
 	}
 	g.core.Fail(e.node)
 }

@@ -8,7 +8,7 @@ import (
 	"starling/store"
 )
 
-func TestGetAsksAnotherWhenOneHangs(t *testing.T) {
+func TestGetHedgesWhenReplicaHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.mustPut(c.IDs[0], putReq("k", "v", all))

@@ -47,7 +47,7 @@ func (c *cluster) firstFallback(id ring.NodeID) string {
 // hintsAt counts the hints that a node keeps.
 func (c *cluster) hintsAt(id ring.NodeID) int { return len(c.stores[id].AllHints()) }
 
-func TestANodeThatLeavesKeepsNoNewHints(t *testing.T) {
+func TestLeavingNodeRejectsNewHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
 		c := newLeavingCluster(t, 6, leaver)
@@ -76,14 +76,14 @@ func TestANodeThatLeavesKeepsNoNewHints(t *testing.T) {
 		if res.Hinted != 1 || c.hintsAt(leaver) != 0 {
 			t.Fatalf("%+v, %d hints at the node that leaves", res, c.hintsAt(leaver))
 		}
-		req := ReplicateRequest{Ref: refOf(key), Stamp: pl.Hash, Object: objectOf("v"), For: down}
+		req := ReplicateRequest{Ref: refOf(key), PlacementHash: pl.Hash, Object: objectOf("v"), For: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("a hint: %v, want ErrLeaving", err)
 		}
 	})
 }
 
-func TestANodeThatLeavesIsNoFallback(t *testing.T) {
+func TestLeavingNodeIsNotUsedAsFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
 		c := newLeavingCluster(t, 6, leaver)
@@ -104,7 +104,7 @@ func TestANodeThatLeavesIsNoFallback(t *testing.T) {
 	})
 }
 
-func TestANodeThatLeavesAnswersFromItsHints(t *testing.T) {
+func TestLeavingNodeServesReadsFromHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
 		c := newLeavingCluster(t, 6, leaver)
@@ -124,7 +124,7 @@ func TestANodeThatLeavesAnswersFromItsHints(t *testing.T) {
 
 // As an owner it coordinates puts up to the end, and where nobody else can it
 // keeps their hints. They move on when there is somebody.
-func TestAnOwnerThatLeavesKeepsTheHintsOfItsOwnPuts(t *testing.T) {
+func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(3)
 		c := newLeavingCluster(t, 4, leaver)
@@ -149,7 +149,7 @@ func TestAnOwnerThatLeavesKeepsTheHintsOfItsOwnPuts(t *testing.T) {
 		}
 
 		// It takes none from others.
-		req := ReplicateRequest{Ref: refOf("k"), Stamp: pl.Hash, Object: objectOf("v"), For: down}
+		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash, Object: objectOf("v"), For: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("got %v", err)
 		}
@@ -176,7 +176,7 @@ func (c *cluster) moveAll(from ring.NodeID) error {
 	return nil
 }
 
-func TestHintsOfANodeThatLeavesMove(t *testing.T) {
+func TestLeavingNodeMovesHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leavers := []ring.NodeID{nodeID(5), nodeID(6)}
 		leaver := leavers[0]
@@ -266,7 +266,7 @@ func TestAMovedHintObeysThePlacement(t *testing.T) {
 }
 
 // A target that keeps the partition no more needs no hint: its owners do.
-func TestAHintForAnOwnerOfFormerTimesGoesToTheOwners(t *testing.T) {
+func TestHintForFormerOwnerGoesToCurrentOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
 		c := newLeavingCluster(t, 6, leaver)

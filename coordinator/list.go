@@ -14,77 +14,74 @@ import (
 	"starling/store/replica"
 )
 
-// A listing gives the keys of one bucket in byte order. Keys are hashed to
-// partitions, so each page is merged from all of them: from R owners of each, as
-// a read of every key of it would be. One node is asked once for all the
-// partitions that it is asked for, and merges those itself (listmerge.go).
+// A listing returns the keys of one bucket in byte order. Keys are hashed to partitions, so every
+// page merges all partitions. Each partition is read from R owners, as a get of each of its keys
+// would be. A node receives one request for all the partitions assigned to it, and merges them
+// itself (see listmerge.go).
 //
-// Fallbacks and hints are not asked, whatever the request allows: a node that
-// stands in for an owner holds some keys of a partition and not the others, so it
-// has no vote about which there are. A listing is therefore as strict a read as
-// sloppy=false makes one: with too few owners in reach it fails. A write that was
-// taken by fallbacks alone is listed once it was brought to an owner.
+// A listing never reads fallbacks or hints, even if the request allows them. A fallback holds only
+// some keys of a partition, so it cannot vote on which keys exist. A listing is therefore always a
+// strict read, and fails if too few owners are reachable. A write that only fallbacks have accepted
+// is listed once it has been delivered to an owner.
 //
 // # Bounds
 //
-// A page is gathered in at most maxListRounds rounds. In each every partition is
-// read by R owners, and a node reads no more than its share of [MaxListRows] rows
-// or two rows a partition, whichever is more, be they live, deleted or expired.
-// When that was not enough the page is shorter than was asked for, and says where
-// to go on.
+// A page takes at most maxListRounds rounds. In each round, a node reads at most its share of
+// [MaxListRows] rows or two rows per partition, whichever is more. Deleted and expired rows count
+// too. If that does not fill the page, the page is shorter than requested, and its Next field shows
+// where to resume.
 
-// Bounds of a listing.
+// Limits of a listing.
 const (
-	// MaxListLimit is the most keys of one page.
+	// MaxListLimit is the maximum number of keys on a page.
 	MaxListLimit = 1000
-	// MaxListRows is how many rows the R copies of all partitions are read up to,
-	// each, in one round; see "Bounds".
+	// MaxListRows limits the rows that one round reads from one replica of all partitions. A round
+	// therefore reads up to R times as many in total.
 	MaxListRows = 8192
-	// MaxListBytes is the size of keys and objects at which a page ends, and of a
-	// node's answers the share by its partitions. It is passed by one object at
-	// most, at each of the nodes.
+	// MaxListBytes is the total size of keys and objects at which a page ends. Each node's reply is
+	// limited to a share of it, in proportion to its partitions, and may exceed that share by one
+	// object.
 	MaxListBytes = 4 << 20
-	// maxListRounds bounds how often the nodes are asked for one page.
+	// maxListRounds limits the rounds of requests for one page.
 	maxListRounds = 4
 )
 
 // ListRequest asks for a page of the keys of a bucket.
 type ListRequest struct {
-	// Bucket is the name under which its objects are stored. The keys are those
-	// that begin with Prefix and are greater than After, in byte order.
+	// Bucket is the bucket's stored name. The listing covers the keys that start with Prefix and
+	// sort after After in byte order.
 	Bucket, Prefix, After string
-	// From and To, unless To is 0, keep the listing to the partitions From to To-1.
+	// From and To restrict the listing to the partitions in [From, To). They are ignored if To is
+	// 0.
 	From, To int
-	// Limit is the most keys that are wanted, 1 to [MaxListLimit].
+	// Limit is the maximum number of keys to return, from 1 to [MaxListLimit].
 	Limit int
-	// Consistency says by its level, R or PR how many owners of each partition
-	// are read. It is strict, whatever it says.
+	// Consistency determines, through Level, R or PR, how many owners of each partition are read.
+	// The quorum is always strict.
 	Consistency Consistency
-	// Values asks for the values too; without, the siblings of the answer have
-	// none, and neither content types nor metadata.
+	// Values includes values, content types and metadata in the returned siblings.
 	Values bool
 }
 
 // ListPage is a page of keys.
 type ListPage struct {
-	// Entries are in byte order of their keys, which are all that is set of their
-	// Refs. Each has something live.
+	// Entries are sorted by key, and each has at least one live value. Only the Key field of their
+	// Refs is set.
 	Entries []object.Entry
-	// More: there may be keys greater than Next, which is greater than the
-	// request's After and not less than any key of the page. Not more: these
-	// were all. A page without any key may have more.
+	// More is true if there may be keys after Next, even if this page is empty. Next is then
+	// greater than the request's After, and not less than any key on the page.
 	More bool
 	Next string
 }
 
-// ListWithin lists a page of the keys that have one of several prefixes, which take the place of
-// req.Prefix. They must be sorted, and none may begin with another. Not even the page's Next
-// tells of any other key.
+// ListWithin lists a page of the keys that start with any of the given prefixes, and ignores
+// req.Prefix. The prefixes must be sorted, and none may be a prefix of another. The page reveals no
+// other key, not even in Next.
 func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), prefixes []string, req ListRequest) (page ListPage, err error) {
 	for i, prefix := range prefixes {
 		last := i == len(prefixes)-1
 		if !last && req.After > prefix && !strings.HasPrefix(req.After, prefix) {
-			continue // an earlier page has passed it
+			continue // An earlier page has covered this prefix.
 		}
 		req.Prefix = prefix
 		if page, err = list(ctx, req); err != nil || page.More || last {
@@ -98,7 +95,8 @@ func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (Li
 	return page, err
 }
 
-// Empty reports whether a listing at the given level finds no key in a bucket, named as it is stored.
+// Empty reports whether a listing at the given level finds no keys. bucket is the bucket's stored
+// name.
 func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level) (bool, error) {
 	for req := (ListRequest{Bucket: bucket, Limit: 1, Consistency: Consistency{Level: level}}); ; {
 		page, err := list(ctx, req)
@@ -111,50 +109,49 @@ func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPag
 	}
 }
 
-// ScanRequest asks one owner for its rows of some partitions.
+// ScanRequest asks one owner for its rows in a set of partitions.
 type ScanRequest struct {
 	Bucket, Prefix, After string
-	// Claims are in ascending order of their partitions.
-	Claims []ring.PartitionVersion
-	// Limit is how many rows with something live are enough, MaxRows how many
-	// rows may be read, but one of each partition always is, and MaxBytes the
-	// size of keys and objects at which the answer ends. Each is 1 or more.
+	// Partitions lists the partitions to scan, in ascending order, with the sender's placement
+	// hashes.
+	Partitions []ring.PartitionVersion
+	// The scan ends once it has found Limit live rows, has read MaxRows rows, or has collected
+	// MaxBytes of keys and objects. It always reads at least one row per partition. All three must
+	// be positive.
 	Limit, MaxRows, MaxBytes uint32
-	// Values: objects come whole. Else without values, content types and metadata.
+	// Values includes values, content types and metadata in the returned objects.
 	Values bool
 }
 
-// Bounds of a [ScanRequest].
+// Upper limits for the fields of a [ScanRequest].
 const (
 	MaxScanRows  = 1 << 17
 	MaxScanBytes = 16 << 20
 )
 
-// ScanReply is what an owner has.
+// ScanReply is the response to a [ScanRequest].
 type ScanReply struct {
-	// Rows are in byte order of their keys, which are all that is set of their
-	// Refs. Deleted and expired objects are among them: another owner may not
-	// know of the delete.
+	// Rows are sorted by key, and only the Key field of their Refs is set. They include deleted and
+	// expired objects, because another owner may have missed the delete.
 	Rows []object.Entry
-	// Done: there are no more rows. Else UpTo, which is greater than the
-	// request's After, is the key up to which all the partitions that were not
-	// refused were gone through; there is no row behind it.
+	// Done is true if there are no more rows. Otherwise, all accepted partitions were scanned up to
+	// and including the key UpTo. It is greater than the request's After, and no returned row sorts
+	// after it.
 	Done bool
 	UpTo string
-	// Refused are the partitions, ascending, that the node does not own under
-	// the stamp that was claimed. No row is of these.
-	Refused []uint32
+	// Rejected lists, in ascending order, the partitions that the node does not own under the
+	// requested placement hash. They contribute no rows.
+	Rejected []uint32
 }
 
-// ListStore opens this node's keys of a bucket that have a prefix, as they are
-// now.
+// ListStore opens a snapshot of this node's keys in a bucket that start with prefix.
 type ListStore func(bucket, prefix string) (ListReader, error)
 
-// ListReader reads what a [ListStore] opened.
+// ListReader reads from a snapshot opened by a [ListStore].
 type ListReader interface {
-	// Read gives the first rows of a partition whose keys are greater than after,
-	// in byte order: at most limit, and all that there are if fewer. Siblings
-	// have neither values, content types nor metadata.
+	// Read returns up to limit rows of a partition whose keys sort after the given key, in byte
+	// order. It returns fewer only at the end of the partition. The siblings have no values,
+	// content types or metadata.
 	Read(partition uint32, after string, limit int) ([]object.Entry, error)
 	Close() error
 }
@@ -163,8 +160,8 @@ type ListReader interface {
 type ListerOptions struct {
 	Coordinator *Coordinator
 	Store       ListStore
-	// MaxReaders bounds the open readers of Store, each of which keeps a block of every level in
-	// memory. Further scans wait for a reader. 0 is no bound.
+	// MaxReaders limits the open readers of Store, each of which keeps one block per LSM level in
+	// memory. Further scans wait for a reader. Zero means no limit.
 	MaxReaders int
 }
 
@@ -172,76 +169,75 @@ type ListerOptions struct {
 // page has no values: a row from each level of the store.
 const ScanRows = 16
 
-// maxScans bounds the scans that a node does at once for all that ask it.
+// maxScans limits the concurrent scans on a node.
 const maxScans = 64
 
-// Lister lists the keys of buckets, for this node's clients and, as a replica,
-// for other nodes. Make it with [NewLister]. What it starts [Coordinator.Run]
-// waits for.
+// Lister lists the keys of buckets for this node's clients, and serves scans for other nodes.
+// Create one with [NewLister]. [Coordinator.Run] waits for the goroutines that it starts.
 type Lister struct {
 	c       *Coordinator
 	opts    ListerOptions
-	scans   chan struct{} // an element for each scan under way
-	readers chan struct{} // an element for each scan that has a reader open
+	scans   chan struct{} // semaphore for running scans
+	readers chan struct{} // semaphore for open readers
 	bounds  listBounds
 }
 
-// listBounds are those of a page: rows of each copy of all partitions in a round,
-// bytes, and rounds.
+// listBounds holds the limits of a page. See MaxListRows, MaxListBytes and maxListRounds.
 type listBounds struct{ rows, bytes, rounds int }
 
-// NewLister makes a lister.
+// NewLister creates a Lister. It returns an error if a required option is missing.
 func NewLister(o ListerOptions) (*Lister, error) {
 	if o.Coordinator == nil || o.Store == nil {
-		return nil, errors.New("coordinator: Coordinator and Store of a lister must be set")
+		return nil, errors.New("coordinator: ListerOptions.Coordinator and ListerOptions.Store must be set")
 	}
 	return &Lister{c: o.Coordinator, opts: o, scans: make(chan struct{}, maxScans), readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
 		bounds: listBounds{rows: MaxListRows, bytes: MaxListBytes, rounds: maxListRounds}}, nil
 }
 
-// List gives a page of keys. Its errors are those of [Coordinator.Get] but for
-// [ErrNotVisible], and [rpc.ErrInvalid] for a request out of bounds. The context
-// must have a deadline. Where it passes, or owners fail, after part of the page
-// was gathered, that part is the page.
+// List returns a page of keys. ctx must have a deadline. If the deadline passes or owners fail
+// after part of the page has been collected, List returns that part.
+//
+// It returns [rpc.ErrInvalid] for a request that exceeds the limits, and otherwise the same errors
+// as [Coordinator.Get], except [ErrNotVisible].
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 	if v := l.c.replica.View(); v != nil && (req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
 		return ListPage{}, ErrInDoubt
 	}
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
-		return ListPage{}, fmt.Errorf("%w: a listing needs a deadline, a bucket and a limit of 1 to %d", rpc.ErrInvalid, MaxListLimit)
+		return ListPage{}, fmt.Errorf("%w: listing requires a deadline, a bucket, and a limit from 1 to %d", rpc.ErrInvalid, MaxListLimit)
 	}
-	p := pageOf{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, after: req.After}
+	p := pageBuilder{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, after: req.After}
 	for range l.bounds.rounds {
-		err := l.untilPlaced(ctx, &p)
+		err := l.runRound(ctx, &p)
 		switch {
 		case err != nil && p.after > req.After && !errors.Is(err, replica.ErrGone):
 			return p.page(), nil
 		case err != nil:
-			return ListPage{}, l.c.metrics.failure("list", err)
-		case p.full():
+			return ListPage{}, l.c.metrics.recordFailure("list", err)
+		case p.isFull():
 			return p.page(), nil
 		}
 	}
 	return p.page(), nil
 }
 
-// untilPlaced adds one round to a page. It is repeated where owners refused the
-// placement, as a get is.
-func (l *Lister) untilPlaced(ctx context.Context, p *pageOf) error {
+// runRound adds one round of results to p. Like a get, it retries if the owners rejected the
+// placement.
+func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 	for try := 1; ; try++ {
 		before := l.c.replica.Changes()
-		g, err := l.gather(ctx, p.scan(), p.req)
+		g, err := l.gather(ctx, p.nextScan(), p.req)
 		if err == nil {
 			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
 		}
-		if !l.c.again(ctx, err, try, before) {
+		if !l.c.waitToRetry(ctx, err, try, before) {
 			return err
 		}
 	}
 }
 
 // isVisible reports whether a reader of the key sees a value in e, a merged row of page p.
-func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool, error) {
+func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) (bool, error) {
 	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err
 	}
@@ -261,29 +257,29 @@ func (l *Lister) isVisible(ctx context.Context, p *pageOf, e object.Entry) (bool
 	return len(datatype.Read(p.mode, o, nowMS).Live) > 0, nil
 }
 
-// pageOf is a page on its way.
-type pageOf struct {
+// pageBuilder is a page under construction.
+type pageBuilder struct {
 	req     ListRequest
 	mode    datatype.Mode
 	bounds  listBounds
 	entries []object.Entry
 	bytes   int
-	after   string // gone through up to here
+	after   string // last key covered so far
 	more    bool   // an entry beyond the limit was seen
-	done    bool   // gone through to the end
+	done    bool   // the end of the listing was reached
 }
 
-// scan is what is still to be asked: one key more than is wanted, so as to know
-// whether there is one.
-func (p *pageOf) scan() ScanRequest {
+// nextScan returns the request for the rest of the page. It asks for one extra key to detect
+// whether another page follows.
+func (p *pageBuilder) nextScan() ScanRequest {
 	return ScanRequest{
 		Bucket: p.req.Bucket, Prefix: p.req.Prefix, After: p.after, Values: p.req.Values,
 		Limit: uint32(p.req.Limit-len(p.entries)) + 1, MaxRows: uint32(p.bounds.rows), MaxBytes: uint32(max(1, p.bounds.bytes-p.bytes)),
 	}
 }
 
-// add takes what a round gathered.
-func (p *pageOf) add(g *gathering, isVisible func(object.Entry) (bool, error)) error {
+// add appends the visible rows of a round to the page.
+func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, error)) error {
 	for _, e := range g.merged() {
 		visible, err := isVisible(e)
 		if err != nil {
@@ -306,23 +302,23 @@ func (p *pageOf) add(g *gathering, isVisible func(object.Entry) (bool, error)) e
 	return nil
 }
 
-func (p *pageOf) full() bool {
+func (p *pageBuilder) isFull() bool {
 	return p.done || p.more || len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes
 }
 
-func (p *pageOf) page() ListPage {
+func (p *pageBuilder) page() ListPage {
 	if p.done {
 		return ListPage{Entries: p.entries}
 	}
 	return ListPage{Entries: p.entries, More: true, Next: p.after}
 }
 
-// rowBytes is what a row counts for in the bounds of bytes.
+// rowBytes returns the size of a row for the purpose of the byte limits.
 func rowBytes(e object.Entry) int { return len(e.Ref.Key) + e.Object.Size() }
 
-// HandleList reads this node's rows of the partitions that it owns under the
-// stamps of the request, and names the others. It is [rpc.ErrOverloaded] while
-// maxScans others are under way.
+// HandleList scans the requested partitions that this node owns under the given placement hashes,
+// and reports the others as rejected. It returns [rpc.ErrOverloaded] if maxScans scans are already
+// running.
 func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, error) {
 	if err := checkScan(req); err != nil {
 		return ScanReply{}, err
@@ -330,7 +326,7 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 	select {
 	case l.scans <- struct{}{}:
 	default:
-		return ScanReply{}, fmt.Errorf("%w: %d listings are being read", rpc.ErrOverloaded, maxScans)
+		return ScanReply{}, fmt.Errorf("%w: %d listing scans are already in progress", rpc.ErrOverloaded, maxScans)
 	}
 	defer func() { <-l.scans }()
 	select {
@@ -341,39 +337,39 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 	}
 	var reply ScanReply
 	err := l.c.replica.RetryIfDropped(func() error {
-		partitions, refused, err := l.owned(req)
+		partitions, refused, err := l.splitByOwnership(req)
 		if err != nil {
 			return err
 		}
 		reply, err = l.scan(ctx, req, partitions)
-		reply.Refused = refused
+		reply.Rejected = refused
 		return err
 	})
 	return reply, err
 }
 
-// checkScan refuses what no lister asks.
+// checkScan validates a scan request.
 func checkScan(req ScanRequest) error {
 	switch {
 	case req.Bucket == "":
-		return fmt.Errorf("%w: a scan needs a bucket", rpc.ErrInvalid)
-	case len(req.Claims) == 0 || len(req.Claims) > ring.MaxPartitions:
-		return fmt.Errorf("%w: a scan of %d partitions: 1 to %d", rpc.ErrInvalid, len(req.Claims), ring.MaxPartitions)
+		return fmt.Errorf("%w: scan requires a bucket", rpc.ErrInvalid)
+	case len(req.Partitions) == 0 || len(req.Partitions) > ring.MaxPartitions:
+		return fmt.Errorf("%w: scan has %d partitions, want 1 to %d", rpc.ErrInvalid, len(req.Partitions), ring.MaxPartitions)
 	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > MaxScanRows || req.MaxBytes == 0 || req.MaxBytes > MaxScanBytes:
-		return fmt.Errorf("%w: a scan of %d keys, %d rows, %d bytes: 1 or more, at most %d rows and %d bytes",
+		return fmt.Errorf("%w: scan limits are %d keys, %d rows and %d bytes, want positive values with at most %d rows and %d bytes",
 			rpc.ErrInvalid, req.Limit, req.MaxRows, req.MaxBytes, MaxScanRows, MaxScanBytes)
 	}
-	for i := range req.Claims[1:] {
-		if req.Claims[i].Partition >= req.Claims[i+1].Partition {
-			return fmt.Errorf("%w: the partitions of a scan are not in order", rpc.ErrInvalid)
+	for i := range req.Partitions[1:] {
+		if req.Partitions[i].Partition >= req.Partitions[i+1].Partition {
+			return fmt.Errorf("%w: scan partitions are not in ascending order", rpc.ErrInvalid)
 		}
 	}
 	return nil
 }
 
-// owned tells the partitions that this node owns under the claimed stamps from
-// the others.
-func (l *Lister) owned(req ScanRequest) (owned, refused []uint32, err error) {
+// splitByOwnership separates the requested partitions that this node owns under the given placement
+// hashes from those that it must reject.
+func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, err error) {
 	v := l.c.replica.View()
 	if v == nil {
 		return nil, nil, rpc.ErrNotReady
@@ -381,21 +377,21 @@ func (l *Lister) owned(req ScanRequest) (owned, refused []uint32, err error) {
 	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
 		return nil, nil, err
 	}
-	if last := req.Claims[len(req.Claims)-1].Partition; int(last) >= v.Ring().Config().Partitions {
-		return nil, nil, fmt.Errorf("%w: there is no partition %d", rpc.ErrInvalid, last)
+	if last := req.Partitions[len(req.Partitions)-1].Partition; int(last) >= v.Ring().Config().Partitions {
+		return nil, nil, fmt.Errorf("%w: partition %d does not exist", rpc.ErrInvalid, last)
 	}
-	owned = make([]uint32, 0, len(req.Claims))
-	for _, claim := range req.Claims {
+	owned = make([]uint32, 0, len(req.Partitions))
+	for _, claim := range req.Partitions {
 		if pl := v.Placement(int(claim.Partition)); pl.Hash == claim.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
 			owned = append(owned, claim.Partition)
 		} else {
-			refused = append(refused, claim.Partition)
+			rejected = append(rejected, claim.Partition)
 		}
 	}
-	return owned, refused, nil
+	return owned, rejected, nil
 }
 
-// scan reads the rows.
+// scan opens a reader and returns the merged rows of the given partitions.
 func (l *Lister) scan(ctx context.Context, req ScanRequest, partitions []uint32) (_ ScanReply, err error) {
 	reader, err := l.opts.Store(req.Bucket, req.Prefix)
 	if err != nil {

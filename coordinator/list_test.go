@@ -149,7 +149,7 @@ func randomKey(rng *rand.Rand) string {
 // Every write is at two owners or three, as a quorum leaves it; an owner that
 // missed one may have the one before. Whatever the sizes and budgets of the
 // pages are, together they are exactly what was last written, in order.
-func TestPagesTogetherAreTheModel(t *testing.T) {
+func TestListPagesMatchModel(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 6))
@@ -204,7 +204,7 @@ func (c *listCluster) deleteMost(n int) {
 
 // Among ten times as many deleted keys a page costs no more than the rows that it
 // goes through and a few for each partition, and every node is asked once.
-func TestWorkAmongDeletedKeys(t *testing.T) {
+func TestListCostWithManyDeletedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
 		c.deleteMost(5000)
@@ -229,7 +229,7 @@ func TestWorkAmongDeletedKeys(t *testing.T) {
 
 // With nothing but deleted keys a page reads what it may and not more, and says
 // how far it came.
-func TestAPageReadsNoMoreThanItMay(t *testing.T) {
+func TestListRespectsRowBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
 		for i := range 3000 {
@@ -291,7 +291,7 @@ func TestListWithOneOwnerDown(t *testing.T) {
 }
 
 // The few that are asked are asked for much.
-func TestListAsksFewNodes(t *testing.T) {
+func TestListQueriesFewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
 		c.listAll(c.IDs[0], ListRequest{Limit: 10, Consistency: Consistency{Level: LevelOne}})
@@ -322,7 +322,7 @@ func TestListNeedsEnoughOwners(t *testing.T) {
 
 // A node that coordinates by an old ring learns the new one from those that
 // refuse, and asks for what they refused once more.
-func TestListUnderAnotherRing(t *testing.T) {
+func TestListRetriesAfterStaleRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
 		for i := range 200 {
@@ -353,7 +353,7 @@ func TestListUnderAnotherRing(t *testing.T) {
 
 // A copy that is dropped while it is listed counts for nothing: the node has
 // another ring by then, and says so.
-func TestACopyDroppedWhileItIsListed(t *testing.T) {
+func TestPartitionDroppedDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 4, nil)
 		for i := range 200 {
@@ -396,15 +396,15 @@ func TestScansOutOfBounds(t *testing.T) {
 		claim := func(p uint32) ring.PartitionVersion {
 			return ring.PartitionVersion{Partition: p, PlacementHash: c.latest.Placement(int(p)).Hash}
 		}
-		good := ScanRequest{Bucket: "b", Claims: []ring.PartitionVersion{claim(1), claim(2)}, Limit: 1, MaxRows: 1, MaxBytes: 1}
+		good := ScanRequest{Bucket: "b", Partitions: []ring.PartitionVersion{claim(1), claim(2)}, Limit: 1, MaxRows: 1, MaxBytes: 1}
 		for name, change := range map[string]func(*ScanRequest){
-			"bucket": func(q *ScanRequest) { q.Bucket = "" }, "claims": func(q *ScanRequest) { q.Claims = nil },
-			"order": func(q *ScanRequest) { q.Claims = []ring.PartitionVersion{claim(2), claim(1)} },
-			"twice": func(q *ScanRequest) { q.Claims = []ring.PartitionVersion{claim(2), claim(2)} },
+			"bucket": func(q *ScanRequest) { q.Bucket = "" }, "claims": func(q *ScanRequest) { q.Partitions = nil },
+			"order": func(q *ScanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(1)} },
+			"twice": func(q *ScanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(2)} },
 			"limit": func(q *ScanRequest) { q.Limit = 0 }, "rows": func(q *ScanRequest) { q.MaxRows = MaxScanRows + 1 },
 			"bytes": func(q *ScanRequest) { q.MaxBytes = MaxScanBytes + 1 },
 			"partition": func(q *ScanRequest) {
-				q.Claims = []ring.PartitionVersion{{Partition: testPartitions, PlacementHash: 1}}
+				q.Partitions = []ring.PartitionVersion{{Partition: testPartitions, PlacementHash: 1}}
 			},
 		} {
 			q := good
@@ -413,9 +413,9 @@ func TestScansOutOfBounds(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		good.Claims[1].PlacementHash++
+		good.Partitions[1].PlacementHash++
 		a, err := l.HandleList(t.Context(), good)
-		if err != nil || !a.Done || !slices.Equal(a.Refused, []uint32{2}) {
+		if err != nil || !a.Done || !slices.Equal(a.Rejected, []uint32{2}) {
 			t.Errorf("%+v, %v", a, err)
 		}
 		for range maxScans {
@@ -428,7 +428,7 @@ func TestScansOutOfBounds(t *testing.T) {
 }
 
 // Answers that would make a listing wrong or endless are refused.
-func TestAnswersThatLeadAstray(t *testing.T) {
+func TestListRejectsMalformedReplies(t *testing.T) {
 	row := func(key string) object.Entry {
 		return object.Entry{Ref: object.Ref{Key: key}, Object: written(1, "", false)}
 	}
@@ -439,21 +439,21 @@ func TestAnswersThatLeadAstray(t *testing.T) {
 		"twice":           {Rows: []object.Entry{row("b"), row("b")}, Done: true},
 		"no progress":     {UpTo: "a"},
 		"rows beyond":     {Rows: []object.Entry{row("c")}, UpTo: "b"},
-		"not asked for":   {Refused: []uint32{1, 2}, Done: true},
-		"refused twice":   {Refused: []uint32{3, 3}, Done: true},
-		"refused unknown": {Refused: []uint32{1 << 30}, Done: true},
+		"not asked for":   {Rejected: []uint32{1, 2}, Done: true},
+		"refused twice":   {Rejected: []uint32{3, 3}, Done: true},
+		"refused unknown": {Rejected: []uint32{1 << 30}, Done: true},
 	} {
-		if err := checkReply("a", &listCall{claims: claims, reply: a}); !errors.Is(err, rpc.ErrInvalid) {
+		if err := checkReply("a", &listCall{partitions: claims, reply: a}); !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	good := ScanReply{Rows: []object.Entry{row("b"), row("c")}, UpTo: "c", Refused: []uint32{1, 5}}
-	if err := checkReply("a", &listCall{claims: claims, reply: good}); err != nil {
+	good := ScanReply{Rows: []object.Entry{row("b"), row("c")}, UpTo: "c", Rejected: []uint32{1, 5}}
+	if err := checkReply("a", &listCall{partitions: claims, reply: good}); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestListOmitsACellThatLostToADelete(t *testing.T) {
+func TestListOmitsCRDTValueThatLostToDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3, nil)
 		c.inMode(bucket.Properties{Mode: datatype.Redis})

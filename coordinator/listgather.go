@@ -17,61 +17,61 @@ import (
 	"starling/store/replica"
 )
 
-// listSlowAfter is how long a node may take for a scan before its partitions are
-// asked for elsewhere as well, if the budget of hedges allows it.
+// listSlowAfter is how long a scan may take before its partitions are also requested from other
+// owners, if the hedging budget allows.
 const listSlowAfter = time.Second
 
-// gathering is one round of a listing: every partition is to be read by as many
-// of its owners as the request needs. Which nodes are asked is one ranking for
-// all partitions, so that the first ones are asked for nearly all that they own
-// and few nodes are asked at all.
-type gathering struct {
-	l      *Lister
-	req    ScanRequest // for all partitions together
-	cons   Consistency
-	rank   map[ring.NodeID]int
-	parts  []listPart // by number
-	wanted int        // how many of them are listed
-	under  []*listCall
-	ended  chan *listCall
-	// rows are what the nodes answered; done and upTo how far all of them went.
+// listRound is one round of a listing, in which every partition is read from as many owners as the
+// request requires. All partitions use the same ranking of nodes, so the best nodes scan nearly
+// everything they own and few nodes are contacted.
+type listRound struct {
+	l        *Lister
+	req      ScanRequest // limits apply to all partitions combined
+	cons     Consistency
+	rank     map[ring.NodeID]int
+	parts    []listPart // indexed by partition
+	wanted   int        // number of partitions being listed
+	inFlight []*listCall
+	ended    chan *listCall
+	// rows holds the rows of all replies. done is true if every reply reached the end. Otherwise
+	// upTo is the last key that all replies cover.
 	rows   []object.Entry
 	done   bool
 	upTo   string
 	causes []ReplicaError
-	gone   error // a node knows that the bucket was dropped
+	gone   error // set if a node reports that the bucket was dropped
 	late   bool
 }
 
-// listPart is what is known of a partition.
+// listPart tracks the progress of one partition within a round.
 type listPart struct {
 	pl   ring.Placement
-	need int // owners that must answer
-	// tried are the owners that were asked, by number. Of these heard answered,
-	// and of fast and slow ones an answer is awaited.
-	tried             uint64
-	heard, fast, slow int
-	// placed is how often it was looked up again, replaced how often it had
-	// another placement then.
-	placed, replaced int
+	need int // number of owners that must respond
+	// tried is a bit set of the owners that were queried. responded counts their replies. fast and
+	// slow count the outstanding requests, before and after they exceed listSlowAfter.
+	tried                 uint64
+	responded, fast, slow int
+	// lookups counts how often the placement was looked up again after a rejection, and generation
+	// how often it had changed.
+	lookups, generation int
 }
 
 // listCall is one request to a node.
 type listCall struct {
-	node   ring.NodeID
-	claims []ring.PartitionVersion
-	// replaced has for each claim what the partition's was.
-	replaced []int
-	began    time.Time
-	slow     bool
-	reply    ScanReply
-	err      error
-	// refreshed: the node's refusals were followed by an exchange of maps.
+	node       ring.NodeID
+	partitions []ring.PartitionVersion
+	// generations holds each partition's listPart.generation at the time of the call.
+	generations []int
+	began       time.Time
+	slow        bool
+	reply       ScanReply
+	err         error
+	// refreshed is true if cluster maps were exchanged after the node rejected partitions.
 	refreshed bool
 }
 
-// gather does one round.
-func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*gathering, error) {
+// gather runs one round.
+func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*listRound, error) {
 	v := l.c.replica.View()
 	if v == nil {
 		return nil, rpc.ErrNotReady
@@ -79,31 +79,30 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
 		return nil, err
 	}
-	g := &gathering{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.ranking(v)}
+	g := &listRound{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.ranking(v)}
 	g.parts = make([]listPart, v.Ring().Config().Partitions)
 	for i := range g.parts {
-		if of.To == 0 || of.From <= i && i < of.To { // the others need no answer
-			g.parts[i] = g.part(v.Placement(i))
+		if of.To == 0 || of.From <= i && i < of.To { // The other partitions keep a need of zero.
+			g.parts[i] = g.newPart(v.Placement(i))
 			g.wanted++
 		}
 	}
 	return g, g.run(ctx)
 }
 
-// part is a partition that nobody was asked for yet.
-func (g *gathering) part(pl ring.Placement) listPart {
+// newPart returns the initial state of a partition.
+func (g *listRound) newPart(pl ring.Placement) listPart {
 	return listPart{pl: pl, need: max(required(g.cons.R, g.cons.Level, len(pl.Owners)), g.cons.PR)}
 }
 
-// ranking orders the members for listings: this node, then the usable ones by
-// how quick they are.
+// ranking orders the members for listings: this node first, then the usable peers by latency.
 func (c *Coordinator) ranking(v *ring.View) map[ring.NodeID]int {
 	members := v.Ring().Members()
 	ids := make([]ring.NodeID, len(members))
 	for i, m := range members {
 		ids[i] = m.ID
 	}
-	order, _ := c.preferred(ids, breaker.List)
+	order, _ := c.rankNodes(ids, breaker.List)
 	rank := make(map[ring.NodeID]int, len(ids))
 	for place, i := range order {
 		rank[ids[i]] = place
@@ -111,28 +110,28 @@ func (c *Coordinator) ranking(v *ring.View) map[ring.NodeID]int {
 	return rank
 }
 
-// run asks nodes until every partition was answered often enough, one cannot be,
-// or ctx ends.
-func (g *gathering) run(ctx context.Context) error {
+// run queries nodes until every partition has its quorum, some partition can no longer reach it, or
+// ctx ends.
+func (g *listRound) run(ctx context.Context) error {
 	callers := ctx
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // answers that are no longer needed
+	defer cancel() // Cancel the calls that are no longer needed.
 	g.l.c.hedges.earn()
 	slow := time.NewTicker(listSlowAfter / 4)
 	defer slow.Stop()
 	for {
-		if short := g.askMore(ctx); short != nil {
-			drain(ctx, g.ended, func() bool { return len(g.under) > 0 && g.gone == nil }, g.report)
+		if short := g.sendScans(ctx); short != nil {
+			drain(ctx, g.ended, func() bool { return len(g.inFlight) > 0 && g.gone == nil }, g.report)
 			if g.gone != nil {
 				return g.gone
 			}
 			return g.failure(short, g.late)
 		}
-		if g.unheard() == nil {
+		if g.firstIncomplete() == nil {
 			return nil
 		}
-		if len(g.under) == 0 {
-			continue // this node stops, and starts no more calls
+		if len(g.inFlight) == 0 {
+			continue // This node is shutting down, so the calls failed to start.
 		}
 		select {
 		case call := <-g.ended:
@@ -140,7 +139,7 @@ func (g *gathering) run(ctx context.Context) error {
 		case now := <-slow.C:
 			g.hedge(now)
 		case <-callers.Done():
-			return g.failure(g.unheard(), true)
+			return g.failure(g.firstIncomplete(), true)
 		}
 		if g.gone != nil {
 			return g.gone
@@ -148,27 +147,27 @@ func (g *gathering) run(ctx context.Context) error {
 	}
 }
 
-// unheard is a partition that was not answered often enough; nil: there is none.
-func (g *gathering) unheard() *listPart {
-	i := slices.IndexFunc(g.parts, func(p listPart) bool { return p.heard < p.need })
+// firstIncomplete returns the first partition that lacks its quorum, or nil if there is none.
+func (g *listRound) firstIncomplete() *listPart {
+	i := slices.IndexFunc(g.parts, func(p listPart) bool { return p.responded < p.need })
 	if i < 0 {
 		return nil
 	}
 	return &g.parts[i]
 }
 
-func (g *gathering) failure(p *listPart, timeout bool) error {
-	return &QuorumError{Op: "list", Required: p.need, Received: p.heard, Timeout: timeout, Causes: g.causes}
+func (g *listRound) failure(p *listPart, timeout bool) error {
+	return &QuorumError{Op: "list", Required: p.need, Received: p.responded, Timeout: timeout, Causes: g.causes}
 }
 
-// askMore has every partition asked for that lacks answers, each node once for
-// all of its own. It returns a partition for which that is no more possible.
-func (g *gathering) askMore(ctx context.Context) (short *listPart) {
+// sendScans requests every partition that needs more replies, with one call per node. It returns a
+// partition that can no longer reach its quorum, or nil.
+func (g *listRound) sendScans(ctx context.Context) (short *listPart) {
 	asks := make(map[ring.NodeID]*listCall)
 	for i := range g.parts {
 		p := &g.parts[i]
-		for p.heard+p.fast < p.need {
-			owner := g.next(p)
+		for p.responded+p.fast < p.need {
+			owner := g.nextOwner(p)
 			if owner < 0 {
 				break
 			}
@@ -178,13 +177,13 @@ func (g *gathering) askMore(ctx context.Context) (short *listPart) {
 			if asks[id] == nil {
 				asks[id] = &listCall{node: id}
 			}
-			asks[id].claims = append(asks[id].claims, ring.PartitionVersion{Partition: uint32(i), PlacementHash: p.pl.Hash})
-			asks[id].replaced = append(asks[id].replaced, p.replaced)
+			asks[id].partitions = append(asks[id].partitions, ring.PartitionVersion{Partition: uint32(i), PlacementHash: p.pl.Hash})
+			asks[id].generations = append(asks[id].generations, p.generation)
 		}
 		if p.need > len(p.pl.Owners) {
 			g.causes = append(g.causes, ReplicaError{Node: g.l.c.self, Err: fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), i)})
 		}
-		if p.heard+p.fast+p.slow < p.need {
+		if p.responded+p.fast+p.slow < p.need {
 			return p
 		}
 	}
@@ -194,8 +193,9 @@ func (g *gathering) askMore(ctx context.Context) (short *listPart) {
 	return nil
 }
 
-// next is the first owner, by rank, that was not asked; -1: all were.
-func (g *gathering) next(p *listPart) int {
+// nextOwner returns the index of the best-ranked owner that has not been queried, or -1 if there is
+// none.
+func (g *listRound) nextOwner(p *listPart) int {
 	best := -1
 	for i, id := range p.pl.Owners {
 		if p.tried&(1<<i) == 0 && (best < 0 || g.rank[id] < g.rank[p.pl.Owners[best]]) {
@@ -205,11 +205,11 @@ func (g *gathering) next(p *listPart) int {
 	return best
 }
 
-// start sends a call on its way.
-func (g *gathering) start(ctx context.Context, call *listCall) {
+// start runs call in a new goroutine.
+func (g *listRound) start(ctx context.Context, call *listCall) {
 	call.began = time.Now()
-	g.under = append(g.under, call)
-	req := g.share(call)
+	g.inFlight = append(g.inFlight, call)
+	req := g.requestFor(call)
 	if !g.l.c.tasks.start(1) {
 		call.err = rpc.ErrNotReady
 		g.report(call)
@@ -217,7 +217,7 @@ func (g *gathering) start(ctx context.Context, call *listCall) {
 	}
 	go func() {
 		defer g.l.c.tasks.done(1)
-		g.ask(ctx, call, req)
+		g.execute(ctx, call, req)
 		select {
 		case g.ended <- call:
 		case <-ctx.Done():
@@ -225,21 +225,21 @@ func (g *gathering) start(ctx context.Context, call *listCall) {
 	}()
 }
 
-// share is what one node is asked of a request for all partitions: its part of
-// the keys, somewhat more than it would have on average, and of the bounds.
-func (g *gathering) share(call *listCall) ScanRequest {
-	part := float64(len(call.claims)) / float64(g.wanted)
+// requestFor returns one node's part of the round's request. The limits are scaled by its share of
+// the partitions, with some headroom on the number of keys.
+func (g *listRound) requestFor(call *listCall) ScanRequest {
+	part := float64(len(call.partitions)) / float64(g.wanted)
 	req := g.req
-	req.Claims = call.claims
+	req.Partitions = call.partitions
 	mean := part * float64(g.req.Limit)
 	req.Limit = min(g.req.Limit, uint32(math.Ceil(mean+2*math.Sqrt(mean)))+4)
-	req.MaxRows = max(uint32(2*len(call.claims)), uint32(part*float64(g.req.MaxRows)), 1)
+	req.MaxRows = max(uint32(2*len(call.partitions)), uint32(part*float64(g.req.MaxRows)), 1)
 	req.MaxBytes = max(uint32(part*float64(g.req.MaxBytes)), 1)
 	return req
 }
 
-// ask carries a call out, and exchanges maps with a node that refused some of it.
-func (g *gathering) ask(ctx context.Context, call *listCall, req ScanRequest) {
+// execute performs call, and exchanges cluster maps with the node if it rejected any partition.
+func (g *listRound) execute(ctx context.Context, call *listCall, req ScanRequest) {
 	c := g.l.c
 	if call.node == c.self {
 		call.reply, call.err = g.l.HandleList(ctx, req)
@@ -254,19 +254,19 @@ func (g *gathering) ask(ctx context.Context, call *listCall, req ScanRequest) {
 	endSpan(span, call.err)
 	switch {
 	case errors.Is(call.err, replica.ErrGone):
-		c.learnGone(ctx, call.node, req.Bucket)
-	case call.err == nil && len(call.reply.Refused) > 0:
+		c.syncDroppedBucket(ctx, call.node, req.Bucket)
+	case call.err == nil && len(call.reply.Rejected) > 0:
 		if err := c.opts.Membership.Refresh(ctx, call.node); err != nil {
-			c.opts.Logger.Debug("coordinator: exchanging maps after a refused listing", "peer", c.opts.PeerName(call.node), "err", err)
+			c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a scan", "peer", c.opts.PeerName(call.node), "err", err)
 			return
 		}
 		call.refreshed = true
 	}
 }
 
-// hedge has those partitions asked for elsewhere that slow nodes were asked for.
-func (g *gathering) hedge(now time.Time) {
-	for _, call := range g.under {
+// hedge marks overdue calls as slow, so that their partitions are also requested from other owners.
+func (g *listRound) hedge(now time.Time) {
+	for _, call := range g.inFlight {
 		if call.slow || now.Sub(call.began) < listSlowAfter {
 			continue
 		}
@@ -276,28 +276,28 @@ func (g *gathering) hedge(now time.Time) {
 		}
 		g.l.c.metrics.hedges.Inc()
 		call.slow = true
-		for p := range g.awaited(call) {
+		for p := range g.currentParts(call) {
 			p.fast--
 			p.slow++
 		}
 	}
 }
 
-// awaited are the partitions of a call that are still placed as they were when
-// it was made.
-func (g *gathering) awaited(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
+// currentParts iterates over the partitions of call whose placement has not changed since the call
+// was made.
+func (g *listRound) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
 	return func(yield func(*listPart, ring.PartitionVersion) bool) {
-		for i, claim := range call.claims {
-			if p := &g.parts[claim.Partition]; p.replaced == call.replaced[i] && !yield(p, claim) {
+		for i, claim := range call.partitions {
+			if p := &g.parts[claim.Partition]; p.generation == call.generations[i] && !yield(p, claim) {
 				return
 			}
 		}
 	}
 }
 
-// report takes a call that ended.
-func (g *gathering) report(call *listCall) {
-	g.under = slices.DeleteFunc(g.under, func(c *listCall) bool { return c == call })
+// report records the result of a finished call.
+func (g *listRound) report(call *listCall) {
+	g.inFlight = slices.DeleteFunc(g.inFlight, func(c *listCall) bool { return c == call })
 	if call.err == nil {
 		call.err = checkReply(g.req.After, call)
 	}
@@ -305,93 +305,93 @@ func (g *gathering) report(call *listCall) {
 		g.gone = call.err
 		return
 	}
-	refused := call.reply.Refused
+	refused := call.reply.Rejected
 	answered := call.err == nil
 	if !answered {
 		g.late = g.late || errors.Is(call.err, context.DeadlineExceeded)
 		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: call.err})
 	}
-	for p, claim := range g.awaited(call) {
+	for p, claim := range g.currentParts(call) {
 		if call.slow {
 			p.slow--
 		} else {
 			p.fast--
 		}
 		if _, no := slices.BinarySearch(refused, claim.Partition); answered && !no {
-			p.heard++
+			p.responded++
 		}
 	}
 	if answered {
-		g.take(&call.reply)
-		g.placeAnew(call)
+		g.addRows(&call.reply)
+		g.reassignRejected(call)
 	}
 }
 
-// take adds an answer's rows. They are of partitions that the node owns, so that
-// what they tell is true even where more owners were asked than needed.
-func (g *gathering) take(a *ScanReply) {
+// addRows adds the rows of a reply. They come from an owner, so they are valid even if their
+// partition already has its quorum.
+func (g *listRound) addRows(a *ScanReply) {
 	g.rows = append(g.rows, a.Rows...)
 	if !a.Done && (g.done || a.UpTo < g.upTo) {
 		g.done, g.upTo = false, a.UpTo
 	}
 }
 
-// placeAnew looks the refused partitions of a call up again. What their owners
-// answered by the old placement counts for nothing under a new one; under the
-// same one, the node that refused knows it by now and is asked once more.
-func (g *gathering) placeAnew(call *listCall) {
-	if len(call.reply.Refused) == 0 {
+// reassignRejected looks up the placement of each partition that call's node rejected. If the
+// placement has changed, the replies received under the old one no longer count. If it has not, the
+// exchange of cluster maps has updated the node, which may be queried again.
+func (g *listRound) reassignRejected(call *listCall) {
+	if len(call.reply.Rejected) == 0 {
 		return
 	}
 	v := g.l.c.replica.View()
 	failed := false
-	for _, n := range call.reply.Refused {
+	for _, n := range call.reply.Rejected {
 		p := &g.parts[n]
 		pl := v.Placement(int(n))
 		switch {
-		case p.placed == maxTries || !call.refreshed && pl.Hash == p.pl.Hash:
+		case p.lookups == maxTries || !call.refreshed && pl.Hash == p.pl.Hash:
 			failed = true
 		case pl.Hash == p.pl.Hash:
-			p.placed++
+			p.lookups++
 			if i := ownerIndex(pl, call.node); i >= 0 {
 				p.tried &^= 1 << i
 			}
 		default:
-			placed, replaced := p.placed+1, p.replaced+1
-			*p = g.part(pl)
-			p.placed, p.replaced = placed, replaced
+			placed, replaced := p.lookups+1, p.generation+1
+			*p = g.newPart(pl)
+			p.lookups, p.generation = placed, replaced
 		}
 	}
 	if failed {
-		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: fmt.Errorf("%w: %d partitions", replica.ErrStaleRing, len(call.reply.Refused))})
+		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: fmt.Errorf("%w: %d partitions", replica.ErrStaleRing, len(call.reply.Rejected))})
 	}
 }
 
-// checkReply refuses an answer that would lead a listing astray.
+// checkReply rejects a malformed reply that could make a listing incorrect or endless.
 func checkReply(after string, call *listCall) error {
 	a, last := &call.reply, after
 	for i := range a.Rows {
 		if a.Rows[i].Ref.Key <= last {
-			return fmt.Errorf("%w: the rows of a listing are not in order", rpc.ErrInvalid)
+			return fmt.Errorf("%w: scan reply rows are out of order", rpc.ErrInvalid)
 		}
 		last = a.Rows[i].Ref.Key
 	}
 	if !a.Done && (a.UpTo < last || a.UpTo <= after) {
-		return fmt.Errorf("%w: a listing went through no key", rpc.ErrInvalid)
+		return fmt.Errorf("%w: scan reply did not advance the cursor", rpc.ErrInvalid)
 	}
-	claims := call.claims
-	for _, p := range a.Refused {
+	claims := call.partitions
+	for _, p := range a.Rejected {
 		i, asked := slices.BinarySearchFunc(claims, p, func(c ring.PartitionVersion, p uint32) int { return cmp.Compare(c.Partition, p) })
 		if !asked {
-			return fmt.Errorf("%w: a listing was refused for partition %d, which was not asked for", rpc.ErrInvalid, p)
+			return fmt.Errorf("%w: scan reply rejects partition %d, which was not requested", rpc.ErrInvalid, p)
 		}
 		claims = claims[i+1:]
 	}
 	return nil
 }
 
-// merged gives each key once, in order, up to where all answers went.
-func (g *gathering) merged() []object.Entry {
+// merged returns one merged row per key, in order, up to the last key that all replies cover.
+func (g *listRound) merged() []object.Entry {
 	slices.SortFunc(g.rows, compareKeys)
 	merged := g.rows[:0]
 	for _, row := range g.rows {

@@ -9,44 +9,43 @@ import (
 	"starling/store/object"
 )
 
-// Bounds of the rows that are read of one partition at a time, and of those to
-// which their number grows where a partition is read again and again, as it is
-// where most keys are deleted: what is read and not taken is read in vain.
+// maxChunk limits the rows read from one partition at a time. If a partition is read repeatedly, as
+// happens when most keys are deleted, its chunk size doubles up to grownChunk. Both are small
+// because rows that are read but not returned are wasted work.
 const (
 	maxChunk   = 64
 	grownChunk = 8
 )
 
-// scan merges the rows of some partitions of this node, which are read a few at
-// a time: a seek costs as much as ten rows or more. At any moment the rows of
-// every partition are known up to some key; they are taken in order, the least of
-// all partitions first, so when it stops all of them were gone through up to the
-// last row that was taken.
+// scan is a k-way merge over some of this node's partitions. It reads each partition in chunks,
+// because a seek costs as much as ten or more rows. It always consumes the smallest key of all
+// partitions next, so whenever it stops, every partition has been covered up to the last key
+// consumed.
 type scan struct {
 	req    ScanRequest
 	reader ListReader
-	// fetch gives the whole object of a row; nil: the rows are enough.
+	// fetch loads the full object of a row. It is nil if values were not requested.
 	fetch func(object.Ref) (object.Object, error)
 	nowMS int64
 	mode  datatype.Mode
 
-	heads  heads
-	budget int // rows that may still be read
-	read   int // rows that were
-	reply  ScanReply
-	lives  uint32 // of the rows in reply
-	bytes  int
+	heads    heads
+	budget   int // rows that may still be read
+	read     int // rows read so far
+	reply    ScanReply
+	liveRows uint32 // number of live rows in reply
+	bytes    int
 }
 
-// head is a partition with rows that were read and not taken, one or more.
+// head holds the rows of a partition that have been read but not consumed. It has at least one.
 type head struct {
 	partition uint32
 	rows      []object.Entry
 	chunk     int  // rows to read next time
-	ended     bool // nothing is behind rows
+	ended     bool // the partition has nothing after rows
 }
 
-// heads is a heap, the least key on top.
+// heads is a min-heap ordered by each partition's next key.
 type heads []*head
 
 // Len implements [heap.Interface], as the other methods do.
@@ -63,9 +62,8 @@ func (h *heads) Pop() any {
 	return x
 }
 
-// run goes through the partitions until there are enough rows, the budget is
-// spent, or there is no more. It reads one row of each partition at least, and
-// takes one row at least if there is any.
+// run merges the partitions until the reply is full, the budget is spent, or no rows are left. It
+// reads at least one row per partition, and consumes at least one row if any exists.
 func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) {
 	s.budget = max(int(s.req.MaxRows), len(partitions))
 	if err := s.begin(ctx, partitions); err != nil {
@@ -75,10 +73,10 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 		top := s.heads[0]
 		row := top.rows[0]
 		top.rows = top.rows[1:]
-		if err := s.take(row); err != nil {
+		if err := s.addRow(row); err != nil {
 			return ScanReply{}, err
 		}
-		if s.enough() {
+		if s.isFull() {
 			s.reply.UpTo = row.Ref.Key
 			return s.reply, nil
 		}
@@ -101,9 +99,9 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 	return s.reply, nil
 }
 
-// begin reads the first rows of all partitions: about twice as many as will be
-// taken of each where few keys are deleted, and no more than half of the budget
-// but for one row of each.
+// begin reads the first chunk of every partition. The chunk is about twice the number of rows that
+// a partition contributes when few keys are deleted. In total begin spends at most half of the
+// budget, but it reads at least one row per partition.
 func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 	if len(partitions) == 0 {
 		return nil
@@ -113,7 +111,7 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 	for i, p := range partitions {
 		h := &all[i]
 		*h = head{partition: p, chunk: chunk}
-		left := len(partitions) - i - 1 // one row for each of these
+		left := len(partitions) - i - 1 // Reserve one row for each remaining partition.
 		if err := s.refill(ctx, h, s.req.After, s.budget-left); err != nil {
 			return err
 		}
@@ -125,12 +123,12 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 	return nil
 }
 
-// refill reads the next rows of a partition, at most so many.
-func (s *scan) refill(ctx context.Context, h *head, after string, most int) error {
+// refill reads the next chunk of a partition, up to limit rows.
+func (s *scan) refill(ctx context.Context, h *head, after string, limit int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	n := min(h.chunk, most)
+	n := min(h.chunk, limit)
 	rows, err := s.reader.Read(h.partition, after, n)
 	if err != nil {
 		return err
@@ -141,11 +139,10 @@ func (s *scan) refill(ctx context.Context, h *head, after string, most int) erro
 	return nil
 }
 
-// take adds a row to the answer. A row whose object has been purged since it was
-// read is none any more.
-func (s *scan) take(row object.Entry) error {
+// addRow appends row to the reply, unless its object has been purged since it was read.
+func (s *scan) addRow(row object.Entry) error {
 	alive, _ := s.mode.Type().Visible(row.Object, s.nowMS)
-	if s.fetch != nil && !dead(row.Object) {
+	if s.fetch != nil && !onlyTombstones(row.Object) {
 		o, err := s.fetch(row.Ref)
 		if err != nil {
 			return err
@@ -156,7 +153,7 @@ func (s *scan) take(row object.Entry) error {
 		return nil
 	}
 	if alive {
-		s.lives++
+		s.liveRows++
 	}
 	row.Ref = object.Ref{Key: row.Ref.Key}
 	s.reply.Rows = append(s.reply.Rows, row)
@@ -164,10 +161,10 @@ func (s *scan) take(row object.Entry) error {
 	return nil
 }
 
-// dead: there is no value in the object, so it is whole without values. One that
-// expired has one: with the copy of an owner that still shows it, it is the same
-// write, and must be the same in the merge.
-func dead(o object.Object) bool {
+// onlyTombstones reports whether o has no values to fetch. Expired values do not count as
+// tombstones: another owner may still consider the same write live, and the two versions must be
+// identical when they are merged.
+func onlyTombstones(o object.Object) bool {
 	for i := range o.Siblings {
 		if !o.Siblings[i].Tombstone {
 			return false
@@ -176,6 +173,6 @@ func dead(o object.Object) bool {
 	return true
 }
 
-func (s *scan) enough() bool { return s.lives >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }
+func (s *scan) isFull() bool { return s.liveRows >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }
 
 func compareKeys(a, b object.Entry) int { return cmp.Compare(a.Ref.Key, b.Ref.Key) }

@@ -18,7 +18,7 @@ import (
 	"starling/store/version"
 )
 
-// What nodes ask each other for the sake of puts, gets and listings.
+// The RPC methods that nodes use for puts, gets and listings.
 var (
 	readMethod       = rpc.NewMethod(3, "read", rpc.Interactive, rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
 	replicateMethod  = rpc.NewMethod(4, "replicate", rpc.Interactive, rpc.Message(codeReplicateRequest), rpc.Message(codeReplicateReply))
@@ -26,42 +26,42 @@ var (
 	inspectMethod    = rpc.NewMethod(8, "inspect", rpc.Interactive, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeInspectReply))
 	statusMethod     = rpc.NewMethod(9, "status", rpc.Interactive, rpc.None, rpc.Message(codeNodeStatus))
 	listMethod       = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
-	claimMethod      = rpc.NewMethod(24, "claim", rpc.Interactive, rpc.Message(codeClaimRequest), rpc.Message(codeClaimReply))
+	reserveMethod    = rpc.NewMethod(24, "claim", rpc.Interactive, rpc.Message(codeReserveRequest), rpc.Message(codeReserveReply))
 	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk, rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
 	countMethod      = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
 	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
 
-	// The answers to a batch are those to the first of its entries, in order and at least
-	// one: what is not answered was not begun, and may be asked for again.
+	// The response to a batch has results for a non-empty prefix of its entries, in order. The
+	// remaining entries were not started, and may be sent again.
 	readBatchMethod = rpc.NewMethod(20, "read_batch", rpc.Interactive,
-		rpc.Message(codeReadBatch), rpc.Message(answers(codeReadReply))).Checked(someAnswered)
+		rpc.Message(codeReadBatch), rpc.Message(codeEntryResults(codeReadReply))).Checked(checkResultCount)
 	replicateBatchMethod = rpc.NewMethod(21, "replicate_batch", rpc.Interactive,
-		rpc.Message(codeReplicateBatch), rpc.Message(answers(codeReplicateReply))).Checked(someAnswered)
+		rpc.Message(codeReplicateBatch), rpc.Message(codeEntryResults(codeReplicateReply))).Checked(checkResultCount)
 	forwardBatchMethod = rpc.NewMethod(22, "forward_batch", rpc.Interactive,
-		rpc.Message(codeForwardBatch), rpc.Message(answers(codePutResult))).Checked(someAnswered)
+		rpc.Message(codeForwardBatch), rpc.Message(codeEntryResults(codePutResult))).Checked(checkResultCount)
 )
 
-// Handlers are what a node does for the coordinators of others.
+// Handlers returns the RPC handlers that serve other nodes' coordinators.
 func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleCopy), forwardMethod.Handle(c.HandleForward),
-		claimMethod.Handle(c.HandleClaim), operationsMethod.Handle(c.HandleOperations),
+		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync), forwardMethod.Handle(c.HandleForward),
+		reserveMethod.Handle(c.HandleReserve), operationsMethod.Handle(c.HandleOperations),
 		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
 
-// Diagnosis is what a node answers those who ask how it and its copies are.
-func (c *Coordinator) Diagnosis() []rpc.Handler {
+// DiagnosticHandlers returns the RPC handlers for the inspect and status methods.
+func (c *Coordinator) DiagnosticHandlers() []rpc.Handler {
 	status := func(ctx context.Context, _ struct{}) (NodeStatus, error) { return c.HandleStatus(ctx) }
 	return []rpc.Handler{inspectMethod.Handle(c.HandleInspect), statusMethod.Handle(status)}
 }
 
-// Handlers are what a lister does for others.
+// Handlers returns the RPC handler that serves scans for other nodes.
 func (l *Lister) Handlers() []rpc.Handler { return []rpc.Handler{listMethod.Handle(l.HandleList)} }
 
-// Handlers are what a census does for others.
+// Handlers returns the RPC handler that counts keys for other nodes.
 func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(s.handleCount)} }
 
 func init() {
@@ -78,28 +78,28 @@ func init() {
 	rpc.RegisterDetail(5, codeQuorumError)
 }
 
-// Bounds of messages, wider than what a node lets in.
+// Limits for decoding messages. They are looser than the limits on client requests.
 const (
 	maxTextBytes = 64 << 10
 	maxRunners   = datatype.MaxRunners * rpc.MaxReplicas
-	// maxRecordBytes bounds the record of an operation.
+	// maxRecordBytes limits the size of an operation record.
 	maxRecordBytes = 4 << 10
-	// maxBatch bounds the entries of a message, several times what a node sends.
+	// maxBatch limits the entries of a received message. It is several times maxMessageEntries.
 	maxBatch = 1024
-	// maxCauses bounds those of an error. Further ones are left out.
+	// maxCauses limits the causes encoded for a QuorumError. Further causes are omitted.
 	maxCauses = 64
-	// maxPatterns bounds those of a census, which come from the grants of one user.
+	// maxPatterns limits the patterns of a census request, which come from one user's grants.
 	maxPatterns = 1 << 16
 )
 
-// codePlaced is a reference and the stamp of the ring that placed it.
-func codePlaced(c *rpc.Codec, x *object.Ref, stamp *uint64) {
+// codePlacedRef encodes or decodes a key reference and the sender's placement hash.
+func codePlacedRef(c *rpc.Codec, x *object.Ref, placementHash *uint64) {
 	c.Ref(x)
-	c.Fixed(4, stamp)
+	c.Fixed(4, placementHash)
 }
 
 func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
-	codePlaced(c, &q.Ref, &q.Stamp)
+	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Fixed(5, &q.Have)
 	c.Flag(6, &q.Hints)
 }
@@ -109,25 +109,25 @@ func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Flag(2, &a.Same)
 }
 
-// codeReplicateRequest: a node that does not know For does not take a hint for its
-// own copy. It refuses, since it is no replica.
+// codeReplicateRequest encodes or decodes a ReplicateRequest. An older node that ignores the For
+// field cannot mistake a hint for its own data: it is not a replica, so it rejects the request.
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
-	codePlaced(c, &q.Ref, &q.Stamp)
+	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Object(5, &q.Object)
 	c.ID(6, &q.For)
-	c.Flag(7, &q.Alone)
+	c.Flag(7, &q.WantConcurrent)
 	c.Object(8, &q.Base)
 }
 
-func codeReplicateReply(c *rpc.Codec, a *ReplicateReply) { c.Object(1, &a.Beside) }
+func codeReplicateReply(c *rpc.Codec, a *ReplicateReply) { c.Object(1, &a.Concurrent) }
 
-// codeForwardRequest is a put request with its sibling spread out. Like codePutResult
-// it does without List and Optional, for which a put would allocate.
+// codeForwardRequest encodes or decodes a ForwardRequest, with the sibling's fields inline. Like
+// codePutResult, it avoids rpc.List and rpc.Optional, which would allocate on every put.
 func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	s := &q.Sibling
 	c.Text(2, &q.Bucket, rpc.MaxName)
 	c.Text(3, &q.Key, rpc.MaxName)
-	c.Fixed(4, &q.Stamp)
+	c.Fixed(4, &q.PlacementHash)
 	if c.NonEmpty(5, q.Consistency != (Consistency{})) {
 		in := c.Open(5)
 		codeConsistency(c, &q.Consistency)
@@ -150,9 +150,9 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(23, &q.MayBeRetried)
 }
 
-func newForwardRequest(w Write, stamp uint64) ForwardRequest {
+func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 	q := ForwardRequest{
-		Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, Context: w.Context, Age: w.Age, Sibling: w.Sibling(), Stamp: stamp,
+		Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, Context: w.Context, Age: w.Age, Sibling: w.Sibling(), PlacementHash: placementHash,
 		SupersedeRead: w.Scope == datatype.SupersedeRead, SupersedeStored: w.Scope == datatype.SupersedeStored,
 	}
 	switch op := w.Op.(type) {
@@ -185,7 +185,7 @@ func (q *ForwardRequest) write() Write {
 	return w
 }
 
-// codeSibling takes the fields 8 to 15 of a message.
+// codeSibling encodes or decodes a sibling as fields 8 to 15 of the enclosing message.
 func codeSibling(c *rpc.Codec, s *object.Sibling) {
 	c.ID(8, (*ring.NodeID)(&s.Op))
 	c.Flag(9, &s.Tombstone)
@@ -203,7 +203,7 @@ func codeSibling(c *rpc.Codec, s *object.Sibling) {
 }
 
 func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
-	codePlaced(c, &q.Ref, &q.Stamp)
+	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	rpc.Optional(c, 5, &q.Change.If.Match, codeMatch)
 	rpc.Optional(c, 6, &q.Change.If.NoneMatch, codeMatch)
 	rpc.Pointer(c, 7, &q.Change.Edit, codeEdit)
@@ -232,7 +232,7 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 }
 
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
-	codePlaced(c, &q.Ref, &q.Stamp)
+	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Object(5, &q.Merge)
 	c.Flag(6, &q.Fetch)
 	rpc.Number(c, 7, &q.Have, math.MaxUint64)
@@ -271,7 +271,7 @@ func codeConsistency(c *rpc.Codec, x *Consistency) {
 	c.Flag(6, &x.Strict)
 }
 
-// codePutResult is the reply to a forward.
+// codePutResult encodes or decodes the reply to a forwarded write.
 func codePutResult(c *rpc.Codec, a *PutResult) {
 	c.Vector(1, &a.Context)
 	c.Dot(2, &a.Dot)
@@ -293,13 +293,13 @@ func codePutResult(c *rpc.Codec, a *PutResult) {
 	c.Bytes(12, &a.Edited.Old, math.MaxInt)
 }
 
-// A batch is many reads, copies or forwarded puts at once, each like a single one, but
-// not without a key: then a few bytes of a message would become many in memory.
+// The entries of a batch are encoded like single requests, but each must have a key. Otherwise a
+// small message of empty entries could cause a large allocation.
 
 func codeReadBatch(c *rpc.Codec, reqs *[]ReadRequest) {
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ReadRequest) {
 		codeReadRequest(c, q)
-		keyed(c, q.Ref.Key)
+		requireKey(c, q.Ref.Key)
 	})
 }
 
@@ -309,45 +309,44 @@ func codeReplicateBatch(c *rpc.Codec, reqs *[]ReplicateRequest) {
 	})
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ReplicateRequest) {
 		codeReplicateRequest(c, q)
-		keyed(c, q.Ref.Key)
+		requireKey(c, q.Ref.Key)
 	})
 }
 
 func codeForwardBatch(c *rpc.Codec, reqs *[]ForwardRequest) {
 	rpc.List(c, 1, reqs, maxBatch, func(c *rpc.Codec, q *ForwardRequest) {
 		codeForwardRequest(c, q)
-		keyed(c, q.Key)
+		requireKey(c, q.Key)
 	})
 }
 
-func keyed(c *rpc.Codec, key string) {
+func requireKey(c *rpc.Codec, key string) {
 	if key == "" {
 		c.FailMessage("entry without a key")
 	}
 }
 
-// answers has an answer for each of the first entries: a value, left out where it
-// is empty, or an error.
-func answers[A any](value func(*rpc.Codec, *A)) func(*rpc.Codec, *[]Answer[A]) {
-	each := func(c *rpc.Codec, x *Answer[A]) {
+// codeEntryResults returns the codec for a batch response. Each result has either an error or a
+// value, which is omitted if empty.
+func codeEntryResults[A any](value func(*rpc.Codec, *A)) func(*rpc.Codec, *[]EntryResult[A]) {
+	each := func(c *rpc.Codec, x *EntryResult[A]) {
 		valued := x.Err == nil && rpc.Optional(c, 1, &x.Value, value)
 		if c.Error(2, &x.Err); valued && x.Err != nil {
-			c.Fail("an answer with an error and something else")
+			c.Fail("batch result has both an error and a value")
 		}
 	}
-	return func(c *rpc.Codec, xs *[]Answer[A]) { rpc.List(c, 1, xs, maxBatch, each) }
+	return func(c *rpc.Codec, xs *[]EntryResult[A]) { rpc.List(c, 1, xs, maxBatch, each) }
 }
 
-func someAnswered[Q, A any](reqs []Q, answers []Answer[A]) error {
+func checkResultCount[Q, A any](reqs []Q, answers []EntryResult[A]) error {
 	if len(answers) == 0 || len(answers) > len(reqs) {
-		return rpc.Malformed("%d answers to %d entries", len(answers), len(reqs))
+		return rpc.Malformed("%d results for %d entries", len(answers), len(reqs))
 	}
 	return nil
 }
 
-// codeClaimRequest asks an owner for an operation on a key.
-func codeClaimRequest(c *rpc.Codec, q *ClaimRequest) {
-	codePlaced(c, &q.Ref, &q.Stamp)
+func codeReserveRequest(c *rpc.Codec, q *ReserveRequest) {
+	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Fixed(5, (*uint64)(&q.Op))
 	rpc.One(c, 6, &q.Claim.By, codeRunner)
 	rpc.List(c, 7, &q.Claim.Idle, maxRunners, codeRunner)
@@ -361,17 +360,15 @@ func codeRunner(c *rpc.Codec, x *datatype.Runner) {
 	rpc.Number(c, 3, &x.Try, math.MaxUint64)
 }
 
-func codeClaimReply(c *rpc.Codec, a *ClaimReply) {
-	c.Flag(1, &a.Counted)
-	c.Object(2, &a.Copy)
+func codeReserveReply(c *rpc.Codec, a *ReserveReply) {
+	c.Flag(1, &a.Applied)
+	c.Object(2, &a.Object)
 	rpc.List(c, 3, &a.Others, maxRunners, codeRunner)
 	rpc.One(c, 4, &a.Idle, codeRunner)
 	rpc.Packed(c, 5, &a.Sole, MaxClosing)
 	rpc.Packed(c, 6, &a.Quiet, MaxClosing)
 }
 
-// codeOperationsRequest asks an owner what it knows of the operations in some
-// partitions.
 func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {
 	rpc.List(c, 1, &q.Partitions, ring.MaxPartitions, (*rpc.Codec).Claim)
 	rpc.Optional(c, 2, &q.After, codeOperation)
@@ -388,17 +385,17 @@ func codeOperationsPage(c *rpc.Codec, a *OperationsPage) {
 	rpc.Number(c, 2, &a.Done, ring.MaxPartitions)
 }
 
-// codeScanRequest has the partitions and their stamps as lists of the same length.
+// codeScanRequest encodes the partitions and their placement hashes as two lists of equal length.
 func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	c.Text(1, &q.Bucket, rpc.MaxName)
 	c.Text(2, &q.Prefix, rpc.MaxName)
 	c.Text(3, &q.After, rpc.MaxName)
-	partitions, stamps := make([]uint32, len(q.Claims)), make([]uint64, len(q.Claims))
-	for i, x := range q.Claims {
-		partitions[i], stamps[i] = x.Partition, x.PlacementHash
+	partitions, hashes := make([]uint32, len(q.Partitions)), make([]uint64, len(q.Partitions))
+	for i, x := range q.Partitions {
+		partitions[i], hashes[i] = x.Partition, x.PlacementHash
 	}
 	rpc.Packed(c, 4, &partitions, ring.MaxPartitions)
-	rpc.Packed(c, 5, &stamps, ring.MaxPartitions)
+	rpc.Packed(c, 5, &hashes, ring.MaxPartitions)
 	rpc.Number(c, 6, &q.Limit, math.MaxUint32)
 	rpc.Number(c, 7, &q.MaxRows, math.MaxUint32)
 	rpc.Number(c, 8, &q.MaxBytes, math.MaxUint32)
@@ -406,17 +403,17 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	if !c.Reading() {
 		return
 	}
-	if ascending(c, partitions); len(partitions) != len(stamps) {
-		c.FailMessage("%d stamps of %d partitions", len(stamps), len(partitions))
+	if requireAscending(c, partitions); len(partitions) != len(hashes) {
+		c.FailMessage("%d placement hashes for %d partitions", len(hashes), len(partitions))
 		return
 	}
 	for i, p := range partitions {
-		q.Claims = append(q.Claims, ring.PartitionVersion{Partition: p, PlacementHash: stamps[i]})
+		q.Partitions = append(q.Partitions, ring.PartitionVersion{Partition: p, PlacementHash: hashes[i]})
 	}
 }
 
-// ascending refuses partitions that are not in order, or too high.
-func ascending(c *rpc.Codec, partitions []uint32) {
+// requireAscending fails decoding if the partitions are out of order or out of range.
+func requireAscending(c *rpc.Codec, partitions []uint32) {
 	for i, p := range partitions {
 		if p > rpc.MaxPartition || i > 0 && p <= partitions[i-1] {
 			c.Fail("partition %d out of order", p)
@@ -424,13 +421,13 @@ func ascending(c *rpc.Codec, partitions []uint32) {
 	}
 }
 
-// codeScanReply has rows like entries, of whose references the key alone counts.
+// codeScanReply encodes the rows as entries. Only the keys of their references are meaningful.
 func codeScanReply(c *rpc.Codec, a *ScanReply) {
 	c.Entries(1, &a.Rows)
 	c.Flag(2, &a.Done)
 	c.Text(3, &a.UpTo, rpc.MaxName)
-	rpc.Packed(c, 4, &a.Refused, ring.MaxPartitions)
-	ascending(c, a.Refused)
+	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
+	requireAscending(c, a.Rejected)
 }
 func codeInspectReply(c *rpc.Codec, a *InspectReply) {
 	codeCopy(c, 1, &a.Copy)
@@ -445,7 +442,7 @@ func codeHintCopy(c *rpc.Codec, x *HintCopy) {
 	codeCopy(c, 2, &x.Copy)
 }
 
-// codeCopy leaves a copy of nothing out.
+// codeCopy encodes or decodes x as field num, which is omitted if x is empty.
 func codeCopy(c *rpc.Codec, num protowire.Number, x *Copy) {
 	rpc.Optional(c, num, x, func(c *rpc.Codec, x *Copy) {
 		c.Vector(1, &x.Vector)
@@ -454,8 +451,8 @@ func codeCopy(c *rpc.Codec, num protowire.Number, x *Copy) {
 	})
 }
 
-// codeSiblingInfo insists on the dot: without one, a few bytes of a message would
-// become many in memory.
+// codeSiblingInfo requires the dot to be present. Otherwise a small message of empty siblings could
+// cause a large allocation.
 func codeSiblingInfo(c *rpc.Codec, x *SiblingInfo) {
 	c.Dot(1, &x.Dot)
 	rpc.Number(c, 2, &x.Bytes, math.MaxInt32)
@@ -507,5 +504,5 @@ func codeCensusPage(c *rpc.Codec, a *CensusPage) {
 		c.Flag(4, &b.Estimated)
 	})
 	c.Text(2, &a.Next, rpc.MaxName)
-	rpc.List(c, 3, &a.behind, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
+	rpc.List(c, 3, &a.lagging, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
 }

@@ -51,8 +51,8 @@ func testContext() version.Vector {
 
 func testForward() ForwardRequest {
 	return ForwardRequest{
-		Stamp:  99,
-		Bucket: testRef.Bucket, Key: testRef.Key, Context: testContext(), SupersedeRead: true, SupersedeStored: true, Age: 7, Add: true, Delta: math.MinInt64,
+		PlacementHash: 99,
+		Bucket:        testRef.Bucket, Key: testRef.Key, Context: testContext(), SupersedeRead: true, SupersedeStored: true, Age: 7, Add: true, Delta: math.MinInt64,
 		Consistency: Consistency{Level: LevelAny, R: 1, W: 2, PR: 3, PW: 4, Strict: true},
 		Sibling: object.Sibling{
 			Dot: version.Dot{Actor: 3, Seq: 4}, Op: object.OpID{9}, Attempt: object.AttemptRetry, Tombstone: true, ContentType: "image/png",
@@ -127,17 +127,17 @@ func testInspectReply() InspectReply {
 	}
 }
 
-func testOperationClaim() ClaimRequest {
+func testOperationClaim() ReserveRequest {
 	other := datatype.Runner{Node: nodeB, Life: 2, Try: math.MaxUint64}
-	return ClaimRequest{
-		Ref: testRef, Stamp: 1, Op: 7, Close: []datatype.Tag{8, math.MaxUint64},
+	return ReserveRequest{
+		Ref: testRef, PlacementHash: 1, Op: 7, Close: []datatype.Tag{8, math.MaxUint64},
 		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Runner{other, testRunner}, Doubtful: []datatype.Runner{other}},
 	}
 }
 
-func testOperationClaimed() ClaimReply {
-	return ClaimReply{
-		Counted: true, Copy: testObject, Others: []datatype.Runner{testRunner, testRunner}, Idle: testRunner,
+func testOperationClaimed() ReserveReply {
+	return ReserveReply{
+		Applied: true, Object: testObject, Others: []datatype.Runner{testRunner, testRunner}, Idle: testRunner,
 		Sole: []datatype.Tag{1}, Quiet: []datatype.Tag{2, 3},
 	}
 }
@@ -155,14 +155,14 @@ func testQuorumError() error {
 func testScan() ScanRequest {
 	return ScanRequest{
 		Bucket: "birds", Prefix: "m", After: "mur\xff", Values: true,
-		Claims: []ring.PartitionVersion{{Partition: 1, PlacementHash: 0x0102030405060708}, {Partition: 65535, PlacementHash: math.MaxUint64}},
-		Limit:  101, MaxRows: math.MaxUint32, MaxBytes: 4 << 20,
+		Partitions: []ring.PartitionVersion{{Partition: 1, PlacementHash: 0x0102030405060708}, {Partition: 65535, PlacementHash: math.MaxUint64}},
+		Limit:      101, MaxRows: math.MaxUint32, MaxBytes: 4 << 20,
 	}
 }
 
 func testScanned() ScanReply {
 	return ScanReply{
-		Done: true, UpTo: "murmur", Refused: []uint32{7, 65535},
+		Done: true, UpTo: "murmur", Rejected: []uint32{7, 65535},
 		Rows: []object.Entry{
 			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "murmuration"}, Object: testObject},
 			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "n"}, Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}}},
@@ -172,16 +172,16 @@ func testScanned() ScanReply {
 
 // messages are one of each kind, every field set.
 func messages() []rpctest.Message {
-	based := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, Base: testObject.WithoutValues(), For: nodeB, Alone: true}
+	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), For: nodeB, WantConcurrent: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
 	return []rpctest.Message{
-		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
+		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
-		rpctest.Of("propose-request", proposeRequest{Ref: testRef, Stamp: 1, Trace: tracedForward().Trace, Change: register.Change{
+		rpctest.Of("propose-request", proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
 			Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match},
 		}}, proposeMethod.Request),
 		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
@@ -189,8 +189,8 @@ func messages() []rpctest.Message {
 		}}, proposeMethod.Reply),
 		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
 		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
-		rpctest.Of("claim-request", testOperationClaim(), claimMethod.Request),
-		rpctest.Of("claim-reply", testOperationClaimed(), claimMethod.Reply),
+		rpctest.Of("claim-request", testOperationClaim(), reserveMethod.Request),
+		rpctest.Of("claim-reply", testOperationClaimed(), reserveMethod.Reply),
 		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.PartitionVersion{{Partition: 1023, PlacementHash: 1}, {Partition: 1, PlacementHash: 2}}, After: testOperation},
 			operationsMethod.Request),
 		rpctest.Of("operations-page", OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1}, operationsMethod.Reply),
@@ -201,15 +201,15 @@ func messages() []rpctest.Message {
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
 		rpctest.Of("count-request", countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
 		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
-		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, Stamp: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, Stamp: 2, Have: 3, Hints: true}},
+		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, Have: 3, Hints: true}},
 			readBatchMethod.Request),
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
-		rpctest.Of("read-answers", []Answer[ReadReply]{
+		rpctest.Of("read-answers", []EntryResult[ReadReply]{
 			{Value: ReadReply{Object: testObject, Same: true}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
-		rpctest.Of("replicate-answers", []Answer[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Beside: testObject}}}, replicateBatchMethod.Reply),
-		rpctest.Of("forward-answers-edit", []Answer[PutResult]{
+		rpctest.Of("replicate-answers", []EntryResult[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Concurrent: testObject}}}, replicateBatchMethod.Reply),
+		rpctest.Of("forward-answers-edit", []EntryResult[PutResult]{
 			{Value: editResult()}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
 	}
@@ -217,18 +217,18 @@ func messages() []rpctest.Message {
 
 // earlier are messages without the fields that were added later.
 func earlier() []rpctest.Message {
-	hint := ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject, For: nodeB, Alone: true}
+	hint := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, For: nodeB, WantConcurrent: true}
 	return rpctest.Before(
 		rpctest.Of("replicate-request-hint", hint, replicateMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
 		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-count", testResult(nodeB, nodeA), forwardMethod.Reply),
 		rpctest.Of("forward-batch-traced", []ForwardRequest{tracedForward(), tracedForward()}, forwardBatchMethod.Request),
-		rpctest.Of("forward-answers", []Answer[PutResult]{
+		rpctest.Of("forward-answers", []EntryResult[PutResult]{
 			{Value: testResult(nodeB, nodeA)}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
-		rpctest.Of("read-request", ReadRequest{Ref: testRef, Stamp: 1, Have: 1 << 60}, readMethod.Request),
-		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, Stamp: 1, Object: testObject}, replicateMethod.Request),
+		rpctest.Of("read-request", ReadRequest{Ref: testRef, PlacementHash: 1, Have: 1 << 60}, readMethod.Request),
+		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject}, replicateMethod.Request),
 		rpctest.Of("forward-request-increment", testForward(), forwardMethod.Request),
 		rpctest.Of("forward-batch", []ForwardRequest{testForward(), testForward()}, forwardBatchMethod.Request),
 		rpctest.Of("forward-request", putOf(testForward()), forwardMethod.Request),
@@ -264,20 +264,20 @@ func TestAppendingDoesNotAllocate(t *testing.T) {
 // BenchmarkCalls takes what a put and a get do, with a value of 1 KiB.
 func BenchmarkCalls(b *testing.B) {
 	o := object.Object{Vector: testVector, Siblings: []object.Sibling{{Dot: testVector[0], Value: make([]byte, 1<<10)}}}
-	put := ReplicateRequest{Ref: testRef, Stamp: 1, Object: o}
+	put := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: o}
 	batch := slices.Repeat([]ReplicateRequest{put}, 64)
 	forward := testForward()
 	forward.Sibling.Value = o.Siblings[0].Value
 	caller, to, _ := rpctest.Pair(b,
 		readMethod.Handle(func(context.Context, ReadRequest) (ReadReply, error) { return ReadReply{Object: o}, nil }),
 		replicateMethod.Handle(func(context.Context, ReplicateRequest) (ReplicateReply, error) { return ReplicateReply{}, nil }),
-		replicateBatchMethod.Handle(func(_ context.Context, reqs []ReplicateRequest) ([]Answer[ReplicateReply], error) {
-			return make([]Answer[ReplicateReply], len(reqs)), nil
+		replicateBatchMethod.Handle(func(_ context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+			return make([]EntryResult[ReplicateReply], len(reqs)), nil
 		}),
 		forwardMethod.Handle(func(context.Context, ForwardRequest) (PutResult, error) {
 			return testResult(ring.NodeID{}, ring.NodeID{}), nil
 		}))
-	bench(b, "read", readMethod, caller, to, ReadRequest{Ref: testRef, Stamp: 1})
+	bench(b, "read", readMethod, caller, to, ReadRequest{Ref: testRef, PlacementHash: 1})
 	bench(b, "replicate", replicateMethod, caller, to, put)
 	bench(b, "replicate-batch", replicateBatchMethod, caller, to, batch)
 	bench(b, "forward", forwardMethod, caller, to, forward)
@@ -343,8 +343,8 @@ func TestMalformedListings(t *testing.T) {
 	}
 	refuses := rpctest.ExpectMalformed(t)
 	refuses("bucket too long", request, rpctest.Text(nil, 1, strings.Repeat("b", rpc.MaxName+1)), "limit is 4096")
-	refuses("a stamp too few", request, claims([]uint32{1, 2}, 1), "1 stamps of 2 partitions")
-	refuses("stamps alone", request, claims(nil, 1), "1 stamps of 0 partitions")
+	refuses("a stamp too few", request, claims([]uint32{1, 2}, 1), "1 placement hashes for 2 partitions")
+	refuses("stamps alone", request, claims(nil, 1), "1 placement hashes for 0 partitions")
 	refuses("partition twice", request, claims([]uint32{1, 1}, 1, 1), "partition 1 out of order")
 	refuses("partitions backwards", request, claims([]uint32{2, 1}, 1, 1), "partition 1 out of order")
 	refuses("partition too high", request, claims([]uint32{ring.MaxPartitions}, 1), "partition 65536 out of order")
@@ -373,7 +373,7 @@ func TestMalformedBatches(t *testing.T) {
 	refuses("copy without a key", copies, nested(1), "without a key")
 	refuses("bad entry", reads, nested(1, []byte{0x80}), "invalid tag")
 	refuses("too many answers", answers, bytes.Repeat(nested(1), maxBatch+1), "more than 1024 times")
-	refuses("value and error", answers, nested(1, value, failed), "and something else")
+	refuses("value and error", answers, nested(1, value, failed), "both an error and a value")
 	refuses("two errors", answers, nested(1, failed, failed), "field 2 occurs twice")
 	refuses("two values", answers, nested(1, value, value), "field 1 occurs twice")
 	refuses("empty value written out", answers, nested(1, nested(1)), "field 1 has an explicit zero value")
@@ -381,9 +381,9 @@ func TestMalformedBatches(t *testing.T) {
 }
 
 func TestBatchesCarryEveryOutcome(t *testing.T) {
-	caller, to, _ := rpctest.Pair(t, forwardBatchMethod.Handle(func(_ context.Context, reqs []ForwardRequest) (a []Answer[PutResult], _ error) {
+	caller, to, _ := rpctest.Pair(t, forwardBatchMethod.Handle(func(_ context.Context, reqs []ForwardRequest) (a []EntryResult[PutResult], _ error) {
 		for i := range reqs {
-			a = append(a, []Answer[PutResult]{
+			a = append(a, []EntryResult[PutResult]{
 				{Value: testResult(nodeB, nodeA)}, {Err: replica.ErrStaleRing}, {Err: testQuorumError()}, {}, {Err: errors.New("boom")},
 			}[i])
 		}
@@ -393,7 +393,7 @@ func TestBatchesCarryEveryOutcome(t *testing.T) {
 	if err != nil || len(puts) != 5 {
 		t.Fatal(puts, err)
 	}
-	if !reflect.DeepEqual(puts[0], Answer[PutResult]{Value: testResult(nodeB, nodeA)}) || !reflect.DeepEqual(puts[3], Answer[PutResult]{}) {
+	if !reflect.DeepEqual(puts[0], EntryResult[PutResult]{Value: testResult(nodeB, nodeA)}) || !reflect.DeepEqual(puts[3], EntryResult[PutResult]{}) {
 		t.Errorf("puts that were done: %+v, %+v", puts[0], puts[3])
 	}
 	if err := puts[1].Err; !errors.Is(err, replica.ErrStaleRing) || errors.Is(err, rpc.ErrUnknown) {
@@ -409,10 +409,10 @@ func TestBatchesCarryEveryOutcome(t *testing.T) {
 }
 
 // An answer that is not one to what was asked leaves the outcome open.
-func TestBatchAnswersMustFit(t *testing.T) {
+func TestBatchResponseMustMatchRequest(t *testing.T) {
 	count := 0
-	caller, to, _ := rpctest.Pair(t, replicateBatchMethod.Handle(func(context.Context, []ReplicateRequest) ([]Answer[ReplicateReply], error) {
-		return make([]Answer[ReplicateReply], count), nil
+	caller, to, _ := rpctest.Pair(t, replicateBatchMethod.Handle(func(context.Context, []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+		return make([]EntryResult[ReplicateReply], count), nil
 	}))
 	reqs := []ReplicateRequest{{Ref: testRef}, {Ref: testRef}}
 	for _, count = range []int{0, 3} {
@@ -429,14 +429,14 @@ func TestBatchAnswersMustFit(t *testing.T) {
 // A node that does not know the messages gets the entries one by one.
 func TestBatchToAnOlderNode(t *testing.T) {
 	caller, to, _ := rpctest.Pair(t,
-		readBatchMethod.Handle(func(context.Context, []ReadRequest) ([]Answer[ReadReply], error) { return nil, rpc.ErrMethod }),
+		readBatchMethod.Handle(func(context.Context, []ReadRequest) ([]EntryResult[ReadReply], error) { return nil, rpc.ErrMethod }),
 		readMethod.Handle(func(_ context.Context, q ReadRequest) (ReadReply, error) {
 			if q.Ref.Key == "bad" {
 				return ReadReply{}, replica.ErrStaleRing
 			}
 			return ReadReply{Object: testObject}, nil
 		}))
-	k := carrier[ReadRequest, ReadReply]{one: readMethod, many: readBatchMethod}
+	k := methodPair[ReadRequest, ReadReply]{one: readMethod, many: readBatchMethod}
 	answers, err := k.send(t.Context(), caller, to, []ReadRequest{{Ref: testRef}, {Ref: object.Ref{Key: "bad"}}, {Ref: testRef}})
 	if err != nil || len(answers) != 3 || !reflect.DeepEqual(answers[2].Value.Object, testObject) || answers[0].Err != nil {
 		t.Errorf("answers %v, %v", answers, err)
@@ -446,7 +446,7 @@ func TestBatchToAnOlderNode(t *testing.T) {
 	}
 }
 
-func TestQuorumErrorTravels(t *testing.T) {
+func TestQuorumErrorRoundTrip(t *testing.T) {
 	near := fmt.Errorf("forwarded: %w", testQuorumError())
 	far := rpctest.Remote(near)
 	var got, want *QuorumError
@@ -485,7 +485,7 @@ func TestQuorumErrorDecidesTheOutcome(t *testing.T) {
 	}
 }
 
-func TestLongErrorsAreCut(t *testing.T) {
+func TestLongErrorsAreTruncated(t *testing.T) {
 	q := &QuorumError{Op: "put", Required: 1}
 	for range 10 * maxCauses {
 		q.Causes = append(q.Causes, ReplicaError{Node: nodeA, Err: errors.New(strings.Repeat("é", 5000))})

@@ -13,7 +13,7 @@ import (
 	"starling/store/replica"
 )
 
-// The requests that one replica sends another.
+// Types of requests between nodes, used as the op label.
 const (
 	opRead = iota
 	opReplicate
@@ -22,13 +22,13 @@ const (
 	opReadBatch
 	opReplicateBatch
 	opForwardBatch
-	opClaim
+	opReserve
 	numOps
 )
 
 var opNames = [numOps]string{"read", "replicate", "forward", "list", "read_batch", "replicate_batch", "forward_batch", "claim"}
 
-// The results that replica requests and failed quorums are counted by.
+// Values of the result label of replica requests and the reason label of quorum failures.
 const (
 	resultOK = iota
 	resultUnreachable
@@ -80,17 +80,17 @@ type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }
 	failures *prometheus.CounterVec
 
-	placedAnew, hedges, hedgesDenied           prometheus.Counter
-	hintsPlaced, hintsLost, stoodIn, extended  prometheus.Counter
-	standstills, listRows                      prometheus.Counter
-	repairsDone, repairsFailed, repairsDropped prometheus.Counter
+	rerouted, hedges, hedgesDenied                 prometheus.Counter
+	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
+	pauses, listRows                               prometheus.Counter
+	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
 }
 
-// peerMetrics are the resolved handles of one peer: the request path does no
-// label look-up.
+// peerMetrics caches the metric handles of one peer, so that the request path needs no label
+// lookup.
 type peerMetrics struct {
 	name string
-	// series are those of this peer alone, so that they go when it does.
+	// series holds collectors for this peer only, so that its metrics disappear when it is removed.
 	series []prometheus.Collector
 
 	results  [numOps][numResults]prometheus.Counter
@@ -104,26 +104,26 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	repairs := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_read_repairs_total",
-		Help: "Stale owners that gets found, by the result of their repair."}, []string{"result"})
+		Help: "Read repairs of stale owners, by result."}, []string{"result"})
 	m := &metrics{
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_quorum_failures_total",
 			Help: "Requests that did not reach their quorum, by operation and reason."}, []string{"op", "reason"}),
-		placedAnew: counter("starling_requests_placed_anew_total",
-			"Requests that were routed again because a replica had another ring."),
+		rerouted: counter("starling_requests_placed_anew_total",
+			"Requests that were routed again because a replica had a different version of the ring."),
 		hedges: counter("starling_hedged_reads_total",
-			"Times a get asked one more replica because one was unusually slow."),
+			"Hedged requests sent to an additional replica because another was unusually slow."),
 		hedgesDenied: counter("starling_hedges_denied_total",
-			"Times a get would have hedged but the budget was used up."),
+			"Hedged requests that were not sent because the hedging budget was exhausted."),
 		hintsPlaced: counter("starling_hints_placed_total",
-			"Writes that a node, possibly this one, keeps for a replica that did not take them."),
+			"Hints stored, on any node, for replicas that missed a write coordinated by this node."),
 		hintsLost: counter("starling_hints_unplaced_total",
-			"Hints that no node took. The put fails only if it needed the hint for its quorum. Reads and anti-entropy repair the replica."),
-		stoodIn: counter("starling_puts_without_owner_total",
+			"Hints that no node accepted. The put fails only if it needed the hint for its quorum. Read repair and anti-entropy repair the replica."),
+		fallbackPuts: counter("starling_puts_without_owner_total",
 			"Puts that this node coordinated as a fallback because no owner could be reached."),
 		extended: counter("starling_puts_extended_total",
 			"Puts without a context that found other values at a replica, and needed a second round of messages to replace them."),
-		standstills: counter("starling_standstills_total",
-			"Times the process froze for half a second or more; puts that arrived meanwhile were late or refused."),
+		pauses: counter("starling_standstills_total",
+			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
 		listRows: counter("starling_list_rows_read_total",
 			"Rows that this node read for listings of its own clients and of other nodes, including deleted and expired ones."),
 		repairsDone:    repairs.WithLabelValues("done"),
@@ -132,11 +132,12 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 	}
 	for _, op := range []string{"get", "put", "list"} {
 		for _, reason := range slices.Concat(resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"}) {
-			m.failures.WithLabelValues(op, reason) // a counter that first appears above 0 has no rate
+			// Create the series now, because rate() misses a counter's first nonzero sample.
+			m.failures.WithLabelValues(op, reason)
 		}
 	}
 	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_register_rounds_total",
-		Help: "Rounds of messages that this node began for keys of linearizable buckets, by kind (prepare, accept, confirm) and result."}, []string{"round", "result"})
+		Help: "Consensus rounds that this node started for keys in linearizable buckets, by kind (prepare, accept, confirm) and result."}, []string{"round", "result"})
 	for kind, name := range roundNames {
 		r := &m.rounds[kind]
 		r.won, r.outvoted, r.failed = rounds.WithLabelValues(name, "won"), rounds.WithLabelValues(name, "outvoted"), rounds.WithLabelValues(name, "failed")
@@ -144,8 +145,8 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 	if reg == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{peers, m.failures, m.placedAnew, m.hedges, m.hedgesDenied,
-		m.hintsPlaced, m.hintsLost, m.stoodIn, m.extended, m.standstills, m.listRows, repairs, rounds} {
+	for _, c := range []prometheus.Collector{peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied,
+		m.hintsPlaced, m.hintsLost, m.fallbackPuts, m.extended, m.pauses, m.listRows, repairs, rounds} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
@@ -157,13 +158,13 @@ func newPeerMetrics(name string) *peerMetrics {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_replica_requests_total",
 		Help: "Requests sent to other replicas, by peer, operation and result."}, []string{"peer", "op", "result"})
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "starling_replica_request_duration_seconds",
-		Help:                        "Time from sending a replica request to its answer, by peer and operation.",
+		Help:                        "Latency of requests to other replicas, by peer and operation.",
 		Buckets:                     prometheus.ExponentialBuckets(0.0001, 2, 16),
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour}, []string{"peer", "op"})
 	breakers := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_peer_breaker",
-		Help: "Breaker of a peer: 0 closed, 1 half open, 2 open."}, []string{"peer"})
+		Help: "State of a peer's circuit breaker: 0 closed, 1 half open, 2 open."}, []string{"peer"})
 	openings := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_peer_breaker_opened_total",
-		Help: "Times the breaker of a peer opened."}, []string{"peer"})
+		Help: "Number of times a peer's circuit breaker opened."}, []string{"peer"})
 	p := &peerMetrics{
 		name: name, series: []prometheus.Collector{requests, durations, breakers, openings},
 		breaker: breakers.WithLabelValues(name), opened: openings.WithLabelValues(name),
@@ -177,7 +178,7 @@ func newPeerMetrics(name string) *peerMetrics {
 	return p
 }
 
-// peerCollector has the series of the peers that are members now.
+// peerCollector exports the metrics of the peers that are currently members.
 type peerCollector struct{ c *Coordinator }
 
 // Describe implements prometheus.Collector.
@@ -189,7 +190,7 @@ func (peerCollector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (pc peerCollector) Collect(ch chan<- prometheus.Metric) {
-	seen := map[string]bool{} // two nodes that join at once may have one name for a moment
+	seen := map[string]bool{} // Two nodes that join concurrently may briefly share a name.
 	for _, id := range pc.c.Others() {
 		if p := pc.c.peer(id); !seen[p.name] {
 			seen[p.name] = true
@@ -211,8 +212,8 @@ func (m *metrics) round(kind roundKind, err error) {
 	}
 }
 
-// failure counts a request that failed and hands its error on.
-func (m *metrics) failure(op string, err error) error {
+// recordFailure counts a failed request and returns err. It ignores nil and failed conditions.
+func (m *metrics) recordFailure(op string, err error) error {
 	if _, refused := errors.AsType[*ConditionError](err); err == nil || refused {
 		return err
 	}

@@ -54,7 +54,7 @@ func (c *cluster) show(at ring.NodeID, m datatype.Mode, req GetRequest) (string,
 }
 
 // Two writers who know nothing of each other, then one who has read.
-func TestAPutByTheModeOfItsBucket(t *testing.T) {
+func TestPutFollowsBucketMode(t *testing.T) {
 	for _, test := range []struct {
 		mode                         datatype.Mode
 		first, second, third         string
@@ -152,7 +152,7 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 
 // What the mode refuses reaches the caller from whichever node, and leaves
 // nothing behind, no hint either.
-func TestWhatAModeRefuses(t *testing.T) {
+func TestModeRejectionReachesCaller(t *testing.T) {
 	stamped := func(aheadMS int64) object.Object {
 		o, err := object.Object{}.Update(nil, object.Sibling{Dot: version.Dot{Actor: 7, Seq: 1}, Value: []byte("v"),
 			ModifiedMS: time.Now().UnixMilli() + aheadMS}, object.Limits{})
@@ -222,7 +222,7 @@ func (c *cluster) everywhere(key string, o object.Object) {
 
 // A node that has not heard of the mode stores what it was given; readers see
 // what the mode makes of it.
-func TestANodeThatDoesNotKnowTheMode(t *testing.T) {
+func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.inMode(bucket.Properties{Mode: datatype.Max}, c.IDs[0])
@@ -243,7 +243,7 @@ func TestANodeThatDoesNotKnowTheMode(t *testing.T) {
 
 // What values become together is held against the bucket's bound; what a counter
 // remembers is not.
-func TestABucketBoundsWhatAModeMakes(t *testing.T) {
+func TestBucketLimitAppliesToMergedValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Union, MaxValueBytes: 12})
 		c.mustPut(c.IDs[0], putReq("k", `["a","b"]`, atAll))
@@ -264,7 +264,7 @@ func TestABucketBoundsWhatAModeMakes(t *testing.T) {
 }
 
 // The values that lost are none of the siblings that a bucket bounds.
-func TestWhatLostIsNoSibling(t *testing.T) {
+func TestLosingValuesDoNotCountAsSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW, MaxSiblings: 1})
 		for i := range 6 {
@@ -277,7 +277,7 @@ func TestWhatLostIsNoSibling(t *testing.T) {
 }
 
 // Whoever reads and then writes wins, also through a node whose clock is behind.
-func TestWhoReadsThenWritesWins(t *testing.T) {
+func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		behind := nodeID(1)
 		c := newCluster(t, 5, func(o *Options) {

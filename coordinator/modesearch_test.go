@@ -119,7 +119,7 @@ func (s *modeSearch) step() {
 func (s *modeSearch) restart(id ring.NodeID) {
 	time.Sleep(3 * time.Second) // what is under way ends
 	synctest.Wait()
-	s.nodes[id].tries = newTries(id)
+	s.nodes[id].increments = newAttemptTracker(id)
 }
 
 // night passes while faults stay, and with it what operations are known for.

@@ -13,26 +13,26 @@ import (
 	"starling/store/replica"
 )
 
-// MaxOperations bounds the records of an [OperationsPage].
+// MaxOperations is the maximum number of records in an [OperationsPage].
 const MaxOperations = 4096
 
-// OperationsRequest asks an owner for what it knows of the operations on the keys of
-// some partitions: of the first behind one of them, unless that is the zero value.
+// OperationsRequest asks an owner for the idempotency records of increments in the given
+// partitions. If After is not zero, the first partition resumes after that record.
 type OperationsRequest struct {
 	Partitions []ring.PartitionVersion
-	After      object.Operation // without a record
+	After      object.Operation // Record is not set
 }
 
-// OperationsPage answers an [OperationsRequest].
+// OperationsPage is the response to an [OperationsRequest].
 type OperationsPage struct {
-	// Operations are MaxOperations at most, in the order of the request.
+	// Operations holds up to MaxOperations records, in the order of the requested partitions.
 	Operations []object.Operation
-	// Done counts the leading partitions that are complete with this page.
+	// Done is the number of leading partitions that this page completes.
 	Done uint32
 }
 
-// HandleOperations answers for this node as an owner. It is [replica.ErrStaleRing] if the
-// first partition is placed otherwise here.
+// HandleOperations returns a page of this node's idempotency records. It returns
+// [replica.ErrStaleRing] if this node has a different placement hash for the first partition.
 func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsRequest) (page OperationsPage, err error) {
 	after := req.After
 	for i, p := range req.Partitions {
@@ -61,36 +61,37 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 	return page, ctx.Err()
 }
 
-// LearnOperations gets all that an owner knows of the operations in partitions that
-// this node is to own, and returns when it is on disk. The owner's objects must be
-// here: an operation that is closed is counted in them. learned are the partitions
-// that both see under the same stamp.
-func (c *Coordinator) LearnOperations(ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion) (learned []ring.PartitionVersion, err error) {
+// ImportOperations copies an owner's idempotency records for partitions that this node is
+// bootstrapping, and returns once they are durable. The owner's objects must have been copied
+// first, because a closed record implies that the object includes the increment. It returns the
+// partitions that were imported, which excludes those whose placement hash differs between the two
+// nodes.
+func (c *Coordinator) ImportOperations(ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion) (imported []ring.PartitionVersion, err error) {
 	req := OperationsRequest{Partitions: partitions}
 	for len(req.Partitions) > 0 {
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, req)
 		if err == nil {
-			err = c.learn(req.Partitions, page)
+			err = c.mergeOperations(req.Partitions, page)
 		}
 		if errors.Is(err, replica.ErrStaleRing) {
 			req = OperationsRequest{Partitions: req.Partitions[1:]}
 			continue
 		}
 		if err != nil {
-			return learned, err
+			return imported, err
 		}
-		learned = append(learned, req.Partitions[:page.Done]...)
+		imported = append(imported, req.Partitions[:page.Done]...)
 		req = OperationsRequest{Partitions: req.Partitions[page.Done:]}
 		if n := len(page.Operations); n > 0 && len(req.Partitions) > 0 && page.Operations[n-1].Ref.Partition == req.Partitions[0].Partition {
 			req.After = page.Operations[n-1]
 			req.After.Record = nil
 		}
 	}
-	return learned, nil
+	return imported, nil
 }
 
-// ReadOperations returns all operation records that another replica has of a partition. It fails
-// with [replica.ErrStaleRing] if the two nodes place the partition differently.
+// ReadOperations returns all idempotency records that another replica has for a partition. It
+// returns [replica.ErrStaleRing] if the two nodes have different placement hashes for it.
 func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, partition uint32) (ops []object.Operation, err error) {
 	var after object.Operation
 	for {
@@ -104,10 +105,11 @@ func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, part
 	}
 }
 
-// learn merges the records of a page into this node's own.
-func (c *Coordinator) learn(partitions []ring.PartitionVersion, page OperationsPage) error {
+// mergeOperations merges the records of a page into this node's records, and waits until they are
+// durable.
+func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page OperationsPage) error {
 	if int(page.Done) > len(partitions) || page.Done == 0 && len(page.Operations) == 0 {
-		return fmt.Errorf("%w: a page of operations that makes no progress", rpc.ErrInvalid)
+		return fmt.Errorf("%w: page of idempotency records makes no progress", rpc.ErrInvalid)
 	}
 	wait := func() error { return nil }
 	for _, op := range page.Operations {
@@ -116,10 +118,10 @@ func (c *Coordinator) learn(partitions []ring.PartitionVersion, page OperationsP
 		}
 		theirs, err := datatype.DecodeRecord(op.Record)
 		if len(partitions) == 0 {
-			err = fmt.Errorf("partition %d was not asked for", op.Ref.Partition)
+			err = fmt.Errorf("partition %d was not requested", op.Ref.Partition)
 		}
 		if err != nil {
-			return fmt.Errorf("%w: a page of operations: %w", rpc.ErrInvalid, err)
+			return fmt.Errorf("%w: page of idempotency records: %w", rpc.ErrInvalid, err)
 		}
 		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() (err error) {
 			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
@@ -135,15 +137,15 @@ func (c *Coordinator) learn(partitions []ring.PartitionVersion, page OperationsP
 			return err
 		}
 	}
-	return wait() // for the last, and so for all before it
+	return wait() // Syncing the last record also syncs all earlier ones.
 }
 
-// pruneEvery is the time between two looks for records that may go.
-const pruneEvery = datatype.KnownForMS / 6 * time.Millisecond
+// pruneInterval is the time between scans for expired idempotency records.
+const pruneInterval = datatype.KnownForMS / 6 * time.Millisecond
 
-// pruneLoop deletes what is not worth knowing any more until ctx ends.
+// pruneLoop periodically deletes expired idempotency records until ctx ends.
 func (c *Coordinator) pruneLoop(ctx context.Context) {
-	tick := time.NewTicker(pruneEvery)
+	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -152,7 +154,7 @@ func (c *Coordinator) pruneLoop(ctx context.Context) {
 		case <-tick.C:
 		}
 		if err := c.prune(ctx); err != nil && ctx.Err() == nil {
-			c.opts.Logger.Warn("coordinator: operations that nobody repeats any more are not deleted", "err", err)
+			c.opts.Logger.Warn("coordinator: failed to delete expired idempotency records", "err", err)
 		}
 	}
 }
@@ -163,15 +165,15 @@ func (c *Coordinator) prune(ctx context.Context) error {
 		return nil
 	}
 	for p := range uint32(v.Ring().Config().Partitions) {
-		if err := errors.Join(ctx.Err(), c.replica.PruneOperations(p, c.stale)); err != nil {
+		if err := errors.Join(ctx.Err(), c.replica.PruneOperations(p, c.isRecordExpired)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// stale says whether the record of an operation may go.
-func (c *Coordinator) stale(ref object.Ref, op uint64, record []byte) bool {
+// isRecordExpired reports whether an idempotency record may be deleted.
+func (c *Coordinator) isRecordExpired(ref object.Ref, op uint64, record []byte) bool {
 	r, err := datatype.DecodeRecord(record)
 	if err == nil && c.opts.Clock != nil {
 		err = c.opts.Clock.Check()

@@ -30,12 +30,12 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 		other := ring.PartitionVersion{Partition: (uint32(pl.Partition) + 1) % testPartitions, PlacementHash: 1} // seen under another stamp
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		learned, err := c.nodes[owners[2]].LearnOperations(ctx, owners[0], []ring.PartitionVersion{other, want[0], other})
+		learned, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0], []ring.PartitionVersion{other, want[0], other})
 		if err != nil || len(learned) != 1 || learned[0] != want[0] {
 			t.Fatalf("learned %v, %v, want %v", learned, err, want)
 		}
 		// One owner alone may not know what a quorum without it has closed.
-		if _, err := c.nodes[owners[2]].LearnOperations(ctx, owners[1], want); err != nil {
+		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[1], want); err != nil {
 			t.Fatal(err)
 		}
 		c.forgetOperations(owners[0], "k")
@@ -47,7 +47,7 @@ func TestANewOwnerLearnsOperations(t *testing.T) {
 		}
 		c.setFault(owners[0], hung)
 		cancel()
-		if _, err := c.nodes[owners[2]].LearnOperations(ctx, owners[0], want); err == nil {
+		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0], want); err == nil {
 			t.Error("learned from who does not answer")
 		}
 	})
@@ -80,7 +80,7 @@ func TestPagesOfOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	pl := c.placement("k")
-	learned, err := node.LearnOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
+	learned, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
 	records := len(c.stores[c.IDs[0]].Operations(refOf("k").Partition))
 	if err != nil || len(learned) != 1 || records != MaxOperations+10 {
 		t.Errorf("learned %v, %d records, %v", learned, records, err)
@@ -91,7 +91,7 @@ func TestPagesOfOperations(t *testing.T) {
 		{Done: 1, Operations: []object.Operation{{Ref: refOf("k"), Record: []byte{2}}}},
 	} {
 		node.opts.Peers = &pages{bad}
-		if _, err := node.LearnOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()}); !errors.Is(err, rpc.ErrInvalid) {
+		if _, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()}); !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}

@@ -13,27 +13,28 @@ import (
 	"starling/ring"
 )
 
-// Pings go to peers that a breaker keeps requests from.
 const (
+	// pingTimeout limits a ping to a peer that is not usable.
 	pingTimeout = time.Second
-	// fullPause is how long hints for a member are dropped without an attempt to
-	// place them, after nobody had room for one.
-	fullPause = 500 * time.Millisecond
+	// hintsFullBackoff is how long hints for a member are dropped without trying to store them,
+	// after no node had space for one.
+	hintsFullBackoff = 500 * time.Millisecond
 )
 
-// peer is what the coordinator knows of another member.
+// peer holds the health and metrics of another member.
 type peer struct {
 	*peerMetrics
 	mu sync.Mutex
 	// health is guarded by mu.
 	health *breaker.Peer
-	// fullUntil: nobody had room for this member's hints; guarded by mu.
+	// fullUntil is the end of this member's hintsFullBackoff. It is guarded by mu.
 	fullUntil time.Time
-	// tardyUntil: rounds do not wait for a vote of this member that they can do without; guarded by mu.
+	// Until tardyUntil, consensus rounds do not wait for an optional vote from this member. It is
+	// guarded by mu.
 	tardyUntil time.Time
 }
 
-// peer finds a member's record.
+// peer returns the record of a member, creating it if necessary.
 func (c *Coordinator) peer(id ring.NodeID) *peer {
 	if p, ok := c.peers.Load(id); ok {
 		return p.(*peer)
@@ -43,7 +44,7 @@ func (c *Coordinator) peer(id ring.NodeID) *peer {
 	return actual.(*peer)
 }
 
-// Others lists the members but for this node, in the order of the ring's member list.
+// Others returns all members except this node, in the order of the ring's member list.
 func (c *Coordinator) Others() (ids []ring.NodeID) {
 	if v := c.replica.View(); v != nil {
 		for _, m := range v.Ring().Members() {
@@ -55,8 +56,8 @@ func (c *Coordinator) Others() (ids []ring.NodeID) {
 	return ids
 }
 
-// forgetPeers drops the records of all but these members, and of those that were renamed.
-func (c *Coordinator) forgetPeers(members []ring.NodeID) {
+// prunePeers drops the records of peers that are not in members or have been renamed.
+func (c *Coordinator) prunePeers(members []ring.NodeID) {
 	for key, p := range c.peers.Range {
 		if id := key.(ring.NodeID); !slices.Contains(members, id) || p.(*peer).name != c.opts.PeerName(id) {
 			c.peers.Delete(id)
@@ -64,13 +65,14 @@ func (c *Coordinator) forgetPeers(members []ring.NodeID) {
 	}
 }
 
-// outcomeOf says what an error of a call tells about the peer.
-func outcomeOf(err error, gaveUp bool) breaker.Outcome {
-	_, others := errors.AsType[*QuorumError](err)
+// outcomeOf classifies the result of a call for the peer's circuit breaker. ctxEnded is true if the
+// caller's context has ended.
+func outcomeOf(err error, ctxEnded bool) breaker.Outcome {
+	_, isQuorumErr := errors.AsType[*QuorumError](err)
 	switch {
-	case err == nil, others: // other nodes failed the peer
+	case err == nil, isQuorumErr: // A QuorumError means that other nodes failed, not this peer.
 		return breaker.OK
-	case gaveUp || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
+	case ctxEnded || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
 		return breaker.Expired
 	case errors.Is(err, rpc.ErrUnreachable):
 		return breaker.Unreachable
@@ -79,34 +81,33 @@ func outcomeOf(err error, gaveUp bool) breaker.Outcome {
 	case errors.Is(err, rpc.ErrUnknown):
 		return breaker.Lost
 	default:
-		return breaker.OK // a refusal is an answer
+		return breaker.OK // A rejection still shows that the peer is responsive.
 	}
 }
 
-// Messages of batches are no reads here: how long many keys take must not move
-// the percentile by which single reads are hedged.
+// classOf maps request types to latency classes. Batched reads are not in the Read class, because
+// their latency would distort the percentile that triggers hedging of single reads.
 var classOf = [numOps]breaker.Class{opRead: breaker.Read, opReplicate: breaker.Write, opForward: breaker.Write, opList: breaker.List,
-	opReadBatch: breaker.Write, opReplicateBatch: breaker.Write, opForwardBatch: breaker.Write, opClaim: breaker.Write}
+	opReadBatch: breaker.Write, opReplicateBatch: breaker.Write, opForwardBatch: breaker.Write, opReserve: breaker.Write}
 
-// timed runs one request to a peer, counts it, and lets the peer's health
-// learn from it. That of an operation of a batch is part of a message, for which
-// that is done.
+// timed runs call, a request to a peer, and records it in the peer's metrics and health. Requests
+// in a batch are not recorded here, because their shared message is.
 func (c *Coordinator) timed(ctx context.Context, to ring.NodeID, op int, call func() error) error {
 	if batchOf(ctx) != nil {
 		return call()
 	}
-	return c.timedAs(ctx, to, op, call)
+	return c.timedMessage(ctx, to, op, call)
 }
 
-// timedAs is timed for what is a message of its own.
-func (c *Coordinator) timedAs(ctx context.Context, to ring.NodeID, op int, call func() error) error {
+// timedMessage is like timed, but records the call even if ctx belongs to a batch.
+func (c *Coordinator) timedMessage(ctx context.Context, to ring.NodeID, op int, call func() error) error {
 	t := c.beginTiming(to, op)
 	err := call()
 	t.end(err, ctx.Err() != nil)
 	return err
 }
 
-// timing is a message to a peer from when it is sent until its answer.
+// timing tracks a message to a peer from when it is sent until the response arrives.
 type timing struct {
 	c     *Coordinator
 	to    ring.NodeID
@@ -123,21 +124,21 @@ func (c *Coordinator) beginTiming(to ring.NodeID, op int) timing {
 	return t
 }
 
-func (t *timing) end(err error, gaveUp bool) {
+func (t *timing) end(err error, ctxEnded bool) {
 	p, took := t.peer, time.Since(t.began)
 	p.mu.Lock()
 	before := p.health.Breaker()
-	p.health.End(t.began.Add(took), classOf[t.op], took, outcomeOf(err, gaveUp))
+	p.health.End(t.began.Add(took), classOf[t.op], took, outcomeOf(err, ctxEnded))
 	after := p.health.Breaker()
 	p.mu.Unlock()
 	if after != before {
-		t.c.breakerMoved(t.to, before, after, err)
+		t.c.onBreakerChange(t.to, before, after, err)
 	}
 	p.duration[t.op].Observe(took.Seconds())
 	p.results[t.op][resultOf(err)].Inc()
 }
 
-func (c *Coordinator) breakerMoved(id ring.NodeID, before, after breaker.State, err error) {
+func (c *Coordinator) onBreakerChange(id ring.NodeID, before, after breaker.State, err error) {
 	p := c.peer(id)
 	p.breaker.Set(float64(after))
 	if after == breaker.Open {
@@ -148,11 +149,11 @@ func (c *Coordinator) breakerMoved(id ring.NodeID, before, after breaker.State, 
 	if after == breaker.Open || after == breaker.Closed {
 		level = slog.LevelInfo
 	}
-	c.opts.Logger.Log(context.Background(), level, "coordinator: breaker of a peer", "peer", c.opts.PeerName(id),
+	c.opts.Logger.Log(context.Background(), level, "coordinator: circuit breaker of a peer changed state", "peer", c.opts.PeerName(id),
 		"from", before.String(), "to", after.String(), "err", err)
 }
 
-// usable says whether requests go to a node now. This node always is.
+// usable reports whether requests should be sent to a node now. It is always true for this node.
 func (c *Coordinator) usable(id ring.NodeID) bool {
 	if id == c.self {
 		return true
@@ -164,16 +165,17 @@ func (c *Coordinator) usable(id ring.NodeID) bool {
 	return p.health.Usable(time.Now(), alive)
 }
 
-// tried says whether a node's breaker is half open: it has answered a ping, and
-// the first request to it is under way or may be sent.
-func (c *Coordinator) tried(id ring.NodeID) bool {
+// isHalfOpen reports whether a node's circuit breaker is half open: the node has responded to a
+// ping, and a trial request is in flight or may be sent.
+func (c *Coordinator) isHalfOpen(id ring.NodeID) bool {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.health.Breaker() == breaker.HalfOpen
 }
 
-// cost orders peers for requests of a class: the cheapest first.
+// cost returns the expected cost of a request of the given class to a node. Lower is better, and
+// this node is always cheapest.
 func (c *Coordinator) cost(id ring.NodeID, class breaker.Class) time.Duration {
 	if id == c.self {
 		return -1
@@ -184,7 +186,7 @@ func (c *Coordinator) cost(id ring.NodeID, class breaker.Class) time.Duration {
 	return p.health.Cost(time.Now(), class)
 }
 
-// readP95 is the 95th percentile of a peer's answers to reads; 0: not known.
+// readP95 returns a peer's 95th percentile read latency, or 0 if it is unknown.
 func (c *Coordinator) readP95(id ring.NodeID) time.Duration {
 	p := c.peer(id)
 	p.mu.Lock()
@@ -192,17 +194,17 @@ func (c *Coordinator) readP95(id ring.NodeID) time.Duration {
 	return p.health.P95(time.Now(), breaker.Read)
 }
 
-// preferred orders nodes, given by number, for requests of a class: this node,
-// then the usable ones by cost, equals taking turns, then the others. usable is
-// how many come before the others.
-func (c *Coordinator) preferred(nodes []ring.NodeID, class breaker.Class) (order []int, usable int) {
+// rankNodes returns the indexes of nodes in the order in which to try them: this node, the usable
+// peers by cost, and then the unusable peers. Peers of equal cost rotate between calls. usable is
+// the number of usable nodes.
+func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order []int, usable int) {
 	type choice struct {
 		node   int
 		usable bool
 		cost   time.Duration
 	}
 	choices := make([]choice, 0, 8) // on the stack
-	turn := int(c.turn.Add(1))
+	turn := int(c.rotation.Add(1))
 	for k := range nodes {
 		i := (turn + k) % len(nodes)
 		ch := choice{node: i, usable: c.usable(nodes[i])}
@@ -233,20 +235,19 @@ func (c *Coordinator) preferred(nodes []ring.NodeID, class breaker.Class) (order
 	return order, usable
 }
 
-// checksPerBeat is how many members one beat checks, apart from the suspects.
-const checksPerBeat = 16
+// checksPerTick is the number of members checked on each tick, in addition to the suspects.
+const checksPerTick = 16
 
-// pingDue pings the members that breakers, or the failure detector, keep
-// requests from, so that they are used again without a request at stake. It checks
-// the suspects at every beat and the others in turns, so that a beat costs the same
-// in a cluster of any size.
-func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID, beat int) {
-	for i := range min(len(members), checksPerBeat) {
-		c.checkPeer(ctx, members[(beat%len(members)*checksPerBeat+i)%len(members)])
+// pingDue pings the members that a circuit breaker or the failure detector has marked unusable, so
+// that they can recover without putting a client request at risk. It checks the suspects on every
+// tick and the other members in rotation, so the cost of a tick does not grow with the cluster.
+func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID, tick int) {
+	for i := range min(len(members), checksPerTick) {
+		c.checkPeer(ctx, members[(tick%len(members)*checksPerTick+i)%len(members)])
 	}
 	for key := range c.suspects.Range {
 		if id := key.(ring.NodeID); !slices.Contains(members, id) || !c.checkPeer(ctx, id) {
-			c.suspects.Delete(id) // if its breaker has opened just now, its turn brings it back
+			c.suspects.Delete(id) // If its breaker has just opened, the rotation adds it again.
 		}
 	}
 }
@@ -281,27 +282,28 @@ func (c *Coordinator) ping(ctx context.Context, id ring.NodeID) {
 	after := p.health.Breaker()
 	p.mu.Unlock()
 	if after != before {
-		c.breakerMoved(id, before, after, err)
+		c.onBreakerChange(id, before, after, err)
 	}
 }
 
-// roomForHints says whether a hint for a node is worth trying.
-func (c *Coordinator) roomForHints(id ring.NodeID) bool {
+// hasRoomForHints reports whether to try storing a hint for id. It is false for hintsFullBackoff
+// after markHintsFull.
+func (c *Coordinator) hasRoomForHints(id ring.NodeID) bool {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return !time.Now().Before(p.fullUntil)
 }
 
-// hintsFull notes that nobody had room for a hint for this node.
-func (c *Coordinator) hintsFull(id ring.NodeID) {
+// markHintsFull records that no node had space for a hint for id.
+func (c *Coordinator) markHintsFull(id ring.NodeID) {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.fullUntil = time.Now().Add(fullPause)
+	p.fullUntil = time.Now().Add(hintsFullBackoff)
 }
 
-// Peers is how the other members look from here, in the order of the ring's
+// Peers returns this node's view of the health of the other members, in the order of the ring's
 // member list.
 func (c *Coordinator) Peers() (peers []PeerStatus) {
 	for _, id := range c.Others() {
@@ -317,13 +319,13 @@ func (c *Coordinator) Peers() (peers []PeerStatus) {
 	return peers
 }
 
-// hedges is the budget of hedged reads.
+// hedges is the budget for hedged reads. It is safe for concurrent use.
 type hedges struct {
 	mu     *sync.Mutex
 	budget *breaker.Budget
 }
 
-// hedgeBurst is how many hedges may come at once.
+// hedgeBurst is the number of hedged reads allowed in a burst.
 const hedgeBurst = 16
 
 func newHedges(perMille int) hedges {

@@ -18,7 +18,7 @@ import (
 
 // A node with an old ring is refused, brought up to date, and succeeds; so is
 // a replica with an old ring.
-func TestOldRingsAreRefusedAndRefreshed(t *testing.T) {
+func TestStaleRingsAreRejectedAndRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		old := settledView(t, 4)
@@ -41,7 +41,7 @@ func TestOldRingsAreRefusedAndRefreshed(t *testing.T) {
 	})
 }
 
-func TestPendingReplicasRaiseTheBar(t *testing.T) {
+func TestPendingReplicasIncreaseWriteQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		newcomer := c.IDs[3]
@@ -75,7 +75,7 @@ func TestPendingReplicasRaiseTheBar(t *testing.T) {
 
 // A node that was an owner until now keeps its bit until it notices: up to
 // then it gets the writes, for another ring could make it an owner again.
-func TestOutgoingReplicasRaiseTheBar(t *testing.T) {
+func TestOutgoingReplicasIncreaseWriteQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		r := ringOf(t, 4)
@@ -113,7 +113,7 @@ func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
 	})
 	c.replica.SetView(old)
 	write := func() error {
-		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{Ref: refOf(key), Stamp: old.Placement(part()).Hash})
+		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{Ref: refOf(key), PlacementHash: old.Placement(part()).Hash})
 		return err
 	}
 	var others sync.WaitGroup
@@ -179,7 +179,7 @@ func (r refreshed) Refresh(context.Context, ring.NodeID) error {
 }
 
 // Requests outlast a ring that changes many times in a row.
-func TestRequestsOutlastChangesInARow(t *testing.T) {
+func TestRequestsSurviveRepeatedRingChanges(t *testing.T) {
 	const every, changes = 5 * time.Millisecond, 10
 	synctest.Test(t, func(t *testing.T) {
 		h := &churn{lag: every + time.Millisecond, ring: ringOf(t, 4)}

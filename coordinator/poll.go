@@ -17,37 +17,39 @@ import (
 	"starling/store/replica"
 )
 
-// votesNeeded is the ring's quorum for writes. All rounds need it, since all rely on each other.
+// votesNeeded returns the ring's write quorum. Every kind of round uses it, because the quorums of
+// any two rounds must overlap.
 func votesNeeded(pl ring.Placement) int { return ring.Majority(len(pl.Owners)) + pl.ExtraAcks() }
 
-// poll is one round on its way.
+// poll is a consensus round in progress.
 type poll struct {
 	*proposer
 	kind roundKind
 	req  voteRequest
-	// reply is this node's, and merged what the request has done to its copy.
+	// reply is this node's own vote, and merged is the result of applying the request to its
+	// replica.
 	reply  register.Reply
 	merged object.WriteResult
-	// spare are the other replicas that have not been asked, the likeliest first. down are those
-	// that are asked only if the round cannot do without them.
+	// spare lists the usable peers that have not been contacted yet, best candidate first. down
+	// lists the peers that are contacted only if the round needs them.
 	spare, down []ring.NodeID
-	votes       chan vote // with room for those of all replicas
+	votes       chan vote // has capacity for every replica
 }
 
-// vote is one replica's answer.
+// vote is one replica's response in a round.
 type vote struct {
 	from  ring.NodeID
 	reply register.Reply
 	err   error
 }
 
-// poll carries out a round, and returns nil if it is won. sent, unless nil, is called once a
-// replica has the request.
+// poll runs a round and returns nil if it wins a quorum. If sent is not nil, it is called as soon
+// as one replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
 	q, quorate := p.newPoll(kind, r)
 	// This node records the ballot before any other replica sees it. If a voter is later restored from
 	// a snapshot, anti-entropy with this node returns the ballot to it. See [poll.corroborate].
-	if err := q.castOwn(r.Request); err != nil {
+	if err := q.castLocalVote(r.Request); err != nil {
 		return err
 	}
 	rows := p.c.opts.Admission.Hold()
@@ -60,26 +62,26 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	if sent != nil {
 		sent()
 	}
-	q.syncOwn(ctx, roundNames[kind])
-	if kind == roundAccept || !quorate || q.reply.Provisional { // all are to have the value, or may be needed
-		q.ask(ctx, len(q.spare))
+	q.syncLocalVote(ctx, roundNames[kind])
+	if kind == roundAccept || !quorate || q.reply.Provisional { // Every replica should store the value, or its vote may be needed.
+		q.requestVotes(ctx, len(q.spare))
 	} else {
-		q.ask(ctx, votesNeeded(p.pl)-1)
+		q.requestVotes(ctx, votesNeeded(p.pl)-1)
 	}
-	err = q.count(ctx, r)
+	err = q.awaitQuorum(ctx, r)
 	p.highest = max(p.highest, r.Highest)
 	p.c.metrics.round(kind, err)
 	return err
 }
 
-// newPoll also reports whether enough replicas seem to be up.
+// newPoll prepares a round, and reports whether enough replicas appear usable to form a quorum.
 func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
-	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, Stamp: p.pl.Hash, Request: r.Request}}
-	if !p.hasTurn { // a read fetches the writes that this node has missed; see catchUp
+	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Request: r.Request}}
+	if !p.hasLock { // A read fetches the writes that this node has missed; see catchUp.
 		q.req.Fetch = true
 	}
 	replicas := p.pl.AppendWriters(nil)
-	order, usable := p.c.preferred(replicas, breaker.Write)
+	order, usable := p.c.rankNodes(replicas, breaker.Write)
 	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
 	for k, i := range order {
 		q.spare[k] = replicas[i]
@@ -91,14 +93,14 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate 
 	return q, quorate
 }
 
-// castOwn has this node's replica answer a request.
-func (q *poll) castOwn(req register.Request) (err error) {
-	q.reply, q.merged, err = q.c.castVote(voteRequest{Ref: q.req.Ref, Stamp: q.req.Stamp, Request: req})
+// castLocalVote applies req to this node's replica and stores the vote in q.
+func (q *poll) castLocalVote(req register.Request) (err error) {
+	q.reply, q.merged, err = q.c.castVote(voteRequest{Ref: q.req.Ref, PlacementHash: q.req.PlacementHash, Request: req})
 	return err
 }
 
-// syncOwn starts a task that passes this node's reply on as a vote, once it is durable.
-func (q *poll) syncOwn(ctx context.Context, step string) {
+// syncLocalVote starts a task that submits this node's vote once it is durable.
+func (q *poll) syncLocalVote(ctx context.Context, step string) {
 	if !q.c.tasks.start(1) {
 		q.votes <- vote{from: q.c.self, err: rpc.ErrNotReady}
 		return
@@ -112,9 +114,10 @@ func (q *poll) syncOwn(ctx context.Context, step string) {
 	})
 }
 
-// ask starts a task for each of n more replicas. They go on after the round is over, until the
-// deadline of ctx, or for long enough to tell that a replica is tardy.
-func (q *poll) ask(ctx context.Context, n int) {
+// requestVotes sends the request to the next n spare replicas. The calls outlive the round. They
+// run until the deadline of ctx, and at least for corroborationWait so that a tardy replica is
+// detected.
+func (q *poll) requestVotes(ctx context.Context, n int) {
 	asked := q.spare[:n]
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
 		for _, id := range asked {
@@ -127,8 +130,8 @@ func (q *poll) ask(ctx context.Context, n int) {
 	deadline = began.Add(max(deadline.Sub(began), corroborationWait))
 	for _, id := range asked {
 		span := trace.From(ctx).Call(roundNames[q.kind], id)
-		d := &dispatch[voteRequest, register.Reply]{method: voteMethod, request: q.req, ref: q.req.Ref, stamp: q.req.Stamp, deadline: deadline}
-		d.then = func(reply register.Reply, err error) {
+		d := &dispatch[voteRequest, register.Reply]{method: voteMethod, request: q.req, ref: q.req.Ref, placementHash: q.req.PlacementHash, deadline: deadline}
+		d.onDone = func(reply register.Reply, err error) {
 			defer q.c.tasks.done(1)
 			endSpan(span, err)
 			if late := time.Since(d.began) >= corroborationWait; late || err == nil {
@@ -140,14 +143,16 @@ func (q *poll) ask(ctx context.Context, n int) {
 	}
 }
 
-// askAll asks those that are left, even if they seem to be down.
-func (q *poll) askAll(ctx context.Context) {
+// requestAllVotes sends the request to all remaining replicas, including those that appear to be
+// down.
+func (q *poll) requestAllVotes(ctx context.Context) {
 	q.spare, q.down = append(q.spare, q.down...), nil
-	q.ask(ctx, len(q.spare))
+	q.requestVotes(ctx, len(q.spare))
 }
 
-// count waits for a quorum of votes. It turns to the spare replicas when one does not vote, or is slow.
-func (q *poll) count(ctx context.Context, r *register.Round) error {
+// awaitQuorum waits for a quorum of votes. It contacts the spare replicas if a replica fails,
+// rejects the request or is slow.
+func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 	needed := votesNeeded(q.pl)
 	fail := &QuorumError{Op: opOf(&q.Change), Required: needed}
 	q.voters = make([]ring.NodeID, 0, needed)
@@ -159,7 +164,7 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 			if cap(q.votes)-len(fail.Causes) < needed || q.mayWinLater(fail) {
 				return fail
 			}
-			q.askAll(ctx)
+			q.requestAllVotes(ctx)
 		}
 		select {
 		case v := <-q.votes:
@@ -174,21 +179,21 @@ func (q *poll) count(ctx context.Context, r *register.Round) error {
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
-			if !q.hasTurn && !v.reply.Object.Absent() {
+			if !q.hasLock && !v.reply.Object.Absent() {
 				q.missed = v.reply.Object
 				return fail
 			}
 			slow.Reset(stragglersWait)
 		case <-slow.C:
-			if q.mayWinLater(fail) { // which beats waiting for a replica that may hang
+			if q.mayWinLater(fail) { // Retrying is better than waiting for a replica that may hang.
 				return fail
 			}
-			q.askAll(ctx)
+			q.requestAllVotes(ctx)
 		case <-ctx.Done():
 			fail.Timeout = true
 			return fail
 		}
-		q.ask(ctx, len(q.spare))
+		q.requestVotes(ctx, len(q.spare))
 	}
 	if provisional {
 		return q.corroborate(ctx, r, fail)
@@ -200,7 +205,7 @@ const (
 	// corroborationWait is how long a round that has its quorum waits for the vote of a replica that
 	// the failure detector reports as down. The detector may be out of date, especially after a start.
 	corroborationWait = 500 * time.Millisecond
-	// tardyFor is how long rounds skip that wait after the replica has let it pass.
+	// tardyFor is how long rounds skip corroborationWait for a replica that has exceeded it.
 	tardyFor = 2 * time.Second
 )
 
@@ -216,7 +221,7 @@ var errUncorroborated = errors.New("coordinator: an owner has restarted, and ano
 // vote only if the remaining replicas are down, unreachable or unable to use their disks: a majority
 // must keep serving after a crash, and a crash cannot be told from a restored snapshot.
 func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
-	q.askAll(ctx)
+	q.requestAllVotes(ctx)
 	fail.Required++
 	began := time.Now()
 	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
@@ -224,7 +229,7 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 		if slices.Contains(q.voters, id) || slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id }) {
 			return false
 		}
-		return isUp(id) || time.Since(began) < corroborationWait && !q.c.tardy(id)
+		return isUp(id) || time.Since(began) < corroborationWait && !q.c.isTardy(id)
 	}
 	replicas := q.pl.AppendWriters(nil)
 	recheck := time.NewTicker(stragglersWait)
@@ -258,8 +263,8 @@ func isTransient(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// tardy reports whether a replica's latest vote was recent, and took too long to corroborate anything.
-func (c *Coordinator) tardy(id ring.NodeID) bool {
+// isTardy reports whether a replica has recently taken longer than corroborationWait to vote.
+func (c *Coordinator) isTardy(id ring.NodeID) bool {
 	if id == c.self {
 		return false
 	}

@@ -19,39 +19,41 @@ import (
 	"starling/store/replica"
 )
 
-// proposer is one change of a register, at the owner that proposes it.
+// proposer holds the state of one read or change of a register, on the owner that proposes it.
 type proposer struct {
 	register.Proposer
 	c   *Coordinator
 	ref object.Ref
-	// highest is the highest promise heard of. Ballots below confirmFrom are not worth confirming.
+	// highest is the highest promised ballot seen so far. Ballots below confirmFrom are not worth
+	// confirming.
 	highest, confirmFrom register.Ballot
-	// ahead: this node's copy was later than those of a quorum, and its own vote too slow to vouch for it.
+	// ahead is true if this node's replica was newer than those of a quorum, and its own vote
+	// arrived too late to confirm it.
 	ahead bool
 	// missed is the later proposal that another replica returned to a read. See catchUp.
 	missed object.Object
-	// hasTurn: no other request of this node proposes for the key.
-	hasTurn bool
+	// hasLock is true while this request holds the key's lock in proposalLocks.
+	hasLock bool
 
-	// Of the present attempt:
+	// State of the current attempt.
 	epoch  uint64
 	pl     ring.Placement
 	own    object.Object
 	voters []ring.NodeID
 }
 
-// Bounds of the pause after an attempt that was outvoted.
+// Limits of the backoff after an attempt has lost to a competing proposer.
 const (
-	leastBackoff = time.Millisecond
-	mostBackoff  = 250 * time.Millisecond
+	minProposeBackoff = time.Millisecond
+	maxProposeBackoff = 250 * time.Millisecond
 )
 
-// propose has a change decided.
+// propose runs consensus on change with this node as the proposer.
 func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change register.Change) (Decision, error) {
 	if _, ok := ctx.Deadline(); !ok {
-		return Decision{}, fmt.Errorf("%w: a request for a register needs a deadline", rpc.ErrInvalid)
+		return Decision{}, fmt.Errorf("%w: linearizable request requires a deadline", rpc.ErrInvalid)
 	}
-	if err := c.awaitTimeIf(ctx, true); err != nil { // even a read deletes a value that has expired
+	if err := c.awaitTimeIf(ctx, true); err != nil { // Even a read deletes a value that has expired.
 		return Decision{}, err
 	}
 	p := &proposer{c: c, ref: ref, Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes}}
@@ -63,15 +65,15 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 		return Decision{Outcome: chosen.Outcome, Proposer: c.self, Voters: p.voters}, chosen.Err
 	}
 	if p.MaybeApplied() && errors.Is(err, replica.ErrStaleRing) {
-		// That error invites its receiver to send the request again.
-		err = fmt.Errorf("%w: the ring changed meanwhile", rpc.ErrUnknown)
+		// ErrStaleRing would make the caller resend a request that may have been applied.
+		err = fmt.Errorf("%w: the ring changed during the request", rpc.ErrUnknown)
 	}
 	return Decision{}, withMaybeApplied(err, p.MaybeApplied(), c.self)
 }
 
 // run makes attempts until a proposal is chosen.
 func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
-	if p.Reads() { // most need not wait for their turn
+	if p.Reads() { // Most reads succeed without the key's lock.
 		chosen, err := p.attempt(ctx)
 		if !p.missed.Absent() && errors.Is(err, ErrContended) {
 			err = p.catchUp(ctx)
@@ -80,11 +82,11 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 			return chosen, err
 		}
 	}
-	if !p.c.turns.take(ctx, p.ref) {
+	if !p.c.proposalLocks.lock(ctx, p.ref) {
 		return register.Proposal{}, ErrContended
 	}
-	defer p.c.turns.pass(p.ref)
-	p.hasTurn = true
+	defer p.c.proposalLocks.unlock(p.ref)
+	p.hasLock = true
 	for lost := 1; ; lost++ {
 		began := time.Now()
 		chosen, err := p.attempt(ctx)
@@ -92,10 +94,11 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 			return chosen, err
 		}
 		if p.MaybeApplied() {
-			lost = min(lost, 2) // it must learn its fate while the register remembers
+			// Retry soon, while the register still records whether the proposal was chosen.
+			lost = min(lost, 2)
 		}
 		// A rival needs about as long for an attempt as this node does.
-		longest := backoff.Exponential{First: max(time.Since(began), leastBackoff), Max: mostBackoff}.Delay(lost + 1)
+		longest := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(lost + 1)
 		if sleep.For(ctx, rand.N(longest)) != nil {
 			return chosen, err
 		}
@@ -107,9 +110,10 @@ func (p *proposer) mayWinLater(err error) bool {
 		errors.Is(err, replica.ErrStaleRing) && p.pl.IsWriter(p.c.self)
 }
 
-// attempt tries once to have a proposal chosen. It proposes only if it has the turn.
+// attempt tries once to get a proposal chosen. Without the key's lock it only confirms the current
+// value.
 func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err error) {
-	if err := p.look(); err != nil {
+	if err := p.loadState(); err != nil {
 		return next, err
 	}
 	own := register.BallotsOf(p.own.Vector)
@@ -121,11 +125,11 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 		case !next.Differs && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
 			return next, p.confirm(ctx, own.Accepted)
-		case p.hasTurn && inTerm && p.c.turns.resume(p.ref, term{own.Accepted, p.pl.Hash}):
+		case p.hasLock && inTerm && p.c.proposalLocks.resumeTerm(p.ref, term{own.Accepted, p.pl.Hash}):
 			return next, p.accept(ctx, next)
 		}
 	}
-	if !p.hasTurn {
+	if !p.hasLock {
 		return next, ErrContended
 	}
 	ballot, ok := p.highest.NextTerm(p.epoch)
@@ -149,8 +153,8 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	return next, p.accept(ctx, next)
 }
 
-// look places the key and reads this node's copy.
-func (p *proposer) look() (err error) {
+// loadState looks up the key's placement and reads this node's replica.
+func (p *proposer) loadState() (err error) {
 	v := p.c.replica.View()
 	p.epoch, p.pl = v.Epoch(), v.Placement(int(p.ref.Partition))
 	if v.InDoubt(p.pl.Partition) {
@@ -160,11 +164,11 @@ func (p *proposer) look() (err error) {
 	return err
 }
 
-// confirm has this node's copy chosen, which holds the proposal of b.
+// confirm ensures that the proposal with ballot b, which this node's replica holds, is chosen.
 func (p *proposer) confirm(ctx context.Context, b register.Ballot) error {
 	err := p.poll(ctx, roundConfirm, register.Confirm(b), nil)
 	if onDisk := slices.Contains(p.voters, p.c.self); onDisk && p.highest == b && errors.Is(err, ErrContended) {
-		return p.poll(ctx, roundAccept, register.Repeat(p.own), nil) // the others merely lag
+		return p.poll(ctx, roundAccept, register.Repeat(p.own), nil) // The other replicas are only lagging; there is no competing ballot.
 	}
 	return err
 }
@@ -173,35 +177,38 @@ func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 	p.highest = max(p.highest, next.Ballot)
 	err := p.poll(ctx, roundAccept, register.Accept(next), func() { p.Sent(next) })
 	if err == nil {
-		p.c.turns.keep(p.ref, term{next.Ballot, p.pl.Hash})
+		p.c.proposalLocks.saveTerm(p.ref, term{next.Ballot, p.pl.Hash})
 	}
 	return err
 }
 
-// turns lets this node's requests for a register propose one after another, so that they do not
-// outvote each other, and hands the term that one has won to the next.
-type turns struct {
+// proposalLocks serializes this node's proposals for each register, so that they do not compete
+// with each other. It also passes the term that one request has won on to the next.
+type proposalLocks struct {
 	mu sync.Mutex
-	// waiting has an entry for each key whose turn is taken.
+	// waiting has an entry for each locked key, which lists the waiters in order.
 	waiting map[object.Ref][]chan struct{}
 	terms   map[object.Ref]term
 }
 
-// term is a ballot under which a proposal of this node was chosen, and the stamp at that time.
+// term is a ballot under which a proposal of this node was chosen, with the placement hash at that
+// time.
 type term struct {
-	ballot register.Ballot
-	stamp  uint64
+	ballot        register.Ballot
+	placementHash uint64
 }
 
-// maxTerms bounds the terms that a node remembers. Forgetting one costs a round.
+// maxTerms limits the number of cached terms. Evicting one costs an extra round on that key's next
+// write.
 const maxTerms = 1 << 16
 
-func newTurns() *turns {
-	return &turns{waiting: map[object.Ref][]chan struct{}{}, terms: map[object.Ref]term{}}
+func newProposalLocks() *proposalLocks {
+	return &proposalLocks{waiting: map[object.Ref][]chan struct{}{}, terms: map[object.Ref]term{}}
 }
 
-// take waits for the turn, which must be passed on, and reports false if ctx ends first.
-func (t *turns) take(ctx context.Context, ref object.Ref) bool {
+// lock acquires the lock for ref, or returns false if ctx ends first. On success the caller must
+// call unlock.
+func (t *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, taken := t.waiting[ref]; !taken {
@@ -223,7 +230,7 @@ func (t *turns) take(ctx context.Context, ref object.Ref) bool {
 	return i < 0
 }
 
-func (t *turns) pass(ref object.Ref) {
+func (t *proposalLocks) unlock(ref object.Ref) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if queue := t.waiting[ref]; len(queue) > 0 {
@@ -234,7 +241,7 @@ func (t *turns) pass(ref object.Ref) {
 	}
 }
 
-func (t *turns) keep(ref object.Ref, won term) {
+func (t *proposalLocks) saveTerm(ref object.Ref, won term) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.terms) >= maxTerms {
@@ -246,8 +253,9 @@ func (t *turns) keep(ref object.Ref, won term) {
 	t.terms[ref] = won
 }
 
-// resume reports, once, whether this node may propose the step that follows last.
-func (t *turns) resume(ref object.Ref, last term) bool {
+// resumeTerm reports whether last is the saved term for ref, in which case this node may propose
+// the next step without a prepare round. It consumes the saved term.
+func (t *proposalLocks) resumeTerm(ref object.Ref, last term) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	won := t.terms[ref]

@@ -19,16 +19,16 @@ import (
 	"starling/store/replica"
 )
 
-// putKind is what became of a put at one replica, or of the hint for it.
+// putKind is the outcome of a put at one replica, or of the hint for that replica.
 type putKind uint8
 
 const (
 	putAcked    putKind = iota
 	putFailed           // the replica will not acknowledge
-	putExcused          // nor is it owed a hint: it knows another ring
-	putHinted           // a node of its own keeps the hint
-	putKept             // a node whose copy counts already keeps the hint
-	putHintless         // nobody keeps it
+	putExcused          // the replica has a different ring, and needs no hint
+	putHinted           // a fallback stored the hint, which counts as a vote
+	putKept             // a node that has already voted stored the hint
+	putHintless         // no node stored the hint
 	putGone             // the bucket was dropped
 )
 
@@ -36,19 +36,20 @@ const (
 type putEvent struct {
 	replica int
 	kind    putKind
-	holder  ring.NodeID   // who keeps the hint
-	beside  object.Object // what the replica holds that a plain put was to replace
-	cause   ReplicaError  // what went wrong; Err is nil if nothing did
+	holder  ring.NodeID // the node that stored the hint
+	// the replica's object, if it has values that a blind write did not supersede
+	concurrent object.Object
+	cause      ReplicaError // Err is nil on success
 }
 
-// put is one write on its way, at the node that coordinates it.
+// put is a write in progress on its coordinating node.
 type put struct {
 	c          *Coordinator
 	ref        object.Ref
 	pl         ring.Placement
 	req        Write
 	core       *quorum.Put
-	self       int // the replica that this node is, or stands in for
+	self       int // index of this node, or of the replica for which it is the fallback
 	asFallback bool
 	span       *trace.Span // of the request; set by run
 	nowMS      int64       // the write's timestamp, unless its type chooses a later one
@@ -59,17 +60,17 @@ type put struct {
 	// whether W replicas hold the object to which the write was applied.
 	prior          GetResult
 	priorIsDurable bool
-	claim          datatype.Run
+	reservation    datatype.Run
 	edited         crdt.Result
 
-	replicas  []ring.NodeID
-	up        []bool        // by replica: usable when the put began
-	holders   []ring.NodeID // by replica: who keeps its hint
-	fallbacks *fallbackNodes
-	events    chan putEvent
-	causes    []ReplicaError
-	gone      error // a replica knows that the bucket was dropped
-	beside    []object.Object
+	replicas   []ring.NodeID
+	up         []bool        // per replica, whether it was usable when the put began
+	holders    []ring.NodeID // per replica, the node that stored its hint
+	fallbacks  *fallbackNodes
+	events     chan putEvent
+	causes     []ReplicaError
+	gone       error // set if a replica reports that the bucket was dropped
+	concurrent []object.Object
 
 	// rows counts the written object until the last of the running replica tasks has ended.
 	rows    admit.Hold
@@ -85,7 +86,7 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 			Owners: len(pl.Owners), Extra: pl.ExtraAcks(),
 			W:    max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
 			PW:   req.Consistency.PW,
-			Self: self, Fallback: asFallback, Hints: c.opts.Hints, Sloppy: c.sloppy(req.Consistency),
+			Self: self, Fallback: asFallback, Hints: c.opts.Hints, Sloppy: c.isSloppy(req.Consistency),
 		}),
 		replicas: pl.AppendWriters(nodes[:0]),
 		up:       make([]bool, n),
@@ -104,25 +105,25 @@ func (p *put) sibling() object.Sibling {
 	return s
 }
 
-// run writes this node's copy, sends it to the other replicas, and waits for
-// the verdict. The deadline of ctx must be set.
+// run calls write to update this node's replica, sends the result to the other replicas, and waits
+// until the quorum is decided. ctx must have a deadline.
 func (p *put) run(ctx context.Context, write func() (object.WriteResult, error)) (PutResult, error) {
 	p.span = trace.From(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
 	p.span.SetInt("w", p.core.Required())
-	if err := p.refuse(); err != nil {
+	if err := p.precheck(); err != nil {
 		return PutResult{}, err
 	}
 	if !p.c.tasks.start(len(p.replicas)) {
 		return PutResult{}, rpc.ErrNotReady
 	}
-	written, err := p.mint(write)
+	written, err := p.writeLocal(write)
 	p.rows.Release() // the old row, if write counted it
 	if err != nil {
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
 	}
-	p.blind = p.blind && written.Changed // a repetition replaces nothing
+	p.blind = p.blind && written.Changed // A duplicate of an applied write supersedes nothing.
 	p.rows.Add(written.Object.Size())
 	p.running.Store(int32(len(p.replicas)))
 	p.send(ctx, written)
@@ -130,16 +131,16 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	if p.gone != nil {
 		return PutResult{}, p.gone
 	}
-	if p.core.Verdict() != quorum.Done {
-		need, got := p.core.Lacking()
+	if p.core.Status() != quorum.Done {
+		need, got := p.core.Shortfall()
 		return PutResult{}, &QuorumError{Op: "put", Required: need, Received: got,
 			MaybeApplied: true, Timeout: timeout, Causes: p.causes}
 	}
 	return p.result(written), nil
 }
 
-// send starts a task for each replica. They go on after the client was answered, until
-// the deadline of ctx.
+// send starts a task for each replica. The tasks continue after the put has returned, until the
+// deadline of ctx.
 func (p *put) send(ctx context.Context, w object.WriteResult) {
 	batched := batchOf(ctx) != nil
 	for i := range p.replicas {
@@ -149,12 +150,12 @@ func (p *put) send(ctx context.Context, w object.WriteResult) {
 			span := p.span.Start("sync")
 			p.c.onceDurable(w, func(err error) {
 				defer p.taskDone()
-				p.own(span, err)
+				p.reportLocalSync(span, err)
 			})
 		case i != p.self && p.up[i] && !batched:
-			p.dispatch(ctx, i, p.copyOf(w))
+			p.dispatch(ctx, i, p.replicateRequest(w))
 		default:
-			p.c.tasks.spawn(func() { p.replica(ctx, i, w) })
+			p.c.tasks.spawn(func() { p.writeReplica(ctx, i, w) })
 		}
 	}
 }
@@ -168,16 +169,16 @@ func (p *put) taskDone() {
 	p.c.tasks.done(1)
 }
 
-// outliving is ctx without its cancellation, but with its deadline.
-func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
+// detach returns a context that has the deadline of ctx but is not canceled with it.
+func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, _ := ctx.Deadline()
 	return rpc.DetachedContext(ctx, deadline)
 }
 
-// mint writes this node's copy, unless the put may have been waiting for too
-// long (see pulse).
-func (p *put) mint(write func() (object.WriteResult, error)) (object.WriteResult, error) {
-	if err := p.c.awake(); err != nil {
+// writeLocal calls write to update this node's replica, unless a process pause may have made the
+// put stale (see pause.go).
+func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.WriteResult, error) {
+	if err := p.c.checkNotPaused(); err != nil {
 		return object.WriteResult{}, err
 	}
 	span := p.span.Start("write")
@@ -189,22 +190,22 @@ func (p *put) mint(write func() (object.WriteResult, error)) (object.WriteResult
 	return w, err
 }
 
-// refuse answers a put that cannot be done before anything is written: the
-// partition has too few owners, or too few nodes are up, or nobody had room
-// lately for the hints that it needs. The replicas that are down have failed from then on, so
-// that the put is not done before they have their hints.
-func (p *put) refuse() error {
+// precheck rejects a put that cannot succeed, before anything is written. That is the case if the
+// partition has too few owners, too few nodes are up, or the put needs hints for which no node
+// recently had space. It also marks the replicas that are down as failed, so that the put does not
+// complete before their hints are stored.
+func (p *put) precheck() error {
 	fail := &QuorumError{Op: "put", Required: p.core.Required()}
-	if p.core.Verdict() == quorum.Impossible {
+	if p.core.Status() == quorum.Impossible {
 		fail.Causes = []ReplicaError{{Node: p.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(p.pl.Owners))}}
 		return fail
 	}
 	for i, id := range p.replicas {
 		p.up[i] = p.c.usable(id)
 	}
-	if !p.enoughUp() { // a peer that is being tried is better than none
+	if !p.enoughUp() { // As a last resort, include peers whose circuit breaker is half open.
 		for i, id := range p.replicas {
-			p.up[i] = p.up[i] || p.c.tried(id)
+			p.up[i] = p.up[i] || p.c.isHalfOpen(id)
 		}
 	}
 	for i, id := range p.replicas {
@@ -217,10 +218,10 @@ func (p *put) refuse() error {
 		fail.Causes = p.causes
 		return fail
 	}
-	return p.refuseHintless()
+	return p.checkHintSpace()
 }
 
-// enoughUp says whether the put can be done with the replicas that are up.
+// enoughUp reports whether the usable replicas and fallbacks can form a quorum.
 func (p *put) enoughUp() bool {
 	down, ownersUp := 0, 0
 	for i, up := range p.up {
@@ -235,7 +236,7 @@ func (p *put) enoughUp() bool {
 		return true
 	}
 	votes := len(p.replicas) - down
-	if p.c.sloppy(p.req.Consistency) {
+	if p.c.isSloppy(p.req.Consistency) {
 		fallbacks := p.fallbacks.count()
 		if p.asFallback {
 			fallbacks++
@@ -245,11 +246,11 @@ func (p *put) enoughUp() bool {
 	return ownersUp >= p.req.Consistency.PW && votes >= p.core.Required()
 }
 
-// refuseHintless refuses a put that needs the votes of hints for which no node had room lately.
-func (p *put) refuseHintless() error {
+// checkHintSpace rejects a put whose quorum depends on hints for which no node recently had space.
+func (p *put) checkHintSpace() error {
 	var causes []ReplicaError
 	for i, id := range p.replicas {
-		if !p.up[i] && !p.c.roomForHints(id) {
+		if !p.up[i] && !p.c.hasRoomForHints(id) {
 			causes = append(causes, ReplicaError{Node: id, Err: errDown})
 		}
 	}
@@ -259,51 +260,53 @@ func (p *put) refuseHintless() error {
 	return &QuorumError{Op: "put", Required: p.core.Required(), Causes: append(causes, ReplicaError{Node: p.c.self, Err: errNoRoomForHints})}
 }
 
-var errNoRoomForHints = fmt.Errorf("%w at every node that could keep one", store.ErrHintsFull)
+var errNoRoomForHints = fmt.Errorf("%w on every node that could store the hint", store.ErrHintsFull)
 
-// errDown is the failure of a replica that was not asked.
-var errDown = fmt.Errorf("%w: it is down as far as this node knows", rpc.ErrUnreachable)
+// errDown is the error recorded for a replica that was skipped because it is not usable.
+var errDown = fmt.Errorf("%w: node is marked as down", rpc.ErrUnreachable)
 
-// dispatch brings the write to another replica that is up, in a message of its own.
+// dispatch asynchronously sends the write to replica i, a usable peer, in an unbatched message.
 func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	span := p.span.Call("replicate", p.replicas[i])
 	deadline, _ := ctx.Deadline()
-	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: req, ref: p.ref, stamp: p.pl.Hash, deadline: deadline}
-	d.then = func(reply ReplicateReply, err error) {
+	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: req, ref: p.ref, placementHash: p.pl.Hash, deadline: deadline}
+	d.onDone = func(reply ReplicateReply, err error) {
 		defer p.taskDone()
 		endSpan(span, err)
-		p.answered(ctx, i, d.request.Object, reply, err)
+		p.handleReply(ctx, i, d.request.Object, reply, err)
 	}
 	d.start(p.c, p.replicas[i], opReplicate)
 }
 
-// replica brings the write to any other replica, or a hint for it to another node.
-func (p *put) replica(ctx context.Context, i int, w object.WriteResult) {
+// writeReplica handles replica i in the cases that need a goroutine. It sends the write if the
+// replica is up, and otherwise stores a hint for it.
+func (p *put) writeReplica(ctx context.Context, i int, w object.WriteResult) {
 	defer p.taskDone()
 	if i == p.self {
 		span := p.span.Start("sync")
-		p.own(span, durable(w))
+		p.reportLocalSync(span, waitDurable(w))
 	}
 	switch {
 	case p.up[i]:
-		ctx, cancel := outliving(ctx)
+		ctx, cancel := detach(ctx)
 		defer cancel()
-		reply, err := p.c.replicate(ctx, p.replicas[i], p.copyOf(w))
-		p.answered(ctx, i, w.Object, reply, err)
+		reply, err := p.c.replicate(ctx, p.replicas[i], p.replicateRequest(w))
+		p.handleReply(ctx, i, w.Object, reply, err)
 	case i != p.self:
-		p.hint(ctx, i, w.Object)
+		p.placeHint(ctx, i, w.Object)
 	}
 }
 
-func (p *put) copyOf(w object.WriteResult) ReplicateRequest {
-	return ReplicateRequest{Ref: p.ref, Stamp: p.pl.Hash, Object: w.Object, Base: w.Base, Alone: p.blind}
+func (p *put) replicateRequest(w object.WriteResult) ReplicateRequest {
+	return ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: w.Object, Base: w.Base, WantConcurrent: p.blind}
 }
 
-// answered reports what replica i made of its copy, and sees to one that did not take it.
-func (p *put) answered(ctx context.Context, i int, o object.Object, reply ReplicateReply, err error) {
+// handleReply reports the response of replica i. If the replica did not store the write,
+// handleReply resends it or stores a hint.
+func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply ReplicateReply, err error) {
 	switch cause := (ReplicaError{p.replicas[i], err}); {
 	case err == nil:
-		p.events <- putEvent{replica: i, kind: putAcked, beside: reply.Beside}
+		p.events <- putEvent{replica: i, kind: putAcked, concurrent: reply.Concurrent}
 	case errors.Is(err, replica.ErrStaleRing):
 		p.events <- putEvent{replica: i, kind: putExcused, cause: cause}
 		p.resend(ctx, i, o)
@@ -312,18 +315,18 @@ func (p *put) answered(ctx context.Context, i int, o object.Object, reply Replic
 	default:
 		p.events <- putEvent{replica: i, kind: putFailed, cause: cause}
 		if i != p.self {
-			p.hint(ctx, i, o)
+			p.placeHint(ctx, i, o)
 		}
 	}
 }
 
-// replicate sends a copy to one peer.
+// replicate sends an object to one peer and waits for the reply.
 func (c *Coordinator) replicate(ctx context.Context, to ring.NodeID, req ReplicateRequest) (reply ReplicateReply, err error) {
 	span := trace.From(ctx).Call("replicate", to)
 	if req.For != (ring.NodeID{}) {
 		span.SetNode("hint_for", req.For)
 	}
-	err = c.placed(ctx, to, opReplicate, req.Ref, req.Stamp, func() error {
+	err = c.callReplica(ctx, to, opReplicate, req.Ref, req.PlacementHash, func() error {
 		reply, err = c.sendReplicate(ctx, to, req)
 		return err
 	})
@@ -331,18 +334,18 @@ func (c *Coordinator) replicate(ctx context.Context, to ring.NodeID, req Replica
 	return reply, err
 }
 
-// refreshed exchanges maps with a peer that refused a stamp, and reports
-// whether the stamp is still ours, so that asking again makes sense.
-func (c *Coordinator) refreshed(ctx context.Context, peer ring.NodeID, partition uint32, stamp uint64) bool {
+// refreshPeer exchanges cluster maps with a peer that rejected placementHash. It reports whether
+// the hash is still current on this node, in which case a retry may succeed.
+func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partition uint32, placementHash uint64) bool {
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug("coordinator: exchanging maps after a refused stamp", "peer", c.opts.PeerName(peer), "err", err)
+		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a placement hash", "peer", c.opts.PeerName(peer), "err", err)
 		return false
 	}
-	return c.replica.PlacementHash(partition) == stamp
+	return c.replica.PlacementHash(partition) == placementHash
 }
 
-// own reports on the copy of this node, once its sync has ended.
-func (p *put) own(span *trace.Span, err error) {
+// reportLocalSync reports the result of syncing this node's own write.
+func (p *put) reportLocalSync(span *trace.Span, err error) {
 	e := putEvent{replica: p.self}
 	done, undone := putAcked, putFailed
 	if p.asFallback {
@@ -356,18 +359,18 @@ func (p *put) own(span *trace.Span, err error) {
 	p.events <- e
 }
 
-// stragglersWait is how long a request that cannot succeed any more waits for
-// the answers still under way, so that its error says who holds the write.
+// stragglersWait is how long a request that has already failed waits for outstanding responses, so
+// that its error shows which replicas have the write.
 const stragglersWait = 50 * time.Millisecond
 
-// collect feeds events to the core until it has a verdict, the bucket turns out
-// to be gone, or ctx ends.
+// collect feeds events to p.core until the quorum is decided, the bucket is found to be dropped, or
+// ctx ends.
 func (p *put) collect(ctx context.Context) (timeout bool) {
 	report := func(e putEvent) {
 		p.report(e)
 		timeout = timeout || e.cause.Err != nil && (ctx.Err() != nil || errors.Is(e.cause.Err, context.DeadlineExceeded))
 	}
-	for p.core.Verdict() == quorum.Waiting && p.gone == nil {
+	for p.core.Status() == quorum.Waiting && p.gone == nil {
 		select {
 		case e := <-p.events:
 			report(e)
@@ -379,30 +382,30 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 			return true
 		}
 	}
-	if p.core.Verdict() == quorum.Impossible && p.gone == nil {
-		drain(ctx, p.events, p.core.Unheard, report)
+	if p.core.Status() == quorum.Impossible && p.gone == nil {
+		drain(ctx, p.events, p.core.HasOutstanding, report)
 	}
 	return timeout
 }
 
-// report tells the core what happened and keeps what the answer will say.
+// report passes e to p.core, and records the details needed for the result.
 func (p *put) report(e putEvent) {
 	switch e.kind {
 	case putAcked:
 		p.core.Ack(e.replica)
-		if !e.beside.Absent() {
-			p.beside = append(p.beside, e.beside)
+		if !e.concurrent.Absent() {
+			p.concurrent = append(p.concurrent, e.concurrent)
 		}
 	case putFailed:
 		p.core.Fail(e.replica)
 	case putExcused:
-		p.core.Excuse(e.replica)
+		p.core.SkipHint(e.replica)
 		p.core.Fail(e.replica)
 	case putHinted:
 		p.core.Hint(e.replica)
 		p.holders[e.replica] = e.holder
 	case putKept:
-		p.core.Keep(e.replica)
+		p.core.HintWithoutVote(e.replica)
 		p.holders[e.replica] = e.holder
 	case putHintless:
 		p.core.NoHint(e.replica)
@@ -414,8 +417,7 @@ func (p *put) report(e putEvent) {
 	}
 }
 
-// drain reports the events that come within stragglersWait, as long as more
-// of them are to come.
+// drain passes events to report for as long as more returns true, but at most for stragglersWait.
 func drain[E any](ctx context.Context, events <-chan E, more func() bool, report func(E)) {
 	ctx, cancel := context.WithTimeout(ctx, stragglersWait)
 	defer cancel()
@@ -449,7 +451,7 @@ func (p *put) result(w object.WriteResult) PutResult {
 	}
 	res.Context, res.Count = p.req.Result(w.Object, w.Dot, p.nowMS)
 	for _, s := range w.Object.Siblings {
-		if s.Dot == w.Dot { // a repeated put was stamped by its first try
+		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
 			res.ModifiedMS = s.ModifiedMS
 		}
 	}

@@ -52,7 +52,7 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 }
 
 // A full disk is a smaller fault than a dead node.
-func TestAnOwnerThatCannotWriteIsPassedOver(t *testing.T) {
+func TestOwnerWithFullDiskIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		c.stores[c.IDs[0]].SetDiskFull(true)
@@ -66,7 +66,7 @@ func TestAnOwnerThatCannotWriteIsPassedOver(t *testing.T) {
 	})
 }
 
-func TestRefusalOfAllStoresLeavesNothingBehind(t *testing.T) {
+func TestPutRejectedByAllStoresWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		for _, id := range c.IDs {
@@ -84,7 +84,7 @@ func TestRefusalOfAllStoresLeavesNothingBehind(t *testing.T) {
 }
 
 // The put is answered at W; the last replica still gets its copy.
-func TestFanOutGoesOnAfterTheAnswer(t *testing.T) {
+func TestReplicationContinuesAfterPutReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		slow := c.IDs[2]

@@ -17,7 +17,7 @@ var (
 	all = Consistency{Level: LevelAll}
 )
 
-func TestAnyNodeTakesAnyKey(t *testing.T) {
+func TestAnyNodeCoordinatesAnyKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		for i, at := range c.IDs {
@@ -63,7 +63,7 @@ func TestOneOwnerDown(t *testing.T) {
 	})
 }
 
-func TestNumbersWinOverLevels(t *testing.T) {
+func TestExplicitCountsOverrideLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		owners := c.owners("k")
@@ -80,7 +80,7 @@ func TestNumbersWinOverLevels(t *testing.T) {
 
 // A level that the partition has too few owners for is refused before
 // anything is written.
-func TestMoreReplicasThanOwnersIsRefused(t *testing.T) {
+func TestQuorumLargerThanOwnersIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
 		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{Level: LevelThree}))

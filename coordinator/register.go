@@ -17,25 +17,25 @@ import (
 	"starling/store/version"
 )
 
-// The keys of a linearizable bucket are registers. This file brings a request to an owner, and
-// is the replicas' side of a vote; propose.go is what that owner does.
+// Each key of a linearizable bucket is a consensus register. This file routes requests to an owner
+// and implements voting on the replicas. The proposer is in propose.go.
 
-// ErrContended says that other requests for a register won every round until the deadline.
-var ErrContended = errors.New("coordinator: other requests for the key came first")
+// ErrContended is returned if competing requests for a register won every round until the deadline.
+var ErrContended = errors.New("coordinator: too much contention on the key")
 
-// ErrInDoubt says that the latest write of a key may have been lost with its owners.
+// ErrInDoubt is returned if the latest write to a key may have been lost together with its owners.
 var ErrInDoubt = errors.New("coordinator: the key may have lost its latest write")
 
-// ConditionError says that a write was refused, because its condition did not hold.
+// ConditionError is returned for a write that was rejected because its condition was not met.
 type ConditionError struct {
-	// Version and Fence are those of the value that is there; 0 if there is none.
+	// Version and Fence describe the current value. They are 0 if the key has no value.
 	Version, Fence register.Ballot
 }
 
 // Error implements error.
-func (e *ConditionError) Error() string { return "coordinator: the condition does not hold" }
+func (e *ConditionError) Error() string { return "coordinator: the condition was not met" }
 
-// Decision is the outcome of a change, and who agreed on it.
+// Decision is the outcome of a change to a register, with the nodes that agreed on it.
 type Decision struct {
 	register.Outcome
 	Proposer ring.NodeID
@@ -43,24 +43,24 @@ type Decision struct {
 	Voters []ring.NodeID
 }
 
-// proposeRequest hands a change to an owner.
+// proposeRequest asks an owner to propose a change.
 type proposeRequest struct {
-	Ref    object.Ref
-	Stamp  uint64
-	Change register.Change
-	Trace  trace.Parent
+	Ref           object.Ref
+	PlacementHash uint64
+	Change        register.Change
+	Trace         trace.Parent
 }
 
 // voteRequest asks one replica for its vote.
 type voteRequest struct {
-	Ref   object.Ref
-	Stamp uint64
+	Ref           object.Ref
+	PlacementHash uint64
 	register.Request
 }
 
 func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
 	d, err := c.Decide(ctx, req.Bucket, req.Key, register.Change{})
-	return GetResult{Object: d.Value, Fence: d.Fence, Required: len(d.Voters), Received: len(d.Voters)}, c.metrics.failure("get", err)
+	return GetResult{Object: d.Value, Fence: d.Fence, Required: len(d.Voters), Received: len(d.Voters)}, c.metrics.recordFailure("get", err)
 }
 
 func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
@@ -88,9 +88,9 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	return res, nil
 }
 
-// Decide reads or changes a key of a linearizable bucket, named as it is stored. ctx must have a
-// deadline. The errors are those of [Coordinator.Put], [ErrContended], [ErrInDoubt] and
-// [register.ErrForgotten].
+// Decide reads or changes a key in a linearizable bucket, given by its stored name. ctx must have a
+// deadline. Decide returns the same errors as [Coordinator.Put], and also [ErrContended],
+// [ErrInDoubt] and [register.ErrForgotten].
 func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
 	if batchOf(ctx) != nil {
 		ctx = withoutBatch(ctx)
@@ -98,7 +98,7 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 	for try := 1; ; try++ {
 		before := c.replica.Changes()
 		if !change.Reads() {
-			if err := c.untilOpen(ctx, bucket); err != nil {
+			if err := c.waitUntilWritable(ctx, bucket); err != nil {
 				return Decision{}, err
 			}
 		}
@@ -106,25 +106,26 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 		if err != nil {
 			return Decision{}, err
 		}
-		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // there is no owner to say so
+		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // No owner is left to return this error.
 			return Decision{}, ErrInDoubt
 		}
-		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, Stamp: pl.Hash, Change: change})
-		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.again(ctx, err, try, before) {
+		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change})
+		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.waitToRetry(ctx, err, try, before) {
 			return d, err
 		}
 	}
 }
 
-// decideAtOwner asks one owner after another to propose a change: this node if it is one, then
-// in an order that is the same everywhere, so that few compete. A write that may have been
-// proposed goes no further, because only its proposer can always tell what became of it.
+// decideAtOwner tries the owners in turn until one proposes the change. It starts with this node if
+// it is an owner, and then uses ring order, so that few proposers compete. A write that may have
+// been proposed is not sent to another owner, because only its proposer can reliably determine its
+// outcome.
 func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req proposeRequest) (Decision, error) {
 	fail := &QuorumError{Op: opOf(&req.Change), Required: votesNeeded(pl)}
 	self := ownerIndex(pl, c.self)
 	if self >= 0 {
 		d, err := c.propose(ctx, req.Ref, req.Change)
-		if !localFault(err) {
+		if !isLocalFault(err) {
 			return d, err
 		}
 		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
@@ -132,7 +133,7 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 	order := slices.DeleteFunc(c.inRingOrder(pl.Owners), func(i int) bool { return i == self })
 	for n, i := range order {
 		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n)
-		if err == nil || !triesElsewhere(err) {
+		if err == nil || !shouldTryNextOwner(err) {
 			return d, err
 		}
 		fail.Causes = append(fail.Causes, ReplicaError{pl.Owners[i], err})
@@ -152,7 +153,8 @@ func opOf(change *register.Change) string {
 	return "put"
 }
 
-// proposeAt asks the first of so many owners that are left.
+// proposeAt sends req to one owner. left is the number of owners still to be tried, including this
+// one.
 func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req proposeRequest, left int) (d Decision, err error) {
 	if req.Change.Reads() {
 		var cancel context.CancelFunc
@@ -161,7 +163,7 @@ func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req propose
 	}
 	span := trace.From(ctx).Call("forward", to)
 	req.Trace = span.Propagate()
-	err = c.placed(ctx, to, opForward, req.Ref, req.Stamp, func() (err error) {
+	err = c.callReplica(ctx, to, opForward, req.Ref, req.PlacementHash, func() (err error) {
 		d, err = proposeMethod.Call(ctx, c.opts.Peers, to, req)
 		return err
 	})
@@ -171,12 +173,12 @@ func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req propose
 
 func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (Decision, error) {
 	if c.draining.Load() {
-		return Decision{}, fmt.Errorf("%w: it is stopping", rpc.ErrNotReady)
+		return Decision{}, fmt.Errorf("%w: node is shutting down", rpc.ErrNotReady)
 	}
-	if _, err := c.replica.Check(req.Ref, req.Stamp); err != nil {
+	if _, err := c.replica.Check(req.Ref, req.PlacementHash); err != nil {
 		return Decision{}, err
 	}
-	if err := c.awake(); err != nil && !req.Change.Reads() {
+	if err := c.checkNotPaused(); err != nil && !req.Change.Reads() {
 		return Decision{}, err
 	}
 	span := c.opts.Tracer.Continue("coordinate", req.Trace)
@@ -186,20 +188,21 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 }
 
 func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, rpc.Hold, error) {
-	c.asked.Add(1)
+	c.replicaRequests.Add(1)
 	reply, w, err := c.castVote(req)
 	if err != nil {
 		return register.Reply{}, nil, err
 	}
-	hold, err := untilDurable(w)
+	hold, err := holdUntilDurable(w)
 	return reply, hold, err
 }
 
-// castVote returns this node's reply, which counts once w is durable. A node takes part only if it
-// knows the bucket's mode, because that is what makes it tell the others when it loses rows.
+// castVote returns this node's vote, which counts only once w is durable. A node votes only if its
+// registry shows the bucket as linearizable, because only then would it notify the other replicas
+// if it lost rows.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
 	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
-		return reply, w, fmt.Errorf("%w: the bucket %q is not linearizable here", replica.ErrStaleRing, req.Ref.Bucket)
+		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node", replica.ErrStaleRing, req.Ref.Bucket)
 	}
 	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
 		return reply, w, err
@@ -207,8 +210,8 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	if c.replica.IsLost(req.Ref) {
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
-	verified := c.opts.Verified(req.Ref.Partition) // before the copy is read
-	w, err = c.replica.Merge(req.Ref, req.Stamp, req.Merge)
+	verified := c.opts.Verified(req.Ref.Partition) // This must be checked before the replica is read.
+	w, err = c.replica.Merge(req.Ref, req.PlacementHash, req.Merge)
 	reply = req.Reply(w)
 	reply.Provisional = !verified
 	return reply, w, err

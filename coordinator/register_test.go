@@ -200,7 +200,7 @@ func TestContentionEnds(t *testing.T) {
 	})
 }
 
-func TestAForwardedWriteWhoseAnswerIsLost(t *testing.T) {
+func TestForwardedWriteWithLostResponse(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.credulous.Store(true)
 		c.setFault(owners[0], lostReply)
@@ -233,17 +233,17 @@ func TestARegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 	})
 }
 
-func TestATurnSkipsWhoGaveUp(t *testing.T) {
+func TestProposalLockSkipsCanceledWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns, ref := newTurns(), refOf("k")
+		turns, ref := newProposalLocks(), refOf("k")
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if !turns.take(brief, ref) || turns.take(brief, ref) {
+		if !turns.lock(brief, ref) || turns.lock(brief, ref) {
 			t.Fatal("the first must get the turn, and the second must not")
 		}
-		time.AfterFunc(time.Second, func() { turns.pass(ref) })
-		turns.take(t.Context(), ref)
-		if turns.pass(ref); len(turns.waiting) > 0 {
+		time.AfterFunc(time.Second, func() { turns.unlock(ref) })
+		turns.lock(t.Context(), ref)
+		if turns.unlock(ref); len(turns.waiting) > 0 {
 			t.Errorf("left over: %v", turns.waiting)
 		}
 	})

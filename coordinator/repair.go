@@ -11,20 +11,20 @@ import (
 	"starling/store/replica"
 )
 
-// repairTimeout bounds one read repair at one owner.
+// repairTimeout limits the duration of one read repair.
 const repairTimeout = 5 * time.Second
 
-// maxRepairBytes bounds the objects that wait for read repair.
+// maxRepairBytes limits the total size of the objects queued for read repair.
 const maxRepairBytes = 8 << 20
 
-// repair is the final action of a get: the merged object goes to the owners
-// whose copy lacked something.
+// repair is a queued read repair, which sends the merged result of a get to the owners that
+// returned stale data.
 type repair struct {
-	ref    object.Ref
-	stamp  uint64
-	merged object.Object
-	owners []ring.NodeID
-	span   *trace.Span
+	ref           object.Ref
+	placementHash uint64
+	merged        object.Object
+	owners        []ring.NodeID
+	span          *trace.Span
 }
 
 func (g *get) repairStale() {
@@ -35,7 +35,7 @@ func (g *get) repairStale() {
 	if len(stale) == 0 {
 		return
 	}
-	r := repair{ref: g.ref, stamp: g.pl.Hash, merged: g.core.Merged(), span: g.span.Start("repair")}
+	r := repair{ref: g.ref, placementHash: g.pl.Hash, merged: g.core.Merged(), span: g.span.Start("repair")}
 	for _, i := range stale {
 		r.owners = append(r.owners, g.pl.Owners[i])
 	}
@@ -45,7 +45,8 @@ func (g *get) repairStale() {
 	}
 }
 
-// queueRepair reports false if the queue is full. An empty queue takes an object of any size.
+// queueRepair queues r, or returns false if the queue is full. An empty queue accepts an object of
+// any size.
 func (c *Coordinator) queueRepair(r repair) bool {
 	size := int64(r.merged.Size())
 	if queued := c.repairBytes.Add(size); queued == size || queued <= maxRepairBytes {
@@ -71,23 +72,23 @@ func (c *Coordinator) repairLoop(ctx context.Context) {
 	}
 }
 
-// repair sends the merged object. A failure is only counted: the next get,
-// or the anti-entropy exchange, finds the difference again.
+// repair sends the merged object to the stale owners. It does not retry, because the next get or
+// anti-entropy exchange will find the difference again.
 func (c *Coordinator) repair(ctx context.Context, r repair) {
 	ctx, cancel := context.WithTimeout(trace.With(ctx, r.span), repairTimeout)
 	defer cancel()
 	var failure error
 	defer func() { endSpan(r.span, failure) }()
-	req := ReplicateRequest{Ref: r.ref, Stamp: r.stamp, Object: r.merged}
+	req := ReplicateRequest{Ref: r.ref, PlacementHash: r.placementHash, Object: r.merged}
 	for _, id := range r.owners {
 		err := c.replicateTo(ctx, id, req)
 		if errors.Is(err, replica.ErrGone) {
-			return // nothing of it is to be anywhere
+			return // The bucket was dropped, so no owner needs the object.
 		}
 		if err != nil {
 			failure = err
 			c.metrics.repairsFailed.Inc()
-			c.opts.Logger.Debug("coordinator: read repair", "peer", c.opts.PeerName(id), "bucket", r.ref.Bucket, "err", err)
+			c.opts.Logger.Debug("coordinator: read repair failed", "peer", c.opts.PeerName(id), "bucket", r.ref.Bucket, "err", err)
 			continue
 		}
 		c.metrics.repairsDone.Inc()

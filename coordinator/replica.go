@@ -11,10 +11,10 @@ import (
 	"starling/store/replica"
 )
 
-// HandleRead answers this node's copy of an object, or what its hints hold.
+// HandleRead returns this node's replica of an object, merged with its hints if req.Hints is set.
 func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply, error) {
-	c.asked.Add(1)
-	pl, err := c.replica.Check(req.Ref, req.Stamp)
+	c.replicaRequests.Add(1)
+	pl, err := c.replica.Check(req.Ref, req.PlacementHash)
 	if err != nil {
 		return ReadReply{}, err
 	}
@@ -34,83 +34,84 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	return ReadReply{Object: o}, nil
 }
 
-// Asked counts the copies that other coordinators read or wrote here since the
-// start. What they do is mostly for clients, and repairs and hints for the rest.
-func (c *Coordinator) Asked() uint64 { return c.asked.Load() }
+// ReplicaRequests returns the number of reads and writes that this node has served as a replica
+// since it started. Most are on behalf of clients, and the rest are repairs and hint deliveries.
+func (c *Coordinator) ReplicaRequests() uint64 { return c.replicaRequests.Load() }
 
-// read is what this node holds of a key: its copy where it is a replica, with
-// its hints merged in where they are asked for.
+// read returns this node's replica of a key, if it has one. If hints is true or the node is not a
+// replica, the node's hints for the key are merged in.
 func (c *Coordinator) read(ref object.Ref, pl ring.Placement, hints bool) (o object.Object, err error) {
 	if pl.IsWriter(c.self) {
 		if o, err = c.replica.Read(ref, pl.Hash); err != nil || !hints {
 			return o, err
 		}
 	}
-	kept, err := c.hinted(ref)
+	kept, err := c.readHints(ref)
 	return object.Merge(o, kept), err
 }
 
-// HandleReplicate merges an object into this node's copy, or into its hint for
-// the replica that it is to stand in for, and returns when the result is durable.
+// HandleReplicate merges an object into this node's replica, or into its hint for req.For. It
+// returns once the result is durable.
 func (c *Coordinator) HandleReplicate(_ context.Context, req ReplicateRequest) (ReplicateReply, error) {
 	w, err := c.receive(req)
 	if err != nil {
 		return ReplicateReply{}, err
 	}
-	return c.replyTo(req, w), durable(w)
+	return c.replyTo(req, w), waitDurable(w)
 }
 
-// handleCopy is HandleReplicate without a goroutine that waits for the disk.
-func (c *Coordinator) handleCopy(_ context.Context, req ReplicateRequest) (ReplicateReply, rpc.Hold, error) {
+// handleReplicateAsync is like HandleReplicate, but needs no goroutine to wait for the sync.
+func (c *Coordinator) handleReplicateAsync(_ context.Context, req ReplicateRequest) (ReplicateReply, rpc.Hold, error) {
 	w, err := c.receive(req)
 	if err != nil {
 		return ReplicateReply{}, nil, err
 	}
-	hold, err := untilDurable(w)
+	hold, err := holdUntilDurable(w)
 	return c.replyTo(req, w), hold, err
 }
 
-// replyTo is the answer to whoever sent a copy, once that is durable.
+// replyTo builds the reply to req. It must not be sent until w is durable.
 func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply ReplicateReply) {
-	if req.Alone && besides(req.Object, w.Object, c.nowMS()) {
-		reply.Beside = w.Object.WithoutValues()
+	if req.WantConcurrent && hasConcurrent(req.Object, w.Object, c.nowMS()) {
+		reply.Concurrent = w.Object.WithoutValues()
 	}
 	return reply
 }
 
-// receive is HandleReplicate without the wait for the result to be durable.
+// receive is like HandleReplicate, but does not wait for the sync.
 func (c *Coordinator) receive(req ReplicateRequest) (object.WriteResult, error) {
-	c.asked.Add(1)
+	c.replicaRequests.Add(1)
 	if req.For != (ring.NodeID{}) && req.For != c.self {
-		return c.takeHint(req)
+		return c.acceptHint(req)
 	}
-	return c.replica.MergeOver(req.Ref, req.Stamp, req.Object, req.Base)
+	return c.replica.MergeOver(req.Ref, req.PlacementHash, req.Object, req.Base)
 }
 
-// durable waits for a write's sync. After it began, a failure leaves the
-// outcome open.
-func durable(w object.WriteResult) error { return unknownIf(w.Wait()) }
+// waitDurable waits for w to be synced. Its error wraps rpc.ErrUnknown, because the write may have
+// reached the disk anyway.
+func waitDurable(w object.WriteResult) error { return asUnknownOutcome(w.Wait()) }
 
-// onceDurable calls then with the result of durable, which it does not wait for. then must not
-// wait for anything either. The caller must have started a task for it.
+// onceDurable is the asynchronous form of waitDurable. It calls then with the result, and then must
+// not block. The caller must have registered a task for it.
 func (c *Coordinator) onceDurable(w object.WriteResult, then func(error)) {
 	if w.OnDurable == nil {
-		c.tasks.spawn(func() { then(durable(w)) })
+		c.tasks.spawn(func() { then(waitDurable(w)) })
 		return
 	}
-	w.OnDurable(func(err error) { then(unknownIf(err)) })
+	w.OnDurable(func(err error) { then(asUnknownOutcome(err)) })
 }
 
-// untilDurable holds an answer back until a write is durable, or else waits for that.
-func untilDurable(w object.WriteResult) (rpc.Hold, error) {
+// holdUntilDurable returns a hold that delays an RPC response until w is durable. If w does not
+// support callbacks, it blocks until then instead.
+func holdUntilDurable(w object.WriteResult) (rpc.Hold, error) {
 	then := w.OnDurable
 	if then == nil {
-		return nil, durable(w)
+		return nil, waitDurable(w)
 	}
-	return func(release func(error)) { then(func(err error) { release(unknownIf(err)) }) }, nil
+	return func(release func(error)) { then(func(err error) { release(asUnknownOutcome(err)) }) }, nil
 }
 
-func unknownIf(err error) error {
+func asUnknownOutcome(err error) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", rpc.ErrUnknown, err)
 	}

@@ -11,29 +11,30 @@ import (
 	"starling/store/version"
 )
 
-// requiredOf returns the vector that a read with the context session must satisfy.
+// sessionVector returns the vector that a read with the context session must satisfy.
 //
 // In a bucket that merges values, the context of a put has a gap for the put itself if
 // other values were merged into it, so that the writer's next put does not replace
 // them. A read must still return that put.
-func (c *Coordinator) requiredOf(stored string, session version.Vector) version.Vector {
+func (c *Coordinator) sessionVector(stored string, session version.Vector) version.Vector {
 	if len(session) == 0 || !c.properties(stored).Mode.Type().MergesValues() {
 		return session
 	}
 	return session.WithGapsFilled()
 }
 
-// searched settles a get whose session is not covered by what the owners hold.
-// The context may name writes that are gone for good: a deleted key that was
-// purged, a vector that was pruned. Both happen only when no member has
-// anything older. So where every owner has answered, the hints of all other
-// members are asked for, and after that the owners again: a hint that was
-// delivered in between is with them. Whatever they add, the answer is then as
-// new as anything that exists, and that is what the session was promised. Where
-// one member cannot be asked, it may be the one that has what the session saw.
-func (g *get) searched(ctx context.Context) (object.Object, bool) {
+// searchAllMembers completes a get whose session context the owners' data does not cover. It
+// returns the merged object, and whether that object honors the session.
+//
+// The context may refer to writes that no longer exist anywhere, because a deleted key was purged
+// or a vector was pruned. Both happen only when no member holds anything older. So if every owner
+// has responded, searchAllMembers reads the hints of all other members, and then reads the owners
+// again to catch hints delivered in between. The result is then as new as any existing data, which
+// is all that a session guarantees. If any member fails to respond, that argument fails, because
+// the member may hold the write that the session saw.
+func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	merged := g.core.Merged()
-	if !g.core.HeardAllOwners() || g.pl.ExtraAcks() > 0 {
+	if !g.core.AllOwnersResponded() || g.pl.ExtraAcks() > 0 {
 		return merged, false
 	}
 	var others []ring.NodeID
@@ -48,8 +49,9 @@ func (g *get) searched(ctx context.Context) (object.Object, bool) {
 	return merged, heard && reread || merged.Vector.Satisfies(g.session)
 }
 
-// readAll merges what some nodes hold of the key, their hints included, and
-// reports whether all answered. One may answer that the bucket is gone.
+// readAll reads the key from the given nodes, including their hints, and merges the results.
+// complete is true if all nodes responded. It sets g.abortErr if a node reports that the bucket was
+// dropped.
 func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.Object, complete bool) {
 	answers := make(chan getEvent, len(nodes))
 	asked := 0
@@ -65,17 +67,17 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 	}
 	complete = asked == len(nodes)
 	for range asked {
-		e := <-answers // which end with ctx
+		e := <-answers // This cannot block past ctx, because the reads end with it.
 		complete = complete && e.err == nil
 		if errors.Is(e.err, replica.ErrGone) {
-			g.gone = e.err
+			g.abortErr = e.err
 		}
 		merged = object.Merge(merged, e.copy)
 	}
 	return merged, complete
 }
 
-// readWithHints asks one node for what it holds of the key.
+// readWithHints reads the key from one node, including its hints.
 func (g *get) readWithHints(ctx context.Context, node int, id ring.NodeID) getEvent {
 	o, err := g.c.readFrom(ctx, id, g.ref, g.pl)
 	return getEvent{node: node, copy: o, err: err}

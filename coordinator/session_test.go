@@ -59,7 +59,7 @@ func TestASessionOutlivesAPurge(t *testing.T) {
 }
 
 // What only a hint of some member knows is found for a session.
-func TestASessionFindsWhatAHintHolds(t *testing.T) {
+func TestSessionReadFindsHintedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		at, holder := c.owners("k")[0], c.others("k")[1]
@@ -68,7 +68,7 @@ func TestASessionFindsWhatAHintHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: o.Vector}
@@ -88,7 +88,7 @@ func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
 		// The holder answers late: by then its hint is with the owner.

@@ -7,15 +7,15 @@ import (
 	"starling/store"
 )
 
-// endSpan ends a span with one word for err. The text of an error may quote a key,
-// so it never enters a span.
+// endSpan ends s with a one-word status for err. The error text is never recorded, because it may
+// contain a key.
 func endSpan(s *trace.Span, err error) {
 	if s == nil {
 		return
 	}
 	var q *QuorumError
 	switch result := resultOf(err); {
-	case errors.As(err, &q): // first, because it wraps the errors of other nodes
+	case errors.As(err, &q): // Check this first, because it wraps the errors of other nodes.
 		s.End("no_quorum", true)
 	case errors.Is(err, errDown):
 		s.End("down", true)
@@ -25,7 +25,7 @@ func endSpan(s *trace.Span, err error) {
 		s.End("hints_full", true)
 	case errors.Is(err, store.ErrCorrupt):
 		s.End("damaged", true)
-	default: // a call is canceled when its answer is no longer needed
+	default: // Cancellation is not a failure: the response was no longer needed.
 		s.End(resultNames[result], result != resultOK && result != resultCanceled)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"starling/store/version"
 )
 
-// Level is a named consistency level. The numbers it stands for depend on how
+// Level is a named consistency level. The number of replicas that it requires can depend on how
 // many owners the partition has; see [Consistency].
 type Level uint8
 
@@ -34,7 +34,7 @@ const (
 
 var levelNames = [...]string{"quorum", "one", "two", "three", "quorum", "all", "any"}
 
-// String is the level's name in the API ("quorum" for LevelDefault).
+// String returns the level's name in the API, which is "quorum" for LevelDefault.
 func (l Level) String() string {
 	if int(l) < len(levelNames) {
 		return levelNames[l]
@@ -49,24 +49,25 @@ func ParseLevel(s string) (Level, error) {
 			return l, nil
 		}
 	}
-	return 0, fmt.Errorf("coordinator: unknown consistency level %q: one, two, three, quorum, all or any", s)
+	return 0, fmt.Errorf("coordinator: unknown consistency level %q: must be one, two, three, quorum, all or any", s)
 }
 
-// Consistency says how many replicas a request must hear from. A number that
-// is not zero (1..N) wins over the level.
+// Consistency specifies how many replicas must respond to a request. A nonzero count, from 1 to N,
+// overrides Level.
 type Consistency struct {
 	Level Level
-	// R and W are the replicas that must answer a read or acknowledge a write.
+	// R and W are the numbers of replicas that must respond to a read and acknowledge a write.
 	R, W int
-	// PR and PW are the same, counting settled owners alone.
+	// PR and PW are like R and W, but count only in-sync owners.
 	PR, PW int
 	// Strict forbids fallbacks (sloppy=false).
 	Strict bool
 	// Sloppy allows fallbacks even if the bucket forbids them by default
 	// (sloppy=true). Only [Consistency.In] reads it.
 	Sloppy bool `rpc:"-"`
-	// linearizable is the mode of the bucket, under which nothing else counts. It comes with
-	// the request, because a caller may know of a new bucket before the coordinator does.
+	// linearizable is true if the bucket is linearizable, in which case the other fields are
+	// ignored. It is part of the request because the caller may learn of a new bucket before the
+	// coordinator does.
 	linearizable bool
 }
 
@@ -98,44 +99,43 @@ func (c Consistency) In(p bucket.Properties) Consistency {
 type GetRequest struct {
 	Bucket, Key string
 	Consistency Consistency
-	// Session asks for nothing older than what this context has seen.
-	Session version.Vector
-	held    bool // asks for that of the result
+	// Session, if set, requires a result at least as new as this causal context.
+	Session  version.Vector
+	wantHeld bool // asks Get to set GetResult.held
 }
 
-// GetResult is the merged answer of the replicas that were heard.
+// GetResult is the merged response of the replicas.
 type GetResult struct {
-	// Object holds every sibling and tombstone; zero when no replica has the
-	// key. Its vector is the context that the reader has now seen.
-	// Of a register it is the [register.Outcome.Value], and Fence goes with it.
+	// Object holds all siblings and tombstones, and is zero if no replica has the key. Its vector
+	// is the reader's new causal context. For a linearizable key, Object is
+	// [register.Outcome.Value] and Fence is its fencing token.
 	Object object.Object
 	Fence  register.Ballot
-	// Required and Received are replica answers; Hinted of Received came
-	// from the hints of fallbacks.
+	// Required and Received count replica responses. Hinted is how many of those received came from
+	// hints on fallbacks.
 	Required, Received, Hinted int
-	// held, if it was asked for: as many of them hold exactly Object as a put of the
-	// same consistency needs.
+	// held is true if the request set wantHeld and a write quorum of replicas, at the same
+	// consistency, returned exactly Object.
 	held bool
 }
 
-// Write is one operation on one key. The type of the key's bucket says how the
-// operation is applied, and Consistency says how the replicas agree on it.
+// Write is one operation on one key. The bucket's data type determines how the operation is
+// applied, and Consistency how many replicas must acknowledge it.
 type Write struct {
 	Bucket, Key string
 	Consistency Consistency
 	datatype.Mutation
-	// If is the condition of a write to a linearizable bucket, where the mutation's
-	// Context and Scope do not count. If the condition does not hold, the error is a
-	// [*ConditionError].
+	// If is the condition of a write to a linearizable bucket, which ignores the mutation's Context
+	// and Scope. If the condition is not met, the write fails with a [*ConditionError].
 	If register.Condition
 
 	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see [forwardWindow].
 	staleAt time.Time
 }
 
-// PutResult says what became of a write that was done.
+// PutResult describes a successful write.
 type PutResult struct {
-	// Context is what the writer has seen now.
+	// Context is the writer's new causal context.
 	Context version.Vector
 	// Dot is the version of the write; zero when a delete found nothing.
 	Dot version.Dot
@@ -143,16 +143,15 @@ type PutResult struct {
 	ModifiedMS int64
 	// Acked, Hinted and Required count replicas.
 	Acked, Hinted, Required int
-	// Coordinator is the node whose copy minted the dot.
+	// Coordinator is the node that assigned the dot.
 	Coordinator ring.NodeID
-	// Replicas has one receipt for every replica that was asked.
+	// Replicas has one receipt for each replica of the key.
 	Replicas []Receipt
-	// Count is what an increment brought the counter to at the coordinating
-	// replica.
+	// Count is the counter's value on the coordinating replica after an increment.
 	Count int64
-	// Edited is the answer to an edit. If that had nothing to do, all else may be zero.
+	// Edited is the result of an edit. If the edit changed nothing, all other fields may be zero.
 	Edited crdt.Result
-	// Fence is that of a value in a linearizable bucket; see [register.Outcome].
+	// Fence is the fencing token of a value in a linearizable bucket; see [register.Outcome].
 	Fence register.Ballot `rpc:"-"`
 }
 
@@ -160,15 +159,15 @@ type PutResult struct {
 type Receipt struct {
 	Node    ring.NodeID
 	Outcome Outcome
-	// Holder keeps the hint for Node where the outcome is hinted; else zero.
+	// Holder is the node that stores the hint for Node. It is zero unless Outcome is OutcomeHinted.
 	Holder ring.NodeID
 }
 
-// Outcome is what is known of a write at one replica.
+// Outcome is the status of a write at one replica.
 type Outcome uint8
 
-// The outcomes of one replica. OutcomeUnknown also stands for an answer that
-// had not come when the quorum was complete.
+// The possible outcomes. OutcomeUnknown includes replicas that had not responded when the quorum
+// was reached.
 const (
 	OutcomeUnknown Outcome = iota
 	OutcomeAcked
@@ -176,7 +175,7 @@ const (
 	OutcomeHinted
 )
 
-// String is the outcome's name in receipts.
+// String returns the outcome's name in receipts.
 func (o Outcome) String() string {
 	switch o {
 	case OutcomeAcked:
@@ -190,48 +189,49 @@ func (o Outcome) String() string {
 	}
 }
 
-// ReadRequest asks one replica for its copy of an object.
+// ReadRequest asks one replica for its version of an object.
 type ReadRequest struct {
-	Ref   object.Ref
-	Stamp uint64
-	// Have, when not zero, is the hash of the copy that the asker holds: a
-	// replica with the same one answers Same and sends no object.
+	Ref           object.Ref
+	PlacementHash uint64
+	// Have, if not zero, is the hash of the sender's own object. A replica whose object has the
+	// same hash sets Same instead of returning it.
 	Have uint64
-	// Hints asks a node that is no replica of the key for the merge of what
-	// its hints hold of it; the zero object if none does.
+	// Hints asks the node to include its hints for the key, and allows it to respond even if it is
+	// not a replica. A node with no data returns the zero object.
 	Hints bool
 }
 
-// ReadReply is a replica's copy of an object.
+// ReadReply is the response to a [ReadRequest].
 type ReadReply struct {
 	Object object.Object
 	Same   bool
 }
 
-// ReplicateRequest gives one replica an object to merge into its copy.
+// ReplicateRequest asks a replica to merge an object into its own.
 type ReplicateRequest struct {
-	Ref    object.Ref
-	Stamp  uint64
-	Object object.Object
-	// Base is [object.Written].Base of the put that made Object, or zero. It only saves a read.
+	Ref           object.Ref
+	PlacementHash uint64
+	Object        object.Object
+	// Base is the [object.WriteResult.Base] of the put that produced Object, or zero. It is only an
+	// optimization that saves the replica a read.
 	Base object.Object
-	// Alone asks for what stands beside the object once it is merged.
-	Alone bool
-	// For, when not zero, is the replica that the receiver stands in for: the
-	// object becomes a hint for it. The receiver may be any member; the
-	// one it stands in for must be a replica under Stamp.
+	// WantConcurrent asks the replica to report values that Object does not supersede. Blind writes
+	// set it.
+	WantConcurrent bool
+	// For, if not zero, makes the receiver store Object as a hint for this node. The receiver may
+	// be any member, but For must be a replica under PlacementHash.
 	For ring.NodeID
 }
 
-// ReplicateReply says that a replica's copy is durable.
+// ReplicateReply confirms that a replica has stored an object durably.
 type ReplicateReply struct {
-	// Beside is the replica's object without the values, where it was asked for
-	// and has values that the object which was sent does not replace. Else zero.
-	Beside object.Object
+	// Concurrent is the replica's merged object, without its values. It is set only if the request
+	// had WantConcurrent and the replica holds values that the sent object does not supersede.
+	Concurrent object.Object
 }
 
-// ForwardRequest hands a [Write] to an owner that coordinates it. It is the write's
-// form on the wire: see [newForwardRequest] and [ForwardRequest.write].
+// ForwardRequest is the wire form of a [Write] that is forwarded to an owner. See
+// [newForwardRequest] and [ForwardRequest.write].
 type ForwardRequest struct {
 	Bucket, Key string
 	Consistency Consistency
@@ -246,23 +246,23 @@ type ForwardRequest struct {
 	Delta int64
 	Edit  *crdt.Edit
 
-	Stamp uint64
-	// MayBeRetried says that the sender tries elsewhere if it gets no response. The
-	// owner must then assign the put its version within [forwardWindow], or reject it.
+	PlacementHash uint64
+	// MayBeRetried is true if the sender will try another owner when it gets no response. The
+	// receiver must then assign the put its version within [forwardWindow], or reject it.
 	MayBeRetried bool
 	// Trace is zero unless the put is traced.
 	Trace trace.Parent
 }
 
-// Copy describes what a node holds of a key, without the values.
+// Copy describes a node's version of an object, without the values.
 type Copy struct {
 	Vector version.Vector
-	// Hash is that of [object.Object.Hash]; 0: nothing is held.
+	// Hash is the result of [object.Object.Hash], or 0 if the node has no data for the key.
 	Hash     uint64
 	Siblings []SiblingInfo
 }
 
-// SiblingInfo is a sibling without its value, of which Bytes is the length.
+// SiblingInfo describes a sibling without its value. Bytes is the length of the value.
 type SiblingInfo struct {
 	Dot                   version.Dot
 	Bytes                 int
@@ -270,35 +270,35 @@ type SiblingInfo struct {
 	Tombstone             bool
 }
 
-// HintCopy is what a node holds of a key for another.
+// HintCopy describes a hint that a node stores for the replica For.
 type HintCopy struct {
 	For  ring.NodeID
 	Copy Copy
 }
 
-// InspectReply is all that a node holds of a key.
+// InspectReply describes everything that a node stores for a key.
 type InspectReply struct {
 	Copy Copy
-	// Hints are those that the node keeps for others, ordered by whom for.
+	// Hints lists the node's hints for the key, sorted by target.
 	Hints []HintCopy
-	// Leaf is the number of the key's Merkle leaf, LeafSum and LeafKeys what
-	// it holds. Meant for replicas; zero elsewhere.
+	// Leaf is the index of the key's Merkle tree leaf. LeafSum and LeafKeys are that leaf's hash
+	// sum and key count. All three are zero unless the node is a replica.
 	Leaf              int
 	LeafSum, LeafKeys uint64
 }
 
-// NodeStatus is what a member says of itself to the others.
+// NodeStatus is the status that a member reports to other members.
 type NodeStatus struct {
-	// Hints and HintBytes are those that it keeps for others.
+	// Hints and HintBytes are the number and size of the hints that the node stores.
 	Hints, HintBytes int64
-	// Draining: it is stopping.
+	// Draining is true if the node is shutting down.
 	Draining bool
-	// Pending counts the partitions that it is to own and does not hold yet.
-	// TransferDone of about TransferTotal bytes have come for them.
+	// Pending is the number of partitions that the node has yet to bootstrap. It has received
+	// TransferDone bytes of an estimated TransferTotal for them.
 	Pending                     int
 	TransferDone, TransferTotal int64
-	// Leaving is what it waits for before it can leave; "" if it does not leave
-	// or waits for nothing.
+	// Leaving describes what keeps the node from leaving the cluster. It is empty if the node is
+	// not leaving or is not blocked.
 	Leaving string
 }
 
@@ -313,16 +313,16 @@ const (
 	RoleFallback
 )
 
-// String is the role's name in the API.
+// String returns the role's name in the API.
 func (r Role) String() string { return [...]string{"owner", "pending", "outgoing", "fallback"}[r] }
 
-// Explanation is what every replica and fallback holds of a key.
+// Explanation describes what every replica and fallback stores for a key.
 type Explanation struct {
 	Partition int
-	// Agree: every owner and pending node answered, and all hold the same.
+	// Agree is true if all owners and pending nodes responded with the same object.
 	Agree bool
-	// Replicas are the owners, pending, outgoing and fallback nodes, each
-	// in the order of the ring. All are asked.
+	// Replicas lists all owners, pending nodes, outgoing nodes and fallbacks, in that order. Each
+	// group is in ring order.
 	Replicas []ExplainedReplica
 }
 
@@ -330,49 +330,49 @@ type Explanation struct {
 type ExplainedReplica struct {
 	Node ring.NodeID
 	Role Role
-	// Reply is meant where Err is nil.
+	// Reply is valid only if Err is nil.
 	Reply InspectReply
 	Err   error
 }
 
-// PeerStatus is how another member looks from this node.
+// PeerStatus is the health of another member as observed by this node.
 type PeerStatus struct {
 	Node ring.NodeID
-	// Usable: requests go to it. Breaker is closed, half-open or open.
+	// Usable is true if this node currently sends requests to the peer.
 	Usable  bool
 	Breaker breaker.State
-	// InFlight counts the calls under way to it.
+	// InFlight is the number of outstanding calls to the peer.
 	InFlight int
-	// ReadP95 and WriteP95 are its recent latencies; 0: not known.
+	// ReadP95 and WriteP95 are the peer's recent 95th percentile latencies, or 0 if unknown.
 	ReadP95, WriteP95 time.Duration
 }
 
-// Errors that a coordinator answers, beside those of package rpc. Package httpapi has the
-// HTTP status of each.
+// Errors that a coordinator returns in addition to the errors of package rpc. Package httpapi maps
+// each to an HTTP status.
 var (
-	// ErrNotVisible: no reachable replica has what the session context saw.
+	// ErrNotVisible is returned if no reachable replica has the writes that the session context
+	// covers.
 	ErrNotVisible = errors.New("coordinator: the session context is not yet visible")
-	// ErrTooFewOwners: the partition has fewer owners than must answer.
-	// Nothing happened; more nodes, or a lower consistency, would help.
+	// ErrTooFewOwners is returned if the request needs more responses than the partition has
+	// owners. Nothing was written. Add nodes or use a lower consistency level.
 	ErrTooFewOwners = errors.New("coordinator: the partition has too few owners")
 )
 
-// QuorumError says that a request did not hear from enough replicas.
+// QuorumError is returned if too few replicas responded successfully to a request.
 type QuorumError struct {
-	// Op is "get" or "put".
+	// Op is "get", "put" or "list".
 	Op string
-	// Required and Received count replica answers.
+	// Required and Received count successful responses.
 	Required, Received int
-	// MaybeApplied is set where a replica may hold the write after all.
+	// MaybeApplied is true if some replica may have stored the write despite the error.
 	MaybeApplied bool
-	// Timeout is set where the deadline ended the wait, rather than
-	// failures that made the quorum impossible.
+	// Timeout is true if the deadline passed, and false if failures made the quorum impossible.
 	Timeout bool
-	// Causes are the replicas' own errors, those that came.
+	// Causes holds the errors received from individual replicas.
 	Causes []ReplicaError
 }
 
-// ReplicaError is what one replica answered instead of an acknowledgement.
+// ReplicaError is the error of one replica.
 type ReplicaError struct {
 	Node ring.NodeID
 	Err  error
@@ -381,13 +381,13 @@ type ReplicaError struct {
 // Error implements error.
 func (e ReplicaError) Error() string { return fmt.Sprintf("%s: %v", e.Node, e.Err) }
 
-// Unwrap gives the replica's error.
+// Unwrap returns the replica's error.
 func (e ReplicaError) Unwrap() error { return e.Err }
 
 // Error implements error.
 func (e *QuorumError) Error() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "coordinator: %s: %d of %d required replicas answered", e.Op, e.Received, e.Required)
+	fmt.Fprintf(&b, "coordinator: %s: %d of %d required replicas responded", e.Op, e.Received, e.Required)
 	if e.Timeout {
 		b.WriteString(" before the deadline")
 	}
@@ -405,7 +405,7 @@ func (e *QuorumError) Error() string {
 	return b.String()
 }
 
-// Unwrap gives the errors of all replicas.
+// Unwrap returns the errors of all replicas.
 func (e *QuorumError) Unwrap() []error {
 	errs := make([]error, len(e.Causes))
 	for i, c := range e.Causes {
@@ -414,5 +414,5 @@ func (e *QuorumError) Unwrap() []error {
 	return errs
 }
 
-// Open is MaybeApplied, whatever the causes say.
+// MayHaveApplied returns e.MaybeApplied, which overrides any classification of the causes.
 func (e *QuorumError) MayHaveApplied() bool { return e.MaybeApplied }

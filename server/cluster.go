@@ -105,7 +105,7 @@ func (n *Node) firstHandlers() []rpc.Handler {
 func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
 		n.firstHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
-		rpc.Delayed(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.Diagnosis(), n.lister.Handlers(), n.census.Handlers(),
+		rpc.Delayed(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(),
 		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(),
 		n.healer.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub)},
 	)

@@ -82,7 +82,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
 	s.Total.Traffic = n.api.Traffic()
-	s.Total.Freezes, s.Total.Frozen = n.coord.Frozen()
+	s.Total.Freezes, s.Total.Frozen = n.coord.Pauses()
 	s.Connections, s.ConnectionLimit = n.api.Connections()
 	s.Descriptors, s.DescriptorLimit = n.machine.Descriptors()
 

@@ -256,7 +256,7 @@ func (n *Node) assemble() (err error) {
 	n.api, err = httpapi.New(httpapi.Options{
 		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: everybody{n},
 		Scrubs: everybody{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, Pace: n.pace, Profiles: n.cfg.ProfilesEnabled,
-		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, Awake: n.coord.Awake,
+		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, Awake: n.coord.WaitAfterPause,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
 		MaxInflightBytes: max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes), MaxConnections: connections, LowMemory: n.machine.LowMemory,
 		Admission: admission, BatchReadBytes: n.batchReadBytes(),
@@ -274,7 +274,7 @@ func (n *Node) assemble() (err error) {
 func (n *Node) pressure() float64 {
 	n.demandMu.Lock()
 	defer n.demandMu.Unlock()
-	return n.demand.Pressure(time.Now(), n.api.Admitted()+n.coord.Asked(), n.api.Pressure())
+	return n.demand.Pressure(time.Now(), n.api.Admitted()+n.coord.ReplicaRequests(), n.api.Pressure())
 }
 
 // ID is that of the node's data directory.

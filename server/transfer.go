@@ -43,7 +43,7 @@ func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partit
 	if err := n.healer.InheritLosses(ctx, owner, partitions); err != nil {
 		return nil, err
 	}
-	return n.coord.LearnOperations(ctx, owner, partitions)
+	return n.coord.ImportOperations(ctx, owner, partitions)
 }
 
 // transferred is how far the filling of this node's partitions is.

@@ -124,10 +124,11 @@ func (c *Controller) isStalled() bool {
 func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, took time.Duration) {
 	switch {
 	case took <= c.opts.TargetLatency:
-		// A whole window of quick requests adds a quarter of the smallest window.
+		// Completing a full window of fast requests grows the window by a quarter of minWindow.
 		share := min(float64(bytes)/float64(c.window), 1)
 		c.window = min(c.window+1+int64(share*float64(c.minWindow)/4), c.maxWindow)
-	case admittedAt.After(c.shrunkAt): // earlier requests say nothing about the current window
+	// Requests admitted before the last shrink do not reflect the current window.
+	case admittedAt.After(c.shrunkAt):
 		c.window, c.shrunkAt = max(c.window*2/3, c.minWindow), time.Now()
 	}
 }

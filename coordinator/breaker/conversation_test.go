@@ -60,7 +60,7 @@ func choose(c bool, yes, no string) string {
 	return no
 }
 
-func TestBreakerConversations(t *testing.T) {
+func TestBreakerScripts(t *testing.T) {
 	f, err := os.Open("testdata/breaker.txt")
 	if err != nil {
 		t.Fatal(err)

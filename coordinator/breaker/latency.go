@@ -5,31 +5,32 @@ import (
 	"time"
 )
 
-// latency is what is known of how long calls of one class take.
+// latency holds the latency statistics for one class of calls.
 type latency struct {
 	cfg *Config
-	// mean is the moving average in seconds at the time of the last news.
-	mean float64
-	news time.Time
-	hist histogram
+	// mean is the moving average in seconds, as of updatedAt.
+	mean      float64
+	updatedAt time.Time
+	hist      histogram
 }
 
-// estimate is the moving average in seconds, lower the longer the silence.
+// estimate returns the moving average in seconds. It decays once there has been no sample for
+// Config.Stale.
 func (l *latency) estimate(now time.Time) float64 {
-	return l.mean * halved(now.Sub(l.news)-l.cfg.Stale, l.cfg.Halving)
+	return l.mean * decayFactor(now.Sub(l.updatedAt)-l.cfg.Stale, l.cfg.HalfLife)
 }
 
-// sample learns how long an answer took.
+// sample records the latency of a successful call.
 func (l *latency) sample(now time.Time, took time.Duration) {
 	l.average(now, took)
-	l.hist.add(now, took, l.cfg.SampleHalving)
+	l.hist.add(now, took, l.cfg.SampleHalfLife)
 }
 
-// average takes a sample into the moving average.
+// average adds a sample to the moving average.
 func (l *latency) average(now time.Time, took time.Duration) {
 	old := l.estimate(now)
-	// What the silence took from the estimate the sample takes over, so that
-	// one answer is enough to know a peer again that was not asked for long.
+	// Give the sample all the weight that the old estimate has lost to decay. A single response
+	// then restores the estimate for a peer that has long been idle.
 	weight := l.cfg.Weight
 	if l.mean > 0 {
 		weight = max(weight, 1-old/l.mean)
@@ -37,41 +38,44 @@ func (l *latency) average(now time.Time, took time.Duration) {
 		weight = 1
 	}
 	l.mean = old + weight*(took.Seconds()-old)
-	l.news = now
+	l.updatedAt = now
 }
 
-// atLeast learns of a wait that was given up.
-func (l *latency) atLeast(now time.Time, took time.Duration) {
+// sampleLowerBound records a call that the caller abandoned after took. The real latency is at
+// least that long.
+func (l *latency) sampleLowerBound(now time.Time, took time.Duration) {
 	if took.Seconds() <= l.estimate(now) {
 		return
 	}
 	l.average(now, took)
-	// A read is given up some time after the percentile, because it was
-	// hedged then. Left out of the histogram, such reads would cut off the tail
-	// of what is measured, and every hedge make the next come sooner; and in
-	// their own bucket the percentile could fall by chance but never rise.
-	l.hist.add(now, time.Duration(min(float64(took)*growth, float64(math.MaxInt64/2))), l.cfg.SampleHalving)
+	// A hedged read is abandoned shortly after the 95th percentile. Omitting such reads would cut
+	// the tail off the histogram, so each hedge would make the next one fire sooner. Recording them
+	// in their own bucket would let the percentile fall by chance but never rise, so they go in the
+	// next bucket up.
+	l.hist.add(now, time.Duration(min(float64(took)*growth, float64(math.MaxInt64/2))), l.cfg.SampleHalfLife)
 }
 
-// refused learns of a quick refusal, which is no sign of a quick peer.
-func (l *latency) refused(now time.Time, took time.Duration) {
+// sampleRejection records an overload rejection. A fast rejection does not indicate a fast peer, so
+// it does not lower the estimate.
+func (l *latency) sampleRejection(now time.Time, took time.Duration) {
 	if l.mean == 0 {
-		l.mean = took.Seconds() // else a refusal would leave the peer the cheapest
+		// With an estimate of zero, the overloaded peer would remain the cheapest.
+		l.mean = took.Seconds()
 	}
-	l.news = now
+	l.updatedAt = now
 }
 
-// halved is the share that is left after some time of what halves every step.
-func halved(after, step time.Duration) float64 {
-	if after <= 0 {
+// decayFactor returns the fraction that remains after elapsed of a quantity with the given
+// half-life.
+func decayFactor(elapsed, halfLife time.Duration) float64 {
+	if elapsed <= 0 {
 		return 1
 	}
-	return math.Exp2(-after.Seconds() / step.Seconds())
+	return math.Exp2(-elapsed.Seconds() / halfLife.Seconds())
 }
 
-// Buckets of the histogram: bucket i holds what is longer than
-// minLatency × growth^(i-1) and at most minLatency × growth^i. Its middle is
-// less than 10 % off from all in it. The last bucket begins at 80 s.
+// Histogram bucket i holds latencies above minLatency × growth^(i-1) and up to minLatency ×
+// growth^i. Its midpoint is within 10% of every value in it. The last bucket starts at 80 s.
 const (
 	minLatency = 10 * time.Microsecond
 	growth     = 1.2
@@ -80,33 +84,31 @@ const (
 
 var logGrowth = math.Log(growth)
 
-// histogram counts samples by length, each with a weight that halves as it
-// ages. Instead of lowering the old weights it raises the new ones.
+// histogram is a latency histogram whose samples decay exponentially with age. Instead of scaling
+// old samples down, it gives new samples ever larger weights.
 type histogram struct {
 	counts [numBuckets]float64
 	sum    float64
-	// zero is the time whose samples have weight 1; before the first sample,
-	// long ago.
+	// zero is the time at which a sample has weight 1. It is the zero time until the first sample.
 	zero time.Time
 }
 
-// maxRise bounds the weight of a new sample, as a power of two: far more than
-// that and the sum of all samples would lose the old ones to rounding, or
-// overflow in the end.
+// maxRise limits the weight of a new sample to 2^maxRise. Much larger weights would lose old
+// samples to rounding, and eventually overflow.
 const maxRise = 30
 
 func (h *histogram) add(now time.Time, took, halving time.Duration) {
 	if now.Sub(h.zero) > maxRise*halving {
 		h.rebase(now, halving)
 	}
-	w := 1 / halved(now.Sub(h.zero), halving)
+	w := 1 / decayFactor(now.Sub(h.zero), halving)
 	h.counts[bucketOf(took)] += w
 	h.sum += w
 }
 
-// rebase makes now the time of weight 1.
+// rebase rescales the counts so that a sample taken now has weight 1.
 func (h *histogram) rebase(now time.Time, halving time.Duration) {
-	f := halved(now.Sub(h.zero), halving)
+	f := decayFactor(now.Sub(h.zero), halving)
 	h.zero, h.sum = now, 0
 	for i := range h.counts {
 		h.counts[i] *= f
@@ -114,18 +116,18 @@ func (h *histogram) rebase(now time.Time, halving time.Duration) {
 	}
 }
 
-// total is the number of samples, each counted by its age.
+// total returns the number of samples, weighted by age.
 func (h *histogram) total(now time.Time, halving time.Duration) float64 {
-	return h.sum * halved(now.Sub(h.zero), halving)
+	return h.sum * decayFactor(now.Sub(h.zero), halving)
 }
 
-// quantile is the middle of the bucket below whose end the share q of the
-// samples lies; 0 without any.
+// quantile returns the midpoint of the bucket that contains the q-quantile, or 0 if there are no
+// samples.
 func (h *histogram) quantile(q float64) time.Duration {
 	rank := q * h.sum
 	for i, c := range h.counts {
 		if rank -= c; c > 0 && rank <= 0 {
-			return middleOf(i)
+			return bucketMidpoint(i)
 		}
 	}
 	return 0
@@ -139,6 +141,6 @@ func bucketOf(took time.Duration) int {
 	return min(i, numBuckets-1)
 }
 
-func middleOf(bucket int) time.Duration {
+func bucketMidpoint(bucket int) time.Duration {
 	return time.Duration(float64(minLatency) * math.Pow(growth, float64(bucket)-0.5))
 }

@@ -41,7 +41,7 @@ func TestP95AgainstTheDefinition(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		p, now := New(Config{}), epoch
-		d := &dumb{halving: p.cfg.SampleHalving}
+		d := &dumb{halving: p.cfg.SampleHalfLife}
 		scale := math.Exp(r.Float64()*12) * 20 * float64(time.Microsecond)
 		pause := math.Exp(r.Float64()*9) * float64(time.Millisecond)
 		for i := range 400 {
@@ -88,7 +88,7 @@ func TestP95AfterALongTime(t *testing.T) {
 	if got := p.P95(now, Read); off(got, time.Millisecond) > 0.1 {
 		t.Errorf("%v, want 1ms", got)
 	}
-	if total := p.latency[Read].hist.total(now, p.cfg.SampleHalving); off(time.Duration(total*1e6), time.Duration(1e6/(1-math.Exp2(-0.1)))) > 0.01 {
+	if total := p.latency[Read].hist.total(now, p.cfg.SampleHalfLife); off(time.Duration(total*1e6), time.Duration(1e6/(1-math.Exp2(-0.1)))) > 0.01 {
 		t.Errorf("%v samples counted", total)
 	}
 	if got := p.P95(now.Add(time.Minute), Read); got != 0 {
@@ -109,11 +109,11 @@ func answer(p *Peer, now time.Time, c Class, took time.Duration) {
 	p.End(now, c, took, OK)
 }
 
-func TestBucketsCoverEveryLength(t *testing.T) {
+func TestBucketsCoverEveryLatency(t *testing.T) {
 	for took := time.Duration(1); took <= 80*time.Second; took += 1 + took/50 {
 		b := bucketOf(took)
-		if d := off(middleOf(b), max(took, minLatency)); d > 0.1 {
-			t.Errorf("%v lies in bucket %d, whose middle %v is %.0f %% off", took, b, middleOf(b), 100*d)
+		if d := off(bucketMidpoint(b), max(took, minLatency)); d > 0.1 {
+			t.Errorf("%v lies in bucket %d, whose middle %v is %.0f %% off", took, b, bucketMidpoint(b), 100*d)
 		}
 	}
 	if b := bucketOf(math.MaxInt64); b != numBuckets-1 {
@@ -180,7 +180,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 	}
 }
 
-func TestSlowPeerIsForgivenAndKnownAgain(t *testing.T) {
+func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
 	p := New(Config{})
 	for range 20 {
 		answer(p, epoch, Read, 500*time.Millisecond)
@@ -201,7 +201,7 @@ func TestSlowPeerIsForgivenAndKnownAgain(t *testing.T) {
 	}
 }
 
-func TestWaitThatWasGivenUp(t *testing.T) {
+func TestAbandonedCallIsLowerBound(t *testing.T) {
 	p := New(Config{})
 	giveUp := func(took time.Duration) time.Duration {
 		p.Begin(epoch)
@@ -221,7 +221,7 @@ func TestWaitThatWasGivenUp(t *testing.T) {
 
 // A hedge after the 95th percentile cancels the slowest reads. If those did
 // not count, the percentile would fall and fall.
-func TestHedgingDoesNotWearThePercentileDown(t *testing.T) {
+func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 4))
 	p, now := New(Config{}), epoch
 	hedges := 0
@@ -280,7 +280,7 @@ func BenchmarkP95(b *testing.B) {
 	}
 }
 
-func TestCallsThatBeginTogetherCountLater(t *testing.T) {
+func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 	p := New(Config{})
 	answer(p, epoch, Read, 10*time.Millisecond)
 	now := epoch.Add(time.Second)
@@ -296,7 +296,7 @@ func TestCallsThatBeginTogetherCountLater(t *testing.T) {
 	}
 }
 
-func TestAnsweredCallsDoNotHideOlderOnes(t *testing.T) {
+func TestCompletedCallsDoNotHideOlderOnes(t *testing.T) {
 	p := New(Config{})
 	p.Begin(epoch.Add(-time.Second))
 	p.Begin(epoch.Add(-burstTime / 10))

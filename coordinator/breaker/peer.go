@@ -6,30 +6,29 @@ import (
 	"starling/internal/backoff"
 )
 
-// Reads that begin within burstTime can share their system calls if they go to one peer, so up to
-// maxBurst calls of that time do not make it look busier to a read. That is fewer than a
-// coordinator can hedge at once, should the peer hang.
+// Reads to one peer that start within burstTime can share system calls, so up to maxBurst such
+// calls do not raise the peer's cost for reads. maxBurst is below the number of reads that a
+// coordinator can hedge at once, in case the peer hangs.
 const (
 	burstTime = time.Millisecond
 	maxBurst  = 12
 )
 
-// Peer is the model of one peer. Make it with [New]. It is not safe for
-// concurrent use.
+// Peer tracks the health of one peer. Create one with [New]. It is not safe for concurrent use.
 type Peer struct {
 	cfg      Config
 	breaker  breaker
 	inFlight int
-	// burst counts the calls under way that began within burstTime from burstAt.
+	// burst counts the calls in flight that started within burstTime of burstAt.
 	burst   int
 	burstAt time.Time
 	latency [numClasses]latency
-	// busy is the penalty for Busy answers at the time of the last one.
+	// busy is the accumulated penalty for Busy responses as of busyAt, the time of the last one.
 	busy   float64
 	busyAt time.Time
 }
 
-// New is a peer of which nothing is known: its breaker is closed, its cost 0.
+// New returns a Peer with a closed breaker and a cost of 0.
 func New(cfg Config) *Peer {
 	p := &Peer{cfg: cfg.withDefaults()}
 	p.breaker.cfg = &p.cfg
@@ -39,7 +38,7 @@ func New(cfg Config) *Peer {
 	return p
 }
 
-// Begin says that a call is being sent. In a half-open breaker it is the trial.
+// Begin records the start of a call. If the breaker is half open, the call is its trial.
 func (p *Peer) Begin(now time.Time) {
 	if now.Sub(p.burstAt) >= burstTime {
 		p.burst, p.burstAt = 0, now
@@ -49,7 +48,7 @@ func (p *Peer) Begin(now time.Time) {
 	p.breaker.begin()
 }
 
-// End says how a call ended that began the time took ago.
+// End records the outcome of a call that started took before now.
 func (p *Peer) End(now time.Time, c Class, took time.Duration, o Outcome) {
 	took = max(took, 0)
 	p.inFlight = max(p.inFlight-1, 0)
@@ -61,38 +60,41 @@ func (p *Peer) End(now time.Time, c Class, took time.Duration, o Outcome) {
 	case OK:
 		p.latency[c].sample(now, took)
 	case Busy:
-		p.latency[c].refused(now, took)
+		p.latency[c].sampleRejection(now, took)
 		p.busy = min(p.penalty(now)+p.cfg.BusyPenalty, p.cfg.MaxBusy)
 		p.busyAt = now
 	case Expired:
-		p.latency[c].atLeast(now, took)
+		p.latency[c].sampleLowerBound(now, took)
 	}
 }
 
-// Breaker is the state of the peer's breaker.
+// Breaker returns the state of the peer's circuit breaker.
 func (p *Peer) Breaker() State { return p.breaker.state }
 
-// Usable says whether to send the peer a call now. alive is the failure
-// detector's opinion. A closed breaker lets calls through if the detector or
-// an answer within [Config.Fresh] vouches for the peer; a half-open one, one
-// at a time; an open one none.
+// Usable reports whether to send the peer a call now. alive is the failure detector's result.
+//
+// A closed breaker allows calls if alive is true or the peer has responded within [Config.Fresh]. A
+// half-open breaker allows one call at a time, and an open breaker allows none.
 func (p *Peer) Usable(now time.Time, alive bool) bool { return p.breaker.usable(now, alive) }
 
-// ProbeDue says whether to ping the peer now: if its breaker is open and the
-// pause over, or the failure detector has just seen it come back, or closed with nobody to vouch for the peer. The ping counts as
-// sent, and no other is due before [Peer.Probed].
+// ProbeDue reports whether to ping the peer now. With an open breaker, a ping is due when the
+// backoff has passed or the failure detector has just seen the peer return. With a closed breaker,
+// it is due if the peer is not usable. After returning true, ProbeDue returns false until
+// [Peer.Probed] is called.
 func (p *Peer) ProbeDue(now time.Time, alive bool) bool { return p.breaker.probeDue(now, alive) }
 
-// Probed says how a ping ended that was sent the time took ago; ok is that it
-// was answered.
+// Probed records the result of a ping that was sent took before now. ok is true if the peer
+// responded.
 func (p *Peer) Probed(now time.Time, took time.Duration, ok bool) {
 	p.breaker.probed(now, now.Add(-max(took, 0)), ok)
 }
 
-// Cost is for ordering peers, the cheapest first: the estimate of the class's
-// latency times one more than the calls under way, Busy answers counting as
-// some calls more; for a read, those that have just begun do not count. It is 0 for a peer
-// that no call of the class is known of, and falls towards 0 while there is no news.
+// Cost returns a value for ranking peers, where lower is better. It is the estimated latency of
+// class c times one plus the number of calls in flight. Recent Busy responses count as additional
+// calls. For reads, calls that have only just started are not counted.
+//
+// The cost is 0 if there are no samples for the class, and decays towards 0 while no new samples
+// arrive.
 func (p *Peer) Cost(now time.Time, c Class) time.Duration {
 	calls := p.inFlight
 	if c == Read && now.Sub(p.burstAt) < burstTime {
@@ -103,29 +105,29 @@ func (p *Peer) Cost(now time.Time, c Class) time.Duration {
 }
 
 func (p *Peer) penalty(now time.Time) float64 {
-	return p.busy * halved(now.Sub(p.busyAt), p.cfg.BusyHalving)
+	return p.busy * decayFactor(now.Sub(p.busyAt), p.cfg.BusyHalfLife)
 }
 
-// P95 is the time within which 95 of 100 recent calls of the class were
-// answered, less than 10 % off. It is 0 while too few are known.
+// P95 returns the 95th percentile latency of recent calls of class c, accurate to within 10%. It
+// returns 0 if there are too few samples.
 func (p *Peer) P95(now time.Time, c Class) time.Duration {
 	h := &p.latency[c].hist
-	if h.total(now, p.cfg.SampleHalving) < p.cfg.MinSamples {
+	if h.total(now, p.cfg.SampleHalfLife) < p.cfg.MinSamples {
 		return 0
 	}
 	return h.quantile(0.95)
 }
 
-// Snapshot is what a status page shows of a peer.
+// Snapshot is the state of a peer for status reports.
 type Snapshot struct {
 	Breaker State
-	// InFlight counts the calls under way.
+	// InFlight is the number of outstanding calls.
 	InFlight int
-	// ReadP95 and WriteP95 are those of [Peer.P95].
+	// ReadP95 and WriteP95 are the results of [Peer.P95] for reads and writes.
 	ReadP95, WriteP95 time.Duration
 }
 
-// Snapshot is the peer at this time.
+// Snapshot returns the peer's current state.
 func (p *Peer) Snapshot(now time.Time) Snapshot {
 	return Snapshot{
 		Breaker: p.breaker.state, InFlight: p.inFlight,
@@ -143,12 +145,11 @@ const (
 	Open
 )
 
-// String is the state's name in answers and metrics.
+// String returns the state's name in API responses and metrics.
 func (s State) String() string { return [...]string{"closed", "half_open", "open"}[s] }
 
-// Class is the kind of a call. Latencies are kept apart by it, because a
-// write waits for a disk where a read does not, and a listing goes through many
-// keys.
+// Class is the kind of a call. Latency is tracked per class, because a write waits for a sync, a
+// read does not, and a listing scans many keys.
 type Class uint8
 
 // The classes.
@@ -164,52 +165,50 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	// OK: the peer answered, be it with a refusal such as a stale ring.
+	// OK means that the peer responded, even if with a rejection such as a stale ring.
 	OK Outcome = iota
-	// Busy: the peer answered that it is overloaded.
+	// Busy means that the peer reported being overloaded.
 	Busy
-	// Unreachable: there was no connection and nothing was sent.
+	// Unreachable means that there was no connection, and nothing was sent.
 	Unreachable
-	// Lost: the connection ended with the call under way.
+	// Lost means that the connection closed while the call was in flight.
 	Lost
-	// Expired: the caller's own deadline or cancellation ended the wait. The
-	// answer would have taken at least that long.
+	// Expired means that the caller timed out or canceled the call. The elapsed time is a lower
+	// bound on the latency.
 	Expired
 )
 
-// Config holds the thresholds of a [Peer]. A field that is not positive has
-// its default.
+// Config holds the thresholds of a [Peer]. Fields that are not positive take their default values.
 type Config struct {
-	// Fresh is how long an answer outweighs the failure detector; default 2 s.
+	// Fresh is how long a response from the peer overrides the failure detector. The default is 2
+	// s.
 	Fresh time.Duration
-	// FirstProbe is the pause between the opening of a breaker and its first
-	// probe, default 50 ms; it doubles to at most MaxBackoff, default 1 s.
+	// FirstProbe is the delay from the opening of a breaker to its first probe (default 50 ms). The
+	// delay doubles up to MaxBackoff (default 1 s).
 	FirstProbe, MaxBackoff time.Duration
-	// Steady is how long a breaker must have been closed for its next opening
-	// to start with FirstProbe again; default 5 s.
+	// Steady is how long a breaker must stay closed for its backoff to reset to FirstProbe. The
+	// default is 5 s.
 	Steady time.Duration
-	// ExpiredTrials is how many trials of a half-open breaker that expire one
-	// after the other open it; default 3. A trial that was given up before it
-	// had Patience, default 100 ms, says nothing and is not counted: the quorum
-	// may just have been complete without it.
+	// ExpiredTrials is the number of consecutive expired trial calls that reopen a half-open
+	// breaker (default 3). A trial abandoned in less than MinTrialTime (default 100 ms) does not
+	// count, because the quorum may simply have been reached without it.
 	ExpiredTrials int
-	Patience      time.Duration
-	// Weight is the share of a new sample in the estimate of latency, over 0
-	// and at most 1; default 0.2.
+	MinTrialTime  time.Duration
+	// Weight is the weight of a new sample in the moving average of latency, in (0, 1]. The default
+	// is 0.2.
 	Weight float64
-	// Stale is the silence after which an estimate starts to fall, halving
-	// every Halving; defaults 2 s and 1 s.
-	Stale, Halving time.Duration
-	// BusyPenalty is what one Busy answer adds to the cost, counted in calls
-	// under way; default 4. The sum is at most MaxBusy, default 64, and halves
-	// every BusyHalving, default 1 s.
+	// After Stale without a sample (default 2 s), a latency estimate starts to decay with the
+	// half-life HalfLife (default 1 s).
+	Stale, HalfLife time.Duration
+	// BusyPenalty is the load that one Busy response adds, in units of calls in flight (default 4).
+	// The total penalty is capped at MaxBusy (default 64), and decays with the half-life
+	// BusyHalfLife (default 1 s).
 	BusyPenalty, MaxBusy float64
-	BusyHalving          time.Duration
-	// SampleHalving is the age at which a sample of the percentiles counts
-	// half; default 10 s. With fewer than MinSamples, default 5, so counted,
-	// there is no percentile.
-	SampleHalving time.Duration
-	MinSamples    float64
+	BusyHalfLife         time.Duration
+	// SampleHalfLife is the age at which a sample has half its weight in the percentiles (default
+	// 10 s). No percentile is reported while the total weight is below MinSamples (default 5).
+	SampleHalfLife time.Duration
+	MinSamples     float64
 }
 
 func (c Config) withDefaults() Config {
@@ -218,14 +217,14 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.MaxBackoff, time.Second)
 	setDefault(&c.Steady, 5*time.Second)
 	setDefault(&c.ExpiredTrials, 3)
-	setDefault(&c.Patience, 100*time.Millisecond)
+	setDefault(&c.MinTrialTime, 100*time.Millisecond)
 	setDefault(&c.Weight, 0.2)
 	setDefault(&c.Stale, 2*time.Second)
-	setDefault(&c.Halving, time.Second)
+	setDefault(&c.HalfLife, time.Second)
 	setDefault(&c.BusyPenalty, 4)
 	setDefault(&c.MaxBusy, 64)
-	setDefault(&c.BusyHalving, time.Second)
-	setDefault(&c.SampleHalving, 10*time.Second)
+	setDefault(&c.BusyHalfLife, time.Second)
+	setDefault(&c.SampleHalfLife, 10*time.Second)
 	setDefault(&c.MinSamples, 5)
 	c.Weight = min(c.Weight, 1)
 	c.MaxBackoff = max(c.MaxBackoff, c.FirstProbe)
@@ -238,33 +237,33 @@ func setDefault[T int | float64 | time.Duration](v *T, d T) {
 	}
 }
 
-// breaker is the state machine of the package comment.
+// breaker is the state machine described in the package documentation.
 type breaker struct {
 	cfg   *Config
 	state State
-	// since is when the state was entered, halfOpened when the breaker last
-	// became half open; both zero for one that has never opened. Only calls
-	// begun after halfOpened can open it.
+	// since is when the current state was entered, and halfOpened is when the breaker last became
+	// half open. Both are zero if it has never opened. Only calls started after halfOpened can open
+	// it.
 	since, halfOpened time.Time
-	// openings counts the openings and failed probes since the peer was last steady. probeAt is the
-	// end of the pause that they call for.
+	// openings counts the openings and failed probes since the backoff was last reset. probeAt is
+	// when the resulting backoff ends.
 	openings int
 	probeAt  time.Time
 	probing  bool
-	// gone: the failure detector did not see the peer when probeDue was asked
-	// last.
-	gone bool
-	// trials counts the calls under way that were begun while half open,
-	// expired those that expired since.
+	// wasDown is true if the failure detector reported the peer as down in the last call to
+	// probeDue.
+	wasDown bool
+	// trials counts the calls in flight that started while the breaker was half open. expired
+	// counts the trials that have expired in this state.
 	trials, expired int
-	// answered is when the peer last answered anything.
-	answered time.Time
+	// respondedAt is the time of the peer's last response to a call or probe.
+	respondedAt time.Time
 }
 
 func (b *breaker) usable(now time.Time, alive bool) bool {
 	switch b.state {
 	case Closed:
-		return alive || b.fresh(now)
+		return alive || b.respondedRecently(now)
 	case HalfOpen:
 		return b.trials == 0
 	default:
@@ -272,8 +271,8 @@ func (b *breaker) usable(now time.Time, alive bool) bool {
 	}
 }
 
-func (b *breaker) fresh(now time.Time) bool {
-	return !b.answered.IsZero() && now.Sub(b.answered) <= b.cfg.Fresh
+func (b *breaker) respondedRecently(now time.Time) bool {
+	return !b.respondedAt.IsZero() && now.Sub(b.respondedAt) <= b.cfg.Fresh
 }
 
 func (b *breaker) begin() {
@@ -282,28 +281,28 @@ func (b *breaker) begin() {
 	}
 }
 
-// end learns how a call begun at the given time ended, and how many others
-// are still under way.
+// end records the outcome of a call that started at began. others is the number of calls still in
+// flight.
 func (b *breaker) end(now, began time.Time, o Outcome, others int) {
-	news := !began.Before(b.halfOpened)
-	if b.state == HalfOpen && news && b.trials > 0 {
+	isCurrent := !began.Before(b.halfOpened)
+	if b.state == HalfOpen && isCurrent && b.trials > 0 {
 		b.trials--
 	}
-	// Should a caller have measured badly, the trial ends at the latest with
-	// the last call: nothing may keep a half-open peer unusable for ever.
+	// If a caller reports a wrong duration, the trial still ends with the last call in flight. A
+	// half-open peer must never stay unusable forever.
 	b.trials = min(b.trials, others)
 	switch o {
 	case OK, Busy:
-		b.answered = now
+		b.respondedAt = now
 		if b.state == HalfOpen {
 			b.enter(now, Closed)
 		}
 	case Unreachable, Lost:
-		if b.state != Open && news {
+		if b.state != Open && isCurrent {
 			b.open(now)
 		}
 	case Expired:
-		if b.state == HalfOpen && news && now.Sub(began) >= b.cfg.Patience {
+		if b.state == HalfOpen && isCurrent && now.Sub(began) >= b.cfg.MinTrialTime {
 			b.trialExpired(now)
 		}
 	}
@@ -315,11 +314,11 @@ func (b *breaker) trialExpired(now time.Time) {
 	}
 }
 
-// probeDue says whether to send a probe, and takes it as sent. News that the
-// peer is back ends the pause.
+// probeDue reports whether to send a probe, and if so records it as in flight. The backoff ends
+// early when the failure detector sees the peer return.
 func (b *breaker) probeDue(now time.Time, alive bool) bool {
-	back := alive && b.gone
-	b.gone = !alive
+	back := alive && b.wasDown
+	b.wasDown = !alive
 	due := b.state == Open && (back || !now.Before(b.probeAt)) || b.state == Closed && !b.usable(now, alive)
 	if b.probing || !due {
 		return false
@@ -328,15 +327,15 @@ func (b *breaker) probeDue(now time.Time, alive bool) bool {
 	return true
 }
 
-// probed learns how a probe sent at the given time ended.
+// probed records the result of a probe that was sent at the given time.
 func (b *breaker) probed(now, sent time.Time, ok bool) {
 	b.probing = false
 	if ok {
-		b.answered = now
+		b.respondedAt = now
 	}
 	switch {
 	case b.state == Open && sent.Before(b.since):
-		// It was on its way when the peer failed: the failure is the newer news.
+		// Ignore the probe: it was sent before the failure that opened the breaker.
 	case b.state == Open && ok:
 		b.enter(now, HalfOpen)
 	case b.state == Open:
@@ -367,30 +366,29 @@ func (b *breaker) enter(now time.Time, s State) {
 	}
 }
 
-// Budget bounds hedges to a share of the reads, so that a cluster where all
-// are slow is not asked twice for everything. It is not safe for concurrent
-// use.
+// Budget limits hedged requests to a fraction of all reads, so that hedging does not double the
+// load on a cluster in which every node is slow. It is not safe for concurrent use.
 type Budget struct {
 	perMille, tokens, limit int // tokens are thousandths of a hedge
 }
 
-const hedge = 1000
+const tokensPerHedge = 1000
 
-// NewBudget allows perMille (0 to 1000) hedges for 1000 reads, and burst of
-// them before any read. What is not spent is saved up to burst, at least 1.
+// NewBudget returns a budget that allows perMille hedges (0 to 1000) per 1000 reads. It starts with
+// burst hedges available. Unused hedges accumulate up to burst, or up to 1 if burst is 0.
 func NewBudget(perMille, burst int) *Budget {
-	perMille, burst = min(max(perMille, 0), hedge), max(burst, 0)
-	return &Budget{perMille: perMille, tokens: burst * hedge, limit: max(burst, 1) * hedge}
+	perMille, burst = min(max(perMille, 0), tokensPerHedge), max(burst, 0)
+	return &Budget{perMille: perMille, tokens: burst * tokensPerHedge, limit: max(burst, 1) * tokensPerHedge}
 }
 
-// Earn counts a read.
+// Earn credits the budget for one read.
 func (b *Budget) Earn() { b.tokens = min(b.tokens+b.perMille, b.limit) }
 
-// Spend says whether there may be a hedge now, and counts it.
+// Spend deducts one hedge from the budget, or returns false if none is available.
 func (b *Budget) Spend() bool {
-	if b.tokens < hedge {
+	if b.tokens < tokensPerHedge {
 		return false
 	}
-	b.tokens -= hedge
+	b.tokens -= tokensPerHedge
 	return true
 }

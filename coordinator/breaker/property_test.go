@@ -60,7 +60,7 @@ func (l *life) end(i int, o Outcome) {
 		l.check(after == before || before == HalfOpen && after == Closed, "an answer led from "+before.String()+" to "+after.String())
 		l.check(after != HalfOpen, "still half open after an answer")
 	case o == Expired && before == HalfOpen:
-		if news && l.now.Sub(c.began) >= l.peer.cfg.Patience {
+		if news && l.now.Sub(c.began) >= l.peer.cfg.MinTrialTime {
 			l.waited++
 		}
 		l.check((after == Open) == (l.waited == l.peer.cfg.ExpiredTrials), "wrong after trials that expired: "+after.String())
@@ -183,7 +183,7 @@ func (l *life) recover() {
 	l.check(l.peer.Usable(l.now, false), "not usable although it has just answered")
 }
 
-func TestRandomLives(t *testing.T) {
+func TestRandomEventSequences(t *testing.T) {
 	visits := map[State]int{}
 	for seed := range uint64(300) {
 		l := newLife(t, seed)
@@ -202,7 +202,7 @@ func TestRandomLives(t *testing.T) {
 
 // A peer whose connection comes up and whose pings are answered, but that
 // loses every call: after the first second it costs one call a second.
-func TestPeerThatOnlyAnswersPings(t *testing.T) {
+func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 	p, trials, late := New(Config{}), 0, 0
 	for now := epoch; now.Before(epoch.Add(time.Minute)); now = now.Add(time.Millisecond) {
 		if p.ProbeDue(now, true) {
@@ -260,7 +260,7 @@ func TestBudgetNeverExceedsItsShare(t *testing.T) {
 	}
 }
 
-func TestBudgetGivesWhatItPromises(t *testing.T) {
+func TestBudgetAllowsItsFullShare(t *testing.T) {
 	b := NewBudget(50, 3)
 	spend := func() (n int) {
 		for b.Spend() {

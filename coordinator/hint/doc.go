@@ -1,96 +1,88 @@
-// Package hint brings the writes that this node keeps for others to where they
-// belong, once they can be taken there. It works from what is on disk: a node
-// that was restarted goes on where it was, and no traffic has to wake it.
+// Package hint implements the delivery side of hinted handoff. A hint is a write that this node
+// stores for a replica that missed it, called the target. Delivery is driven only by the hints on
+// disk, so it resumes after a restart without any client traffic.
 //
 // # Guarantees
 //
-// [Drainer.Run] looks at the totals of the hints at every tick. For each target
-// that has hints and is usable, one goroutine walks them in order, a pass. It
-// keeps some deliveries under way, how many the target's answers decide, and
-// all passes together share a rate of bytes. Both fall while this node is busy
-// with requests of clients. A delivery that fails ends its pass; the next comes
-// after a pause. What appears behind the place of a pass is taken in the next.
+// On every tick, [Drainer.Run] checks the hint totals. For each usable target that has hints, one
+// goroutine makes a pass over them in order. A pass keeps a window of deliveries in flight, whose
+// size adapts to the target's latency, and all passes share one byte rate limit. The window and the
+// rate both shrink while this node is busy with client requests. A failed delivery ends the pass,
+// and the next pass starts after a backoff. Hints added before the current position of a pass are
+// delivered by the next pass.
 //
-// A node that leaves the cluster cannot wait for targets that are down. Where a
-// [Mover] says that this is such a node, their hints go to other members, which
-// keep them as their own. [Drainer.Pending] says when none is left.
+// A leaving node cannot wait for targets that are down. If the [Mover] reports that this node is
+// leaving, hints for such targets are moved to other members. [Drainer.Pending] shows when none are
+// left.
 //
 // # Requirements
 //
-//   - [Store]: a hint that DropHint has dropped may come back after a crash, but
-//     a hint never goes in any other way. Hints holds nothing of the store
-//     while the body of the loop runs, which may take hours under a slow rate.
-//   - [Deliverer]: nil only for what is durable elsewhere; an error that wraps
-//     [rpc.ErrOverloaded] where a target refused because it is overloaded. It returns soon
-//     after its context has ended, and tells the target that deadline, so that
-//     the target does not run what nobody waits for any more.
-//   - [Mover], where there is one: the same.
+//   - In the [Store], a dropped hint may reappear after a crash, but a hint must never disappear
+//     except through DropHint. Hints must hold no store resources while the loop body runs, because
+//     a pass can take hours at a low rate.
+//   - The [Deliverer] must return nil only if the object is durable elsewhere, and must wrap
+//     [rpc.ErrOverloaded] if the target is overloaded. It must return soon after its context ends,
+//     and must pass the deadline to the target so that the target skips abandoned requests.
+//   - The same applies to the [Mover], if there is one.
 //
 // # Invariants
 //
-//  1. A hint is dropped only after Deliver or Move returned nil for an object
-//     with exactly that hash.
-//  2. At most one pass runs for a target, with at most [Options.MaxWindow]
-//     deliveries under way, each bounded by [Options.Timeout].
-//  3. Within any time T all deliveries together are at most rate × (T + 100 ms)
-//     bytes and one hint, where rate is at most [Options.BytesPerSecond].
-//  4. While a target is usable and its hints can be read, a delivery to it begins
-//     within a bounded time: pressure lowers the rate to [throttle.MinBytesPerSecond] (or
-//     BytesPerSecond, if that is less) and the window to 1, never to nothing.
-//  5. When Run has returned, no goroutine of the drainer is left.
-//  6. At most one delivery or move of a hint is under way, and it has ended here
-//     before the hint is dropped. A deliverer may therefore read the placement
-//     stamp after the hint was read: the hint is there still, and blocks a purge.
-//  7. A hint moves only from a node that leaves, and only while its target is
-//     not usable.
+//  1. A hint is dropped only after Deliver or Move has returned nil for an object with exactly the
+//     same hash.
+//  2. Each target has at most one pass running, with at most [Options.MaxWindow] deliveries in
+//     flight, each limited by [Options.Timeout].
+//  3. In any interval T, all deliveries together send at most rate × (T + 100 ms) bytes plus one
+//     hint, where rate is at most [Options.BytesPerSecond].
+//  4. While a target is usable and its hints are readable, a delivery to it starts within a bounded
+//     time. Client load can lower the rate only to [throttle.MinBytesPerSecond] (or BytesPerSecond,
+//     if that is less), and the window only to 1.
+//  5. No goroutine of the drainer remains after Run returns.
+//  6. At most one delivery or move of a hint is in flight, and the call returns before the hint is
+//     dropped. A deliverer may therefore read the placement hash after the hint was read, because
+//     the hint still exists and blocks a tombstone purge.
+//  7. A hint is moved only from a leaving node, and only while its target is not usable.
 //
 // # Why no hint is lost
 //
-// By invariant 1 there is one way for a hint to go, and it leaves nothing
-// behind that the target's side does not hold durably:
+// By invariant 1, a hint is removed only after all of its data is durable elsewhere. The failure
+// cases are as follows:
 //
-//   - A crash between delivery and drop, or before the drop reached the disk,
-//     leaves the hint, which is delivered again. Twice is harmless: a delivery
-//     merges a whole object, dots and all, into the target's copy, and to merge
-//     what is there already changes nothing. No dot is minted on the way, so no
-//     sibling appears.
-//   - A merge into the hint while it is under way changes its hash, and the
-//     drop does nothing. The hash covers vector and dots, and a dot names its
-//     content; so an equal hash is the object that was delivered. The newer
-//     object goes with the next pass.
-//   - An answer that comes after the timeout is one that was not heard: the
-//     object may be there, the hint stays, and see above.
-//   - A target that lost its disk comes back as another node, with another ID.
-//     The old one stays in the cluster map, down, and its hints stay here until
-//     it is removed. From then on Deliver takes them to the nodes that keep the
-//     partition now, and answers nil only when all of them hold the object.
-//   - A hint that cannot be read is left where it is, counted and logged. Its
-//     write is at the owners that acknowledged it; anti-entropy brings it on.
-//   - A move leaves the hint at the fallback, durably, before it goes here. A crash
-//     in between leaves it at both, which is a delivery more. An answer that was
-//     not heard may leave it at several fallbacks, each of which delivers it.
+//   - A crash after the delivery, but before the drop is durable, leaves the hint in place, and it
+//     is delivered again. This is harmless. A delivery merges a whole object, including its dots,
+//     and merging is idempotent. No new dot is assigned, so no sibling appears.
+//   - If a write is merged into the hint during the delivery, the hint's hash changes and the drop
+//     has no effect. The hash covers the vector and the dots, and a dot identifies its value, so an
+//     equal hash means the same object. The next pass delivers the newer object.
+//   - A response that arrives after the timeout is ignored. The hint remains and is delivered
+//     again, as in the first case.
+//   - A target that loses its disk rejoins under a new node ID. The old ID stays in the cluster map
+//     as down, and its hints are kept until it is removed. Deliver then sends them to the
+//     partition's current replicas, and returns nil only when all of them have the object.
+//   - An unreadable hint is left in place, counted and logged. The owners that acknowledged the
+//     write still have it, and anti-entropy propagates it.
+//   - A move makes the hint durable on the receiver before dropping it here. A crash in between
+//     leaves it on both nodes, and a lost response may leave it on several. That only causes
+//     duplicate deliveries.
 //
 // # Why a purge sees a hint that moves
 //
-// A purge of tombstones looks for hints member by member, twice, and a hint must
-// not slip from one that is yet to be asked to one that was. Let it move from X
-// to Y. It is written at Y under the gate, and counted there, before it is
-// dropped at X (1, 6). Two things can have let it be missed:
+// A tombstone purge queries each member for hints twice, once before and once after it raises the
+// epoch. A hint must not escape by moving from a member that has not been queried to one that has.
+// Suppose that a hint moves from X to Y. Y checks the placement hash, stores the hint and counts it
+// before X drops it (invariants 1 and 6). X's response can lack the hint for two reasons:
 //
-//   - X answered without it: it was gone from X by then, and so written at Y before
-//     the epoch is bumped. If Y was asked before that, its count has risen when it
-//     is asked again, or its boot is another one; if after, the hint was there,
-//     or had been delivered by Y, as by any fallback.
-//   - X answered before it had it: then it came to X later, and X's own count
-//     tells, wherever it has moved since; or it came under the new epoch, and
-//     nothing in it is stale.
+//   - X had already dropped it. Y then stored it before the epoch was raised. If Y's first response
+//     predates that, its second response shows a higher count or a restart. Otherwise Y's first
+//     response included the hint, or Y had already delivered it like any other fallback.
+//   - X had not received it yet. Then either X's own count shows that it arrived later, wherever it
+//     has moved since, or it arrived under the new epoch and contains nothing stale.
 //
-// The message is no different from a delivery: its stamp is read while the row is
-// at X, and Y takes it under that stamp and no other. So one that is late,
-// repeated, or from before the new epoch creates no hint at Y that the second answer
-// of Y does not count or that a stale object is in.
+// A move uses the same message as a delivery. Its placement hash is read while X still has the
+// hint, and Y accepts it only under that hash. So a message that is late, duplicated or from the
+// old epoch cannot create a hint on Y that contains a stale object or is missing from Y's second
+// response.
 //
-// The hints are those of section 4.6 of the Dynamo paper (DeCandia et al.,
-// 2007). The window follows the additive increase and multiplicative decrease
-// of congestion control (Chiu and Jain, 1989), with latency as the signal.
+// Hinted handoff is described in section 4.6 of the Dynamo paper (DeCandia et al., 2007). The
+// window uses additive increase and multiplicative decrease (Chiu and Jain, 1989), with latency as
+// the congestion signal.
 package hint

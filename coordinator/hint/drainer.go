@@ -15,25 +15,25 @@ import (
 	"starling/store/object"
 )
 
-// Drainer delivers hints. Make it with [New] and keep [Drainer.Run] running.
-// Its methods are safe for concurrent use.
+// Drainer delivers hints. Create one with [New] and keep [Drainer.Run] running. Its methods are
+// safe for concurrent use.
 type Drainer struct {
 	opts    Options
 	metrics *metrics
 	kick    chan struct{}
-	limiter *throttle.Limiter // of all passes together
+	limiter *throttle.Limiter // shared by all passes
 
 	mu      sync.Mutex
 	running bool
-	// targets are those that had hints since the node started: members, and
-	// removed ones until their hints are gone.
+	// targets holds the nodes that have had hints since this node started. A removed member is kept
+	// until its hints are gone.
 	targets map[ring.NodeID]*target
 }
 
-// New makes a drainer. Its error is [ErrOptions], or one of registering the
-// metrics.
+// New creates a Drainer. It returns [ErrOptions] for invalid options, or an error if the metrics
+// cannot be registered.
 func New(o Options) (*Drainer, error) {
-	o, err := o.complete()
+	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -42,13 +42,13 @@ func New(o Options) (*Drainer, error) {
 		targets: make(map[ring.NodeID]*target),
 	}
 	if d.metrics, err = newMetrics(d); err != nil {
-		return nil, fmt.Errorf("hint: metrics: %w", err)
+		return nil, fmt.Errorf("hint: register metrics: %w", err)
 	}
 	return d, nil
 }
 
-// Run delivers hints until ctx ends, waits for what is under way, and returns
-// nil. Only one Run may be running.
+// Run delivers hints until ctx ends, waits for the deliveries in flight, and returns nil. It
+// returns an error if another Run is in progress.
 func (d *Drainer) Run(ctx context.Context) error {
 	if !d.setRunning(true) {
 		return errors.New("hint: already running")
@@ -60,7 +60,7 @@ func (d *Drainer) Run(ctx context.Context) error {
 	defer ticker.Stop()
 	for {
 		d.forgetRemoved()
-		for _, t := range d.due() {
+		for _, t := range d.takeDueTargets() {
 			passes.Go(func() { d.pass(ctx, t) })
 		}
 		select {
@@ -72,7 +72,7 @@ func (d *Drainer) Run(ctx context.Context) error {
 	}
 }
 
-// setRunning reports whether that was a change.
+// setRunning sets d.running and reports whether its value changed.
 func (d *Drainer) setRunning(to bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -81,14 +81,13 @@ func (d *Drainer) setRunning(to bool) bool {
 	return changed
 }
 
-// due lists the targets for which a pass is to begin now, and marks them as
-// draining.
-func (d *Drainer) due() []*target {
+// takeDueTargets returns the targets that need a pass now, and marks them as draining.
+func (d *Drainer) takeDueTargets() []*target {
 	var due []*target
 	for _, total := range d.opts.Store.HintTotals() {
 		t := d.target(total.Target)
-		// The deliverer is asked without the lock: it has its own.
-		if total.Hints > 0 && t.rested(time.Now()) && d.ready(t.id) {
+		// Call the deliverer without holding d.mu, because it takes its own locks.
+		if total.Hints > 0 && t.canStartPass(time.Now()) && d.canSend(t.id) {
 			t.start()
 			due = append(due, t)
 		}
@@ -108,12 +107,12 @@ func (d *Drainer) forgetRemoved() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.targets, func(id ring.NodeID, t *target) bool {
-		return !slices.Contains(keep, id) && t.rested(time.Now())
+		return !slices.Contains(keep, id) && t.canStartPass(time.Now())
 	})
 }
 
-// ready says whether a target's hints can be sent anywhere now.
-func (d *Drainer) ready(id ring.NodeID) bool {
+// canSend reports whether the hints for a target can be delivered or moved now.
+func (d *Drainer) canSend(id ring.NodeID) bool {
 	return d.opts.Deliverer.Usable(id) || d.leaving()
 }
 
@@ -130,19 +129,19 @@ func (d *Drainer) target(id ring.NodeID) *target {
 	return t
 }
 
-// Kick says that a target may have become usable: the totals are looked at now
-// rather than at the next tick. It never blocks.
+// Kick makes the drainer check for deliverable hints now instead of at the next tick. Call it when
+// a target may have become usable. It never blocks.
 func (d *Drainer) Kick() {
 	select {
 	case d.kick <- struct{}{}:
-	default: // a look is due already, and it will see what this one would
+	default: // A check is already pending.
 	}
 }
 
-// Replay begins now what the next tick would begin, and forgets pauses after
-// failures; for one target, or for all if it is the zero ID. It answers how
-// many hints are pending there, and [ErrNotRunning] if Run is not running. A
-// target that is not usable stays as it is.
+// Replay clears the failure backoff of target, or of all targets if it is the zero ID, and starts
+// delivery without waiting for the next tick. Targets that are not usable are still skipped. It
+// returns the number of hints pending for the selected targets, or [ErrNotRunning] if Run is not
+// running.
 func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 	d.mu.Lock()
 	running := d.running
@@ -153,7 +152,7 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 	var pending int64
 	for _, total := range d.opts.Store.HintTotals() {
 		if id := ring.NodeID(total.Target); target.IsZero() || target == id {
-			d.target(id).forgive()
+			d.target(id).resetBackoff()
 			pending += total.Hints
 		}
 	}
@@ -161,9 +160,8 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 	return pending, nil
 }
 
-// Pending counts the hints that this node keeps, those under way and those that
-// cannot be read among them, and their bytes. It is 0 once every one of them is
-// durable elsewhere.
+// Pending returns the number and total size of the hints on this node, including those in flight
+// and those that are unreadable. Both are 0 once every hint is durable elsewhere.
 func (d *Drainer) Pending() (hints, bytes int64) {
 	for _, total := range d.opts.Store.HintTotals() {
 		hints += total.Hints
@@ -172,8 +170,8 @@ func (d *Drainer) Pending() (hints, bytes int64) {
 	return hints, bytes
 }
 
-// Targets lists the nodes that hints are kept for, and the members that had some
-// since this node started, sorted by node.
+// Targets returns the status of each node that has hints here, and of each member that has had any
+// since this node started. The result is sorted by node ID.
 func (d *Drainer) Targets() []Target {
 	totals := make(map[ring.NodeID]object.HintTotals)
 	for _, total := range d.opts.Store.HintTotals() {
@@ -190,86 +188,87 @@ func (d *Drainer) Targets() []Target {
 	return list
 }
 
-// pass is one walk over the hints of a target. It belongs to one goroutine;
-// deliveries run in others and hand their results back through a channel.
+// pass is one iteration over the hints of a target. It is owned by one goroutine. Deliveries run in
+// other goroutines and send their results on a channel.
 type pass struct {
 	d       *Drainer
 	t       *target
 	results chan result
-	// flying counts the deliveries under way, of which there are never more
-	// than results has room for.
-	flying int
-	// done counts the deliveries that succeeded. err is why the pass ends
-	// before the last hint; damage, the last hint that could not be read.
+	// inFlight counts the running deliveries. It never exceeds the capacity of results.
+	inFlight int
+	// done counts the successful deliveries. err is the error that ended the pass early, and damage
+	// is the error from the last unreadable hint.
 	done        int
 	err, damage error
 }
 
-// result is how one delivery went.
+// result is the outcome of one delivery.
 type result struct {
 	took time.Duration
 	err  error
-	// dropped: the hint is gone. Else it was changed in the meantime.
+	// dropped is true if the hint was deleted. It is false after a successful delivery if the hint
+	// changed in the meantime.
 	dropped bool
-	// moved: another member keeps the hint.
+	// moved is true if the hint was sent to another member instead of its target.
 	moved bool
-	// dropErr is why a hint that was delivered could not be dropped.
+	// dropErr is the error from deleting a delivered hint.
 	dropErr error
 }
 
-// pass delivers the hints of a target, and returns when nothing of it is left
-// running.
+// pass delivers the hints of a target, and returns once all its deliveries have finished.
 func (d *Drainer) pass(ctx context.Context, t *target) {
 	p := &pass{d: d, t: t, results: make(chan result, d.opts.MaxWindow)}
 	for h, err := range d.opts.Store.Hints(t.id, object.Ref{}) {
 		if err != nil {
-			p.damaged(h.Ref, err)
+			p.recordDamage(h.Ref, err)
 			continue
 		}
 		if !p.admit(ctx, h) {
 			break
 		}
-		p.flying++
+		p.inFlight++
 		go func() { p.results <- d.deliver(ctx, h) }() // awaited below
 	}
-	for p.flying > 0 {
-		p.learn(<-p.results)
+	for p.inFlight > 0 {
+		p.handleResult(<-p.results)
 	}
 	p.finish(ctx)
 }
 
-// admit waits until a hint may be sent, and reports whether the pass goes on.
+// admit waits until the window and the rate limit allow h to be sent. It returns false if the pass
+// must end.
 func (p *pass) admit(ctx context.Context, h object.Hint) bool {
-	if p.flying >= p.t.window.size {
+	if p.inFlight >= p.t.window.size {
 		p.t.window.filled = true
 	}
-	for p.err == nil && p.flying >= p.width() {
-		p.learn(<-p.results)
+	for p.err == nil && p.inFlight >= p.maxInFlight() {
+		p.handleResult(<-p.results)
 	}
-	return p.meter(ctx, sizeOf(h)) && p.d.ready(p.t.id)
+	return p.waitForRate(ctx, sizeOf(h)) && p.d.canSend(p.t.id)
 }
 
-// width is how many deliveries may be under way now.
-func (p *pass) width() int {
-	return min(p.t.window.size, widthUnder(p.d.opts.Pressure(), p.d.opts.MaxWindow))
+// maxInFlight returns the current limit on concurrent deliveries.
+func (p *pass) maxInFlight() int {
+	return min(p.t.window.size, windowUnderPressure(p.d.opts.Pressure(), p.d.opts.MaxWindow))
 }
 
-// meter waits until the rate limit allows the given bytes, and reports whether they may be sent. A
-// failed delivery ends the wait, so that the target's pause begins when it fails.
-func (p *pass) meter(ctx context.Context, bytes int64) bool {
+// waitForRate waits until the rate limit allows the given bytes, and reports whether they may be
+// sent. A failed delivery ends the wait, so that the target's backoff starts at the time of the
+// failure.
+func (p *pass) waitForRate(ctx context.Context, bytes int64) bool {
 	return p.err == nil && throttle.WaitHandling(ctx, p.d.limiter, int(bytes), p.results, func(r result) error {
-		p.learn(r)
+		p.handleResult(r)
 		return p.err
 	}) == nil
 }
 
-// sizeOf is about what a hint takes on the wire.
+// sizeOf estimates the encoded size of a hint.
 func sizeOf(h object.Hint) int64 {
 	return int64(h.Object.Size() + len(h.Ref.Bucket) + len(h.Ref.Key))
 }
 
-// deliver brings one hint to its target, or from a node that leaves to another
-// that keeps it, and drops it.
+// deliver sends one hint to its target, or moves it to another member if this node is leaving and
+// the target is down. On success it drops the hint.
 func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	ctx, cancel := context.WithTimeout(ctx, d.opts.Timeout)
 	defer cancel()
@@ -287,21 +286,20 @@ func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	return r
 }
 
-// learn takes a result in.
-func (p *pass) learn(r result) {
-	p.flying--
+// handleResult updates the pass, the window and the metrics for a finished delivery.
+func (p *pass) handleResult(r result) {
+	p.inFlight--
 	now := time.Now()
 	m := &p.t.results
 	switch {
 	case r.err == nil && r.dropErr != nil:
-		// Delivered and still here: it will be delivered once more, so the
-		// store had better have some time.
+		// The hint remains and will be delivered again. Back off to let the store recover.
 		m[failed].Add(1)
-		p.fail(fmt.Errorf("hint: dropping a hint that was delivered: %w", r.dropErr))
+		p.fail(fmt.Errorf("hint: delete delivered hint: %w", r.dropErr))
 	case r.err == nil:
 		p.done++
-		p.t.window.answered(now, r.took)
-		p.t.succeeded(r.dropped)
+		p.t.window.onSuccess(now, r.took)
+		p.t.recordSuccess(r.dropped)
 		switch {
 		case !r.dropped:
 			m[changed].Add(1)
@@ -312,7 +310,7 @@ func (p *pass) learn(r result) {
 		}
 	case errors.Is(r.err, rpc.ErrOverloaded):
 		m[busy].Add(1)
-		if !p.t.window.refused(now, r.took) {
+		if !p.t.window.onOverload(now, r.took) {
 			p.fail(r.err)
 		}
 	default:
@@ -327,15 +325,15 @@ func (p *pass) fail(err error) {
 	}
 }
 
-// damaged notes hints that cannot be read. They do not end the pass.
-func (p *pass) damaged(at object.Ref, err error) {
+// recordDamage records an unreadable hint, and logs it the first time. The pass continues.
+func (p *pass) recordDamage(at object.Ref, err error) {
 	p.damage = err
 	if _, known := p.t.damaged[at]; known || len(p.t.damaged) == maxDamaged {
 		return
 	}
 	p.t.damaged[at] = struct{}{}
 	p.d.metrics.damaged.Inc()
-	p.d.opts.Logger.Error("hint: cannot be read; it is skipped", "peer", p.d.opts.PeerName(p.t.id),
+	p.d.opts.Logger.Error("hint: skipping unreadable hint", "peer", p.d.opts.PeerName(p.t.id),
 		"partition", at.Partition, "bucket", at.Bucket, "key", at.Key, "err", err)
 }
 
@@ -343,20 +341,19 @@ func (p *pass) finish(ctx context.Context) {
 	log := p.d.opts.Logger.With("peer", p.d.opts.PeerName(p.t.id), "delivered", p.done)
 	switch {
 	case ctx.Err() != nil:
-		p.err = nil // deliveries that ended with us are no failures
+		p.err = nil // Deliveries canceled by shutdown are not failures.
 	case p.err != nil:
 		p.t.window = newWindow(p.d.opts.MaxWindow)
-		log.Info("hint: delivery stopped; it goes on after a pause", "err", p.err)
+		log.Info("hint: failed to deliver hints; will retry", "err", p.err)
 	case p.done == 0 && p.damage != nil:
-		p.err = p.damage // nothing is left that can be read: look again now and then only
+		p.err = p.damage // Only unreadable hints are left, so back off.
 	case p.done > 0:
-		log.Info("hint: delivered")
+		log.Info("hint: delivered hints")
 	}
 	p.t.finish(time.Now(), p.err)
 }
 
-// widthUnder is how many deliveries may be under way to a target under a
-// pressure.
-func widthUnder(pressure float64, most int) int {
-	return max(int(float64(most)*throttle.Yielding(pressure)), 1)
+// windowUnderPressure scales the window limit down according to the client load, to no less than 1.
+func windowUnderPressure(pressure float64, limit int) int {
+	return max(int(float64(limit)*throttle.Yielding(pressure)), 1)
 }

@@ -73,7 +73,7 @@ func TestUnusableTargetWaits(t *testing.T) {
 	})
 }
 
-func TestKickLooksAtOnce(t *testing.T) {
+func TestKickStartsDeliveryImmediately(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.Tick = time.Hour
 		w.hints(nodeID(1), 10, 100)
@@ -137,7 +137,7 @@ func TestHolderRestarts(t *testing.T) {
 
 // A crash between a delivery and its drop: the hint is delivered twice, and
 // the target's copy is as after once.
-func TestDropThatDidNotHappen(t *testing.T) {
+func TestRedeliveryAfterCrashIsIdempotent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 5, 100)
 		w.store.setFailDrop(errors.New("test: power is gone"))
@@ -157,7 +157,7 @@ func TestDropThatDidNotHappen(t *testing.T) {
 	})
 }
 
-func TestHintChangedMeanwhileSurvives(t *testing.T) {
+func TestHintChangedDuringDeliveryIsKept(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 10, 100)
 		w.cluster.during = func(n int, at name) {
@@ -315,7 +315,7 @@ func TestDeliveryTimesOut(t *testing.T) {
 			return time.Millisecond
 		}
 		w.start()
-		if took := w.drained(5 * time.Second); took < time.Second+firstPause {
+		if took := w.drained(5 * time.Second); took < time.Second+minBackoff {
 			t.Errorf("took %v", took)
 		}
 		if d := w.cluster.deliveries(); len(d) != 2 || d[0].end != time.Second || !errors.Is(d[0].err, context.DeadlineExceeded) {
@@ -342,14 +342,14 @@ func TestDamagedHintIsSkipped(t *testing.T) {
 		if n := w.metric("starling_hints_damaged_total", ""); n != 1 {
 			t.Errorf("counted %v times", n)
 		}
-		if n := strings.Count(w.log.String(), "cannot be read"); n != 1 || !strings.Contains(w.log.String(), "key=key-00017") {
+		if n := strings.Count(w.log.String(), "skipping unreadable hint"); n != 1 || !strings.Contains(w.log.String(), "key=key-00017") {
 			t.Errorf("logged %d times:\n%s", n, w.log)
 		}
 		if n := w.store.walked(); n > 130 {
 			t.Errorf("%d walks in ten minutes for a hint that cannot be read", n)
 		}
 		w.hint(nodeID(1), 1, valued(t, 99, 10))
-		time.Sleep(lastPause + time.Second)
+		time.Sleep(maxBackoff + time.Second)
 		if n := w.store.left(); n != 1 {
 			t.Errorf("%d hints are left: a new one does not pass the damaged one", n)
 		}

@@ -118,7 +118,7 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 }
 
 // A hint stays until another keeps it, and what it waits for is reported.
-func TestAHintThatNobodyTakesStays(t *testing.T) {
+func TestHintIsKeptUntilMoveSucceeds(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving, m.err = true, errors.New("no member is up")
 		w.hints(nodeID(1), 10, 100)
@@ -133,7 +133,7 @@ func TestAHintThatNobodyTakesStays(t *testing.T) {
 			t.Errorf("%d tries in a minute", n)
 		}
 		m.set(func() { m.err = nil })
-		w.emptied(lastPause + time.Second)
+		w.emptied(maxBackoff + time.Second)
 		if n := m.moved(); n != 10 {
 			t.Errorf("%d were moved", n)
 		}
@@ -161,7 +161,7 @@ func TestATargetThatComesBackIsDeliveredTo(t *testing.T) {
 }
 
 // What is merged into a hint while it moves does not go with it.
-func TestAHintThatChangesWhileItMovesGoesAgain(t *testing.T) {
+func TestHintChangedDuringMoveIsMovedAgain(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving = true
 		at := name{nodeID(1), refOf(3)}
@@ -181,7 +181,7 @@ func TestAHintThatChangesWhileItMovesGoesAgain(t *testing.T) {
 }
 
 // A holder that is overloaded gets less at once.
-func TestABusyFallbackIsSpared(t *testing.T) {
+func TestOverloadedFallbackShrinksWindow(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving, m.err = true, fmt.Errorf("holder: %w", rpc.ErrOverloaded)
 		w.hints(nodeID(1), 50, 100)
@@ -189,7 +189,7 @@ func TestABusyFallbackIsSpared(t *testing.T) {
 		w.start()
 		time.Sleep(10 * time.Second)
 		m.set(func() { m.err = nil })
-		w.emptied(lastPause + 5*time.Second)
+		w.emptied(maxBackoff + 5*time.Second)
 		if m.moved() != 50 || w.metric("starling_hint_deliveries_total", "busy") == 0 {
 			t.Errorf("%d moved, %v refused", m.moved(), w.metric("starling_hint_deliveries_total", "busy"))
 		}

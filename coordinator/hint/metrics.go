@@ -7,20 +7,19 @@ import (
 	"starling/store/object"
 )
 
-// The results of deliveries.
+// Values of the result label of deliveries.
 const (
 	delivered = iota
-	changed   // delivered, but the hint had changed and is still here
+	changed   // delivered, but kept because it changed during the delivery
 	busy
 	failed
-	moved // another member keeps it now
+	moved // transferred to another member
 	numResults
 )
 
 var resultNames = [numResults]string{"delivered", "changed", "busy", "failed", "moved"}
 
-// metrics are the drainer's own counters, and a collector of what the store
-// knows.
+// metrics holds the drainer's counters. The per-target series come from pendingCollector.
 type metrics struct {
 	bytes   prometheus.Counter
 	damaged prometheus.Counter
@@ -31,14 +30,14 @@ func newMetrics(d *Drainer) (*metrics, error) {
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_hint_delivered_bytes_total",
 			Help: "Bytes of delivered hints."}),
 		damaged: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_hints_damaged_total",
-			Help: "Places in the store whose hints cannot be read."}),
+			Help: "Locations in the store at which hints were found to be unreadable."}),
 	}
 	if d.opts.Metrics == nil {
 		return m, nil
 	}
 	rate := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_hint_rate_bytes_per_second",
 		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy."}, d.limiter.Rate)
-	for _, c := range []prometheus.Collector{m.bytes, m.damaged, rate, pending{d}} {
+	for _, c := range []prometheus.Collector{m.bytes, m.damaged, rate, pendingCollector{d}} {
 		if err := d.opts.Metrics.Register(c); err != nil {
 			return nil, err
 		}
@@ -48,24 +47,24 @@ func newMetrics(d *Drainer) (*metrics, error) {
 
 var (
 	deliveries   = prometheus.NewDesc("starling_hint_deliveries_total", "Deliveries of hints, by peer and result.", []string{"peer", "result"}, nil)
-	pendingHints = prometheus.NewDesc("starling_hints_pending", "Hints kept, by the peer that they are for.", []string{"peer"}, nil)
-	pendingBytes = prometheus.NewDesc("starling_hints_pending_bytes", "Bytes of the hints kept, by the peer that they are for.", []string{"peer"}, nil)
+	pendingHints = prometheus.NewDesc("starling_hints_pending", "Number of stored hints, by target peer.", []string{"peer"}, nil)
+	pendingBytes = prometheus.NewDesc("starling_hints_pending_bytes", "Size of stored hints in bytes, by target peer.", []string{"peer"}, nil)
 )
 
-// pending collects the series of every member, from the start so that they have a rate,
-// and those of a removed one for as long as hints are kept for it.
-type pending struct{ d *Drainer }
+// pendingCollector exports the per-target series. Every member has them from the start, so that
+// rates can be computed. A removed member has them for as long as it has hints.
+type pendingCollector struct{ d *Drainer }
 
 // Describe implements prometheus.Collector.
-func (p pending) Describe(ch chan<- *prometheus.Desc) {
+func (p pendingCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- deliveries
 	ch <- pendingHints
 	ch <- pendingBytes
 }
 
 // Collect implements prometheus.Collector.
-func (p pending) Collect(ch chan<- prometheus.Metric) {
-	// By name: a removed member may have had the name of one that is there.
+func (p pendingCollector) Collect(ch chan<- prometheus.Metric) {
+	// Sum by name, because a removed member and a current one may share a name.
 	type sum struct {
 		hints, bytes int64
 		results      [numResults]uint64

@@ -16,9 +16,9 @@ import (
 
 // Errors of this package.
 var (
-	// ErrNotRunning: [Drainer.Run] is not running.
+	// ErrNotRunning is returned by [Drainer.Replay] if [Drainer.Run] is not running.
 	ErrNotRunning = errors.New("hint: not running")
-	// ErrOptions: an option is missing or wrong.
+	// ErrOptions is returned by [New] if an option is missing or invalid.
 	ErrOptions = errors.New("hint: invalid options")
 )
 
@@ -30,42 +30,42 @@ const (
 	DefaultTimeout        = 5 * time.Second
 )
 
-// Options configures a [Drainer]. Zero values are the defaults.
+// Options configures a [Drainer]. Zero values select the defaults.
 type Options struct {
 	Store     Store
 	Deliverer Deliverer
-	// Mover may be nil: hints wait for their targets.
+	// Mover may be nil, in which case hints always wait for their targets.
 	Mover Mover
-	// Pressure says how busy this node is with requests of clients: 0 idle, 1
-	// completely. May be nil: always idle.
+	// Pressure returns this node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// node is considered idle.
 	Pressure func() float64
-	// BytesPerSecond is the rate of this node's deliveries to all targets
-	// together, counted in encoded objects with their names.
+	// BytesPerSecond limits the combined rate of deliveries to all targets. It counts encoded
+	// objects plus their bucket names and keys.
 	BytesPerSecond int64
-	// Tick is how often the totals of the hints are looked at.
+	// Tick is the interval between checks for deliverable hints.
 	Tick time.Duration
-	// MaxWindow bounds the deliveries under way to one target.
+	// MaxWindow limits the deliveries in flight to one target.
 	MaxWindow int
-	// Timeout bounds one delivery.
+	// Timeout limits the duration of one delivery.
 	Timeout time.Duration
-	// Logger may be nil: nothing is logged.
+	// Logger may be nil, which disables logging.
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
 	// Members lists the other members, which have metrics even while no hint is kept for
 	// them. It may be nil.
 	Members func() []ring.NodeID
-	// PeerName labels a target in metrics and logs; default its ID.
+	// PeerName returns a target's label in metrics and logs. The default is its ID.
 	PeerName func(ring.NodeID) string
 }
 
-// complete checks the options and fills in the defaults.
-func (o Options) complete() (Options, error) {
+// withDefaults validates the options and fills in the defaults.
+func (o Options) withDefaults() (Options, error) {
 	switch {
 	case o.Store == nil || o.Deliverer == nil:
-		return o, fmt.Errorf("%w: Store and Deliverer are needed", ErrOptions)
+		return o, fmt.Errorf("%w: Store and Deliverer must be set", ErrOptions)
 	case o.BytesPerSecond < 0 || o.Tick < 0 || o.MaxWindow < 0 || o.Timeout < 0:
-		return o, fmt.Errorf("%w: below zero", ErrOptions)
+		return o, fmt.Errorf("%w: BytesPerSecond, Tick, MaxWindow and Timeout must not be negative", ErrOptions)
 	}
 	setDefault(&o.BytesPerSecond, DefaultBytesPerSecond)
 	setDefault(&o.Tick, DefaultTick)
@@ -91,62 +91,61 @@ func setDefault[T int | int64 | time.Duration](v *T, d T) {
 
 // Store keeps the hints on disk.
 type Store interface {
-	// HintTotals counts them by target.
+	// HintTotals returns the number and size of the hints for each target.
 	HintTotals() []object.HintTotals
-	// Hints ranges over a target's hints in the order of partition, bucket
-	// and key, starting behind after, or with the first if after is zero.
+	// Hints iterates over a target's hints, ordered by partition, bucket and key. It starts after
+	// the given reference, or at the beginning if that is zero.
 	Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error]
-	// DropHint deletes a hint whose object still has this hash, and reports
-	// whether it did.
+	// DropHint deletes a hint if its object still has the given hash, and reports whether it did.
 	DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, error)
 }
 
-// Deliverer brings a hint to where it belongs. Its methods are called
-// concurrently, and must not wait for the [Drainer].
+// Deliverer sends hints to their targets. Its methods are called concurrently, and must not wait
+// for the [Drainer].
 type Deliverer interface {
-	// Usable reports whether the target takes requests now. A target that is
-	// no member any more is usable: its hints go elsewhere.
+	// Usable reports whether hints for target can be delivered now. It is true for a removed
+	// member, because its hints go to other nodes.
 	Usable(target ring.NodeID) bool
-	// Deliver returns nil once the object is durable at the target, or, where
-	// the target keeps the partition no more, at all nodes that do. It returns
-	// soon after ctx ends. A refusal for overload wraps [rpc.ErrOverloaded].
+	// Deliver returns nil once the object is durable on target or, if target no longer replicates
+	// the partition, on all nodes that do. It returns soon after ctx ends. If the receiver is
+	// overloaded, the error wraps [rpc.ErrOverloaded].
 	Deliver(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error
 }
 
-// Mover hands the hints of a node that leaves the cluster to others. Its methods
-// are called concurrently, and must not wait for the [Drainer].
+// Mover transfers the hints of a leaving node to other members. Its methods are called
+// concurrently, and must not wait for the [Drainer].
 type Mover interface {
-	// Leaving: this node keeps no hints any longer than it must.
+	// Leaving reports whether this node is leaving the cluster and should move its hints.
 	Leaving() bool
-	// Move returns nil once another member keeps the object, durably, as its own
-	// hint for the target; or, where the target keeps the partition no more,
-	// once it is durable at all nodes that do. It returns soon after ctx ends. A
-	// refusal for overload wraps [rpc.ErrOverloaded].
+	// Move returns nil once another member has durably stored the object as a hint for target. If
+	// target no longer replicates the partition, the object must instead be durable on all nodes
+	// that do. Move returns soon after ctx ends. If the receiver is overloaded, the error wraps
+	// [rpc.ErrOverloaded].
 	Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error
 }
 
-// Target is what this node keeps for one other node.
+// Target is the status of the hints that this node stores for one other node.
 type Target struct {
 	Node         ring.NodeID
 	Hints, Bytes int64
 	State        State
 	// Delivered counts the hints delivered, or moved, since the node started.
 	Delivered int64
-	// LastError is why the last delivery failed, or why the hints that are left
-	// cannot be read; "" after a success.
+	// LastError is the error of the last delivery, or of reading the remaining hints. It is empty
+	// after a successful delivery.
 	LastError string
 }
 
-// State is what the drainer does for a target.
+// State is the delivery state of a target.
 type State uint8
 
-// The states: the target is down, or is left alone for a while after a
-// failure; hints are on their way; nothing to do.
+// The delivery states. Waiting means that the target is down or in backoff after a failure,
+// Draining that a pass is running, and Idle that it has no hints.
 const (
 	Waiting State = iota
 	Draining
 	Idle
 )
 
-// String is the state's name in answers.
+// String returns the state's name in API responses.
 func (s State) String() string { return [...]string{"waiting", "draining", "idle"}[s] }

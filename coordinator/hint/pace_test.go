@@ -90,7 +90,7 @@ func TestPressureSlowsButFinishes(t *testing.T) {
 	})
 }
 
-func TestPaceFollowsThePressure(t *testing.T) {
+func TestRateFollowsPressure(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const size = 8 << 10
 		w.hints(nodeID(1), 2000, size)
@@ -119,7 +119,7 @@ func TestPaceFollowsThePressure(t *testing.T) {
 }
 
 // A pass that waits for many bytes notices that the pressure is gone.
-func TestPressureThatGoesEndsTheWait(t *testing.T) {
+func TestFallingPressureEndsRateLimitWait(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 2, 1<<20)
 		w.cluster.setPressure(1)
@@ -151,7 +151,7 @@ func TestFailureEndsTheWaitForBytes(t *testing.T) {
 
 // The same while another target's pass waits for its bytes, and this one for
 // its turn.
-func TestFailureEndsTheWaitForTheTurn(t *testing.T) {
+func TestFailureEndsWaitBehindAnotherPass(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.BytesPerSecond = 1000
 		w.hints(nodeID(1), 3, 10_000)
@@ -206,7 +206,7 @@ func TestFailedTargetStartsSmallAgain(t *testing.T) {
 		w.start()
 		w.drained(time.Minute)
 		all := w.cluster.deliveries()
-		i := slices.IndexFunc(all, func(s sent) bool { return s.at > all[fails].at+firstPause/2 })
+		i := slices.IndexFunc(all, func(s sent) bool { return s.at > all[fails].at+minBackoff/2 })
 		if n := widest(all[fails-50 : fails]); n < 16 {
 			t.Fatalf("only %d at once before the failure", n)
 		}
@@ -226,7 +226,7 @@ func TestRateAndWidthUnderPressure(t *testing.T) {
 		{-1, most, 32}, {0, most, 32}, {0.5, most, 32}, {0.75, most / 4, 16},
 		{0.95, most / 100, 3}, {0.99, throttle.MinBytesPerSecond, 1}, {1, throttle.MinBytesPerSecond, 1}, {7, throttle.MinBytesPerSecond, 1},
 	} {
-		rate, width := throttle.Repair.Rate(c.pressure, most), widthUnder(c.pressure, 32)
+		rate, width := throttle.Repair.Rate(c.pressure, most), windowUnderPressure(c.pressure, 32)
 		if rate < 0.99*c.rate || rate > 1.01*c.rate || width != c.width {
 			t.Errorf("pressure %v: %.0f bytes/s and %d at once, want %.0f and %d", c.pressure, rate, width, c.rate, c.width)
 		}
@@ -237,7 +237,7 @@ func TestRateAndWidthUnderPressure(t *testing.T) {
 }
 
 // What a target can take decides how much is under way to it.
-func TestWindowFindsWhatTheTargetCanTake(t *testing.T) {
+func TestWindowAdaptsToTargetCapacity(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const fits = 10
 		w.opts.BytesPerSecond = 1 << 30
@@ -256,7 +256,7 @@ func TestWindowFindsWhatTheTargetCanTake(t *testing.T) {
 	})
 }
 
-func TestWindowShrinksOnSlowAnswers(t *testing.T) {
+func TestWindowShrinksOnSlowResponses(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.BytesPerSecond = 1 << 30
 		w.hints(nodeID(1), 1700, 10)

@@ -10,23 +10,23 @@ import (
 	"starling/store/object"
 )
 
-// The pause after a failure: it doubles from the first to the last.
+// The backoff after a failed pass doubles from minBackoff up to maxBackoff.
 const (
-	firstPause = 250 * time.Millisecond
-	lastPause  = 5 * time.Second
+	minBackoff = 250 * time.Millisecond
+	maxBackoff = 5 * time.Second
 )
 
-// maxDamaged bounds how many places with damaged hints are remembered for a
-// target, so that each is counted and logged once.
+// maxDamaged limits the locations of unreadable hints that are tracked per target. They are tracked
+// so that each is counted and logged only once.
 const maxDamaged = 256
 
-// target is what is known of one node that has hints here.
+// target holds the delivery state for one node.
 type target struct {
-	results [numResults]atomic.Uint64 // of deliveries
+	results [numResults]atomic.Uint64 // number of deliveries, by result
 
 	id ring.NodeID
 
-	// window and damaged belong to the pass, of which there is one at a time.
+	// window and damaged need no lock, because only the single running pass uses them.
 	window  window
 	damaged map[object.Ref]struct{}
 
@@ -42,8 +42,8 @@ func newTarget(id ring.NodeID, maxWindow int) *target {
 	return &target{id: id, window: newWindow(maxWindow), damaged: make(map[object.Ref]struct{})}
 }
 
-// rested says whether a pass may begin: none is running and no pause.
-func (t *target) rested(now time.Time) bool {
+// canStartPass reports whether no pass is running and any backoff has ended.
+func (t *target) canStartPass(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return !t.draining && !now.Before(t.notBefore)
@@ -55,8 +55,8 @@ func (t *target) start() {
 	t.draining = true
 }
 
-// finish ends a pass. err is why it did not get to its end, or got nothing
-// done; nil otherwise.
+// finish ends a pass. A non-nil err means that the pass ended early or found only unreadable hints,
+// and starts a backoff.
 func (t *target) finish(now time.Time, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,12 +64,13 @@ func (t *target) finish(now time.Time, err error) {
 	if err != nil {
 		t.lastError = err.Error()
 		t.failures++
-		t.notBefore = now.Add(backoff.Exponential{First: firstPause, Max: lastPause}.Delay(t.failures))
+		t.notBefore = now.Add(backoff.Exponential{First: minBackoff, Max: maxBackoff}.Delay(t.failures))
 	}
 }
 
-// succeeded counts a delivery; dropped tells whether its hint is gone.
-func (t *target) succeeded(dropped bool) {
+// recordSuccess records a successful delivery and resets the backoff. dropped is true if the hint
+// was deleted.
+func (t *target) recordSuccess(dropped bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if dropped {
@@ -78,8 +79,8 @@ func (t *target) succeeded(dropped bool) {
 	t.lastError, t.failures, t.notBefore = "", 0, time.Time{}
 }
 
-// forgive forgets the pause.
-func (t *target) forgive() {
+// resetBackoff allows the next pass to start immediately.
+func (t *target) resetBackoff() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failures, t.notBefore = 0, time.Time{}
@@ -103,50 +104,50 @@ func (t *target) report(total object.HintTotals) Target {
 
 // Thresholds of the window.
 const (
-	// firstWindow is the number of deliveries that a target starts with.
+	// firstWindow is the initial number of concurrent deliveries to a target.
 	firstWindow = 2
-	// slowFactor times the lowest latency is slow, if it is above that by
-	// slowMargin too: below that, the disk's jitter is larger than the signal.
+	// A round is slow if its mean latency exceeds both slowFactor times the baseline and the
+	// baseline plus slowMargin. Smaller differences are within the disk's jitter.
 	slowFactor = 2
 	slowMargin = 5 * time.Millisecond
-	// lowestFor is how long at least the lowest latency is remembered.
-	lowestFor = 30 * time.Second
+	// baselinePeriod is the minimum time for which the lowest latency is kept as the baseline.
+	baselinePeriod = 30 * time.Second
 )
 
-// window decides how many deliveries to one target may be under way. It is
-// pure: latencies and times go in. A round is as many answers as the window
-// is wide; rounds, not answers, are judged, for any one answer may be slow.
+// window is the congestion window that limits concurrent deliveries to one target. It does not read
+// the clock. It adjusts once per round, which is as many responses as the window size, because any
+// single response may be slow.
 type window struct {
 	size, max int
-	// shrunk is when the window was last halved. Answers to what was sent
-	// before speak of the old width and are not counted.
+	// shrunk is when the window was last halved. Responses to earlier deliveries reflect the old
+	// size and are ignored.
 	shrunk time.Time
-	// answers of the round, and the sum of their latencies.
-	answers int
-	sum     time.Duration
-	// filled: in this round, deliveries had to wait for the window.
+	// responses counts the responses in this round, and sum is their total latency.
+	responses int
+	sum       time.Duration
+	// filled is true if a delivery had to wait for the window in this round.
 	filled bool
-	// lowest are the lowest means of a round, of this period and of the one
-	// before; 0 for none.
+	// lowest holds the lowest mean latency of any round in the current and in the previous
+	// baselinePeriod, or 0 if there was none.
 	lowest      [2]time.Duration
 	periodBegan time.Time
 }
 
-func newWindow(most int) window { return window{size: min(firstWindow, most), max: most} }
+func newWindow(limit int) window { return window{size: min(firstWindow, limit), max: limit} }
 
-// answered learns how long a delivery took that succeeded.
-func (w *window) answered(now time.Time, took time.Duration) {
+// onSuccess records the latency of a successful delivery.
+func (w *window) onSuccess(now time.Time, took time.Duration) {
 	if now.Add(-took).Before(w.shrunk) {
 		return
 	}
-	w.answers++
+	w.responses++
 	w.sum += took
-	if w.answers < w.size {
+	if w.responses < w.size {
 		return
 	}
-	mean, filled := w.sum/time.Duration(w.answers), w.filled
+	mean, filled := w.sum/time.Duration(w.responses), w.filled
 	w.newRound()
-	switch lowest := w.lowestOf(now, mean); {
+	switch lowest := w.updateBaseline(now, mean); {
 	case mean > max(slowFactor*lowest, lowest+slowMargin):
 		w.halve(now)
 	case filled && w.size < w.max:
@@ -154,9 +155,9 @@ func (w *window) answered(now time.Time, took time.Duration) {
 	}
 }
 
-// refused learns of a refusal for overload, after that time. It reports whether
-// the window gave way; if it cannot, the target is to be left alone for a while.
-func (w *window) refused(now time.Time, took time.Duration) bool {
+// onOverload halves the window after the target rejected a delivery as overloaded. It returns false
+// if the window is already at its minimum, in which case the caller must back off.
+func (w *window) onOverload(now time.Time, took time.Duration) bool {
 	if now.Add(-took).Before(w.shrunk) {
 		return true
 	}
@@ -172,11 +173,11 @@ func (w *window) halve(now time.Time) {
 	w.newRound()
 }
 
-func (w *window) newRound() { w.answers, w.sum, w.filled = 0, 0, false }
+func (w *window) newRound() { w.responses, w.sum, w.filled = 0, 0, false }
 
-// lowestOf takes a mean in, and is the lowest of late.
-func (w *window) lowestOf(now time.Time, mean time.Duration) time.Duration {
-	if now.Sub(w.periodBegan) > lowestFor {
+// updateBaseline records the mean latency of a round, and returns the lowest recent mean.
+func (w *window) updateBaseline(now time.Time, mean time.Duration) time.Duration {
+	if now.Sub(w.periodBegan) > baselinePeriod {
 		w.lowest = [2]time.Duration{mean, w.lowest[0]}
 		w.periodBegan = now
 	}

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-func TestWindowConversation(t *testing.T) {
+func TestWindowScript(t *testing.T) {
 	start := time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC)
 	ms := time.Millisecond
 	w := newWindow(5)
 	round := func(at, took time.Duration) int {
 		for range w.size {
 			w.filled = true
-			w.answered(start.Add(at), took)
+			w.onSuccess(start.Add(at), took)
 		}
 		return w.size
 	}
@@ -44,7 +44,7 @@ func TestWindowConversation(t *testing.T) {
 func TestWindowGrowsOnlyWhenItIsFilled(t *testing.T) {
 	w, now := newWindow(32), time.Unix(1000, 0)
 	for range 100 {
-		w.answered(now, time.Millisecond)
+		w.onSuccess(now, time.Millisecond)
 	}
 	if w.size != firstWindow {
 		t.Errorf("grew to %d", w.size)
@@ -55,28 +55,28 @@ func TestWindowGrowsOnlyWhenItIsFilled(t *testing.T) {
 }
 
 // What was sent before the window was halved does not halve it again.
-func TestAnswersOfTheOldWidthDoNotCount(t *testing.T) {
+func TestWindowIgnoresResponsesFromBeforeShrink(t *testing.T) {
 	w, now := newWindow(32), time.Unix(1000, 0)
 	w.size = 16
-	w.answered(now, time.Second)
+	w.onSuccess(now, time.Second)
 	for range 16 {
-		if !w.refused(now, time.Second) {
+		if !w.onOverload(now, time.Second) {
 			t.Fatal("it cannot give way")
 		}
 	}
 	for range 100 {
-		w.answered(now, time.Hour)
+		w.onSuccess(now, time.Hour)
 	}
-	if w.size != 8 || w.answers != 0 {
-		t.Errorf("%d, with %d answers counted", w.size, w.answers)
+	if w.size != 8 || w.responses != 0 {
+		t.Errorf("%d, with %d answers counted", w.size, w.responses)
 	}
 	now = now.Add(time.Minute)
 	for want := 4; want > 0; want /= 2 {
-		if !w.refused(now, 0) || w.size != want {
+		if !w.onOverload(now, 0) || w.size != want {
 			t.Errorf("%d, want %d", w.size, want)
 		}
 	}
-	if w.refused(now, 0) {
+	if w.onOverload(now, 0) {
 		t.Error("a window of one gave way")
 	}
 }

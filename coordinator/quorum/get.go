@@ -7,42 +7,42 @@ import (
 
 // GetConfig describes one get.
 type GetConfig struct {
-	// Owners is how many owners the key has; they are numbered from 0, and
-	// fallbacks from Owners on.
+	// Owners is the number of owners of the key. They have the indexes from 0, and fallbacks have
+	// the indexes from Owners.
 	Owners int
-	// Order is whom to ask, and in which order: each owner once, and each
-	// fallback that may stand in at most once.
+	// Order lists the indexes of the nodes to query, in order of preference. It must contain each
+	// owner once, and each fallback at most once.
 	Order []int
-	// R is how many of them must answer, PR how many owners among these.
+	// R is the number of nodes that must respond, and PR how many of them must be owners.
 	R, PR int
-	// Session is what the answer must have seen; nil asks for nothing.
+	// Session is the causal context that the result must cover. It may be nil.
 	Session version.Vector
 }
 
-// Get decides whom to ask and when the answers are enough. Make it with
+// Get decides which nodes a read queries and when it has enough responses. Create one with
 // [NewGet].
 type Get struct {
 	cfg                GetConfig
-	state              []answer        // by number
-	copies             []object.Object // by number; meant where state is acked
+	state              []replicaState  // indexed by node
+	copies             []object.Object // indexed by node; valid if its state is acked
 	merged             object.Object
-	next               int // first of Order not asked yet
-	received, owners   int // votes, and those of owners
+	next               int // position in Order of the next node to query
+	received, owners   int // votes from all nodes, and from owners
 	ownersOut          int // owners that failed
 	outstanding, extra int
 }
 
-// NewGet starts a get; [Get.Ask] says whom to ask first.
+// NewGet returns the state machine for a new get. Call [Get.Next] for the first nodes to query.
 func NewGet(cfg GetConfig) *Get {
 	n := cfg.Owners
 	for _, i := range cfg.Order {
 		n = max(n, i+1)
 	}
-	return &Get{cfg: cfg, state: make([]answer, n), copies: make([]object.Object, n)}
+	return &Get{cfg: cfg, state: make([]replicaState, n), copies: make([]object.Object, n)}
 }
 
-// Extend appends nodes to the order: fallbacks that may stand in, as it turned
-// out. Their numbers follow the highest so far.
+// Extend appends fallbacks to the order of nodes to query. Their indexes must follow the highest
+// existing index.
 func (g *Get) Extend(nodes []int) {
 	g.cfg.Order = append(g.cfg.Order, nodes...)
 	for range nodes {
@@ -51,9 +51,9 @@ func (g *Get) Extend(nodes []int) {
 	}
 }
 
-// Ask gives the next node to ask now, false when enough are under way. Call
-// it until it says false, at the start and after every report.
-func (g *Get) Ask() (int, bool) {
+// Next returns the next node to query, or false if no further request is needed or possible now.
+// Call it until it returns false, at the start and after every report.
+func (g *Get) Next() (int, bool) {
 	if g.next == len(g.cfg.Order) || g.outstanding >= g.wanted() {
 		return 0, false
 	}
@@ -64,30 +64,29 @@ func (g *Get) Ask() (int, bool) {
 	return i, true
 }
 
-// wanted is how many answers should be under way.
+// wanted returns the number of requests that should be outstanding.
 func (g *Get) wanted() int {
 	missing := max(g.cfg.R-g.received, g.cfg.PR-g.owners)
 	if missing > 0 {
 		return missing + g.extra
 	}
-	if !g.covered() {
+	if !g.coversSession() {
 		return 1
 	}
 	return 0
 }
 
-// Reply says that node i holds this copy; the zero object if none. A fallback
-// that holds nothing has not voted: what was never given to it says nothing
-// about the key.
+// Reply records that node i returned o, which is the zero object if it lacks the key. An empty
+// response from a fallback is not a vote, because a fallback receives only some writes.
 func (g *Get) Reply(i int, o object.Object) {
 	switch {
 	case g.state[i] != asked:
 		return
 	case !g.isOwner(i) && o.Absent():
-		g.settle(i, failed)
+		g.finishRequest(i, failed)
 		return
 	}
-	g.settle(i, acked)
+	g.finishRequest(i, acked)
 	g.copies[i] = o
 	g.received++
 	if g.isOwner(i) {
@@ -101,47 +100,46 @@ func (g *Get) Reply(i int, o object.Object) {
 	}
 }
 
-// Fail says that node i will not answer.
+// Fail records that the request to node i failed.
 func (g *Get) Fail(i int) {
 	if g.state[i] != asked {
 		return
 	}
-	g.settle(i, failed)
+	g.finishRequest(i, failed)
 	if g.isOwner(i) {
 		g.ownersOut++
 	}
 }
 
-// Slow says that the nodes under way keep the reader waiting: one more is
-// asked beside them, if there is one.
-func (g *Get) Slow() {
+// Hedge allows one additional outstanding request, because the current ones are slow.
+func (g *Get) Hedge() {
 	if g.outstanding > 0 {
 		g.extra++
 	}
 }
 
-// CanHedge reports whether [Get.Slow] would have another node asked.
+// CanHedge reports whether [Get.Hedge] would cause another node to be queried.
 func (g *Get) CanHedge() bool { return g.outstanding > 0 && g.next < len(g.cfg.Order) }
 
-func (g *Get) settle(i int, a answer) {
+func (g *Get) finishRequest(i int, a replicaState) {
 	g.state[i] = a
 	g.outstanding--
 	g.extra = max(0, g.extra-1)
 }
 
-func (g *Get) covered() bool { return g.merged.Vector.Satisfies(g.cfg.Session) }
+func (g *Get) coversSession() bool { return g.merged.Vector.Satisfies(g.cfg.Session) }
 
 func (g *Get) isOwner(i int) bool { return i < g.cfg.Owners }
 
-// Verdict is Done, Impossible, NotVisible, or Waiting for more answers.
-func (g *Get) Verdict() Verdict {
+// Status returns Done, Impossible or NotVisible once the get is decided, and Waiting until then.
+func (g *Get) Status() Status {
 	left := g.outstanding + len(g.cfg.Order) - g.next
 	switch {
 	case g.received+left < g.cfg.R, g.cfg.Owners-g.ownersOut < g.cfg.PR:
 		return Impossible
 	case g.received < g.cfg.R, g.owners < g.cfg.PR:
 		return Waiting
-	case g.covered():
+	case g.coversSession():
 		return Done
 	case left == 0:
 		return NotVisible
@@ -150,32 +148,32 @@ func (g *Get) Verdict() Verdict {
 	}
 }
 
-// Received is the number of nodes that voted.
+// Received returns the number of nodes that have voted.
 func (g *Get) Received() int { return g.received }
 
-// HeardAllOwners reports whether every owner gave its copy.
-func (g *Get) HeardAllOwners() bool { return g.owners == g.cfg.Owners }
+// AllOwnersResponded reports whether every owner has responded successfully.
+func (g *Get) AllOwnersResponded() bool { return g.owners == g.cfg.Owners }
 
-// Lacking says what an unfinished get waited for: how many votes, and how many of
-// them are there. Where there are votes enough it is about those of owners.
-func (g *Get) Lacking() (required, received int) {
+// Shortfall returns the votes that an unfinished get required and received. If it has R votes but
+// too few from owners, the counts refer to PR.
+func (g *Get) Shortfall() (required, received int) {
 	if g.received >= g.cfg.R && g.owners < g.cfg.PR {
 		return g.cfg.PR, g.owners
 	}
 	return g.cfg.R, g.received
 }
 
-// FromHints is how many of them are fallbacks.
+// FromHints returns the number of votes that came from fallbacks.
 func (g *Get) FromHints() int { return g.received - g.owners }
 
-// Outstanding is the number of nodes asked that have not answered.
+// Outstanding returns the number of queried nodes that have not responded.
 func (g *Get) Outstanding() int { return g.outstanding }
 
-// Merged is the merge of all copies heard so far.
+// Merged returns the merge of all responses so far.
 func (g *Get) Merged() object.Object { return g.merged }
 
-// Same is how many of the copies heard so far are the merged object.
-func (g *Get) Same() (n int) {
+// UpToDate returns the number of responses that equal the merged object.
+func (g *Get) UpToDate() (n int) {
 	for i := range g.copies {
 		if g.state[i] == acked && g.copies[i].Equal(g.merged) {
 			n++
@@ -184,8 +182,8 @@ func (g *Get) Same() (n int) {
 	return n
 }
 
-// Stale lists, in the order asked, the owners whose copy lacks something
-// that the merged object has.
+// Stale returns the owners whose response lacked part of the merged object, in the order in which
+// they were queried.
 func (g *Get) Stale() []int {
 	var stale []int
 	for _, i := range g.cfg.Order[:g.next] {

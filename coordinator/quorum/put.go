@@ -4,50 +4,50 @@ import (
 	"slices"
 )
 
-// PutConfig describes one put. The zero value of PW asks for nothing.
+// PutConfig describes one put.
 type PutConfig struct {
-	// Owners and Extra count the replicas that the put is sent to; Extra are
-	// those that a change of the ring may make owners, or has just unmade.
+	// Owners and Extra are the numbers of replicas that receive the put. Extra counts the nodes
+	// that are becoming owners, or have just ceased to be, in a ring change.
 	Owners, Extra int
-	// W and PW are the acknowledgements asked for: W from all replicas
-	// together (Extra is added to it), PW from owners alone.
+	// The put needs W + Extra acknowledgements in total, of which PW must come from owners. PW may
+	// be zero.
 	W, PW int
-	// Hints: a replica that fails is owed a hint. Sloppy: a hint that another
-	// node keeps counts towards W.
+	// Hints is true if a failed replica needs a hint. Sloppy is true if a hint on a fallback counts
+	// towards W.
 	Hints, Sloppy bool
-	// Self numbers the replica whose copy the coordinator writes: its own,
-	// or, where Fallback is set, that of the replica it keeps a hint for.
+	// Self is the index of the coordinator's own replica. If Fallback is true, the coordinator is
+	// not a replica, and Self is the replica for which it stores a hint.
 	Self     int
 	Fallback bool
 }
 
-// Put decides when a put is acknowledged. Make it with [NewPut].
+// Put decides when a put can be acknowledged. Create one with [NewPut].
 type Put struct {
 	cfg      PutConfig
-	state    []answer
+	state    []replicaState
 	hints    []hintState
-	acks     int // of all replicas
+	acks     int // acknowledgements from all replicas
 	hinted   int // replicas that did not acknowledge and have a hint that counts
 	ownerOut int // owners that failed
 	ownerAck int
 	excused  []bool
-	verdict  Verdict
+	status   Status
 }
 
-// hintState is what is known of the hint for one replica.
+// hintState is the state of the hint for one replica.
 type hintState uint8
 
 const (
-	noHint   hintState = iota // none was reported
-	counted                   // kept by a node that holds no other copy of the put
-	kept                      // kept by a node whose copy counts already
-	hintless                  // nobody took it
+	noHint   hintState = iota // no outcome has been reported
+	counted                   // stored on a node that holds no other copy of the put
+	kept                      // stored on a node that has already voted
+	hintless                  // no node accepted it
 )
 
-// NewPut starts a put that all its replicas are asked for at once.
+// NewPut returns the state machine for a put that is sent to all its replicas at once.
 func NewPut(cfg PutConfig) *Put {
 	n := cfg.Owners + cfg.Extra
-	p := &Put{cfg: cfg, state: make([]answer, n), hints: make([]hintState, n), excused: make([]bool, n)}
+	p := &Put{cfg: cfg, state: make([]replicaState, n), hints: make([]hintState, n), excused: make([]bool, n)}
 	for i := range p.state {
 		p.state[i] = asked
 	}
@@ -55,12 +55,11 @@ func NewPut(cfg PutConfig) *Put {
 	return p
 }
 
-// Required is the number of acknowledgements that make the put done:
-// W and one for every extra replica.
+// Required returns the number of votes that the put needs: W, plus one for each extra replica.
 func (p *Put) Required() int { return p.cfg.W + p.cfg.Extra }
 
-// Received is the number of votes so far: acknowledgements, and hints where
-// they count.
+// Received returns the number of votes so far. These are the acknowledgements and, in a sloppy put,
+// the hints on fallbacks.
 func (p *Put) Received() int {
 	if p.cfg.Sloppy {
 		return p.acks + p.hinted
@@ -68,17 +67,16 @@ func (p *Put) Received() int {
 	return p.acks
 }
 
-// Lacking says what an unfinished put waited for: how many votes, and how many of
-// them are there. Where there are votes enough it is about those of owners.
-func (p *Put) Lacking() (required, received int) {
+// Shortfall returns the votes that an unfinished put required and received. If it has enough votes
+// but too few from owners, the counts refer to PW.
+func (p *Put) Shortfall() (required, received int) {
 	if p.Received() >= p.Required() && p.ownerAck < p.cfg.PW {
 		return p.cfg.PW, p.ownerAck
 	}
 	return p.Required(), p.Received()
 }
 
-// Acked reports whether replica i acknowledged, Failed whether it failed,
-// Hinted whether a hint for it is kept and it did not acknowledge.
+// Acked reports whether replica i has acknowledged the write.
 func (p *Put) Acked(i int) bool { return p.state[i] == acked }
 
 // Failed reports whether replica i was reported as failed.
@@ -90,7 +88,7 @@ func (p *Put) Hinted(i int) bool {
 	return p.state[i] != acked && (p.hints[i] == counted || p.hints[i] == kept)
 }
 
-// Ack says that replica i holds the write durably.
+// Ack records that replica i has stored the write durably.
 func (p *Put) Ack(i int) {
 	if p.state[i] != asked {
 		return
@@ -106,7 +104,7 @@ func (p *Put) Ack(i int) {
 	p.decide()
 }
 
-// Fail says that replica i will not acknowledge.
+// Fail records that replica i will not acknowledge the write.
 func (p *Put) Fail(i int) {
 	if p.state[i] != asked {
 		return
@@ -118,15 +116,15 @@ func (p *Put) Fail(i int) {
 	p.decide()
 }
 
-// Excuse says that replica i, which failed, is owed no hint and gets none that
-// counts: it knows another ring.
-func (p *Put) Excuse(i int) {
+// SkipHint records that the failed replica i has a different ring. The put does not wait for a hint
+// for it, and expects no vote from one.
+func (p *Put) SkipHint(i int) {
 	p.excused[i] = true
 	p.decide()
 }
 
-// Hint says that a hint for replica i is durable at a node of its own: one
-// that holds no other copy of this put.
+// Hint records that a hint for replica i is durable on a node that holds no other copy of this put.
+// In a sloppy put it counts as a vote.
 func (p *Put) Hint(i int) {
 	if p.hints[i] != noHint {
 		return
@@ -138,17 +136,17 @@ func (p *Put) Hint(i int) {
 	p.decide()
 }
 
-// Keep says that a hint for replica i is durable at a node whose copy, or whose
-// other hint, counts already.
-func (p *Put) Keep(i int) {
+// HintWithoutVote records that a hint for replica i is durable on a node that has already voted, as
+// a replica or with another hint.
+func (p *Put) HintWithoutVote(i int) {
 	if p.hints[i] == noHint {
 		p.hints[i] = kept
 	}
 	p.decide()
 }
 
-// NoHint says that nobody keeps a hint for replica i. The put can still be done
-// if it has enough votes without that hint.
+// NoHint records that no node stored a hint for replica i. The put can still succeed if it has
+// enough other votes.
 func (p *Put) NoHint(i int) {
 	if p.hints[i] == noHint {
 		p.hints[i] = hintless
@@ -156,28 +154,28 @@ func (p *Put) NoHint(i int) {
 	p.decide()
 }
 
-// Verdict is Done, Impossible, or Waiting for more answers.
-func (p *Put) Verdict() Verdict { return p.verdict }
+// Status returns Done or Impossible once the put is decided, and Waiting until then.
+func (p *Put) Status() Status { return p.status }
 
-// Unheard reports whether a replica has not been reported on, or a failed one's
-// hint has not.
-func (p *Put) Unheard() bool {
+// HasOutstanding reports whether the outcome of any replica, or of the hint for a failed replica,
+// has yet to be reported.
+func (p *Put) HasOutstanding() bool {
 	return slices.Contains(p.state, asked) || p.awaitsHint()
 }
 
-// decide comes to a verdict if there is none yet. Reports that come after it
-// are only recorded.
+// decide updates the status, unless the put is already decided. Later reports are recorded but do
+// not change it.
 func (p *Put) decide() {
 	switch {
-	case p.verdict != Waiting:
+	case p.status != Waiting:
 	case p.selfFailed(), p.possible() < p.Required(), p.cfg.Owners-p.ownerOut < p.cfg.PW:
-		p.verdict = Impossible
+		p.status = Impossible
 	case p.selfDone() && p.Received() >= p.Required() && p.ownerAck >= p.cfg.PW && !p.awaitsHint():
-		p.verdict = Done
+		p.status = Done
 	}
 }
 
-// possible counts the votes that are there or may still come.
+// possible returns the number of votes that have arrived or may still arrive.
 func (p *Put) possible() int {
 	n := 0
 	for i, s := range p.state {
@@ -189,7 +187,7 @@ func (p *Put) possible() int {
 	return n
 }
 
-// awaitsHint reports whether the hint for a failed replica has not been reported on.
+// awaitsHint reports whether the outcome of the hint for any failed replica has yet to be reported.
 func (p *Put) awaitsHint() bool {
 	if !p.cfg.Hints {
 		return false
@@ -218,29 +216,29 @@ func (p *Put) selfFailed() bool {
 
 func (p *Put) isOwner(i int) bool { return i < p.cfg.Owners }
 
-// Verdict is what is known of a request as a whole.
-type Verdict uint8
+// Status is the overall state of a put or get.
+type Status uint8
 
-// The verdicts. Impossible means that the replicas not yet heard cannot
-// complete the quorum; NotVisible that every owner was heard, or failed, and
-// a session's context is still not covered.
+// The possible statuses. Impossible means that the remaining replicas cannot complete the quorum.
+// NotVisible means that every node has responded or failed, and the session context is still not
+// covered.
 const (
-	Waiting Verdict = iota
+	Waiting Status = iota
 	Done
 	Impossible
 	NotVisible
 )
 
-// String names the verdict.
-func (v Verdict) String() string {
+// String returns the name of the status.
+func (v Status) String() string {
 	return [...]string{"waiting", "done", "impossible", "not visible"}[v]
 }
 
-// answer is what one replica did so far.
-type answer uint8
+// replicaState is the state of the request to one replica.
+type replicaState uint8
 
 const (
-	unasked answer = iota
+	unasked replicaState = iota
 	asked
 	acked
 	failed

@@ -16,11 +16,11 @@ type dumbReplica struct {
 	excused bool
 }
 
-// TestPutMatchesDumbTwin drives the core with random reports and compares
+// TestPutMatchesReferenceModel drives the core with random reports and compares
 // every verdict with one computed from scratch from the list of reports.
-func TestPutMatchesDumbTwin(t *testing.T) {
+func TestPutMatchesReferenceModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	seen := map[Verdict]int{}
+	seen := map[Status]int{}
 	for round := range 40000 {
 		cfg := PutConfig{Owners: 1 + rng.IntN(5), Extra: rng.IntN(3)}
 		cfg.W, cfg.PW = 1+rng.IntN(cfg.Owners+1), rng.IntN(cfg.Owners+2)
@@ -36,7 +36,7 @@ func TestPutMatchesDumbTwin(t *testing.T) {
 			if want == Waiting {
 				want = dumbPut(cfg, told)
 			}
-			if got := p.Verdict(); got != want {
+			if got := p.Status(); got != want {
 				t.Fatalf("round %d: %+v after %+v: verdict %v, want %v", round, cfg, told, got, want)
 			}
 			if got := p.Received(); got != dumbVotes(cfg, told) {
@@ -69,7 +69,7 @@ func report(p *Put, told []dumbReplica, i, what int) {
 		p.Hint(i)
 		first(&told[i].hint, 'c')
 	case 10:
-		p.Keep(i)
+		p.HintWithoutVote(i)
 		first(&told[i].hint, 'k')
 	default:
 		p.NoHint(i)
@@ -87,7 +87,7 @@ func dumbVotes(cfg PutConfig, told []dumbReplica) int {
 	return votes
 }
 
-func dumbPut(cfg PutConfig, told []dumbReplica) Verdict {
+func dumbPut(cfg PutConfig, told []dumbReplica) Status {
 	votes, open, ownerAcks, ownerOpen := dumbVotes(cfg, told), 0, 0, 0
 	owed := false
 	for i, r := range told {
@@ -123,7 +123,7 @@ func dumbPut(cfg PutConfig, told []dumbReplica) Verdict {
 
 // The conversations below read top to bottom as a put goes on.
 
-func TestPutIsNotDoneWhileAHintIsOwed(t *testing.T) {
+func TestPutWaitsForPendingHint(t *testing.T) {
 	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
 	p.Ack(0)
 	p.Fail(2)
@@ -137,7 +137,7 @@ func TestPutIsNotDoneWhileAHintIsOwed(t *testing.T) {
 }
 
 func TestPutWithoutAHintFailsOnlyIfItNeedsTheVote(t *testing.T) {
-	for w, want := range map[int]Verdict{2: Done, 3: Impossible} {
+	for w, want := range map[int]Status{2: Done, 3: Impossible} {
 		p := NewPut(PutConfig{Owners: 3, W: w, Hints: true, Sloppy: true})
 		p.Ack(0)
 		p.Fail(2)
@@ -163,14 +163,14 @@ func TestHintsCountTowardsWOnly(t *testing.T) {
 	wantPut(t, primary, Impossible)
 }
 
-func TestAHintKeptByAReplicaIsNoVote(t *testing.T) {
+func TestHintOnReplicaIsNotAVote(t *testing.T) {
 	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
 	p.Ack(0)
 	p.Fail(1)
-	p.Keep(1)
+	p.HintWithoutVote(1)
 	p.Fail(2)
 	wantPut(t, p, Waiting)
-	p.Keep(2)
+	p.HintWithoutVote(2)
 	wantPut(t, p, Impossible)
 }
 
@@ -180,16 +180,16 @@ func TestAFallbackCoordinatesOnItsHint(t *testing.T) {
 		p.Fail(i)
 	}
 	wantPut(t, p, Waiting)
-	p.Keep(1)
-	p.Keep(2)
+	p.HintWithoutVote(1)
+	p.HintWithoutVote(2)
 	wantPut(t, p, Waiting)
 	p.Hint(0)
 	wantPut(t, p, Done)
 }
 
-func TestAnExcusedReplicaOwesNothing(t *testing.T) {
+func TestPutDoesNotWaitForSkippedHint(t *testing.T) {
 	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
-	p.Excuse(2)
+	p.SkipHint(2)
 	p.Fail(2)
 	p.Ack(0)
 	p.Ack(1)
@@ -207,9 +207,9 @@ func TestALateAckReplacesTheHint(t *testing.T) {
 	wantPut(t, p, Waiting)
 }
 
-func wantPut(t *testing.T, p *Put, want Verdict) {
+func wantPut(t *testing.T, p *Put, want Status) {
 	t.Helper()
-	if got := p.Verdict(); got != want {
+	if got := p.Status(); got != want {
 		t.Fatalf("verdict %v, want %v", got, want)
 	}
 }
@@ -225,7 +225,7 @@ func obj(a version.Actor, seq uint64) object.Object {
 
 func askAll(g *Get) []int {
 	var who []int
-	for i, ok := g.Ask(); ok; i, ok = g.Ask() {
+	for i, ok := g.Next(); ok; i, ok = g.Next() {
 		who = append(who, i)
 	}
 	return who
@@ -238,16 +238,16 @@ func wantAsked(t *testing.T, g *Get, want ...int) {
 	}
 }
 
-func wantVerdict(t *testing.T, g *Get, want Verdict) {
+func wantVerdict(t *testing.T, g *Get, want Status) {
 	t.Helper()
-	if got := g.Verdict(); got != want {
+	if got := g.Status(); got != want {
 		t.Fatalf("verdict %v, want %v", got, want)
 	}
 }
 
 // The conversations below read top to bottom as a get goes on.
 
-func TestGetAsksNoMoreThanItNeeds(t *testing.T) {
+func TestGetQueriesOnlyRNodes(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{2, 0, 1}, R: 2})
 	wantAsked(t, g, 2, 0)
 	wantVerdict(t, g, Waiting)
@@ -276,13 +276,13 @@ func TestGetReplacesAFailedOwner(t *testing.T) {
 	}
 }
 
-func TestGetAsksBesideASlowOwner(t *testing.T) {
+func TestGetHedgesSlowOwner(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 1)
 	g.Reply(0, obj(7, 1))
-	g.Slow()
+	g.Hedge()
 	wantAsked(t, g, 2)
-	g.Slow()
+	g.Hedge()
 	wantAsked(t, g) // nobody left
 	g.Reply(2, obj(8, 1))
 	wantVerdict(t, g, Done)
@@ -310,7 +310,7 @@ func TestGetListsStaleOwners(t *testing.T) {
 	}
 }
 
-func TestGetKeepsASessionsPromise(t *testing.T) {
+func TestGetHonorsSessionContext(t *testing.T) {
 	old, fresh := obj(7, 1), obj(7, 2)
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 1, Session: fresh.Vector})
 	wantAsked(t, g, 0)
@@ -335,7 +335,7 @@ func TestGetWithTooFewOwnersIsImpossible(t *testing.T) {
 	wantVerdict(t, NewGet(GetConfig{Owners: 2, Order: []int{0, 1}, R: 3}), Impossible)
 }
 
-func TestAFallbackVotesWithWhatItsHintsHold(t *testing.T) {
+func TestFallbackVotesOnlyWithHints(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 3, 4, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 3)
 	g.Reply(0, object.Object{}) // an owner's emptiness is a vote
@@ -352,7 +352,7 @@ func TestAFallbackVotesWithWhatItsHintsHold(t *testing.T) {
 	}
 }
 
-func TestPRCountsOwnersAlone(t *testing.T) {
+func TestPRCountsOnlyOwners(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 3, 1, 2}, R: 2, PR: 2})
 	wantAsked(t, g, 0, 3)
 	g.Reply(0, obj(7, 1))
@@ -379,13 +379,13 @@ func TestGetAlwaysEnds(t *testing.T) {
 		g := NewGet(cfg)
 		var open []int
 		votes, ownerVotes := 0, 0
-		for g.Verdict() == Waiting {
+		for g.Status() == Waiting {
 			open = append(open, askAll(g)...)
 			if len(open) == 0 {
 				t.Fatalf("round %d: %+v: nobody is asked any more and the verdict is still waiting", round, cfg)
 			}
 			if rng.IntN(8) == 0 {
-				g.Slow()
+				g.Hedge()
 				continue
 			}
 			k := rng.IntN(len(open))
@@ -404,7 +404,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 				g.Reply(i, obj(7, uint64(1+rng.IntN(3))))
 			}
 		}
-		v := g.Verdict()
+		v := g.Status()
 		if enough := votes >= cfg.R && ownerVotes >= cfg.PR; (v == Impossible) == enough {
 			t.Fatalf("round %d: %+v: %v after %d votes, %d of owners", round, cfg, v, votes, ownerVotes)
 		}

@@ -245,7 +245,7 @@ func (c *conn) runAdmitted(args [][]byte) (err error) {
 // since have written through another node, and executing its old command would overwrite that
 // write.
 func (c *conn) abandoned() bool {
-	if late, err := c.opts.KV.Awake(c.ctx); late == 0 {
+	if late, err := c.opts.KV.WaitAfterPause(c.ctx); late == 0 {
 		return err != nil
 	}
 	// Only a read timeout proves that the connection is still open, because an EOF may be queued

@@ -27,7 +27,7 @@ import (
 type KV interface {
 	Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error)
 	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
-	Awake(ctx context.Context) (late time.Duration, err error)
+	WaitAfterPause(ctx context.Context) (late time.Duration, err error)
 }
 
 // Lists lists keys. It is implemented by [coordinator.Lister].

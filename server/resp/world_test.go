@@ -103,7 +103,7 @@ func (w *world) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-func (w *world) Awake(context.Context) (late time.Duration, _ error) {
+func (w *world) WaitAfterPause(context.Context) (late time.Duration, _ error) {
 	if w.stoodStill.Load() {
 		late = time.Second
 		time.Sleep(late)

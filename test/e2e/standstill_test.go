@@ -50,7 +50,7 @@ func TestNothingComesLateFromAPausedNode(t *testing.T) {
 		a, err := c.try("PUT", paused, keys+fresh, "fresh")
 		return err == nil && a.StatusCode == 204
 	}, waittest.Reason(func() string { return c.logOf(paused) }))
-	if !strings.Contains(c.logOf(paused), "the process stood still") {
+	if !strings.Contains(c.logOf(paused), "process was paused") {
 		t.Errorf("n%d does not say that it stood still", paused)
 	}
 	c.awaitNoHints()

@@ -132,7 +132,7 @@ func checkAllFieldsSet(t *testing.T, path string, v reflect.Value) {
 		if v.Type() == reflect.TypeFor[object.Object]() || v.Type().PkgPath() == "starling/gossip/state" {
 			return // these types have their own encodings
 		}
-		if strings.HasPrefix(v.Type().Name(), "Answer[") {
+		if strings.HasPrefix(v.Type().Name(), "EntryResult[") {
 			return // holds either a value or an error, never both
 		}
 		for i := range v.NumField() {

@@ -140,10 +140,10 @@ func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 	core := quorum.NewPut(cfg)
 	o, dot := n.mint(c, k, pl.Owners[cfg.Self])
 	report := func(event func(int), replica int) {
-		before := core.Verdict()
+		before := core.Status()
 		switch event(replica); {
-		case core.Verdict() == before:
-		case core.Verdict() == quorum.Done:
+		case core.Status() == before:
+		case core.Status() == quorum.Done:
 			seen := datatype.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
 			reply(answer{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
 		default:
@@ -163,7 +163,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 			if report(core.Fail, i); i == cfg.Self {
 				return
 			}
-			holder, kept := n.id, core.Keep
+			holder, kept := n.id, core.HintWithoutVote
 			if len(fallbacks) > 0 {
 				holder, kept, fallbacks = fallbacks[0], core.Hint, fallbacks[1:]
 			}
@@ -193,7 +193,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 	}
 	var proceed func()
 	proceed = func() {
-		for i, ok := core.Ask(); ok; i, ok = core.Ask() {
+		for i, ok := core.Next(); ok; i, ok = core.Next() {
 			placed(n, nodes[i], pl, read, func(o object.Object, ok bool) {
 				if ok {
 					core.Reply(i, o)
@@ -203,7 +203,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 				proceed()
 			})
 		}
-		switch o := core.Merged(); core.Verdict() {
+		switch o := core.Merged(); core.Status() {
 		case quorum.Waiting:
 		case quorum.Done:
 			reply(answer{outcome: oracle.Acknowledged, text: "read", context: o.Vector, values: n.values(o)})
@@ -211,7 +211,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignore)
 			}
 		default:
-			reply(answer{outcome: oracle.Refused, text: core.Verdict().String()})
+			reply(answer{outcome: oracle.Refused, text: core.Status().String()})
 		}
 	}
 	proceed()

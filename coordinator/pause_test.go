@@ -15,12 +15,12 @@ import (
 	"starling/store/object"
 )
 
-func TestPulse(t *testing.T) {
-	const beat, late = pulseEvery, standstill - 1
-	p := newPulse()
+func TestPauseDetector(t *testing.T) {
+	const beat, late = tickInterval, pauseThreshold - 1
+	p := newPauseDetector()
 	now := p.origin.Add(time.Hour)
 	stoodStill := func(now time.Time) bool {
-		_, still := p.stoodStill(now)
+		_, still := p.recentPause(now)
 		return still
 	}
 	if stoodStill(now) {
@@ -36,18 +36,18 @@ func TestPulse(t *testing.T) {
 		{late, false, false}, {1, false, true}, // a break that goes on
 		{20 * time.Second, true, true},            // its end
 		{beat, true, true},                        // fresh beats do not hide it
-		{afterStandstill - beat - 1, false, true}, // to the last moment
+		{pauseQuarantine - beat - 1, false, true}, // to the last moment
 		{1, true, false}, {beat, true, false},     // all is well again
-		{standstill, false, true}, {0, true, true}, // once more
-		{afterStandstill / 2, true, true},           // with beats in between
-		{afterStandstill / 2, true, false},          // and over
+		{pauseThreshold, false, true}, {0, true, true}, // once more
+		{pauseQuarantine / 2, true, true},           // with beats in between
+		{pauseQuarantine / 2, true, false},          // and over
 		{time.Minute, false, true}, {0, true, true}, // and the last one
-		{afterStandstill - 1, true, true}, {1, false, false},
+		{pauseQuarantine - 1, true, true}, {1, false, false},
 	}
 	for i, s := range steps {
 		now = now.Add(s.after)
 		if s.beats {
-			p.beat(now)
+			p.tick(now)
 		}
 		if got := stoodStill(now); got != s.still {
 			t.Fatalf("step %d: stood still: %v", i, got)
@@ -62,12 +62,12 @@ func TestPulse(t *testing.T) {
 // standStill makes a node believe that it has just gone on after a break.
 func (c *cluster) standStill(id ring.NodeID) {
 	synctest.Wait()
-	c.nodes[id].pulse.beats.Add(-int64(time.Minute))
+	c.nodes[id].pauses.lastTick.Add(-int64(time.Minute))
 }
 
 // A put that may have waited in a node that stood still is not taken if its client
 // is gone, nor from another node; what the node is told by others is.
-func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
+func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		time.Sleep(time.Second) // the nodes run
@@ -93,12 +93,12 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 		}
 		c.standStill(owner)
 		refused("before the first beat")
-		time.Sleep(2 * pulseEvery)
+		time.Sleep(2 * tickInterval)
 		refused("after the first beat")
-		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, Stamp: pl.Hash, Object: objectOf("w")}); err != nil {
+		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: objectOf("w")}); err != nil {
 			t.Errorf("a copy: %v", err)
 		}
-		time.Sleep(afterStandstill)
+		time.Sleep(pauseQuarantine)
 		res := c.mustPut(owner, putReq("k", "fresh", all))
 		if res.Acked != 3 {
 			t.Errorf("afterwards: %s", outcomes(res))
@@ -107,7 +107,7 @@ func TestNoPutIsTakenAfterAStandstill(t *testing.T) {
 }
 
 // A client that waits for a node which stood still is served as at any other time.
-func TestWhoWaitsForAStandstillIsServed(t *testing.T) {
+func TestWaitingClientIsServedAfterPause(t *testing.T) {
 	for name, write := range map[string]Write{"put": plainReq("k", "late"), "delete": deleteReq("k")} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestWhoWaitsForAStandstillIsServed(t *testing.T) {
 
 // A put whose node stands still between its beginning and the commit is not
 // taken either.
-func TestAStandstillBeforeTheCommit(t *testing.T) {
+func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		time.Sleep(time.Second)
@@ -178,13 +178,13 @@ func TestPingsInALargeCluster(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		self, dead, back := c.nodes[c.IDs[0]], nodeID(100), c.IDs[1]
 		c.setFault(dead, refused)
-		self.replica.SetView(settledView(t, turns*checksPerBeat+1))
-		time.Sleep(turns*pulseEvery + pulseEvery/2)
+		self.replica.SetView(settledView(t, turns*checksPerTick+1))
+		time.Sleep(turns*tickInterval + tickInterval/2)
 		if _, ok := self.suspects.Load(dead); !ok {
 			t.Error("the dead member was never checked")
 		}
 		_ = self.timed(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
-		time.Sleep(3 * pulseEvery)
+		time.Sleep(3 * tickInterval)
 		if got := self.Peers()[0]; got.Node != back || got.Breaker != breaker.HalfOpen {
 			t.Errorf("it was not pinged: %+v", got)
 		}

@@ -70,7 +70,7 @@ func TestAnEditDoesNotReviveAKeyThatExpiredWhileItWaited(t *testing.T) {
 	})
 }
 
-func TestAPutOfACellWinsDespiteASlowClock(t *testing.T) {
+func TestCRDTPutWinsDespiteSlowClock(t *testing.T) {
 	for _, first := range []Write{putReq("k", "old", Consistency{}), editReq(incrementCell)} {
 		synctest.Test(t, func(t *testing.T) {
 			var behind time.Duration
@@ -84,7 +84,7 @@ func TestAPutOfACellWinsDespiteASlowClock(t *testing.T) {
 	}
 }
 
-func TestARepeatedPutOfACellUndoesNothing(t *testing.T) {
+func TestRetriedCRDTPutKeepsLaterWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		owners, old := c.owners("k"), putReq("k", "old", Consistency{})
@@ -96,7 +96,7 @@ func TestARepeatedPutOfACellUndoesNothing(t *testing.T) {
 	})
 }
 
-func TestAPutOfACellIsReplicatedOnce(t *testing.T) {
+func TestCRDTPutIsReplicatedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		for i, id := range c.owners("k") {
@@ -138,7 +138,7 @@ func TestEditsOfAKeyGoToOneOwner(t *testing.T) {
 	})
 }
 
-func TestOnlyRepeatableEditsGoToASecondOwner(t *testing.T) {
+func TestOnlyIdempotentEditsAreRetriedAtAnotherOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		c.credulous.Store(true)
@@ -166,7 +166,7 @@ func TestADeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 	})
 }
 
-func TestABucketsLimitStopsACellFromGrowing(t *testing.T) {
+func TestBucketLimitBoundsCRDTSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Redis, MaxValueBytes: 10})
 		_, err := c.put(c.IDs[0], editReq(crdt.Edit{Verb: crdt.Add, Kind: crdt.Set, Fields: []crdt.Field{{Name: "a long member"}}}))

@@ -37,7 +37,7 @@ func deleteReq(key string) Write {
 	return req
 }
 
-func TestPlainPutsLeaveOneValue(t *testing.T) {
+func TestBlindWritesLeaveOneValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		for i, at := range append(c.IDs, c.IDs...) {
@@ -49,7 +49,7 @@ func TestPlainPutsLeaveOneValue(t *testing.T) {
 
 // A put comes through an owner that has not heard of the one before. The others
 // tell it, which costs a second round of messages, and only then.
-func TestAPlainPutFindsWhatItsOwnerLacks(t *testing.T) {
+func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
 	for name, ahead := range map[string]time.Duration{"clocks agree": 0, "the other's clock is ahead": time.Hour, "is behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestAPlainPutFindsWhatItsOwnerLacks(t *testing.T) {
 }
 
 // Who has read a value and replaced it is not undone by the put that wrote it.
-func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
+func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.setFault(c.IDs[0], refused)
@@ -91,16 +91,16 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 		res, err := p.run(ctx, func() (object.WriteResult, error) {
 			return p.apply(ctx, datatype.Siblings.Type(), datatype.Plan{})
 		})
-		if err != nil || len(p.beside) == 0 {
-			t.Fatalf("found %d, error %v", len(p.beside), err)
+		if err != nil || len(p.concurrent) == 0 {
+			t.Fatalf("found %d, error %v", len(p.concurrent), err)
 		}
 		next := putReq("k", "next", Consistency{Strict: true})
 		next.Context = res.Context
 		c.mustPut(c.IDs[2], next)
 		synctest.Wait()
 		o, _ := c.stores[c.IDs[2]].Get(ref)
-		p.beside = []object.Object{o.WithoutValues()}
-		if _, err := p.replaceOthers(ctx, res); err != nil {
+		p.concurrent = []object.Object{o.WithoutValues()}
+		if _, err := p.supersedeConcurrent(ctx, res); err != nil {
 			t.Fatal(err)
 		}
 		got, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: all})
@@ -112,7 +112,7 @@ func TestAPlainPutDoesNotReplaceItsSuccessor(t *testing.T) {
 
 // A repeated put, whose first run reached a node that is away, leaves newer values
 // alone. Where that one is back it is known to have been replaced.
-func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
+func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.mustPut(c.IDs[1], plainReq("k", "old"))
@@ -149,7 +149,7 @@ func TestARepeatedPlainPutReplacesNothingNewer(t *testing.T) {
 }
 
 // While a repeated put asks the owners, another one is acknowledged. It stays.
-func TestARepeatedPutThatTakesLong(t *testing.T) {
+func TestSlowRetryKeepsConcurrentPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.mustPut(c.IDs[1], plainReq("k", "old"))
@@ -171,7 +171,7 @@ func TestARepeatedPutThatTakesLong(t *testing.T) {
 
 // A delete that is repeated has an effect once it is acknowledged, whatever became of
 // its first run: it deletes what was put just before it, too. What is surely newer stays.
-func TestARepeatedDeleteDeletes(t *testing.T) {
+func TestRetriedDeleteTakesEffect(t *testing.T) {
 	for name, tc := range map[string]struct {
 		down  bool          // an owner that may have taken the first run
 		put   time.Duration // when the value was put, from the first run on
@@ -223,7 +223,7 @@ func TestARepeatedDeleteDeletes(t *testing.T) {
 
 // A delete reached one owner and was not acknowledged. Another one, which finds the key
 // deleted there, is: so it has to see to it that it stays so.
-func TestADeleteAfterOneThatFailed(t *testing.T) {
+func TestDeleteCompletesEarlierFailedDelete(t *testing.T) {
 	for name, cons := range map[string]Consistency{"quorum": {Strict: true}, "r=1 w=3": {R: 1, W: 3, Strict: true}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestADeleteAfterOneThatFailed(t *testing.T) {
 
 // The first run of a delete reached one owner and was not acknowledged. Its repetition
 // is, and so the value is gone from a quorum, whichever owners answer from then on.
-func TestARepetitionSpreadsWhatItsFirstRunReplaced(t *testing.T) {
+func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 	for name, write := range map[string]Write{"delete": deleteReq("k"), "plain put": plainReq("k", "new")} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -400,7 +400,7 @@ func (s *plainSearch) heal() {
 
 // Whatever one node at a time does wrong, plain puts that do not overlap leave the
 // value of the last, and those that do lose neither both nor a later one.
-func TestPlainPutsUnderFaults(t *testing.T) {
+func TestBlindWritesUnderFaults(t *testing.T) {
 	for seed := *plainSeed; seed < *plainSeed+*plainRuns; seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			s := &plainSearch{rng: rand.New(rand.NewPCG(seed, 0)), tries: 3}

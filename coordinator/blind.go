@@ -1,0 +1,245 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"starling/internal/rpc"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/replica"
+	"starling/store/version"
+)
+
+// A blind write is a put without a causal context. It supersedes whatever is stored, so if
+// R + W > N, two sequential blind writes leave one value, whichever nodes coordinate them. The owner
+// that assigns the dot supersedes its own values, and the replies of the W replicas list any other
+// values that earlier puts left there. Usually there are none, and the write is done. Otherwise a
+// second round of messages extends the write to supersede those values.
+//
+// Two concurrent blind writes may each find the other. If both were extended, both values would be
+// lost. A write is therefore extended only to values that are older than itself, by timestamp and
+// then by dot. Of any two writes at most one is superseded, and never by a write that is itself
+// known to be superseded.
+//
+// A value with a newer timestamp may still have been written earlier, by a node whose clock is
+// ahead or within the same millisecond. In that case the value of the blind write is written a
+// second time, with a context that covers everything that was found. This is a separate write, so
+// only a write that has seen it can supersede it. If a client has already read the first version
+// and overwritten it at another owner, the second version becomes a sibling of that client's value.
+// This is allowed, because a put may take effect at any time until it is acknowledged.
+//
+// A put that may be a retry must not supersede values written since its first attempt, so it first
+// reads from all owners:
+//
+//   - If an owner has a record of the put, even as a superseded one, the put is not applied again.
+//   - If all owners respond and none has a record, the put supersedes the values whose timestamps
+//     precede its first attempt.
+//   - If an owner does not respond, it may be the one with the record. The put then supersedes only
+//     values that precede its first attempt by clockMargin.
+//
+// Newer values remain as siblings.
+//
+// A retried delete must not leave older values behind in this way, or its client would find the key
+// after the delete was acknowledged. It deletes every value that is not certainly newer than its
+// first attempt. A value is certainly newer if its timestamp is later by more than clockMargin and
+// is not ahead of this node's clock. A value written between the two attempts may thus be deleted
+// or kept. Both outcomes are correct, because the delete was in progress the whole time.
+
+const (
+	// clockMargin is the largest clock skew between nodes at which a retried blind write is
+	// guaranteed not to supersede a newer value.
+	clockMargin = time.Second
+	// defaultRetryAge is the assumed time since a write's first attempt if the real time is unknown
+	// and an owner does not respond.
+	defaultRetryAge = time.Minute
+	// allOwnersTimeout is how long a retried blind write waits for all owners to respond.
+	allOwnersTimeout = time.Second
+)
+
+// hasConcurrent reports whether merged holds live values that the object sent by the coordinator
+// neither contains nor supersedes.
+func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
+	concurrent := 0
+	for _, s := range merged.Live(nowMS) {
+		if _, known := sent.FindOp(s.Op); !known && !sent.Vector.Covers(s.Dot) {
+			concurrent++
+		}
+	}
+	return concurrent > 0
+}
+
+// supersedeConcurrent runs the second round of a blind write. The write has reached its quorum with
+// the result done, and the replicas have reported the values in p.concurrent.
+func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResult, error) {
+	mine := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
+	var older version.Vector
+	all, newer := done.Context, false
+	for _, o := range p.concurrent {
+		var kept []version.Dot
+		replaced := true
+		for i := range o.Siblings {
+			s := &o.Siblings[i]
+			switch {
+			case s.Dot == mine.Dot:
+				replaced = false
+				kept = append(kept, s.Dot)
+			case s.Op == mine.Op:
+				kept = append(kept, s.Dot)
+			case !isOlder(s, &mine):
+				newer = true
+				kept = append(kept, s.Dot)
+			}
+		}
+		if replaced {
+			return done, nil // A later write has superseded this put.
+		}
+		older = version.Merge(older, o.Vector.Without(kept...))
+		all = version.Merge(all, o.Vector)
+	}
+	p.c.metrics.extended.Inc()
+	second := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
+	res, err := second.run(ctx, func() (object.WriteResult, error) {
+		if newer {
+			return second.rewrite(done.Dot, all)
+		}
+		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Object{Vector: older})
+		w.Dot = done.Dot
+		return w, err
+	})
+	if errors.Is(err, errSuperseded) {
+		return done, nil
+	}
+	return res, withMaybeApplied(err, err != nil, p.c.self)
+}
+
+// errSuperseded means that a later write has superseded the put.
+var errSuperseded = errors.New("coordinator: put was superseded by a later write")
+
+// rewrite writes the put's value again under a new dot, with the context seen. It returns
+// errSuperseded if the original version, whose dot is first, has since been superseded.
+func (p *put) rewrite(first version.Dot, seen version.Vector) (object.WriteResult, error) {
+	p.req.ID = newOperationID()
+	p.req.Context = seen
+	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {
+			return nil, object.Sibling{}, errSuperseded
+		}
+		return seen, p.sibling(), nil
+	})
+}
+
+func newOperationID() (id object.OpID) {
+	_, _ = rand.Read(id[:]) // It never fails.
+	return id
+}
+
+// isOlder reports whether s precedes t, by timestamp and then by dot.
+func isOlder(s, t *object.Sibling) bool {
+	return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot)) < 0
+}
+
+// readContext reads the key and sets req.Context to the versions that a write without a client
+// context must supersede. found is false only if no quorum can read a value. A tombstone alone does
+// not prove that, because a failed delete may have reached only one owner.
+func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
+	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, wantHeld: true}
+	all, now := false, c.nowMS()
+	if req.Run == object.AttemptRetry {
+		seen, all = c.readAllOwners(ctx, get)
+	}
+	if !all {
+		read := c.Get
+		if kind != datatype.ReadQuorum {
+			read = c.readToOverwrite
+		}
+		if seen, err = read(ctx, get); err != nil {
+			return seen, false, err
+		}
+	}
+	o := seen.Object
+	if _, known := o.FindOp(req.ID); known {
+		// The first attempt has already superseded the right values, though perhaps at only one
+		// owner.
+		req.Context = o.ReplyContext(nil, version.Dot{})
+		return seen, true, nil
+	}
+	req.Context = o.Vector
+	if req.Run == object.AttemptRetry {
+		req.Context = o.Vector.Without(dotsAfterFirstAttempt(o, req, all, now)...)
+	}
+	return seen, len(o.Live(c.nowMS())) > 0 || !o.Absent() && !seen.held, nil
+}
+
+// dotsAfterFirstAttempt returns the dots of the values in o that a retried write must not
+// supersede, because they may have been written after its first attempt. That attempt began req.Age
+// before nowMS. allResponded is true if every owner responded and none has a record of the attempt.
+func dotsAfterFirstAttempt(o object.Object, req *Write, allResponded bool, nowMS int64) (newer []version.Dot) {
+	age := req.Age
+	switch {
+	case age == 0 && (allResponded || req.Deletes()):
+		return nil
+	case req.Deletes():
+		age -= clockMargin
+	case !allResponded:
+		age = cmp.Or(age, defaultRetryAge) + clockMargin
+	}
+	began := nowMS - age.Milliseconds()
+	for i := range o.Siblings {
+		s := &o.Siblings[i]
+		ahead := s.ModifiedMS > nowMS // A timestamp in the future comes from a wrong clock and proves nothing.
+		if s.ModifiedMS >= began && !(ahead && req.Deletes()) {
+			newer = append(newer, s.Dot)
+		}
+	}
+	return newer
+}
+
+// readAllOwners reads the key from all owners, without fallbacks, and reports whether the read
+// succeeded.
+func (c *Coordinator) readAllOwners(ctx context.Context, req GetRequest) (GetResult, bool) {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, min(allOwnersTimeout, time.Until(deadline)/4))
+	defer cancel()
+	req.Consistency = Consistency{Level: LevelAll, Strict: true}
+	res, err := c.Get(ctx, req)
+	return res, err == nil
+}
+
+// asRetry returns req marked as a retry of an attempt that started at began and may have been
+// applied.
+func (c *Coordinator) asRetry(ctx context.Context, req Write, began time.Time) Write {
+	if req.Run == object.AttemptRetry {
+		return req
+	}
+	req.Run, req.Age = object.AttemptRetry, time.Since(began)
+	return c.withReadContext(ctx, req)
+}
+
+// withReadContext gives a retried blind write an explicit context, which it reads from the
+// replicas. If the read fails, the write supersedes nothing. Other writes are returned unchanged.
+func (c *Coordinator) withReadContext(ctx context.Context, req Write) Write {
+	if req.Scope == datatype.SupersedeStored && req.Run == object.AttemptRetry {
+		req.Scope = datatype.SupersedeSeen
+		_, _, _ = c.readContext(ctx, &req, datatype.ReadQuorum)
+	}
+	return req
+}
+
+// isLocalFault reports whether err is specific to one replica, such as a full or damaged disk, so
+// that another owner may still accept the write.
+func isLocalFault(err error) bool {
+	if _, isQuorumErr := errors.AsType[*QuorumError](err); err == nil || isQuorumErr {
+		return false
+	}
+	for _, e := range append(ownerIndependentErrors, replica.ErrStaleRing, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, rpc.ErrUnknown, context.DeadlineExceeded, context.Canceled) {
+		if errors.Is(err, e) {
+			return false
+		}
+	}
+	return true
+}

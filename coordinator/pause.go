@@ -1,0 +1,148 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"starling/internal/rpc"
+	"starling/ring"
+)
+
+// When a process resumes after a pause, such as SIGSTOP or CPU starvation, its sockets may hold old
+// puts. Their senders may have timed out, retried on other nodes, and since written newer values.
+// Applying such a put now would undo those later writes, so the node accepts no puts for a short
+// quarantine period.
+//
+// A put from one of this node's own clients waits for the quarantine to end. A client that has
+// timed out has closed its connection, which cancels the put. If the client is still waiting, the
+// put is served normally, because it is equivalent to one that has just arrived.
+//
+// A forwarded put is rejected. If its sender is still waiting, it learns that nothing was written
+// and can try another owner.
+const (
+	// tickInterval is the period of the pause detector. Its ticks are most of an idle node's work.
+	tickInterval = 100 * time.Millisecond
+	// minReportedPause is the shortest gap between ticks that counts towards [Coordinator.Pauses].
+	minReportedPause = 3 * tickInterval
+	// pauseThreshold is the shortest gap between ticks that starts a quarantine. It is below the
+	// one second of silence after which peers time out, because the silence may have begun before
+	// the pause.
+	pauseThreshold = 500 * time.Millisecond
+	// pauseQuarantine is how long no puts are accepted after a pause. It is long enough to drain
+	// the sockets.
+	pauseQuarantine = 500 * time.Millisecond
+)
+
+// pauseDetector detects pauses of this process. It uses the monotonic clock, so it misses a machine
+// suspend during which that clock stops too.
+type pauseDetector struct {
+	origin     time.Time
+	lastTick   atomic.Int64 // nanoseconds since origin, or 0 before the first tick
+	pauseStart atomic.Int64 // start of the last completed pause
+	pauseEnd   atomic.Int64 // end of that pause, or 0 if there was none
+
+	count atomic.Uint64
+	total atomic.Int64 // duration of the counted pauses, in nanoseconds
+}
+
+func newPauseDetector() pauseDetector { return pauseDetector{origin: time.Now().Add(-time.Nanosecond)} }
+
+// tick records that the process is running. It returns the length of the pause that has just ended,
+// or 0 if there was none.
+func (p *pauseDetector) tick(now time.Time) time.Duration {
+	at, last := int64(now.Sub(p.origin)), p.lastTick.Load()
+	gap := time.Duration(at - last)
+	if last != 0 && gap >= minReportedPause {
+		p.count.Add(1)
+		p.total.Add(int64(gap - tickInterval/2))
+	}
+	if last == 0 || gap < pauseThreshold {
+		gap = 0
+	} else {
+		p.pauseStart.Store(last)
+		p.pauseEnd.Store(at) // Store this before lastTick, or recentPause could miss the pause.
+	}
+	p.lastTick.Store(at)
+	return gap
+}
+
+// Pauses returns how often this process has paused for about a quarter of a second or more, and the
+// approximate total duration of those pauses.
+func (c *Coordinator) Pauses() (times uint64, total time.Duration) {
+	return c.pauses.count.Load(), time.Duration(c.pauses.total.Load())
+}
+
+// stop disables the detector, so that the absence of further ticks is not taken for a pause.
+func (p *pauseDetector) stop() { p.lastTick.Store(0) }
+
+// recentPause reports whether a pause or its quarantine is in progress, and how long ago the pause
+// began.
+func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused bool) {
+	at, last := int64(now.Sub(p.origin)), p.lastTick.Load()
+	if last != 0 && time.Duration(at-last) >= pauseThreshold {
+		return time.Duration(at - last), true
+	}
+	if woke := p.pauseEnd.Load(); woke != 0 && time.Duration(at-woke) < pauseQuarantine {
+		return time.Duration(at - p.pauseStart.Load()), true
+	}
+	return 0, false
+}
+
+// tickLoop drives the pause detector until ctx ends. It also pings peers on the same ticks, to save
+// an idle node extra wake-ups.
+func (c *Coordinator) tickLoop(ctx context.Context) {
+	defer c.pauses.stop()
+	tick := time.NewTicker(tickInterval)
+	defer tick.Stop()
+	var view *ring.View
+	var others []ring.NodeID
+	for beat := 0; ; beat++ {
+		if gap := c.pauses.tick(time.Now()); gap > 0 {
+			c.metrics.pauses.Inc()
+			c.opts.Logger.Warn("coordinator: process was paused; puts received during the pause may be stale", "duration", gap)
+		}
+		if v := c.replica.View(); v != view {
+			view, others = v, c.Others()
+			c.prunePeers(others)
+		}
+		c.pingDue(ctx, others, beat)
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// errPaused rejects a put that may have been queued during a process pause. It wraps
+// [rpc.ErrNotReady], and nothing was written.
+var errPaused = fmt.Errorf("%w: process has just resumed from a pause and is rejecting writes that may be stale", rpc.ErrNotReady)
+
+// checkNotPaused returns errPaused during a process pause and its quarantine.
+func (c *Coordinator) checkNotPaused() error {
+	if _, still := c.pauses.recentPause(time.Now()); still {
+		return errPaused
+	}
+	return nil
+}
+
+// WaitAfterPause blocks during the quarantine that follows a process pause. This gives a request
+// that its client has abandoned time to be canceled through ctx, in which case the error wraps
+// [rpc.ErrNotReady]. late is an upper bound on how long the pause has delayed the request.
+func (c *Coordinator) WaitAfterPause(ctx context.Context) (late time.Duration, err error) {
+	for {
+		since, still := c.pauses.recentPause(time.Now())
+		if !still {
+			return late, nil
+		}
+		late = since + tickInterval
+		select {
+		case <-ctx.Done():
+			return 0, errors.Join(errPaused, ctx.Err())
+		case <-time.After(tickInterval):
+		}
+	}
+}
