@@ -19,7 +19,7 @@ func (n *Node) newBackups() *backup.Service {
 			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile},
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
-		Replica: n.copies, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},
+		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},
 		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
 		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
 		PeerName:  n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,

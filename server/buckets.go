@@ -13,45 +13,45 @@ import (
 	"starling/store/bucket"
 )
 
-// partitions is how many there are; 0 before the node has a ring.
+// partitions returns the number of partitions, or 0 if the node has no ring yet.
 func (n *Node) partitions() int {
-	if v := n.copies.View(); v != nil {
+	if v := n.local.View(); v != nil {
 		return v.Ring().Config().Partitions
 	}
 	return 0
 }
 
-// bucketChanges makes changes of what the cluster knows of buckets.
+// bucketChanges applies changes to the cluster's bucket registry.
 type bucketChanges struct{ n *Node }
 
-// changePause is between two tries of a change that has to wait for buckets to be
-// forgotten.
-const changePause = 10 * time.Millisecond
+// changeRetryDelay is the delay before retrying a registry change, for example one that is waiting
+// for the records of dropped buckets to be purged.
+const changeRetryDelay = 10 * time.Millisecond
 
-// exchangeTime bounds one exchange of maps with all members during a change of buckets.
-const exchangeTime = 2 * time.Second
+// exchangeTimeout bounds one exchange of cluster maps with all members during a bucket change.
+const exchangeTimeout = 2 * time.Second
 
 // registryChange computes the next registry from the current one, which it must not modify.
 type registryChange = func(bucket.Registry) (bucket.Registry, error)
 
-// ChangeBuckets implements [httpapi.Buckets]. A member that exchanged maps with this
-// node obeys the change. One that seems down is not asked: it learns of the
-// change when it is back, before it serves.
+// ChangeBuckets implements [httpapi.Buckets]. The change takes effect on every member that
+// exchanges maps with this node. Members that appear to be down are skipped. They receive the
+// change when they return, before they serve requests.
 func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange) (bucket.Registry, []ring.NodeID, error) {
-	if b.n.copies.View() == nil {
+	if b.n.local.View() == nil {
 		return nil, nil, rpc.ErrNotReady
 	}
 	g := b.n.gossip.Load()
-	// A change that is made of an old map would lose to those which that map lacks.
-	silent := b.exchange(ctx, nil)
-	next, started, err := b.tryChange(ctx, change, silent)
+	// Refresh the map first. A change based on a stale map would be overridden by newer changes.
+	unresponsive := b.exchange(ctx, nil)
+	next, started, err := b.tryChange(ctx, change, unresponsive)
 	for errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) || errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.Unused) {
 		select {
-		case <-time.After(changePause):
+		case <-time.After(changeRetryDelay):
 		case <-ctx.Done():
 			return nil, nil, err
 		}
-		next, started, err = b.tryChange(ctx, change, silent)
+		next, started, err = b.tryChange(ctx, change, unresponsive)
 	}
 	if err == nil {
 		err = b.n.apply()
@@ -59,7 +59,7 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 	if err != nil {
 		return nil, nil, err
 	}
-	pending := b.exchange(context.WithoutCancel(ctx), silent)
+	pending := b.exchange(context.WithoutCancel(ctx), unresponsive)
 	if len(started) > 0 {
 		if err := b.checkMajorities(pending); err != nil {
 			return nil, nil, fmt.Errorf("%w: %w", bucket.ErrUnconfirmed, err)
@@ -68,9 +68,9 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 	return next, pending, nil
 }
 
-// tryChange makes one attempt at a change. It returns the new registry, and the records in it that
-// start a new incarnation. silent are the members that are not worth asking.
-func (b bucketChanges) tryChange(ctx context.Context, change registryChange, silent []ring.NodeID) (next, started bucket.Registry, err error) {
+// tryChange makes one attempt at a change. It returns the new registry and the records in it that
+// start a new incarnation. The members in unresponsive are not contacted.
+func (b bucketChanges) tryChange(ctx context.Context, change registryChange, unresponsive []ring.NodeID) (next, started bucket.Registry, err error) {
 	next, err = b.n.gossip.Load().UpdateBuckets(func(current bucket.Registry) (bucket.Registry, error) {
 		next, err := change(current)
 		if started = current.NewIncarnations(next); len(started) > 0 {
@@ -79,26 +79,26 @@ func (b bucketChanges) tryChange(ctx context.Context, change registryChange, sil
 		return next, err
 	})
 	if err == nil && len(started) > 0 {
-		next, err = b.startIncarnations(ctx, change, started, silent)
+		next, err = b.startIncarnations(ctx, change, started, unresponsive)
 	}
 	return next, started, err
 }
 
 // AcceptLoss implements [httpapi.Buckets].
 func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error) {
-	if b.n.copies.View() == nil {
+	if b.n.local.View() == nil {
 		return 0, nil, rpc.ErrNotReady
 	}
 	pending = b.exchange(ctx, nil)
 	affected := make(map[int]bool)
-	v := b.n.copies.View()
+	v := b.n.local.View()
 	for p := range v.Ring().Config().Partitions {
 		if _, doubted := slices.BinarySearch(v.PartitionsInDoubt(), p); doubted || v.LogLoss(p) == ring.MajorityLost {
 			affected[p] = true
 		}
 	}
 	lostKeys := func(accept bool) (missing []ring.NodeID) {
-		answers, missing := ask(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]uint32, error) {
+		answers, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]uint32, error) {
 			if slices.Contains(pending, id) {
 				return nil, rpc.ErrUnreachable
 			}
@@ -117,18 +117,20 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	if err := errors.Join(b.n.gossip.Load().AcceptLosses(), b.n.apply()); err != nil {
 		return 0, nil, err
 	}
-	// A member votes on lost keys again only under the new epoch, so that versions still grow.
+	// A member may vote on lost keys again only under the new epoch, so that versions keep
+	// increasing.
 	pending = b.exchange(ctx, nil)
 	pending = lostKeys(true)
 	return len(affected), pending, nil
 }
 
-// exchange exchanges maps with all other members except skip. It returns the members of the resulting
-// map that have not confirmed the exchange, including skip and any that it has only now learned of.
+// exchange exchanges cluster maps with all other members except those in skip. It returns the
+// members that did not confirm the exchange, including the skipped members and any that the
+// exchange itself revealed.
 func (b bucketChanges) exchange(ctx context.Context, skip []ring.NodeID) (missing []ring.NodeID) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTime)
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	confirmed, _ := ask(ctx, b.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
+	confirmed, _ := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
 		switch m := (members)(b); {
 		case id == b.n.id:
 			return struct{}{}, nil

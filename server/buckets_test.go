@@ -32,7 +32,7 @@ func (p *proc) bucketNames() (names []string) {
 
 // A bucket that is dropped is empty at every node at once, whatever is yet to be
 // deleted; the keys go, the next incarnation and other buckets stay.
-func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
+func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	const keys = 200
@@ -97,7 +97,7 @@ func TestADroppedBucketIsEmptyEverywhere(t *testing.T) {
 // Clients do not see that a bucket is dropped under their requests: each is of the
 // bucket that goes or of the empty one. What was written before a drop that was
 // answered is not read after it.
-func TestRequestsGoOnOverDrops(t *testing.T) {
+func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 	// Not in parallel: a member that other tests starve for a second is rightly reported as pending.
 	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	const drops, clients = 8, 4
@@ -166,7 +166,7 @@ func values(status int, text string) (all []string) {
 
 // A node that was down during a drop knows of it before it serves anything, by
 // those whom it asks before it publishes itself; its gossip does not even run.
-func TestADropIsLearntBeforeServing(t *testing.T) {
+func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	dir := nodes[1].cfg.DataDir
 	if status, text := nodes[1].request("PUT", "/v1/buckets/b/keys/k?consistency=all", "old"); status != 204 {
@@ -193,7 +193,7 @@ func TestADropIsLearntBeforeServing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = g.Close() }()
-	if !back.copies.Gone("b") {
+	if !back.local.Gone("b") {
 		t.Error("it serves a bucket that was dropped")
 	}
 	if m, err := back.loadMap(); err != nil || !m.Buckets.IsDropped("b") {

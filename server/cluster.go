@@ -18,21 +18,21 @@ import (
 	"starling/ring"
 )
 
-// mapRecord is where the store keeps the cluster map.
+// mapRecord is the name of the store's metadata record that holds the cluster map.
 const mapRecord = "cluster-map"
 
-// peerCheckTimeout bounds what a restarted node asks its peers before it
-// publishes itself.
+// peerCheckTimeout bounds the queries that a restarted node sends to its peers before it publishes
+// its member record.
 const peerCheckTimeout = 2 * time.Second
 
-// enterCluster finds the node's cluster map: on disk, from a peer, or, for the
-// first node, by creating it. Then it makes gossip and routes by the map.
+// enterCluster loads the cluster map from disk, fetches it from a peer, or creates a new cluster.
+// It then sets up gossip and starts routing by the map.
 func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
-	self, err := n.reachable(ctx, n.selfRecord(), n.cfg.Join)
+	self, err := n.resolveAdvertised(ctx, n.selfRecord(), n.cfg.Join)
 	if err != nil {
 		return nil, err
 	}
-	m, err := n.firstMap(ctx, self)
+	m, err := n.initialMap(ctx, self)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 			others = append(others, r.RPC)
 		}
 	}
-	if self, err = n.reachable(ctx, self, others); err != nil {
+	if self, err = n.resolveAdvertised(ctx, self, others); err != nil {
 		return nil, err
 	}
 	if err := n.checkName(m); err != nil {
@@ -50,7 +50,8 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	}
 	n.startMap.Store(&m)
 	n.transport.SetCluster(m.Settings.Cluster)
-	// Before the map is saved, so that a newcomer which is interrupted here is one again next time.
+	// Open the guard before saving the map. If a new node crashes here, it must still count as new
+	// on its next start.
 	_, member := m.Member(n.id)
 	if err := n.guard.Open(ctx, !member && n.cfg.Security >= certs.Prefer); err != nil {
 		return nil, err
@@ -66,11 +67,11 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 		return nil, err
 	}
 	n.gossip.Store(g)
-	if one, ok := n.mistakes.within(n.quietTime); ok && n.dispensable(g.Map()) {
-		n.giveUp(one) // it came while the cluster was created
+	if call, ok := n.misdirected.within(n.quietTime); ok && n.canAbandon(g.Map()) {
+		n.abandonCluster(call) // the call arrived while the cluster was being created
 	}
-	if len(n.heard.Members) > 0 {
-		_, err = g.Merge(n.heard)
+	if len(n.peerMap.Members) > 0 {
+		_, err = g.Merge(n.peerMap)
 	}
 	if err == nil {
 		err = n.apply()
@@ -81,37 +82,38 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	return g, nil
 }
 
-// takePart has this node ask other members, and answer them, once it is
-// introduced. Until then it exchanges maps and no more: its directory may be an
-// older copy, which must not count in a quorum. The caller holds applyMu.
-func (n *Node) takePart(introduced bool) {
+// updateHandlers enables all node-to-node requests once a peer has verified the data directory.
+// Until then, only the handlers of initialHandlers are installed, because the directory may be a
+// stale copy that must not count towards a quorum. The caller must hold applyMu.
+func (n *Node) updateHandlers(verified bool) {
 	switch {
-	case n.takesPart.Load():
-	case introduced:
+	case n.participating.Load():
+	case verified:
 		n.transport.SetHandlers(n.handlers()...)
-		n.takesPart.Store(true)
+		n.participating.Store(true)
 		n.clock.Kick()
 	default:
-		n.transport.SetHandlers(n.firstHandlers()...)
+		n.transport.SetHandlers(n.initialHandlers()...)
 	}
 }
 
-// firstHandlers are what a node does for others even before it is introduced.
-func (n *Node) firstHandlers() []rpc.Handler {
+// initialHandlers returns the RPC handlers that are safe to serve before the data directory is
+// verified.
+func (n *Node) initialHandlers() []rpc.Handler {
 	return []rpc.Handler{gossip.HandleExchange(n.exchange), n.gossip.Load().HandleOffer(n.exchange), n.guard.Handler(), n.clock.Handler()}
 }
 
-// handlers are all that a member does for others.
+// handlers returns all RPC handlers of a full member.
 func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
-		n.firstHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
+		n.initialHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
 		rpc.Delayed(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(),
 		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(),
 		n.healer.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub)},
 	)
 }
 
-// selfRecord is what this start publishes of the node.
+// selfRecord returns the member record that this process publishes.
 func (n *Node) selfRecord() state.Member {
 	return state.Member{
 		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, Weight: n.cfg.Weight, Boot: n.store.Identity().Boot, Features: state.Supported,
@@ -121,7 +123,7 @@ func (n *Node) selfRecord() state.Member {
 	}
 }
 
-// withPort replaces port 0 of an advertised address by the one that was bound.
+// withPort replaces port 0 in an advertised address with the port that was actually bound.
 func withPort(advertised, bound string) string {
 	host, port, err := net.SplitHostPort(advertised)
 	if err != nil || port != "0" {
@@ -131,17 +133,17 @@ func withPort(advertised, bound string) string {
 	return net.JoinHostPort(host, port)
 }
 
-func (n *Node) firstMap(ctx context.Context, self state.Member) (state.Map, error) {
+func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, error) {
 	saved, err := n.loadMap()
 	if err == nil && saved.Settings.IsZero() && n.isNew() {
-		n.transport.SetHandlers(gossip.HandleExchange(n.greet))
+		n.transport.SetHandlers(gossip.HandleExchange(n.exchangeAsNewcomer))
 	}
 	switch {
 	case err != nil:
 		return state.Map{}, err
 	case !saved.Settings.IsZero():
 		n.startMap.Store(&saved)
-		if err := n.forgiven(ctx); err != nil {
+		if err := n.resumeAbandoned(ctx); err != nil {
 			return saved, err
 		}
 		if err := n.checkSettings(saved.Settings); err != nil {
@@ -153,18 +155,18 @@ func (n *Node) firstMap(ctx context.Context, self state.Member) (state.Map, erro
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, self)
 	case n.store.Identity().Cluster != [16]byte{}:
-		return state.Map{}, fmt.Errorf("node: %s belongs to cluster %x and has lost its cluster map: start it with --join and a member of that cluster",
+		return state.Map{}, fmt.Errorf("%s belongs to cluster %x but has no cluster map: start the node with --join and the address of a member of that cluster",
 			n.cfg.DataDir, n.store.Identity().Cluster)
 	default:
-		return n.found(ctx, self)
+		return n.createStandalone(ctx, self)
 	}
 }
 
 func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 	o := gossip.JoinOptions{Addrs: n.cfg.Join, Fetch: n.maps, ID: n.id, Name: n.cfg.Name, RPC: self.RPC, Replace: n.cfg.Replace,
-		Cluster: n.store.Identity().Cluster, Lookup: net.DefaultResolver.LookupHost, OnWait: n.joinWaits, Logger: n.log}
+		Cluster: n.store.Identity().Cluster, Lookup: net.DefaultResolver.LookupHost, OnWait: n.onJoinWait, Logger: n.log}
 	if n.isNew() {
-		o.CreateCluster = n.foundAmong(self)
+		o.CreateCluster = n.createForJoinList(self)
 	}
 	if n.cfg.IsSet("partitions") {
 		o.Partitions = n.cfg.Partitions
@@ -175,14 +177,14 @@ func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 	m, err := gossip.Join(ctx, o)
 	n.committed.Store(true)
 	if err == nil && n.cfg.Replace != "" {
-		err = n.toReplace(ctx, m, self)
+		err = n.prepareReplacement(ctx, m, self)
 	}
 	return m, err
 }
 
-// toReplace finds the member that this node is to replace, and refuses one that
-// still answers, or that has the last complete copy of a partition.
-func (n *Node) toReplace(ctx context.Context, m state.Map, self state.Member) error {
+// prepareReplacement looks up the member that this node is configured to replace. It returns an
+// error if that member still responds or holds the last in-sync replica of a partition.
+func (n *Node) prepareReplacement(ctx context.Context, m state.Map, self state.Member) error {
 	dead, err := m.Find(n.cfg.Replace)
 	if err != nil {
 		return err
@@ -193,25 +195,25 @@ func (n *Node) toReplace(ctx context.Context, m state.Map, self state.Member) er
 	n.transport.SetCluster(m.Settings.Cluster)
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
-	if dead.RPC != self.RPC { // else it is this process that would answer
+	if dead.RPC != self.RPC { // otherwise this process would respond to its own request
 		if _, err := n.maps.Exchange(ctx, dead.RPC, state.Map{Settings: m.Settings}); err == nil {
-			return fmt.Errorf("node: %s, which this node is to replace, answers at %s: stop it for good first, or have it leave", dead.Name, dead.RPC)
+			return fmt.Errorf("cannot replace %s: it is still running at %s; stop it permanently first, or use `starling cluster leave`", dead.Name, dead.RPC)
 		}
 	}
-	verdict, err := topology.AssessRemoval(m, dead.ID, func(id ring.NodeID) bool { return id != dead.ID })
+	impact, err := topology.AssessRemoval(m, dead.ID, func(id ring.NodeID) bool { return id != dead.ID })
 	if err != nil {
 		return err
 	}
-	if len(verdict.Lost) > 0 {
-		return fmt.Errorf("node: %s has the last complete copy of %s: bring it back, or accept the loss with `starling cluster remove %s --force` and start this node without replacing it",
-			dead.Name, words.Count(len(verdict.Lost), "partition"), dead.Name)
+	if len(impact.Lost) > 0 {
+		return fmt.Errorf("cannot replace %s: it holds the last complete replica of %s; bring it back, or accept the data loss with `starling cluster remove %s --force` and start this node without --replace",
+			dead.Name, words.Count(len(impact.Lost), "partition"), dead.Name)
 	}
 	n.replaces = dead.ID
 	return nil
 }
 
-// checkSettings refuses a start that asks for other settings than those the
-// cluster was created with.
+// checkSettings returns an error if the configuration conflicts with the immutable settings that
+// the cluster was created with.
 func (n *Node) checkSettings(s state.Settings) error {
 	for _, c := range []struct {
 		name       string
@@ -221,26 +223,24 @@ func (n *Node) checkSettings(s state.Settings) error {
 		{"partitions", int(s.Partitions), n.cfg.Partitions},
 	} {
 		if n.cfg.IsSet(c.name) && c.have != c.want {
-			return fmt.Errorf("node: the cluster of %s was created with %s=%d, and this start asks for %d: it cannot be changed later, so set %s to %d or leave it out",
+			return fmt.Errorf("the cluster in %s was created with %s=%d, but the configuration specifies %d: this setting cannot be changed, so set %s to %d or omit it",
 				n.cfg.DataDir, c.name, c.have, c.want, c.name, c.have)
 		}
 	}
 	return nil
 }
 
-// checkPeers asks everybody that the saved map or the configuration knows,
-// before this start publishes anything, and refuses the start where
+// checkPeers queries every peer in the saved map or the join list before this node publishes
+// anything. It returns an error if:
 //
-//   - a join address that is no member's answers for another cluster than the
-//     directory's;
+//   - a join address that does not belong to a member responds for a different cluster;
 //   - this node was removed, or lacks a feature that the cluster requires;
-//   - another process runs with this node's identity, on a copy of its directory.
+//   - another process is running with this node's identity on a copy of its data directory.
 //
-// What they know is merged before this node serves anything: it tells whether
-// the directory is an older copy, and a bucket that was dropped meanwhile is not
-// served. Peers that do not answer are no matter for the start: gossip goes on
-// asking. But the actors of the last stop may be used again only if all members
-// answered; see keepActors.
+// The peers' maps are merged before this node serves requests. This detects a stale data directory,
+// and prevents serving a bucket that was dropped while the node was down. Unresponsive peers do not
+// block the start, because gossip keeps retrying them. However, the node may reuse its previous
+// actors only if all members responded; see keepActors.
 func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
@@ -251,33 +251,34 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 			addrs = append(addrs, m.RPC)
 		}
 	}
-	type answer struct {
+	type response struct {
 		theirs state.Map
 		err    error
 	}
-	answers, known := make(chan answer, len(addrs)), saved.Summarize()
+	responses, known := make(chan response, len(addrs)), saved.Summarize()
 	for _, addr := range addrs {
 		go func() {
 			theirs, err := n.checkPeer(ctx, addr, known)
-			answers <- answer{theirs, err}
+			responses <- response{theirs, err}
 		}()
 	}
-	errs := []error{n.checkTwin(ctx, saved)}
+	errs := []error{n.checkDuplicate(ctx, saved)}
 	all := true
 	for range addrs {
-		a := <-answers
+		a := <-responses
 		all = all && len(a.theirs.Members) > 0
-		heard, err := state.Merge(n.heard, a.theirs)
+		merged, err := state.Merge(n.peerMap, a.theirs)
 		if err == nil {
-			n.heard = heard
+			n.peerMap = merged
 		}
 		errs = append(errs, a.err, err)
 	}
-	n.allHeard = all && len(addrs) > 0
+	n.allResponded = all && len(addrs) > 0
 	return errors.Join(errs...)
 }
 
-// checkPeer is the map of who answers at an address, zero if nobody does.
+// checkPeer fetches the cluster map of the node at addr. It returns a zero map if there is no
+// response.
 func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (theirs state.Map, err error) {
 	saved := known.Map
 	theirs, err = n.maps.Fetch(ctx, addr, known)
@@ -287,56 +288,56 @@ func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summariz
 		return state.Map{}, err
 	case errors.Is(err, state.ErrForeignCluster) && isMember:
 		// Another node has a member's address, perhaps that member without its disk.
-		n.log.Warn("the address of a member answers for another cluster", "addr", addr, "err", err)
+		n.log.Warn("a member's address is in use by a node of another cluster", "addr", addr, "err", err)
 		return state.Map{}, nil
 	case errors.Is(err, state.ErrForeignCluster) && slices.Contains(n.cfg.Join, addr):
-		return state.Map{}, fmt.Errorf("node: %s belongs to cluster %x, but the join address %s answers for another one: give it a member of its own cluster, or start with an empty data directory to join that one (%w)",
+		return state.Map{}, fmt.Errorf("%s belongs to cluster %x, but join address %s belongs to another cluster: join a member of the original cluster, or use an empty data directory to join the other one (%w)",
 			n.cfg.DataDir, saved.Settings.Cluster, addr, err)
 	case err != nil:
-		n.log.Debug("a peer did not answer before the start", "addr", addr, "err", err)
+		n.log.Debug("peer did not respond to the startup check", "addr", addr, "err", err)
 		return state.Map{}, nil
 	}
 	return theirs, gossip.CheckRemoved(theirs, n.id)
 }
 
-// checkTwin looks whether this node runs already, at the address that it was last
-// known by, if that is another one. No other check would tell a copy that was made
-// just now: the later start would win, though it lacks what the running node took.
-func (n *Node) checkTwin(ctx context.Context, saved state.Map) error {
+// checkDuplicate returns an error if a node with this identity is still running at a previous,
+// different address. No other check detects a fresh copy of a data directory. The copy would take
+// over because it started later, although it lacks the running node's latest writes.
+func (n *Node) checkDuplicate(ctx context.Context, saved state.Map) error {
 	last, _ := saved.Member(n.id)
 	if last.RPC == "" || last.RPC == n.selfRecord().RPC {
 		return nil
 	}
-	// This very process may be reached there too. It does not exchange maps yet.
+	// The old address may lead to this process. That is harmless, because it does not exchange maps
+	// yet.
 	if _, err := n.maps.ExchangeWith(ctx, n.id, last.RPC, state.Map{Settings: saved.Settings}); err != nil {
 		return nil
 	}
-	return fmt.Errorf("node: %s (%v) runs already, at %s: %s is a copy of its data directory. Stop that node to start this one, or start this one with an empty data directory, as a new member",
+	return fmt.Errorf("%s (%v) is already running at %s, and %s is a copy of its data directory: stop that node first, or start this one with an empty data directory as a new member",
 		last.Name, n.id, last.RPC, n.cfg.DataDir)
 }
 
-// keepActors lets the store go on with the actors of its last clean stop once
-// two things are known: that no member had seen this start before it was
-// published (checkPeers), and that most have seen it since. Then every other
-// copy of the directory that is started is found out, and no copy that was
-// started before, or at the same time, has used them. Otherwise every partition
-// takes a new actor: that is always safe, and costs an entry in the vectors.
+// keepActors allows the store to reuse the actors from its last clean shutdown once two conditions
+// hold: no member had seen this boot number before it was published (see checkPeers), and a
+// majority has seen it since. Any copy of the directory that starts later is then detected, and no
+// copy that started earlier or concurrently can have used those actors. Otherwise every partition
+// gets a new actor, which is always safe but adds an entry to version vectors.
 func (n *Node) keepActors(ctx context.Context) error {
-	if !n.allHeard {
+	if !n.allResponded {
 		return nil
 	}
 	select {
 	case <-n.gossip.Load().IdentityConfirmed():
 		n.store.ConfirmIdentity()
 		n.actorsKept.Store(true)
-		n.log.Debug("the actors of the last clean stop may be used again")
+		n.log.Debug("reusing the actors from the last clean shutdown")
 	case <-ctx.Done():
 	}
 	return nil
 }
 
-// adopt makes the directory a part of the map's cluster. The map is saved
-// first: a directory with a cluster and no map could not start again unaided.
+// adopt binds the data directory to the cluster of m. It saves the map first, because a directory
+// with a cluster ID but no map cannot restart without --join.
 func (n *Node) adopt(m state.Map) error {
 	if err := n.saveMap(m); err != nil {
 		return err
@@ -347,7 +348,7 @@ func (n *Node) adopt(m state.Map) error {
 		}
 	}
 	if have := n.store.Identity().Cluster; have != m.Settings.Cluster {
-		return fmt.Errorf("node: %s belongs to cluster %x, its map is of cluster %x: restore the directory or start with an empty one",
+		return fmt.Errorf("%s belongs to cluster %x, but its cluster map belongs to cluster %x: restore the directory or start with an empty one",
 			n.cfg.DataDir, have, m.Settings.Cluster)
 	}
 	return nil
@@ -360,22 +361,23 @@ func (n *Node) loadMap() (state.Map, error) {
 	}
 	m, err := state.Decode(b)
 	if err != nil {
-		return m, fmt.Errorf("node: the cluster map in %s: %w", n.cfg.DataDir, err)
+		return m, fmt.Errorf("decode cluster map in %s: %w", n.cfg.DataDir, err)
 	}
 	return m, nil
 }
 
 func (n *Node) saveMap(m state.Map) error { return n.store.SaveMeta(mapRecord, m.Append(nil)) }
 
-// apply routes by the map as it is now. When it returns, the coordinator
-// obeys a map at least as new as the one that was current when it was called.
+// apply puts the current cluster map into effect. When it returns, the coordinator routes by a map
+// at least as new as the map at the time of the call.
 func (n *Node) apply() error {
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
 	g := n.gossip.Load()
-	introduced := g.DataDirVerified() && g.Admitted() // before the map is read
-	if introduced {
-		// The saved map now has a record without votes, so it carries the knowledge of a lost log.
+	verified := g.DataDirVerified() && g.Admitted() // must be checked before the map is read
+	if verified {
+		// The saved map now shows that this node has no votes, so the store no longer needs to
+		// remember the log loss.
 		if err := n.store.AcknowledgeLogLoss(); err != nil {
 			return err
 		}
@@ -383,35 +385,37 @@ func (n *Node) apply() error {
 	if err := n.applyLocked(); err != nil {
 		return err
 	}
-	n.takePart(introduced)
+	n.updateHandlers(verified)
 	return nil
 }
 
-// applyLocked is apply for those who hold applyMu.
+// applyLocked installs the buckets and the ring view of the current map. The caller must hold
+// applyMu.
 func (n *Node) applyLocked() error {
 	m := n.gossip.Load().Map()
 	if self, _ := m.Member(n.id); self.State == state.Removed {
-		// This node is about to stop. Until it has, its requests are to be
-		// refused by the others, as those of one that does not know.
+		// This node was removed and is about to stop. Keep the old view, so that the other members
+		// reject its remaining requests as stale.
 		return nil
 	}
 	if !n.gossip.Load().Admitted() {
 		return nil // Without a view, the node stores and serves nothing.
 	}
 	if n.store.LogLoss() != "" {
-		// The node cannot change its record before it is introduced, but must not vote meanwhile.
+		// The node cannot update its member record until its data directory is verified, but it
+		// must already stop voting.
 		m = m.WithLogLoss(n.id)
 	}
-	v, err := m.ViewFrom(n.copies.View())
+	v, err := m.ViewFrom(n.local.View())
 	if err != nil {
-		return fmt.Errorf("node: placing the members: %w", err)
+		return fmt.Errorf("compute partition placement: %w", err)
 	}
-	if !slices.Equal(n.copies.Buckets(), m.Buckets) {
-		n.copies.SetBuckets(m.Buckets)
+	if !slices.Equal(n.local.Buckets(), m.Buckets) {
+		n.local.SetBuckets(m.Buckets)
 		n.sweeper.Kick()
 		n.forgetter.Changed(m.Buckets)
 	}
-	n.copies.SetPrepared(m.Prepared()) // after the buckets, so that writes do not resume just before a commit
+	n.local.SetPrepared(m.Prepared()) // after the buckets, so that writes do not resume just before a commit
 	if self, _ := m.Member(n.id); len(self.Prepared) > 0 && len(n.preparing) == 0 {
 		signal(n.abandoned)
 	}
@@ -419,8 +423,8 @@ func (n *Node) applyLocked() error {
 		n.memberRecords = len(m.Members)
 		n.clock.Kick()
 	}
-	if old := n.copies.View(); old != v {
-		if n.copies.SetView(v); old == nil {
+	if old := n.local.View(); old != v {
+		if n.local.SetView(v); old == nil {
 			close(n.placed)
 		}
 		n.bootstrapper.Kick()
@@ -443,11 +447,11 @@ func (n *Node) followMap(ctx context.Context) error {
 	}
 }
 
-// exchange answers a peer's map exchange: with the merged map, after it is
-// routed by here.
+// exchange handles a peer's map exchange. It merges the peer's map, puts the result into effect,
+// and then returns it.
 func (n *Node) exchange(_ context.Context, theirs state.Map) (state.Map, error) {
-	if n.gaveUp.Load() {
-		return state.Map{}, fmt.Errorf("%w: it has given its cluster up", rpc.ErrNotReady)
+	if n.clusterAbandoned.Load() {
+		return state.Map{}, fmt.Errorf("%w: the node has abandoned its cluster", rpc.ErrNotReady)
 	}
 	merged, err := n.gossip.Load().Merge(theirs)
 	if err != nil {
@@ -456,11 +460,11 @@ func (n *Node) exchange(_ context.Context, theirs state.Map) (state.Map, error) 
 	return merged, n.apply()
 }
 
-// becomeActive ends the node's joining once nothing is pending.
+// becomeActive moves the node from Joining to Active. It is called once no partitions are pending.
 func (n *Node) becomeActive() {
 	g := n.gossip.Load()
 	self, _ := g.Map().Member(n.id)
-	if v := n.copies.View(); len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.IsUnderReplicated) {
+	if v := n.local.View(); len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.IsUnderReplicated) {
 		// Other members have taken over the partitions that are left. A failure is retried after the next round.
 		_ = g.Update(func(m *state.Member) { m.Losses.Behind = nil })
 	}
@@ -468,23 +472,23 @@ func (n *Node) becomeActive() {
 		return
 	}
 	if err := g.Update(func(m *state.Member) { m.State = state.Active }); err != nil {
-		n.log.Warn("could not become active, will try again", "err", err)
+		n.log.Warn("failed to mark the node active; will retry", "err", err)
 		return
 	}
-	n.log.Info("all partitions are filled; the node is active")
+	n.log.Info("all partitions are bootstrapped; the node is active")
 }
 
-// members is what the coordinator and the bootstrapper need of gossip.
+// members adapts gossip to the membership interfaces of the coordinator and the bootstrapper.
 type members struct{ n *Node }
 
-// Alive is false where the failure detector has looked for a member and not
-// found it. Who was never looked for may well be there.
+// Alive reports whether a member may be up. A member that the failure detector has not probed yet
+// counts as alive.
 func (m members) Alive(id ring.NodeID) bool {
 	g := m.n.gossip.Load()
 	return g != nil && !g.Down(id)
 }
 
-// Refresh exchanges maps and routes by the result.
+// Refresh exchanges cluster maps with a member and puts the result into effect.
 func (m members) Refresh(ctx context.Context, id ring.NodeID) error {
 	if err := m.n.gossip.Load().Refresh(ctx, id); err != nil {
 		return err
@@ -496,21 +500,21 @@ func (m members) Refresh(ctx context.Context, id ring.NodeID) error {
 func (m members) AnnounceFilling() error {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
-	v := m.n.copies.View()
+	v := m.n.local.View()
 	if err := m.n.gossip.Load().Update(func(self *state.Member) { self.AnnounceBootstrap(v) }); err != nil {
 		return err
 	}
 	return m.n.applyLocked()
 }
 
-// SetSettled implements [antientropy.Membership]. No view comes into force
-// between the look at the stamps and the change of the bits.
-func (m members) SetSettled(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error) {
+// SetSettled implements [antientropy.Membership]. It holds applyMu so that the view cannot change
+// between checking the placement hashes and updating the in-sync bits.
+func (m members) SetSettled(versions []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error) {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
-	v := m.n.copies.View()
+	v := m.n.local.View()
 	var partitions []int
-	for _, c := range claims {
+	for _, c := range versions {
 		if p := int(c.Partition); v.Placement(p).Hash == c.PlacementHash {
 			done, partitions = append(done, c), append(partitions, p)
 		}
@@ -519,7 +523,7 @@ func (m members) SetSettled(claims []ring.PartitionVersion, settled bool) (done 
 		return nil, nil
 	}
 	err = m.n.gossip.Load().Update(func(self *state.Member) {
-		if settled {
+		if inSync {
 			self.MarkInSync(v, partitions...)
 		} else {
 			self.InSync = self.InSync.Without(partitions...)
@@ -531,26 +535,26 @@ func (m members) SetSettled(claims []ring.PartitionVersion, settled bool) (done 
 	return done, m.n.applyLocked()
 }
 
-// cluster is what the HTTP API shows of gossip.
+// cluster exposes the gossip state to the HTTP API.
 type cluster struct{ n *Node }
 
-// Map is the cluster map, zero while the node serves no cluster.
+// Map returns the cluster map, or a zero map if the node is not serving a cluster.
 func (c cluster) Map() state.Map {
-	if g := c.n.gossip.Load(); g != nil && !c.n.gaveUp.Load() {
+	if g := c.n.gossip.Load(); g != nil && !c.n.clusterAbandoned.Load() {
 		return g.Map()
 	}
 	return state.Map{}
 }
 
-// View is the placement in force, nil while the node serves no cluster.
+// View returns the current placement, or nil if the node is not serving a cluster.
 func (c cluster) View() *ring.View {
-	if c.n.gaveUp.Load() {
+	if c.n.clusterAbandoned.Load() {
 		return nil
 	}
-	return c.n.copies.View()
+	return c.n.local.View()
 }
 
-// Alive says whether the failure detector sees a member.
+// Alive reports whether the failure detector considers a member alive.
 func (c cluster) Alive(id ring.NodeID) bool {
 	g := c.n.gossip.Load()
 	return g != nil && g.Alive(id)

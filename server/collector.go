@@ -13,19 +13,19 @@ import (
 )
 
 const (
-	// bumpsPerInterval is how often the epoch is bumped at most in an
-	// antientropy_interval: 2 is every 5 s by default.
+	// bumpsPerInterval is the maximum number of epoch increments per antientropy_interval. With the
+	// default interval, that is one every 5s.
 	bumpsPerInterval = 2
-	// restsPerAge: keys stay up to a sixtieth of tombstones_min_age longer than they
-	// have to, so that the epoch is bumped, and what is not due yet passed over,
-	// every minute by default and not all the time.
+	// restsPerAge divides tombstones_min_age to give the pause between purge passes, one minute by
+	// default. The pause avoids constantly incrementing the epoch and rescanning keys that are not
+	// due yet. In return, a tombstone may be purged that much later.
 	restsPerAge = 60
 )
 
-// assembleCollector makes the two sides of the purge.
+// assembleCollector creates the tombstone collector and the server that handles its requests.
 func (n *Node) assembleCollector() (err error) {
 	n.purges, err = antientropy.NewPurgeServer(antientropy.PurgeServerOptions{
-		Replica: n.copies, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpEvery: n.cfg.AntientropyInterval / bumpsPerInterval,
+		Replica: n.local, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpEvery: n.cfg.AntientropyInterval / bumpsPerInterval,
 		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.Verified, Hold: n.exchanger.Hold,
 	})
 	if err != nil {
@@ -39,11 +39,11 @@ func (n *Node) assembleCollector() (err error) {
 	return err
 }
 
-// purgeBlockers is what this node knows of who keeps keys from being purged. The
-// exchanger, which reports it, is made before the collector.
+// purgeBlockers returns the members that currently block the tombstone purge. The exchanger needs
+// this indirection because it is created before the collector.
 func (n *Node) purgeBlockers() []purge.Blocker { return n.collector.Blockers() }
 
-// roster is the cluster map in the terms of the purge.
+// roster provides the member list that the purge protocol needs.
 type roster struct{ n *Node }
 
 func (r roster) Alive(id ring.NodeID) bool { return members(r).Alive(id) }
@@ -53,7 +53,7 @@ func (r roster) Members() (all []ring.NodeID, bumper ring.NodeID) {
 	if g == nil {
 		return nil, bumper
 	}
-	for _, m := range g.Map().Members { // by ID
+	for _, m := range g.Map().Members { // sorted by ID
 		if m.State == state.Removed {
 			continue
 		}
@@ -65,33 +65,33 @@ func (r roster) Members() (all []ring.NodeID, bumper ring.NodeID) {
 	return all, bumper
 }
 
-// epoch bumps the epoch of the cluster map.
+// epoch increments the epoch of the cluster map.
 type epoch struct{ n *Node }
 
-// Bump publishes a higher epoch and exchanges maps with every member: an
-// exchange is answered once the merged map is saved and routed by. Then it has
-// every member know that all have saved it, so that an older copy of a data
-// directory, with keys that are about to be purged, is refused by each of them.
+// Bump publishes a higher epoch and exchanges maps with every member. A member responds only after
+// it has saved and applied the merged map. A second exchange then records at every member that all
+// of them have saved the epoch. From then on, every member rejects a stale copy of a data
+// directory, which could hold keys that are about to be purged.
 func (f epoch) Bump(ctx context.Context) (uint64, error) {
 	g := f.n.gossip.Load()
 	bumped := g.Map().Epoch() + 1
 	if err := f.n.nextEpoch(bumped - 1); err != nil {
 		return 0, err
 	}
-	saved, err := f.spread(ctx)
+	saved, err := f.broadcast(ctx)
 	if err != nil {
 		return 0, err
 	}
 	if err := g.RecordSavedEpoch(bumped, saved); err != nil {
 		return 0, err
 	}
-	if _, err := f.spread(ctx); err != nil {
+	if _, err := f.broadcast(ctx); err != nil {
 		return 0, err
 	}
 	return bumped, nil
 }
 
-// nextEpoch publishes an epoch above the given one, and routes by it.
+// nextEpoch publishes an epoch greater than above and puts it into effect.
 func (n *Node) nextEpoch(above uint64) error {
 	if err := n.gossip.Load().Update(func(self *state.Member) { self.Epoch = max(self.Epoch, above+1) }); err != nil {
 		return err
@@ -99,16 +99,17 @@ func (n *Node) nextEpoch(above uint64) error {
 	return n.apply()
 }
 
-// spread exchanges maps with every member and lists them all.
-func (f epoch) spread(ctx context.Context) ([]ring.NodeID, error) {
-	done, missing := ask(ctx, f.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
+// broadcast exchanges maps with every member and returns their IDs. It fails if any member does not
+// respond.
+func (f epoch) broadcast(ctx context.Context) ([]ring.NodeID, error) {
+	done, missing := callAll(ctx, f.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
 		if id == f.n.id {
 			return struct{}{}, nil
 		}
 		return struct{}{}, members(f).Refresh(ctx, id)
 	})
 	if len(missing) > 0 {
-		return nil, &antientropy.EpochError{Missing: missing, Err: errors.New("maps could not be exchanged")}
+		return nil, &antientropy.EpochError{Missing: missing, Err: errors.New("failed to exchange cluster maps")}
 	}
 	return slices.Collect(maps.Keys(done)), nil
 }

@@ -9,10 +9,10 @@ import (
 	"starling/ring"
 )
 
-// assembleExchange makes the two sides of the exchange.
+// assembleExchange creates the anti-entropy exchanger and the server that handles its requests.
 func (n *Node) assembleExchange() (err error) {
 	n.exchanger, err = antientropy.NewExchanger(antientropy.ExchangerOptions{
-		Replica: n.copies, Peers: n.transport, Liveness: members{n},
+		Replica: n.local, Peers: n.transport, Liveness: members{n},
 		Enabled: n.cfg.AntientropyEnabled, Interval: n.cfg.AntientropyInterval, BytesPerSecond: n.cfg.AntientropyBytesPerSecond,
 		Pressure: n.pressure, Blockers: n.purgeBlockers, ScrubAge: n.scrubber.age,
 		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
@@ -20,11 +20,11 @@ func (n *Node) assembleExchange() (err error) {
 	if err != nil {
 		return err
 	}
-	n.replica, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.copies, Meter: n.exchanger})
+	n.replica, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.local, Meter: n.exchanger})
 	return err
 }
 
-// Boot is the start of a member's store, as the map has it.
+// Boot returns a member's boot number according to the cluster map.
 func (m members) Boot(id ring.NodeID) uint64 {
 	g := m.n.gossip.Load()
 	if g == nil {
@@ -34,7 +34,7 @@ func (m members) Boot(id ring.NodeID) uint64 {
 	return r.Boot
 }
 
-// hintCount is how many hints this node keeps.
+// hintCount returns the number of hints stored on this node.
 func (n *Node) hintCount() (count int64) {
 	for _, t := range n.store.HintTotals() {
 		count += t.Hints
@@ -42,8 +42,8 @@ func (n *Node) hintCount() (count int64) {
 	return count
 }
 
-// handleRepair begins a repair for another member, or, where start is nil, only says how
-// far the last one is. A repair that is running is answered with that one.
+// handleRepair starts a repair on behalf of another member. If start is nil or a repair is already
+// running, it only returns the status of the latest repair.
 func (n *Node) handleRepair(_ context.Context, start *antientropy.RepairRequest) (antientropy.RepairStatus, error) {
 	if start == nil {
 		return n.exchanger.RepairStatus(), nil
@@ -55,18 +55,19 @@ func (n *Node) handleRepair(_ context.Context, start *antientropy.RepairRequest)
 	return status, err
 }
 
-// everybody asks all members that are not removed, this node among them, and
-// returns when ctx ends or all have answered.
-type everybody struct{ n *Node }
+// allMembers sends requests to every member that is not removed, including this node. Its methods
+// return when all members have responded or ctx is done.
+type allMembers struct{ n *Node }
 
-// ask calls one for every member, all at once. missing are those that failed.
-func ask[T any](ctx context.Context, n *Node, one func(ctx context.Context, id ring.NodeID) (T, error)) (answers map[ring.NodeID]T, missing []ring.NodeID) {
+// callAll runs call concurrently for every member. It returns the responses and the members for
+// which the call failed.
+func callAll[T any](ctx context.Context, n *Node, call func(ctx context.Context, id ring.NodeID) (T, error)) (responses map[ring.NodeID]T, missing []ring.NodeID) {
 	all, _ := roster{n}.Members()
-	return rpc.Gather(ctx, all, one)
+	return rpc.Gather(ctx, all, call)
 }
 
-func (e everybody) Reports(ctx context.Context) (reports map[ring.NodeID]antientropy.Report, missing []ring.NodeID) {
-	return ask(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.Report, error) {
+func (e allMembers) Reports(ctx context.Context) (reports map[ring.NodeID]antientropy.Report, missing []ring.NodeID) {
+	return callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.Report, error) {
 		if id == e.n.id {
 			return e.n.exchanger.HandleReport(ctx)
 		}
@@ -74,7 +75,7 @@ func (e everybody) Reports(ctx context.Context) (reports map[ring.NodeID]antient
 	})
 }
 
-func (e everybody) Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error) {
+func (e allMembers) Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error) {
 	own, err := e.n.exchanger.Repair(req)
 	if err != nil {
 		return nil, err
@@ -87,13 +88,14 @@ func (e everybody) Repair(ctx context.Context, req antientropy.RepairRequest, lo
 	return begun, nil
 }
 
-func (e everybody) RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus {
+func (e allMembers) RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus {
 	return e.repairs(ctx, nil)
 }
 
-// repairs asks all members; this one is asked for its status only.
-func (e everybody) repairs(ctx context.Context, start *antientropy.RepairRequest) map[ring.NodeID]antientropy.RepairStatus {
-	answers, _ := ask(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
+// repairs sends a repair request to all other members and returns each member's status. The local
+// node only reports its status.
+func (e allMembers) repairs(ctx context.Context, start *antientropy.RepairRequest) map[ring.NodeID]antientropy.RepairStatus {
+	answers, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
 		if id == e.n.id {
 			return e.n.exchanger.RepairStatus(), nil
 		}

@@ -2,27 +2,26 @@ package server
 
 import "math"
 
-// keptDescriptors are the file descriptors that clients leave to the rest of the
-// process: the store's tables, of which it keeps 2,048 open, its logs and what it
-// compacts, connections to and from other nodes, and clients that are refused.
-const keptDescriptors = 4096
+// reservedDescriptors is the number of file descriptors that client connections may not use. They
+// are needed for the store's tables (up to 2,048 open), its logs and compactions, connections
+// between nodes, and rejecting excess clients.
+const reservedDescriptors = 4096
 
-// descriptors are those of this process.
+// descriptors returns the number of open file descriptors of this process and its limit.
 func descriptors() (open, limit int) {
 	limit = int(min(descriptorLimit(), math.MaxInt32))
 	return openDescriptors(limit), limit
 }
 
-// connectionLimit is how many client connections there may be in a process that
-// may open so many files: as many as wanted where there is room for them. Where
-// the limit is low they have half of it.
+// connectionLimit returns how many of the wanted client connections fit within the file descriptor
+// limit. If the limit is low, clients get half of it.
 func connectionLimit(wanted int, descriptors uint64) int {
-	room := descriptors - min(keptDescriptors, descriptors/2)
+	room := descriptors - min(reservedDescriptors, descriptors/2)
 	return int(max(1, min(uint64(wanted), room)))
 }
 
-// clientConnections is the connectionLimit of each protocol that this node serves, and says
-// what it is.
+// clientConnections computes, logs and returns the connection limit for each protocol that this
+// node serves.
 func (n *Node) clientConnections() int {
 	wanted := n.cfg.MaxConnections
 	_, descriptors := n.machine.Descriptors()
@@ -32,10 +31,10 @@ func (n *Node) clientConnections() int {
 	}
 	limit := max(1, connectionLimit(protocols*wanted, uint64(descriptors))/protocols)
 	if limit < wanted {
-		n.log.Warn("the limit of file descriptors leaves room for fewer client connections than max_connections; raise it (ulimit -n, LimitNOFILE)",
-			"connections", limit, "max_connections", wanted, "descriptors", descriptors, "wanted_descriptors", protocols*wanted+keptDescriptors)
+		n.log.Warn("the file descriptor limit is too low for max_connections; raise it (ulimit -n, LimitNOFILE)",
+			"connections", limit, "max_connections", wanted, "descriptors", descriptors, "wanted_descriptors", protocols*wanted+reservedDescriptors)
 	} else {
-		n.log.Info("client connections are bounded", "connections", limit, "descriptors", descriptors)
+		n.log.Info("client connection limit set", "connections", limit, "descriptors", descriptors)
 	}
 	return limit
 }

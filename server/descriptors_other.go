@@ -4,8 +4,8 @@ package server
 
 import "math"
 
-// descriptorLimit: there is none that is known.
+// descriptorLimit returns the maximum value, because the limit is unknown on this platform.
 func descriptorLimit() uint64 { return math.MaxUint64 }
 
-// openDescriptors is 0, as they cannot be counted.
+// openDescriptors returns 0, because open descriptors cannot be counted on this platform.
 func openDescriptors(int) int { return 0 }

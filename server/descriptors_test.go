@@ -12,9 +12,9 @@ func TestConnectionLimit(t *testing.T) {
 		want        int
 	}{
 		{8192, math.MaxUint64, 8192},
-		{8192, 8192 + keptDescriptors, 8192},
-		{8192, 8191 + keptDescriptors, 8191},
-		{8192, 2 * keptDescriptors, keptDescriptors},
+		{8192, 8192 + reservedDescriptors, 8192},
+		{8192, 8191 + reservedDescriptors, 8191},
+		{8192, 2 * reservedDescriptors, reservedDescriptors},
 		{8192, 1024, 512},
 		{100, 1024, 100},
 		{8192, 1, 1},

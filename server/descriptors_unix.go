@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// descriptorLimit is how many files this process may open. Go has raised it to
-// the hard limit by now.
+// descriptorLimit returns the maximum number of open files. The Go runtime has already raised it to
+// the hard limit.
 func descriptorLimit() uint64 {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
@@ -18,8 +18,8 @@ func descriptorLimit() uint64 {
 	return uint64(l.Cur)
 }
 
-// openDescriptors counts the files that this process has open; it may count too few. It
-// works when none is left, and does not take longer when there are many.
+// openDescriptors returns a lower bound on the number of open files. It runs in constant time and
+// works even when no descriptors are left.
 func openDescriptors(limit int) int {
 	if dir, err := os.Stat("/proc/self/fd"); err == nil && dir.Size() > 0 {
 		return int(dir.Size()) // Linux 6.2 and later

@@ -38,7 +38,7 @@ func TestFeaturesWaitForAllMembers(t *testing.T) {
 	want(`{"name":"linearizable-buckets","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
 }
 
-func TestAnOlderReleaseStaysOut(t *testing.T) {
+func TestOlderReleaseCannotJoin(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=4")
 	newer, running, stopped := nodes[0], nodes[1], nodes[2]

@@ -29,7 +29,7 @@ func (p *proc) insist(method, path, body string) (status int, text string) {
 // Buckets that had keys and were dropped while a member was down are forgotten once
 // it is back, and their names are as new: what was there stays gone, and what comes
 // now stays, whichever old map turns up.
-func TestDroppedBucketsAreForgotten(t *testing.T) {
+func TestDroppedBucketRecordsArePurged(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	slices.SortFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })
@@ -94,7 +94,7 @@ func TestDroppedBucketsAreForgotten(t *testing.T) {
 
 // A bucket that is written to while it is being forgotten stays as it is, and
 // no write is lost or refused.
-func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
+func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	leader := slices.MinFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })
@@ -141,7 +141,7 @@ func TestABucketThatIsUsedWhileItIsForgotten(t *testing.T) {
 
 // Buckets that were closed by a member which stopped in the middle, or was removed
 // then, are opened again.
-func TestAClosedBucketIsOpenedAgain(t *testing.T) {
+func TestInterruptedBucketPurgeReopensBucket(t *testing.T) {
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "it is ready", p.ready)
 	for name, by := range map[string][16]byte{"own": p.id, "abandoned": {1}} {

@@ -192,7 +192,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 				return code/100 == 2
 			})
 			waittest.Eventually(t, "n4 to own the partition", func() bool {
-				return slices.Contains(joined.copies.View().Placement(0).Owners, joined.id)
+				return slices.Contains(joined.local.View().Placement(0).Owners, joined.id)
 			})
 			if named := joined.healer.Lost().Keys; len(named) != 1 || named[0].Key != "k09" {
 				t.Fatalf("the new owner has lost %v", named)
@@ -212,7 +212,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 }
 
 // A store that cannot read which partitions it has names all that there could be.
-func TestHealingPassesOverPartitionsBeyondTheRing(t *testing.T) {
+func TestHealingSkipsPartitionsOutsideRing(t *testing.T) {
 	t.Parallel()
 	n := form(t, 1, "STARLING_PARTITIONS=16")[0]
 	if err := n.healer.Heal(t.Context(), []uint32{16, store.MaxPartitions - 1}); !errors.Is(err, store.ErrInvalid) {
@@ -293,7 +293,7 @@ func TestMemberRecoversLostTable(t *testing.T) {
 }
 
 // A single node does not start without a table that the manifest names, and says what to do.
-func TestAMissingTable(t *testing.T) {
+func TestSingleNodeWithMissingTableDoesNotStart(t *testing.T) {
 	dir := t.TempDir()
 	p := launch(t, dir, "n1")
 	waittest.Eventually(t, "the node to be ready", p.ready)

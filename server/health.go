@@ -14,12 +14,12 @@ import (
 	"starling/store/bucket"
 )
 
-// ownSettings are those that differ from node to node, or that matter only when a cluster is
-// created. All others should be the same everywhere.
-var ownSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
+// perNodeSettings are the settings that may differ between nodes or that matter only when a cluster
+// is created. All other settings should be equal on all nodes.
+var perNodeSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
 	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "audit_log", "log_level", "log_format"}
 
-// assembleObserver makes the component that judges the cluster's health.
+// assembleObserver creates the component that evaluates the cluster's health.
 func (n *Node) assembleObserver() error {
 	identity := n.store.Identity()
 	fixed := diagnosis.Sample{Boot: identity.Boot, Crashed: !identity.Clean && !identity.Created, Version: n.version, HintLimitBytes: n.cfg.HintsMaxBytes}
@@ -27,15 +27,15 @@ func (n *Node) assembleObserver() error {
 		fixed.Version += " " + commit[:7]
 	}
 	for _, s := range n.cfg.Settings() {
-		if !slices.Contains(ownSettings, s.Name) {
+		if !slices.Contains(perNodeSettings, s.Name) {
 			fixed.Settings += s.Name + "=" + s.Value + "\n"
 		}
 	}
 	n.observer = observer.New(observer.Options{
 		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
-		Cluster: n.observed, Sample: func() diagnosis.Sample { return n.sample(fixed) },
+		Cluster: n.observedCluster, Sample: func() diagnosis.Sample { return n.sample(fixed) },
 		Settings: fixed.Settings, Alive: cluster{n}.Alive,
-		Gossips: func(ctx context.Context, id ring.NodeID) bool {
+		Ping: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Ping(ctx, id)
 			return err == nil
 		},
@@ -44,19 +44,20 @@ func (n *Node) assembleObserver() error {
 	return n.registry.Register(n.observer)
 }
 
-// observed is the cluster as this node has it.
-func (n *Node) observed() diagnosis.Cluster {
-	if why := n.apart(); why != nil {
-		return diagnosis.Cluster{Waits: why.Error()}
+// observedCluster returns this node's view of the cluster for health evaluation.
+func (n *Node) observedCluster() diagnosis.Cluster {
+	if why := n.checkJoined(); why != nil {
+		return diagnosis.Cluster{WaitReason: why.Error()}
 	}
-	m, view := n.gossip.Load().Map(), n.copies.View()
+	m, view := n.gossip.Load().Map(), n.local.View()
 	if view == nil {
-		return diagnosis.Cluster{Waits: "it is loading its cluster map"}
+		return diagnosis.Cluster{WaitReason: "it is loading its cluster map"}
 	}
 	return diagnosis.Cluster{Map: m, View: view}
 }
 
-// sample adds to what never changes the state of every component, without waiting for any.
+// sample fills in s, which holds the constant fields, with the current state of every component. It
+// never blocks.
 func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.Uptime = time.Since(n.started)
 	if g := n.gossip.Load(); g != nil {
@@ -89,7 +90,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	progress := n.bootstrapper.Progress()
 	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.Settled)
 	var until time.Time
-	if s.Pace, until = n.pace.Now(); !until.IsZero() {
+	if s.Pace, until = n.transferLimit.Now(); !until.IsZero() {
 		s.PacedFor = time.Until(until)
 	}
 	if n.cfg.AntientropyEnabled {
@@ -104,8 +105,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	return s
 }
 
-// sampleLostKeys reports the keys that no replica could restore. Their names are left out if
-// security is on, because a user who may read the health need not be allowed to see keys.
+// sampleLostKeys reports the keys that no replica could restore. If security is on, it omits their
+// names, because a user who may read health reports may not be allowed to see keys.
 func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
 	lost := n.healer.Lost()
 	s.LostKeys, s.UnnamedLosses = len(lost.Keys), len(lost.Unnamed)

@@ -13,11 +13,11 @@ import (
 	"starling/server/httpapi"
 )
 
-// host is what the API shows of this process and its ways to the others.
+// host exposes information about this process and its connectivity to the HTTP API.
 type host struct{ n *Node }
 
-// Report implements [httpapi.Host]. No setting is a secret: those of the cluster are
-// in its map, which is not shown.
+// Report implements [httpapi.Host]. It includes all settings, since none is secret. The cluster's
+// secrets are in the cluster map, which is not reported.
 func (h host) Report() client.Node {
 	r := client.Node{
 		Version: h.n.version, Revision: revision(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0),
@@ -29,32 +29,32 @@ func (h host) Report() client.Node {
 	return r
 }
 
-// Reach implements [httpapi.Host]. All members are tried at once, which is as many
-// packets and requests.
+// Reach implements [httpapi.Host]. It probes all members concurrently, with one UDP ping and one
+// RPC each.
 func (h host) Reach(ctx context.Context) []httpapi.Reachability {
 	g := h.n.gossip.Load()
 	if g == nil {
 		return nil
 	}
-	var ways []httpapi.Reachability
+	var results []httpapi.Reachability
 	for _, m := range g.Map().Members {
 		if m.ID != h.n.id && m.State != state.Removed {
-			ways = append(ways, httpapi.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
+			results = append(results, httpapi.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
 		}
 	}
-	var tries sync.WaitGroup
-	for i := range ways {
-		way := &ways[i]
-		tries.Go(func() { way.UDP.Took, way.UDP.Err = g.Ping(ctx, way.Node) })
-		tries.Go(func() {
+	var probes sync.WaitGroup
+	for i := range results {
+		result := &results[i]
+		probes.Go(func() { result.UDP.Took, result.UDP.Err = g.Ping(ctx, result.Node) })
+		probes.Go(func() {
 			start := time.Now()
-			way.RPC.Err = rpc.Ping(ctx, h.n.transport, way.Node)
-			way.RPC.Took = time.Since(start)
-			if errors.Is(way.RPC.Err, context.DeadlineExceeded) {
-				way.RPC.Err = errors.New("no answer in time")
+			result.RPC.Err = rpc.Ping(ctx, h.n.transport, result.Node)
+			result.RPC.Took = time.Since(start)
+			if errors.Is(result.RPC.Err, context.DeadlineExceeded) {
+				result.RPC.Err = errors.New("timed out waiting for a response")
 			}
 		})
 	}
-	tries.Wait()
-	return ways
+	probes.Wait()
+	return results
 }

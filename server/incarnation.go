@@ -39,9 +39,9 @@ func isLinearizable(r bucket.Record) bool { return r.Properties.Mode == datatype
 
 // startIncarnations prepares and commits a change that starts the incarnations in started. It returns
 // the new registry. Unless saving the map fails, an error means that the change never takes effect.
-func (b bucketChanges) startIncarnations(ctx context.Context, change registryChange, started bucket.Registry, silent []ring.NodeID) (bucket.Registry, error) {
-	// Preparing suspends writes, so it is not even tried if the first exchange had no quorum.
-	if err := b.checkQuorum(started, silent); err != nil {
+func (b bucketChanges) startIncarnations(ctx context.Context, change registryChange, started bucket.Registry, unresponsive []ring.NodeID) (bucket.Registry, error) {
+	// Preparing suspends writes, so skip it if the first exchange already lacked a quorum.
+	if err := b.checkQuorum(started, unresponsive); err != nil {
 		return nil, err
 	}
 	select {
@@ -61,7 +61,7 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	if err != nil {
 		return nil, err
 	}
-	if err := b.checkQuorum(prepared, b.exchange(ctx, silent)); err != nil {
+	if err := b.checkQuorum(prepared, b.exchange(ctx, unresponsive)); err != nil {
 		return nil, err
 	}
 	before := g.Map()
@@ -101,7 +101,7 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error) {
 	g, prepared := b.n.gossip.Load(), slices.Clone(started)
 	err := g.Update(func(self *state.Member) {
-		m := g.Map() // which cannot change during an update
+		m := g.Map() // the map cannot change during an update
 		highest := m.Buckets.LastChange()
 		for _, member := range m.Members { // even a removed member may have committed
 			highest = max(highest, member.Prepared.LastChange())
@@ -161,10 +161,10 @@ func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeI
 	return nil
 }
 
-// checkMajorities returns an error unless every partition has a majority of owners that are not missing.
-// A partition without owners passes, because nobody can acknowledge a strict write to it.
+// checkMajorities returns an error unless every partition has a majority of owners that are not
+// missing. A partition without owners passes, because it cannot acknowledge strict writes.
 func (b bucketChanges) checkMajorities(missing []ring.NodeID) error {
-	v, short := b.n.copies.View(), 0
+	v, short := b.n.local.View(), 0
 	for p := range b.n.partitions() {
 		owners := v.Placement(p).Owners
 		present := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return slices.Contains(missing, id) })
@@ -189,8 +189,8 @@ func (b bucketChanges) names(ids []ring.NodeID) string {
 
 // checkEmpty returns nil if no hint and no owner holds a key of a bucket whose writes are suspended.
 func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
-	// Hints come first: a hint that is delivered meanwhile is then found at its owner.
-	hinted, missing := ask(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]string, error) {
+	// Check hints first, so that a hint delivered during the check is found at its owner.
+	hinted, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]string, error) {
 		if id == b.n.id {
 			return b.n.hintedBuckets(ctx, struct{}{})
 		}
@@ -215,7 +215,7 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 	return nil
 }
 
-// hintedBucketsMethod asks a member for the stored names of the buckets for which it holds hints.
+// hintedBucketsMethod returns the stored names of the buckets for which a member holds hints.
 var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None,
 	rpc.Message(func(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }))
 

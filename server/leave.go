@@ -11,22 +11,21 @@ import (
 	"starling/internal/words"
 )
 
-// errLeft ends a node that has given everything away; it is no failure.
-var errLeft = errors.New("node: left the cluster")
+// errLeft stops a node that has handed off all its data. It is not a failure.
+var errLeft = errors.New("node left the cluster")
 
 const (
-	// leaveLook is the pause between two looks at what a leaving node waits
-	// for.
-	leaveLook = 250 * time.Millisecond
-	// leaveLog is the pause between two lines about it.
-	leaveLog = 10 * time.Second
-	// handOverTimeout bounds the last steps of a leaving node that is told to stop, and those of
-	// one whose directory turned out to be an older copy.
+	// leavePollInterval is how often a leaving node checks whether it is done.
+	leavePollInterval = 250 * time.Millisecond
+	// leaveLogInterval is how often a leaving node logs what it is waiting for.
+	leaveLogInterval = 10 * time.Second
+	// handOverTimeout bounds the final handoff of a leaving node that is asked to stop, and of a
+	// node whose data directory is stale.
 	handOverTimeout = 5 * time.Second
 )
 
-// leaving says whether the cluster map has this node leave.
-func (n *Node) leaving() bool {
+// isLeaving reports whether the cluster map marks this node as leaving.
+func (n *Node) isLeaving() bool {
 	g := n.gossip.Load()
 	if g == nil {
 		return false
@@ -35,107 +34,104 @@ func (n *Node) leaving() bool {
 	return self.State == state.Leaving
 }
 
-// leaveWaits says what stands between a leaving node and its end, in the order
-// in which it goes: another member to reach, a vote, rows that an owner may lack,
-// hints. "" means that nobody needs this node any more; for a node that does not
-// leave it means nothing.
+// leaveBlocker describes what a leaving node is still waiting for, or returns "" if it may exit.
+// The result is meaningless if the node is not leaving. The node waits, in order, to reach another
+// member, to hand off its votes, for the owners to receive its rows, and to deliver its hints.
 //
-// The order is what keeps data. As long as the node votes, writes come to it.
-// Once it does not, no row here changes any more, and the last exchange with
-// every owner shows what they lack. Hints it takes none, so those that are here
-// become fewer.
-func (n *Node) leaveWaits() string {
-	v := n.copies.View()
+// This order prevents data loss. The node receives writes as long as it votes. After that its rows
+// no longer change, so a final exchange with each owner finds everything that the owner lacks. A
+// leaving node accepts no new hints, so their number only decreases.
+func (n *Node) leaveBlocker() string {
+	v := n.local.View()
 	if v == nil {
 		return "it has no ring yet"
 	}
 	if !n.gossip.Load().DataDirVerified() {
-		return "another member to answer"
+		return "another member to respond"
 	}
-	held := ""
-	if n.pace.Rate() == 0 {
-		held = ", while transfers are held"
+	pausedNote := ""
+	if n.transferLimit.Rate() == 0 {
+		pausedNote = ", while transfers are paused"
 	}
 	if votes := v.OwnedBy(n.id) + len(v.Outgoing(n.id)); votes > 0 {
-		return words.Count(votes, "partition") + " until others hold " + words.Form(votes, "it", "them") + held
+		return words.Count(votes, "partition") + " until others hold " + words.Form(votes, "it", "them") + pausedNote
 	}
 	if rows := n.reclaimer.Remaining(); rows > 0 {
-		return words.Count(rows, "partition") + " for a last comparison with the owners" + held
+		return words.Count(rows, "partition") + " for a last comparison with the owners" + pausedNote
 	}
 	if hints := n.hintCount(); hints > 0 {
-		return words.Count(hints, "hint") + " to be delivered or handed on"
+		return words.Count(hints, "hint") + " to be delivered or handed off"
 	}
 	return ""
 }
 
-// leave waits, where the map has this node leave, until nobody needs it, and
-// then ends the front with errLeft. What is left to do after that is depart's.
+// leave waits until this node is leaving and has handed off everything, and then stops the
+// client-facing components with errLeft. The remaining steps are in depart.
 func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) error {
-	ticker := time.NewTicker(leaveLook)
+	ticker := time.NewTicker(leavePollInterval)
 	defer ticker.Stop()
-	var told time.Time
+	var loggedAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-ticker.C:
 		}
-		if !n.leaving() {
+		if !n.isLeaving() {
 			continue
 		}
-		waits := n.leaveWaits()
-		if waits == "" {
+		blocker := n.leaveBlocker()
+		if blocker == "" {
 			n.log.Info("handoff complete, shutting down")
 			stopFront(errLeft)
 			return nil
 		}
-		if time.Since(told) >= leaveLog {
-			told = time.Now()
-			n.log.Info("leaving the cluster", "waits_for", waits)
+		if time.Since(loggedAt) >= leaveLogInterval {
+			loggedAt = time.Now()
+			n.log.Info("leaving the cluster", "waits_for", blocker)
 		}
 	}
 }
 
-// depart is the end of leaving. The API has ended, so this node coordinates
-// nothing that could leave a hint here any more: the hints of the last moments
-// are handed on, and the node has a member remove it. If it is cut off it waits,
-// until shortly after running ends; then it is still leaving, and goes on at its
-// next start. drained and gossiped are closed when the parts of these names
-// have ended.
+// depart completes a leave. The API has stopped, so this node can no longer create hints. It hands
+// off the last hints and asks a member to remove it from the cluster. If no member is reachable, it
+// waits until shortly after running is done. The node then remains in the Leaving state and resumes
+// on its next start. The channels drained and gossiped are closed when the hint drainer and gossip
+// have stopped.
 func (n *Node) depart(running context.Context, drained, gossiped <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
 	defer cancel()
 	defer context.AfterFunc(running, func() { time.AfterFunc(handOverTimeout, cancel) })()
-	slow := time.AfterFunc(leaveLog, func() {
-		n.log.Warn("leaving the cluster", "waits_for", cmp.Or(n.leaveWaits(), "another member to answer"))
+	slow := time.AfterFunc(leaveLogInterval, func() {
+		n.log.Warn("leaving the cluster", "waits_for", cmp.Or(n.leaveBlocker(), "another member to respond"))
 	})
 	defer slow.Stop()
-	<-drained // it ends with the front
-	if waits := n.drain(ctx, n.leaveWaits); waits != "" {
-		return fmt.Errorf("node: leaving is not complete, it waits for %s: start the node again, and it goes on", waits)
+	<-drained // the drainer stops with the client-facing components
+	if waits := n.drain(ctx, n.leaveBlocker); waits != "" {
+		return fmt.Errorf("leave is incomplete: still waiting for %s; restart the node to resume", waits)
 	}
 	if err := n.gossip.Load().Quit(ctx); err != nil {
-		return fmt.Errorf("node: leaving is not complete, no member has confirmed it (%w): start the node again, and it goes on", err)
+		return fmt.Errorf("leave is incomplete: no member has confirmed it (%w); restart the node to resume", err)
 	}
-	<-gossiped // which says goodbye
+	<-gossiped // gossip announces the departure before it stops
 	n.log.Info("left the cluster")
 	return nil
 }
 
-// handOver is the end of a node whose directory is an older copy. What it took
-// while it met no member who knew is in its hints, for owners that it did not
-// reach. They get them if they can be reached now and place the keys as this
-// node does. After a purge they do not, so nothing that was purged comes back.
+// handOver delivers the hints of a node whose data directory is stale, before the node exits. The
+// hints hold writes that the node accepted before a peer detected the problem. An owner receives
+// them only if it is reachable and agrees with this node on the placement. A purge changes the
+// placement's epoch, so purged keys cannot be resurrected.
 func (n *Node) handOver(ctx context.Context, drained <-chan struct{}) {
 	<-drained
 	if n.gossip.Load() == nil {
-		return // it has never served
+		return // the node never served requests
 	}
-	if err := n.apply(); err != nil { // a start that was refused has not routed by its map yet
-		n.log.Warn("this node's writes for other members cannot be handed over", "err", err)
+	if err := n.apply(); err != nil { // a node that was rejected at startup has not applied its map yet
+		n.log.Warn("failed to hand over hints to other members", "err", err)
 		return
 	}
-	n.takesPart.Store(true) // no client is served any more
+	n.participating.Store(true) // safe because the node no longer serves clients
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	waits := n.drain(ctx, func() string {
@@ -145,36 +141,36 @@ func (n *Node) handOver(ctx context.Context, drained <-chan struct{}) {
 		return ""
 	})
 	if waits != "" {
-		n.log.Warn("writes that this node kept for other members stay in its data directory", "left", waits, "dir", n.cfg.DataDir)
+		n.log.Warn("undelivered hints remain in the data directory", "left", waits, "dir", n.cfg.DataDir)
 	}
 }
 
-// drain delivers hints until nothing is waited for, or ctx ends. It answers what
-// still is.
-func (n *Node) drain(ctx context.Context, waitsFor func() string) (waits string) {
+// drain delivers hints until blocker returns "" or ctx is done. It returns the last result of
+// blocker.
+func (n *Node) drain(ctx context.Context, blocker func() string) (remaining string) {
 	ctx, stop := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = n.drainer.Run(ctx) // nil, for no other runs
+		_ = n.drainer.Run(ctx) // cannot fail, because no other Run is active
 	}()
 	defer func() {
 		stop()
 		<-ended
 	}()
-	look := time.NewTicker(leaveLook)
-	defer look.Stop()
+	ticker := time.NewTicker(leavePollInterval)
+	defer ticker.Stop()
 	for {
-		if waits = waitsFor(); waits == "" {
+		if remaining = blocker(); remaining == "" {
 			return ""
 		}
 		select {
 		case <-ctx.Done():
-			return waits
-		case <-look.C:
+			return remaining
+		case <-ticker.C:
 		}
 	}
 }
 
-// leavingCluster begins what /readyz says of a node that leaves; cluster.sh looks for it.
+// leavingCluster is the prefix of the /readyz message of a leaving node. cluster.sh matches on it.
 const leavingCluster = "the node is leaving the cluster, and "

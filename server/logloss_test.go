@@ -195,7 +195,7 @@ func (p *proc) loseManifests(t *testing.T) {
 	}
 }
 
-func TestMemberWithoutManifestsIsFilledAgain(t *testing.T) {
+func TestMemberWithoutManifestsBootstrapsAgain(t *testing.T) {
 	t.Parallel()
 	const key, lock = "/v1/buckets/b/keys/k", "/v1/buckets/locks/keys/name"
 	nodes := form(t, 3, "STARLING_PARTITIONS=4")

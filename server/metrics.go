@@ -12,7 +12,7 @@ import (
 	"starling/ring"
 )
 
-// newRegistry has the process's own metrics.
+// newRegistry returns a registry with the build, Go runtime and process metrics.
 func newRegistry(version string) (*prometheus.Registry, error) {
 	reg := prometheus.NewRegistry()
 	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "starling_build_info",
@@ -30,8 +30,7 @@ func newRegistry(version string) (*prometheus.Registry, error) {
 	return reg, nil
 }
 
-// revision is the commit that the program was built from, empty where the build
-// does not say.
+// revision returns the commit that the binary was built from, or "" if it is unknown.
 func revision() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
@@ -43,11 +42,11 @@ func revision() string {
 	return ""
 }
 
-// How the owners of a partition are, by this node's view of who is alive.
+// States of a partition's owners, according to this node's failure detector.
 const (
-	ownersAlive  = iota // all of them, and as many as there are to be
-	ownersDown          // some are down or missing, a majority is there
-	ownersMissed        // no majority
+	ownersAlive    = iota // the partition has all its owners, and all are alive
+	ownersDown            // some owners are down or missing, but a majority is alive
+	ownersNoQuorum        // no majority is alive
 	numOwners
 )
 
@@ -57,22 +56,22 @@ var (
 	infoDesc = prometheus.NewDesc("starling_node_info",
 		"Always 1; the labels identify this node.", []string{"name", "id", "zone"}, nil)
 	readyDesc = prometheus.NewDesc("starling_node_ready",
-		"1 while the node has joined and is not stopping, as /readyz says.", nil, nil)
+		"1 if the node has joined its cluster and is not stopping, as reported by /readyz.", nil, nil)
 	stateDesc = prometheus.NewDesc("starling_node_state",
-		"1 for the state that this node has in its cluster map, 0 for the others.", []string{"state"}, nil)
+		"1 for this node's current state in the cluster map, 0 for the other states.", []string{"state"}, nil)
 	clockDesc = prometheus.NewDesc("starling_clock_seconds",
-		"This node's wall clock, before any correction by the other members, since 1970.", nil, nil)
+		"This node's uncorrected wall clock, in seconds since the Unix epoch.", nil, nil)
 	partitionsDesc = prometheus.NewDesc("starling_ring_partitions",
 		"Partitions of the whole ring as this node sees them, by the state of their owners: all_alive, some_down (or missing), no_quorum (no majority is alive).",
 		[]string{"owners"}, nil)
 	movingDesc = prometheus.NewDesc("starling_ring_moving_partitions",
 		"Partitions of the whole ring that a new owner is still receiving or a former one has not released yet.", nil, nil)
 	ownedDesc = prometheus.NewDesc("starling_owned_partitions",
-		"Partitions of which this node is an owner, with complete data.", nil, nil)
+		"Partitions that this node owns and has complete data for.", nil, nil)
 )
 
-// collector gives what only the whole node knows. Before the node has found its
-// cluster there is no ring.
+// collector exports node-level metrics. Ring metrics are omitted until the node has joined a
+// cluster.
 type collector struct{ n *Node }
 
 // Describe implements prometheus.Collector.
@@ -89,17 +88,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	n := c.n
 	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
-	gauge(readyDesc, truth(n.Ready() == nil))
+	gauge(readyDesc, boolToFloat(n.Ready() == nil))
 	gauge(clockDesc, float64(n.wall().UnixMicro())/1e6)
-	g, view := n.gossip.Load(), n.copies.View()
+	g, view := n.gossip.Load(), n.local.View()
 	if g == nil || view == nil {
 		return
 	}
 	self, _ := g.Map().Member(n.id)
 	for s := state.Joining; s <= state.Removed; s++ {
-		gauge(stateDesc, truth(s == self.State), s.String())
+		gauge(stateDesc, boolToFloat(s == self.State), s.String())
 	}
-	owners, moving := survey(view, g.Alive)
+	owners, moving := countPartitions(view, g.Alive)
 	for o, count := range owners {
 		gauge(partitionsDesc, float64(count), ownersNames[o])
 	}
@@ -107,17 +106,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(ownedDesc, float64(view.OwnedBy(n.id)))
 }
 
-// survey counts the partitions of a view by how their owners are, and those that
-// move.
-func survey(view *ring.View, alive func(ring.NodeID) bool) (owners [numOwners]int, moving int) {
+// countPartitions counts the partitions of a view by the state of their owners, and counts those
+// that are being moved.
+func countPartitions(view *ring.View, alive func(ring.NodeID) bool) (owners [numOwners]int, moving int) {
 	want := view.Ring().Config().Replicas
 	known := make(map[ring.NodeID]bool)
 	for p := range view.Ring().Config().Partitions {
 		place := view.Placement(p)
 		live := 0
 		for _, id := range place.Owners {
-			up, asked := known[id]
-			if !asked {
+			up, cached := known[id]
+			if !cached {
 				up = alive(id)
 				known[id] = up
 			}
@@ -127,7 +126,7 @@ func survey(view *ring.View, alive func(ring.NodeID) bool) (owners [numOwners]in
 		}
 		switch {
 		case live < len(place.Owners)/2+1:
-			owners[ownersMissed]++
+			owners[ownersNoQuorum]++
 		case live < len(place.Owners) || live < want:
 			owners[ownersDown]++
 		default:
@@ -140,7 +139,7 @@ func survey(view *ring.View, alive func(ring.NodeID) bool) (owners [numOwners]in
 	return owners, moving
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}

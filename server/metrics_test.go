@@ -10,10 +10,10 @@ import (
 
 // The survey tells partitions with all owners alive from those with some down
 // and those without a majority, and agrees with the view.
-func TestSurvey(t *testing.T) {
+func TestCountPartitions(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 5, "STARLING_PARTITIONS=64")
-	view := nodes[0].copies.View()
+	view := nodes[0].local.View()
 	down := func(ids ...ring.NodeID) func(ring.NodeID) bool {
 		return func(id ring.NodeID) bool { return !slices.Contains(ids, id) }
 	}
@@ -30,9 +30,9 @@ func TestSurvey(t *testing.T) {
 					dead++
 				}
 			}
-			want[[...]int{ownersAlive, ownersDown, ownersMissed, ownersMissed}[dead]]++
+			want[[...]int{ownersAlive, ownersDown, ownersNoQuorum, ownersNoQuorum}[dead]]++
 		}
-		if got, moving := survey(view, down(ids...)); got != want || moving != 0 || gone > 0 && want[ownersAlive] == 64 {
+		if got, moving := countPartitions(view, down(ids...)); got != want || moving != 0 || gone > 0 && want[ownersAlive] == 64 {
 			t.Errorf("%d nodes down: %v, %d move; want %v", gone, got, moving, want)
 		}
 	}

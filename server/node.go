@@ -37,18 +37,18 @@ import (
 	"starling/store/replica"
 )
 
-// Options says what a node is made of.
+// Options configures a [Node].
 type Options struct {
 	Config config.Config
 	// Version is the release of this program.
 	Version string
-	// Logger may be nil: nothing is logged.
+	// Logger receives the node's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Machine is what the node runs on.
+	// Machine overrides the network, disk and clock, for example in tests.
 	Machine Machine
 }
 
-// Machine is a network, a disk and a clock. What is nil is this machine's own.
+// Machine provides a node's network, disk and clock. Nil fields default to the real ones.
 type Machine struct {
 	Listen func(addr string) (net.Listener, error)
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
@@ -56,14 +56,14 @@ type Machine struct {
 	FS     vfs.FS
 	// Now is the wall clock, which may jump.
 	Now func() time.Time
-	// Descriptors says how many files and connections are open, and how many may be.
+	// Descriptors returns the number of open file descriptors and their limit.
 	Descriptors func() (open, limit int)
-	// LowMemory reports whether the process is close to its memory limit. It is nil if there is none.
+	// LowMemory reports whether the process is close to its memory limit. It is nil if there is no
+	// limit.
 	LowMemory func() bool
 }
 
-// Node is one running member of a cluster. Make it with [New], run it with
-// [Node.Run].
+// Node is a member of a cluster. Create it with [New] and start it with [Node.Run].
 type Node struct {
 	cfg      config.Config
 	machine  Machine
@@ -72,79 +72,81 @@ type Node struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 
-	store        *store.Store
-	id           ring.NodeID
-	listeners    map[string]net.Listener // "http", "rpc" and perhaps "redis"
-	transport    *rpc.Transport
-	maps         gossip.RPCExchanger // exchanges cluster maps
-	clock        *clock.Clock
-	copies       *replica.Replica
-	coord        *coordinator.Coordinator
-	tracer       *trace.Tracer
-	lister       *coordinator.Lister
-	census       *coordinator.Census
-	drainer      *hint.Drainer
-	source       *antientropy.Server
-	bootstrapper *antientropy.Bootstrapper
-	reclaimer    *antientropy.Reclaimer
-	pace         *antientropy.Limit // of transfers
-	exchanger    *antientropy.Exchanger
-	replica      *antientropy.ReplicaServer
-	collector    *antientropy.Collector
-	purges       *antientropy.PurgeServer
-	sweeper      *antientropy.Sweeper
-	expirer      *antientropy.Expirer
-	scrubber     *scrubber
-	forgetter    *antientropy.Forgetter
-	healer       *antientropy.Healer
-	damage       chan struct{} // signals that the store has found damage
-	abandoned    chan struct{} // signals that this node has prepared incarnations to withdraw
-	preparing    chan struct{} // holds an element while this node changes its prepared incarnations
-	backups      *backup.Service
-	observer     *observer.Observer
-	api          *httpapi.Server
-	redis        *resp.Server
+	store         *store.Store
+	id            ring.NodeID
+	listeners     map[string]net.Listener // keyed by "http", "rpc" and optionally "redis"
+	transport     *rpc.Transport
+	maps          gossip.RPCExchanger // exchanges cluster maps
+	clock         *clock.Clock
+	local         *replica.Replica
+	coord         *coordinator.Coordinator
+	tracer        *trace.Tracer
+	lister        *coordinator.Lister
+	census        *coordinator.Census
+	drainer       *hint.Drainer
+	source        *antientropy.Server
+	bootstrapper  *antientropy.Bootstrapper
+	reclaimer     *antientropy.Reclaimer
+	transferLimit *antientropy.Limit // rate limit for partition transfers
+	exchanger     *antientropy.Exchanger
+	replica       *antientropy.ReplicaServer
+	collector     *antientropy.Collector
+	purges        *antientropy.PurgeServer
+	sweeper       *antientropy.Sweeper
+	expirer       *antientropy.Expirer
+	scrubber      *scrubber
+	forgetter     *antientropy.Forgetter
+	healer        *antientropy.Healer
+	damage        chan struct{} // signals that the store has found damage
+	abandoned     chan struct{} // signals that this node has prepared incarnations to withdraw
+	preparing     chan struct{} // holds an element while this node changes its prepared incarnations
+	backups       *backup.Service
+	observer      *observer.Observer
+	api           *httpapi.Server
+	redis         *resp.Server
 
-	// certs is nil while security is off. certsErr is why its files cannot be reloaded.
+	// certs is nil if security is off. certsErr holds the error from reloading the certificate
+	// files, if any.
 	certs    *certs.Source
 	certsErr atomic.Pointer[error]
 	guard    *auth.Guard
 	audit    *auth.Audit
 	keyring  gossip.Keyring
 
-	// startMap is the cluster map before there is gossip.
+	// startMap holds the cluster map until gossip has started.
 	startMap atomic.Pointer[state.Map]
 	// gossip is set once the node has found its cluster.
 	gossip atomic.Pointer[gossip.Gossip]
-	// applyMu makes maps take effect in order; see apply.
+	// applyMu ensures that cluster maps take effect in order; see apply.
 	applyMu sync.Mutex
-	// memberRecords is the number of records in the map that took effect last.
+	// memberRecords is the number of member records in the most recently applied map.
 	memberRecords int
 	// placed is closed when the node has its first view of the ring.
-	placed    chan struct{}
-	takesPart atomic.Bool // in what other members do; see takePart
-	draining  atomic.Bool
-	demandMu  sync.Mutex // guards demand
-	demand    throttle.Demand
-	// waits is why the node has no cluster yet. committed: it has one, or is about to
-	// create it, and is no newcomer to others any more. created is when it did, in
-	// this start. gaveUp: it serves its cluster no more. See found.go.
-	waits             atomic.Pointer[error]
-	committed, gaveUp atomic.Bool
-	created           time.Time
-	mistakes          mistakes
-	quietTime         time.Duration
-	// replaces is the member whose place this node takes when it joins; zero: none.
+	placed        chan struct{}
+	participating atomic.Bool // whether node-to-node requests are enabled; see updateHandlers
+	draining      atomic.Bool
+	demandMu      sync.Mutex // guards demand
+	demand        throttle.Demand
+	// waitReason explains why the node has no cluster yet. committed is set once the node has a
+	// cluster or is about to create one. created is when this process created the cluster, if it
+	// did. clusterAbandoned is set once the node has stopped serving that cluster. See create.go.
+	waitReason                  atomic.Pointer[error]
+	committed, clusterAbandoned atomic.Bool
+	created                     time.Time
+	misdirected                 misdirectedCalls
+	quietTime                   time.Duration
+	// replaces is the member that this node replaces when it joins, or zero.
 	replaces ring.NodeID
-	// heard is what members answered before this start was published; allHeard: each did.
-	// actorsKept: the store was told so; see keepActors.
-	heard      state.Map
-	allHeard   bool
-	actorsKept atomic.Bool
+	// peerMap is the merge of the maps that peers returned at startup, and allResponded reports
+	// whether every peer responded. actorsKept is set once the store may reuse its actors; see
+	// keepActors.
+	peerMap      state.Map
+	allResponded bool
+	actorsKept   atomic.Bool
 }
 
-// New opens the data directory and binds the HTTP and RPC ports. Whoever
-// calls it must call [Node.Run], which gives both back.
+// New opens the data directory and binds the HTTP and RPC ports. The caller must call [Node.Run],
+// which releases them.
 func New(o Options) (*Node, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -167,7 +169,7 @@ func New(o Options) (*Node, error) {
 	return n, nil
 }
 
-// open makes every component that needs no cluster.
+// open creates all components that do not depend on a cluster.
 func (n *Node) open() error {
 	if err := n.loadCerts(); err != nil {
 		return err
@@ -177,33 +179,36 @@ func (n *Node) open() error {
 		return err
 	}
 	n.registry = registry
-	for what, addr := range map[string]string{"http": n.cfg.HTTP, "rpc": n.cfg.RPC, "redis": n.cfg.Redis} {
+	for protocol, addr := range map[string]string{"http": n.cfg.HTTP, "rpc": n.cfg.RPC, "redis": n.cfg.Redis} {
 		if addr == "" {
 			continue
 		}
 		l, err := n.machine.Listen(addr)
 		if err != nil {
-			return fmt.Errorf("node: %w; set --%s to a free address of this machine", err, what)
+			return fmt.Errorf("%w; set --%s to a free address on this machine", err, protocol)
 		}
-		n.listeners[what] = l
+		n.listeners[protocol] = l
 	}
 	if n.store, err = n.openStore(); err != nil {
 		return err
 	}
 	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) {
-		return err // before any component reads what a newer release wrote
+		return err // fail before any component reads data written by a newer release
 	}
 	identity := n.store.Identity()
 	n.id = ring.NodeID(identity.ID)
-	n.log.Info("data directory opened", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot, "clean", identity.Clean)
+	if identity.Created {
+		n.log.Info("data directory created", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot)
+	} else {
+		n.log.Info("data directory opened", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot, "clean", identity.Clean)
+	}
 	if loss := n.store.LogLoss(); loss != "" {
-		n.log.Error("the write-ahead log is missing or damaged: this node keeps what it can read, but does not vote until it has caught up with the other owners. "+
-			"If it is the only owner, or most owners are affected, the keys stay unavailable until you run \"starling cluster accept-loss\"", "loss", loss)
+		n.log.Error("the write-ahead log is missing or damaged: this node keeps the readable data, but does not vote until it has caught up with the other owners. "+"If it is the only owner, or most owners are affected, the keys stay unavailable until you run \"starling cluster accept-loss\"", "loss", loss)
 	}
 	return n.assemble()
 }
 
-// assemble makes the components that serve requests.
+// assemble creates the components that serve requests.
 func (n *Node) assemble() (err error) {
 	if n.transport, err = rpc.New(n.rpcOptions()); err != nil {
 		return err
@@ -213,7 +218,7 @@ func (n *Node) assemble() (err error) {
 	}
 	n.maps = gossip.RPCExchanger{Transport: n.transport}
 	n.clock = clock.New(clock.Options{Wall: n.wall, Peers: n.otherMembers, Caller: n.transport, Logger: n.log})
-	n.copies = replica.New(n.id, n.store)
+	n.local = replica.New(n.id, n.store)
 	n.tracer, err = trace.New(trace.Options{
 		Node: n.cfg.Name, Version: n.version, Peers: n.transport, PeerName: n.peerName,
 		Endpoint: n.cfg.TraceEndpoint, Ratio: n.cfg.TraceRatio, Logger: n.log, Metrics: n.registry,
@@ -223,7 +228,7 @@ func (n *Node) assemble() (err error) {
 	}
 	admission := n.newAdmission()
 	co := coordinator.Options{
-		Replica: n.copies, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
+		Replica: n.local, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
 		Transfer: n.transferred, LeaveWaits: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
 		NextEpoch: n.nextEpoch, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
 		Verified:    func(partition uint32) bool { return n.exchanger.Verified(partition) },
@@ -254,8 +259,8 @@ func (n *Node) assemble() (err error) {
 	n.backups = n.newBackups()
 	connections := n.clientConnections()
 	n.api, err = httpapi.New(httpapi.Options{
-		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: everybody{n},
-		Scrubs: everybody{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, Pace: n.pace, Profiles: n.cfg.ProfilesEnabled,
+		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: allMembers{n},
+		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, Pace: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
 		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, Awake: n.coord.WaitAfterPause,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
 		MaxInflightBytes: max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes), MaxConnections: connections, LowMemory: n.machine.LowMemory,
@@ -268,50 +273,50 @@ func (n *Node) assemble() (err error) {
 	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))
 }
 
-// pressure is how busy this node is with requests, its clients' own and what
-// others ask it for theirs: 0 idle, 1 as busy as it may be. It may be asked for
-// once Run has begun.
+// pressure returns the load from client and peer requests, from 0 (idle) to 1 (saturated). It must
+// not be called before Run.
 func (n *Node) pressure() float64 {
 	n.demandMu.Lock()
 	defer n.demandMu.Unlock()
 	return n.demand.Pressure(time.Now(), n.api.Admitted()+n.coord.ReplicaRequests(), n.api.Pressure())
 }
 
-// ID is that of the node's data directory.
+// ID returns the node ID, which is stored in the data directory.
 func (n *Node) ID() ring.NodeID { return n.id }
 
-// Boot counts the starts of the data directory, this one included.
+// Boot returns how many times the data directory has been opened, including this time.
 func (n *Node) Boot() uint64 { return n.store.Identity().Boot }
 
 // Exchanger returns the node's anti-entropy, so that a benchmark can pause it.
 func (n *Node) Exchanger() *antientropy.Exchanger { return n.exchanger }
 
-// Metrics returns what the node exposes at /metrics.
+// Metrics returns the metrics that the node serves at /metrics.
 func (n *Node) Metrics() prometheus.Gatherer { return n.registry }
 
-// HTTPAddr and RPCAddr are the addresses that the node listens on.
+// HTTPAddr returns the address of the HTTP listener.
 func (n *Node) HTTPAddr() string { return n.listeners["http"].Addr().String() }
 
-// RPCAddr is the address that others join by.
+// RPCAddr returns the address of the RPC listener, which other nodes use to join.
 func (n *Node) RPCAddr() string { return n.listeners["rpc"].Addr().String() }
 
-// Ready is nil once the node is an active member and not stopping, and says
-// what it waits for otherwise. The setting readiness makes two exceptions.
+// Ready returns nil if the node is an active member and is not stopping. Otherwise the error
+// explains what it is waiting for. With readiness=rollout, a leaving node is ready, and a node that
+// has not reached a peer yet is not.
 func (n *Node) Ready() error {
 	if n.draining.Load() {
 		return errors.New("the node is stopping")
 	}
-	if err := n.apart(); err != nil {
+	if err := n.checkJoined(); err != nil {
 		return err
 	}
-	if n.copies.View() == nil {
+	if n.local.View() == nil {
 		return errors.New("the node has not loaded its cluster map yet")
 	}
-	if n.rejected() {
-		return errors.New("the other members refuse this node's certificate")
+	if n.isRejected() {
+		return errors.New("the other members reject this node's certificate")
 	}
 	rollout := n.cfg.Readiness == "rollout"
-	if rollout && !n.takesPart.Load() {
+	if rollout && !n.participating.Load() {
 		return errors.New("the node has not reached another member since it started")
 	}
 	self, _ := n.gossip.Load().Map().Member(n.id)
@@ -319,24 +324,27 @@ func (n *Node) Ready() error {
 	case state.Active:
 	case state.Leaving:
 		if rollout {
-			return nil // quorums still depend on it, and what is not ready may be stopped at any time
+			// quorums still depend on this node, and an orchestrator may stop an unready node at
+			// any time
+			return nil
 		}
-		return fmt.Errorf(leavingCluster+"waits for %s", cmp.Or(n.leaveWaits(), "its end"))
+		return fmt.Errorf(leavingCluster+"waits for %s", cmp.Or(n.leaveBlocker(), "shutdown"))
 	default:
-		return fmt.Errorf("the node is %v: %s still to be filled", self.State, words.Count(n.Pending(), "partition"))
+		return fmt.Errorf("the node is %v: %s still to be bootstrapped", self.State, words.Count(n.Pending(), "partition"))
 	}
 	return nil
 }
 
-// Pending is how many partitions the node is to own and does not hold yet.
+// Pending returns the number of partitions assigned to this node that it has not received yet.
 func (n *Node) Pending() int {
-	if v := n.copies.View(); v != nil {
+	if v := n.local.View(); v != nil {
 		return len(v.PendingFor(n.id))
 	}
 	return 0
 }
 
-// close gives back what New took. The store comes last: everything else uses it.
+// close releases the resources acquired by New. The store is closed last because all other
+// components use it.
 func (n *Node) close() error {
 	var errs []error
 	if n.transport != nil {
@@ -354,8 +362,8 @@ func (n *Node) close() error {
 	return errors.Join(errs...)
 }
 
-// Run serves until ctx ends or a component fails, and returns when everything
-// has stopped and the store is closed.
+// Run serves requests until ctx is done or a component fails. It returns after all components have
+// stopped and the store is closed.
 func (n *Node) Run(ctx context.Context) error {
 	front, stopFront := context.WithCancelCause(ctx)
 	back, stopBack := context.WithCancel(context.WithoutCancel(ctx))
@@ -375,22 +383,22 @@ func (n *Node) Run(ctx context.Context) error {
 	observing, stopObserving := context.WithCancel(back)
 	defer stopObserving()
 	start(observing, n.observer.Run)
-	// What depart waits for.
+	// depart waits for these channels.
 	gossiped, drained := make(chan struct{}), make(chan struct{})
 	var departed error
 	start(front, func(serving context.Context) error {
-		defer stopBack() // the rest serves until the last request is done
+		defer stopBack() // background components run until the last client request has finished
 		err := n.serveClients(serving)
 		stopObserving()
 		switch cause := context.Cause(serving); {
 		case errors.Is(cause, errLeft):
-			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Stopped)
+			n.observer.AnnounceExit(back, cluster{n}.Map(), diagnosis.Stopped)
 			departed = n.depart(ctx, drained, gossiped)
 		case errors.Is(cause, gossip.ErrStaleDataDir):
-			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Outdated)
+			n.observer.AnnounceExit(back, cluster{n}.Map(), diagnosis.Outdated)
 			n.handOver(back, drained)
-		case ctx.Err() != nil: // it was told to stop, and has not failed
-			n.observer.Farewell(back, cluster{n}.Map(), diagnosis.Stopped)
+		case ctx.Err() != nil: // a requested shutdown, not a failure
+			n.observer.AnnounceExit(back, cluster{n}.Map(), diagnosis.Stopped)
 		}
 		return err
 	})
@@ -400,13 +408,14 @@ func (n *Node) Run(ctx context.Context) error {
 	})
 	defer stopped()
 
-	// The part that needs a cluster: found by the front's time, run by the back's.
+	// The remaining components need a cluster. Joining is canceled with the client-facing context,
+	// while most components run under the background context.
 	g, err := n.enterCluster(front)
 	if err != nil {
 		close(drained)
 		stopFront(err)
 	} else {
-		start(back, closing(gossiped, g.Run))
+		start(back, closeWhenDone(gossiped, g.Run))
 		n.observer.Kick()
 		start(back, n.clock.Run)
 		start(back, n.followMap)
@@ -426,7 +435,7 @@ func (n *Node) Run(ctx context.Context) error {
 		if n.cfg.AntientropyEnabled {
 			start(front, n.oncePlaced(n.collector.Run))
 		}
-		start(front, closing(drained, n.oncePlaced(n.drainer.Run)))
+		start(front, closeWhenDone(drained, n.oncePlaced(n.drainer.Run)))
 		start(front, func(ctx context.Context) error { return n.leave(ctx, stopFront) })
 	}
 	parts.Wait()
@@ -451,8 +460,8 @@ func (n *Node) oncePlaced(run func(context.Context) error) func(context.Context)
 	}
 }
 
-// closing has a channel closed when a part ends.
-func closing(ended chan<- struct{}, part func(context.Context) error) func(context.Context) error {
+// closeWhenDone wraps a component so that ended is closed when it returns.
+func closeWhenDone(ended chan<- struct{}, part func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		defer close(ended)
 		return part(ctx)

@@ -134,7 +134,7 @@ func form(t testing.TB, n int, env ...string) []*proc {
 		return len(cluster.Map(cluster{nodes[0].Node}).Members) == n
 	})
 	waittest.Eventually(t, "all place every partition alike, and none moves", func() bool {
-		_, moving := survey(nodes[0].copies.View(), func(ring.NodeID) bool { return true })
+		_, moving := countPartitions(nodes[0].local.View(), func(ring.NodeID) bool { return true })
 		return moving == 0 && !slices.ContainsFunc(nodes[1:], func(p *proc) bool { return !samePlacement(p, nodes[0]) })
 	})
 	return nodes
@@ -142,7 +142,7 @@ func form(t testing.TB, n int, env ...string) []*proc {
 
 // samePlacement compares the views that two nodes route by.
 func samePlacement(a, b *proc) bool {
-	va, vb := a.copies.View(), b.copies.View()
+	va, vb := a.local.View(), b.local.View()
 	for p := range va.Ring().Config().Partitions {
 		if va.Placement(p).Hash != vb.Placement(p).Hash {
 			return false
@@ -154,7 +154,7 @@ func samePlacement(a, b *proc) bool {
 func TestFreshNodesFormOneCluster(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 5, "STARLING_PARTITIONS=64")
-	v := nodes[0].copies.View()
+	v := nodes[0].local.View()
 	for p := range 64 {
 		if pl := v.Placement(p); len(pl.Owners) != 3 || len(pl.Pending) != 0 {
 			t.Errorf("partition %d: %d owners, %d pending", p, len(pl.Owners), len(pl.Pending))
@@ -177,7 +177,7 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	moved := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
 	waittest.Eventually(t, "n4 to be active", moved.ready)
-	id, owned := moved.id, moved.copies.View().OwnedBy(moved.id)
+	id, owned := moved.id, moved.local.View().OwnedBy(moved.id)
 	// Those who gave partitions to it part with them one after the other, and a put
 	// that meets each of these changes may be refused, to be repeated.
 	waittest.Eventually(t, "a put at all through n4", func() bool {
@@ -187,8 +187,8 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	moved.shut()
 	back := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
 	waittest.Eventually(t, "n4 to be ready again", back.ready)
-	if back.id != id || back.copies.View().OwnedBy(id) != owned {
-		t.Fatalf("identity %v with %d partitions became %v with %d", id, owned, back.id, back.copies.View().OwnedBy(back.id))
+	if back.id != id || back.local.View().OwnedBy(id) != owned {
+		t.Fatalf("identity %v with %d partitions became %v with %d", id, owned, back.id, back.local.View().OwnedBy(back.id))
 	}
 	waittest.Eventually(t, "n1 to know the new address", func() bool {
 		m, _ := nodes[0].gossip.Load().Map().Member(id)
@@ -223,7 +223,7 @@ func TestASingleNodeServesAndRestartsAlone(t *testing.T) {
 }
 
 // A node told to join waits for its peer and creates nothing meanwhile.
-func TestAJoinerWaitsForAPeer(t *testing.T) {
+func TestJoiningNodeWaitsForPeer(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
 	addr := first.RPCAddr()
@@ -248,7 +248,7 @@ func TestAJoinerWaitsForAPeer(t *testing.T) {
 	}
 }
 
-func TestWrongStartsAreRefusedWithAWayOut(t *testing.T) {
+func TestInvalidStartupErrorsSuggestFix(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	other := launch(t, t.TempDir(), "m1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "both ready", func() bool { return first.ready() && other.ready() })
@@ -264,7 +264,7 @@ func TestWrongStartsAreRefusedWithAWayOut(t *testing.T) {
 		wantAll(t, launch(t, dir, "n2", "STARLING_PARTITIONS=32").ended(), "partitions", "16", "32", dir)
 	})
 	t.Run("wrong cluster", func(t *testing.T) {
-		wantAll(t, launch(t, dir, "n2", "STARLING_JOIN="+other.RPCAddr()).ended(), "another one", other.RPCAddr(), "empty data directory")
+		wantAll(t, launch(t, dir, "n2", "STARLING_JOIN="+other.RPCAddr()).ended(), "another cluster", other.RPCAddr(), "empty data directory")
 	})
 	t.Run("join with another N", func(t *testing.T) {
 		wantAll(t, launch(t, t.TempDir(), "n3", "STARLING_REPLICAS=5", "STARLING_JOIN="+first.RPCAddr()).ended(), "replicas")
@@ -316,7 +316,7 @@ func (p *proc) knownBy(other *proc) {
 // case is the backup of a clean stop, restored after the node ran once more. A
 // service manager starts it again and again, and each start raises the boot
 // counter.
-func TestADirectoryThatLostTimeIsRefused(t *testing.T) {
+func TestStaleDataDirIsRejected(t *testing.T) {
 	t.Parallel()
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
@@ -341,7 +341,7 @@ func TestADirectoryThatLostTimeIsRefused(t *testing.T) {
 
 // A copy that reaches nobody serves what it has. It ends when a member is there
 // who knows better, and that member gets what it took.
-func TestACopyThatRanAloneHandsOverItsWrites(t *testing.T) {
+func TestStaleDataDirHandsOverItsWrites(t *testing.T) {
 	t.Parallel()
 	t.Run("while it runs", func(t *testing.T) { testCopyAlone(t, false) })
 	t.Run("at its next start", func(t *testing.T) { testCopyAlone(t, true) })
@@ -387,7 +387,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 
 // A copy that was made just now has published all that the node has. While the
 // node itself runs, it is the copy that is refused.
-func TestACopyOfARunningNodeIsRefused(t *testing.T) {
+func TestCopyOfRunningNodeIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	first := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
@@ -396,7 +396,7 @@ func TestACopyOfARunningNodeIsRefused(t *testing.T) {
 	first = first.again(dir)
 	waittest.Eventually(t, "n1 ready", first.ready)
 	for range 3 {
-		wantAll(t, launch(t, copied, "n1").ended(), "runs already", first.RPCAddr(), copied)
+		wantAll(t, launch(t, copied, "n1").ended(), "is already running", first.RPCAddr(), copied)
 	}
 	if !first.ready() {
 		t.Error("the node itself stopped")
@@ -432,7 +432,7 @@ func TestCopiesOfADirectoryThatHasNotJoined(t *testing.T) {
 
 // Before anything is purged every member knows that each has saved the new
 // epoch: an older copy of any directory shows an older one.
-func TestAnEpochIsWitnessedByAllMembers(t *testing.T) {
+func TestAllMembersRecordSavedEpoch(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	bumped, err := epoch{nodes[1].Node}.Bump(t.Context())
 	if err != nil {
@@ -453,7 +453,7 @@ func TestAnEpochIsWitnessedByAllMembers(t *testing.T) {
 
 // A clean restart that every member has witnessed goes on with the actors it
 // had, so that vectors do not grow; one that a member missed takes new ones.
-func TestActorsAreKeptOnlyWhenAllMembersAnswered(t *testing.T) {
+func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
 	dir, join := t.TempDir(), "STARLING_JOIN="+nodes[0].RPCAddr()

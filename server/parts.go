@@ -35,9 +35,9 @@ func (n *Node) openStore() (*store.Store, error) {
 		OnDamage: func() { signal(n.damage) }, HasReplicas: hasReplicas,
 	})
 	if errors.Is(err, store.ErrCorrupt) {
-		// Which of its actors' dots and which starts others have seen is lost with these
-		// records, so the directory must not take part again: nothing heals it.
-		err = fmt.Errorf("node: cannot start, because the data directory %s is damaged. If other members have replicas of its data, replace this node: "+
+		// The damaged records tracked which dots and boot numbers other members have seen. They
+		// cannot be repaired, so this directory must never rejoin the cluster.
+		err = fmt.Errorf("cannot start, because the data directory %s is damaged. If other members have replicas of its data, replace this node: "+
 			"start it with an empty --data-dir, --join with the address of another member, and --replace %s. "+
 			"If it has the only replica, accept the loss of its data with \"mv %s %s\", start it again, and restore a backup. Cause: %w",
 			cfg.DataDir, cfg.Name, words.Shell(cfg.DataDir), words.Shell(filepath.Clean(cfg.DataDir)+".damaged"), err)
@@ -45,7 +45,8 @@ func (n *Node) openStore() (*store.Store, error) {
 	return s, err
 }
 
-// hasReplicas reports whether the saved cluster map has other members that keep copies of the data.
+// hasReplicas reports whether the saved cluster map lists other members that hold replicas of the
+// data.
 func hasReplicas(record func(name string) []byte) bool {
 	m, err := state.Decode(record(mapRecord))
 	holders := 0
@@ -81,7 +82,8 @@ func (n *Node) newAdmission() *admit.Controller {
 	})
 }
 
-// batchReadBytes bounds what one batch reads, so that its response fits into max_inflight_bytes.
+// batchReadBytes returns the maximum number of bytes that one batch may read, so that its response
+// fits within max_inflight_bytes.
 func (n *Node) batchReadBytes() int64 {
 	if n.cfg.MemoryLimit == 0 {
 		return coordinator.MaxBatchReadBytes
@@ -89,24 +91,24 @@ func (n *Node) batchReadBytes() int64 {
 	return min(coordinator.MaxBatchReadBytes, n.cfg.MaxInflightBytes/4)
 }
 
-// maxQueueBytes bounds what waits to be written to one peer when memory is plentiful.
+// maxQueueBytes is the upper limit on the send queue for one peer.
 const maxQueueBytes = 16 << 20
 
 func (n *Node) rpcOptions() rpc.Options {
 	return rpc.Options{
 		Node: n.id, Resolve: n.rpcAddress, Dial: n.machine.Dial, Logger: n.log, Metrics: n.registry,
-		OnMisdirected: n.mistaken, Ready: n.takesPart.Load, Certs: n.certs, Admit: n.admitPeer, OnAuthFailure: n.refusedPeer,
+		OnMisdirected: n.onMisdirectedCall, Ready: n.participating.Load, Certs: n.certs, Admit: n.admitPeer, OnAuthFailure: n.onPeerAuthFailure,
 		MaxServerInFlightBytes: int(n.cfg.PeerBytes), QueueBytes: int(min(n.cfg.PeerBytes/2, maxQueueBytes)),
 	}
 }
 
-// rpcAddress is where a member is reached.
+// rpcAddress returns a member's RPC address.
 func (n *Node) rpcAddress(id ring.NodeID) (string, bool) {
 	m, ok := n.knownMap().Member(id)
 	return m.RPC, ok
 }
 
-// peerName labels a member in metrics and logs.
+// peerName returns the name that identifies a member in metrics and logs.
 func (n *Node) peerName(id ring.NodeID) string {
 	if g := n.gossip.Load(); g != nil {
 		if m, ok := g.Map().Member(id); ok {
@@ -116,5 +118,6 @@ func (n *Node) peerName(id ring.NodeID) string {
 	return id.String()
 }
 
-// wall reads the machine's clock, moved by a test's offset. Decisions about data use n.clock instead.
+// wall returns the machine's wall clock plus test_clock_offset. Decisions about data use n.clock
+// instead.
 func (n *Node) wall() time.Time { return n.machine.Now().Add(n.cfg.TestClockOffset) }

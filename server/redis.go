@@ -8,8 +8,8 @@ import (
 	"starling/server/resp"
 )
 
-// assembleRedis makes the server of the Redis protocol. It is made even if it does not
-// listen, so that all nodes expose the same metrics.
+// assembleRedis creates the Redis protocol server. It does so even if the Redis port is disabled,
+// so that all nodes expose the same metrics.
 func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err error) {
 	var routes []resp.Route
 	for _, p := range n.cfg.RedisPrefixes {
@@ -25,7 +25,8 @@ func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err erro
 	return err
 }
 
-// serveClients serves both protocols until ctx ends and their last requests are answered.
+// serveClients serves HTTP and Redis clients until ctx is done and all in-flight requests have
+// finished.
 func (n *Node) serveClients(ctx context.Context) error {
 	var redis sync.WaitGroup
 	defer redis.Wait()

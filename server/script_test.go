@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestScriptKnowsALeavingNode: cluster.sh tells by the text of /readyz that a node
+// TestClusterScriptDetectsLeavingNode: cluster.sh tells by the text of /readyz that a node
 // leaves, and does not wait for it to be ready.
-func TestScriptKnowsALeavingNode(t *testing.T) {
+func TestClusterScriptDetectsLeavingNode(t *testing.T) {
 	script, err := os.ReadFile("../deploy/local/cluster.sh")
 	if err != nil {
 		t.Fatal(err)

@@ -71,7 +71,8 @@ type scrubState struct {
 	DamagedFiles          int
 	// Error says why a file could not be verified. A pass with an error is not complete.
 	Error string
-	// Unrepaired are damaged files. The store forgets damage when it restarts, so they are verified again then.
+	// Unrepaired lists the damaged files. The store does not persist damage reports, so these files
+	// are verified again after a restart.
 	Unrepaired []uint64
 }
 
@@ -101,7 +102,7 @@ type scrubber struct {
 	mu sync.Mutex
 	// state has monotonic times. Only the goroutine of Run changes it, and may read it without mu.
 	state scrubState
-	// wanted is true from a request until its pass begins.
+	// wanted is true if a pass was requested but has not begun.
 	wanted bool
 }
 
@@ -155,7 +156,7 @@ func (s *scrubber) save() {
 		err = s.store.SaveMeta(scrubRecordName, b)
 	}
 	if err != nil {
-		s.log.Warn("failed to save the position of the scrub", "err", err)
+		s.log.Warn("failed to save scrub progress", "err", err)
 	}
 }
 
@@ -222,7 +223,7 @@ func (s *scrubber) runPass(ctx context.Context) {
 			st.Error = err.Error()
 		}
 	})
-	s.log.Info("scrub is running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", left)
+	s.log.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", left)
 	var savedAt time.Time
 	for _, f := range files {
 		if time.Since(savedAt) >= scrubCheckpoint {
@@ -239,7 +240,7 @@ func (s *scrubber) runPass(ctx context.Context) {
 			s.passes.Inc()
 		}
 	})
-	s.log.Info("scrub has ended", "pass", s.state.Pass, "complete", s.state.Error == "", "bytes", s.state.BytesTotal,
+	s.log.Info("scrub finished", "pass", s.state.Pass, "complete", s.state.Error == "", "bytes", s.state.BytesTotal,
 		"damaged_files", s.state.DamagedFiles, "took", time.Since(s.state.Began).Round(time.Millisecond))
 }
 
@@ -272,7 +273,7 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 		}
 	})
 	if err != nil {
-		s.log.Error("the scrub failed to verify a table", "err", err)
+		s.log.Error("scrub failed to verify a table", "err", err)
 	}
 	if damaged {
 		s.save()
@@ -282,13 +283,13 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 
 // rate returns how many bytes per second the current pass may read now.
 func (s *scrubber) rate() int64 {
-	least := int64(minScrubRate)
+	floor := int64(minScrubRate)
 	if !s.state.Running || s.state.Requested || time.Since(s.state.Since) > s.interval {
-		if least = maxScrubRate; s.pressure() > 0 {
-			least = busyScrubRate
+		if floor = maxScrubRate; s.pressure() > 0 {
+			floor = busyScrubRate
 		}
 	}
-	return min(max(int64(float64(s.state.BytesTotal)/(s.window()/2).Seconds()), least), maxScrubRate)
+	return min(max(int64(float64(s.state.BytesTotal)/(s.window()/2).Seconds()), floor), maxScrubRate)
 }
 
 // throttle accounts for a read of n bytes, and waits as long as the rate requires.
@@ -369,8 +370,8 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 }
 
 // Scrub implements [httpapi.Scrubs].
-func (e everybody) Scrub(ctx context.Context, start bool) map[ring.NodeID]httpapi.ScrubStatus {
-	statuses, _ := ask(ctx, e.n, func(ctx context.Context, id ring.NodeID) (httpapi.ScrubStatus, error) {
+func (e allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]httpapi.ScrubStatus {
+	statuses, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (httpapi.ScrubStatus, error) {
 		if id == e.n.id {
 			return e.n.handleScrub(ctx, start)
 		}

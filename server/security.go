@@ -25,21 +25,23 @@ import (
 )
 
 const (
-	// accessRecord is where the store keeps the registry of users.
+	// accessRecord is the name of the store's metadata record that holds the user registry.
 	accessRecord = "access"
-	// watchEvery is how often a node looks at its certificate files and its peers' certificates.
-	watchEvery = time.Second
-	// settleTime is how long the certificate files may be unusable before that is reported:
-	// they are, halfway through every update that is not atomic.
-	settleTime = 5 * time.Second
+	// watchInterval is how often a node checks its certificate files and its peers' certificates.
+	watchInterval = time.Second
+	// reloadGracePeriod is how long the certificate files may be unusable before an error is
+	// reported. They are briefly inconsistent during every non-atomic update.
+	reloadGracePeriod = 5 * time.Second
 )
 
-// CheckSecurity says why a node would refuse to start for its exposure or its certificate files.
+// CheckSecurity returns the error that would prevent a node from starting because of insecure
+// listen addresses or invalid certificate files.
 func CheckSecurity(cfg config.Config) error {
 	return (&Node{cfg: cfg, log: slog.New(slog.DiscardHandler)}).loadCerts()
 }
 
-// loadCerts reads the node's certificate, which decides its name unless a setting does.
+// loadCerts loads the node's certificate. The certificate determines the node's name unless the
+// name is configured.
 func (n *Node) loadCerts() (err error) {
 	cfg := &n.cfg
 	if err := cfg.CheckExposure(); err != nil || cfg.Security == certs.Off {
@@ -50,7 +52,7 @@ func (n *Node) loadCerts() (err error) {
 		o.Name = cfg.Name
 	}
 	if n.certs, err = certs.Load(o); err != nil {
-		return fmt.Errorf("node: certs_dir must hold a node's ca.crt, tls.crt and tls.key: %w", err)
+		return fmt.Errorf("certs_dir must contain a node's ca.crt, tls.crt and tls.key: %w", err)
 	}
 	cfg.Name = n.certs.Name()
 	cert := n.certs.Certificate()
@@ -63,35 +65,35 @@ func (n *Node) loadCerts() (err error) {
 	}
 	hosts := slices.DeleteFunc(certs.Hosts(cert), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, port)) })
 	if cfg.IsSet("advertise_http") || len(hosts) == 0 {
-		return fmt.Errorf("node: clients are told to reach this node at %s, which is not among its certificate's subject alternative names, %q: get a certificate that has it, or set advertise_http to one that it has",
+		return fmt.Errorf("the advertised host %s is not among the certificate's subject alternative names, %q: issue a certificate that includes it, or set advertise_http to one of those names",
 			host, certs.Hosts(cert))
 	}
 	cfg.AdvertiseHTTP = net.JoinHostPort(hosts[0], port)
-	n.log.Info("advertising a host of the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
+	n.log.Info("advertising a host name from the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
 	return nil
 }
 
-// assembleGuard makes the component that says who may do what.
+// assembleGuard creates the component that authenticates and authorizes requests.
 func (n *Node) assembleGuard() error {
 	saved, err := n.store.LoadMeta(accessRecord)
 	if err != nil {
 		return err
 	}
 	if saved != nil && n.certs == nil && !n.cfg.IsSet("security") {
-		return fmt.Errorf("node: %s belongs to a cluster with users and TLS, and this start has no certs_dir, so anybody could read it: set certs_dir or, if that is intended, --security off", n.cfg.DataDir)
+		return fmt.Errorf("%s belongs to a cluster with users and TLS, but certs_dir is not set, which would expose its data: set certs_dir, or --security off if that is intended", n.cfg.DataDir)
 	}
 	if n.audit, err = auth.OpenAudit(n.cfg.AuditLog, n.cfg.Name, n.log); err != nil {
 		return err
 	}
 	n.guard, err = auth.New(auth.Options{
-		Certs: n.certs, Self: n.id, Peers: n.transport, Members: n.otherMembers, Alive: cluster{n}.Alive, Changed: n.obey,
+		Certs: n.certs, Self: n.id, Peers: n.transport, Members: n.otherMembers, Alive: cluster{n}.Alive, Changed: n.applyRegistry,
 		Saved: saved, Save: func(b []byte) error { return n.store.SaveMeta(accessRecord, b) },
 		Audit: n.audit, Logger: n.log, Metrics: n.registry,
 	})
 	return err
 }
 
-// knownMap is the cluster map, even before gossip keeps it.
+// knownMap returns the cluster map. Unlike gossip's map, it is also available during startup.
 func (n *Node) knownMap() state.Map {
 	if g := n.gossip.Load(); g != nil {
 		return g.Map()
@@ -111,67 +113,67 @@ func (n *Node) otherMembers() (ids []ring.NodeID) {
 	return ids
 }
 
-// obey applies the registry to the node and gossip ports. A revoked node is cut off before this
-// returns, so it never learns a gossip key that is made afterwards.
-func (n *Node) obey(known *registry.Registry) {
+// applyRegistry applies revocations and gossip keys to the RPC and gossip ports. A revoked node is
+// disconnected before it returns, so that node never receives a gossip key created afterwards.
+func (n *Node) applyRegistry(known *registry.Registry) {
 	n.transport.Reverify()
 	var keys [][]byte
 	for _, key := range known.GossipKeys() {
 		keys = append(keys, []byte(key.Secret))
 	}
 	if err := n.keyring.Set(keys); err != nil {
-		n.log.Error("a gossip key cannot be used: run starling cluster keys rotate", "err", err)
+		n.log.Error("invalid gossip key; run starling cluster keys rotate", "err", err)
 	}
 }
 
-// admitPeer binds certificates to members: only that of a member's name speaks as the member.
-// An ID that the map does not know is a node that is joining.
+// admitPeer checks that a peer's certificate is not revoked and matches the name of the member it
+// claims to be. An ID that is not in the map belongs to a joining node, and may use any name.
 func (n *Node) admitPeer(peer *certs.Peer, id [16]byte) error {
 	if n.guard.Revoked(peer) {
 		return fmt.Errorf("the certificate of %s was revoked", peer)
 	}
 	if m, known := n.knownMap().Member(id); known && !peer.IsNode(m.Name) {
-		return fmt.Errorf("the certificate of %s cannot speak as the member %s", peer, m.Name)
+		return fmt.Errorf("the certificate of %s is not valid for member %s", peer, m.Name)
 	}
 	return nil
 }
 
-func (n *Node) refusedPeer(from net.Addr, peer *certs.Peer, why error) {
+func (n *Node) onPeerAuthFailure(from net.Addr, peer *certs.Peer, why error) {
 	n.guard.RejectPeer(auth.Caller{From: from.String(), Action: "connect to the node port"}, peer, why)
 }
 
-// rejected reports whether members refuse this node, and none accepts it. Unlike a partition
-// that does not heal by itself, so clients had better go elsewhere.
-func (n *Node) rejected() (by bool) {
+// isRejected reports whether some members reject this node's certificate and none accepts it.
+// Unlike a network partition, this does not resolve itself, so clients should use another node.
+func (n *Node) isRejected() (rejected bool) {
 	for _, id := range n.otherMembers() {
 		switch n.observer.Link(id).State {
 		case diagnosis.Reached:
 			return false
 		case diagnosis.Rejecting:
-			by = true
+			rejected = true
 		}
 	}
-	return by
+	return rejected
 }
 
-// checkName refuses a start after which this node's name in the map would not be that of its
-// certificate: nobody would talk to it.
+// checkName returns an error if this node's name in the cluster map would differ from the name in
+// its certificate. Other members would reject all its connections.
 func (n *Node) checkName(m state.Map) error {
 	self, known := m.Member(n.id)
 	holder, taken := m.OtherMemberNamed(n.cfg.Name, n.id)
 	switch {
 	case n.certs == nil:
 	case known && self.Name != n.cfg.Name:
-		return fmt.Errorf("node: %s is the data of the member %s, but the certificate is that of %s: start it with the certificate of %[2]s, for a member with TLS keeps its name",
+		return fmt.Errorf("%s holds the data of member %s, but the certificate is for %s: a member cannot be renamed while TLS is on, so start it with the certificate of %[2]s",
 			n.cfg.DataDir, self.Name, n.cfg.Name)
 	case !known && taken && holder.ID != n.replaces:
-		return fmt.Errorf("node: the certificate is that of the member %[1]s, but %[2]s does not hold that member's data: if its disk is not mounted, mount it; if the data is lost, start with --replace %[1]s",
+		return fmt.Errorf("the certificate is for member %[1]s, but %[2]s does not hold that member's data: if the disk is not mounted, mount it; if the data is lost, start with --replace %[1]s",
 			holder.Name, n.cfg.DataDir)
 	}
 	return nil
 }
 
-// sampleSecurity adds what the diagnosis needs of certificates, the registry and the audit log.
+// sampleSecurity adds the state of the certificate, the user registry and the audit log to s.
 func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 	if err := n.audit.Err(); err != nil {
 		s.AuditError = err.Error()
@@ -189,7 +191,7 @@ func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 	}
 }
 
-// ReopenAudit continues the audit log in a new file, after the old one was moved away.
+// ReopenAudit reopens the audit log file. Call it after the file has been rotated.
 func (n *Node) ReopenAudit() error {
 	err := n.audit.Reopen()
 	if err == nil {
@@ -198,16 +200,17 @@ func (n *Node) ReopenAudit() error {
 	return err
 }
 
-// watchCerts follows the certificate files, and ends connections to nodes whose certificates are no longer good.
+// watchCerts reloads the certificate files when they change, and closes connections to nodes whose
+// certificates are no longer valid.
 func (n *Node) watchCerts(ctx context.Context) error {
 	lastGood := time.Now()
-	return n.whileSecure(ctx, func() {
+	return n.pollIfSecure(ctx, func() {
 		changed, err := n.certs.Reload()
 		if err == nil {
 			lastGood = time.Now()
 			n.certsErr.Store(nil)
-		} else if time.Since(lastGood) >= settleTime && n.certsErr.Swap(&err) == nil {
-			n.log.Error("the certificate files cannot be used, so the old ones stay in force", "err", err)
+		} else if time.Since(lastGood) >= reloadGracePeriod && n.certsErr.Swap(&err) == nil {
+			n.log.Error("failed to reload the certificate files; keeping the previous certificate", "err", err)
 		}
 		if changed {
 			n.log.Info("certificate reloaded", "expires", n.certs.Expires())
@@ -217,29 +220,31 @@ func (n *Node) watchCerts(ctx context.Context) error {
 	})
 }
 
-// whileSecure calls look at intervals until ctx ends, unless security is off.
-func (n *Node) whileSecure(ctx context.Context, look func()) error {
-	tick := time.NewTicker(watchEvery)
+// pollIfSecure calls check periodically until ctx is done. It returns immediately if security is
+// off.
+func (n *Node) pollIfSecure(ctx context.Context, check func()) error {
+	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for n.certs != nil {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
-			look()
+			check()
 		}
 	}
 	return nil
 }
 
-// recoveryFile, in the data directory, asks for a new admin. Whoever can write there can rewrite
-// the registry anyway, and this way the node need not be stopped.
+// recoveryFile is the file in the data directory that requests a new admin user. It grants no extra
+// power, since write access to the directory already allows rewriting the registry, and it works
+// without stopping the node.
 const recoveryFile = "new-admin.json"
 
-// recoveryLifetime is that of the token from [Recover].
+// recoveryLifetime is how long a token returned by [Recover] is valid.
 const recoveryLifetime = 24 * time.Hour
 
-// recovery is what the file holds. None of it is secret.
+// recovery is the content of recoveryFile. It contains no secrets.
 type recovery struct {
 	User, ID string
 	Hash     []byte
@@ -252,12 +257,12 @@ func (r recovery) apply(c *registry.Change) {
 	c.AddToken(r.User, registry.Credential{ID: r.ID, Hash: string(r.Hash), Expires: r.Expires}, "recovery")
 }
 
-// Recover has the node of a data directory make user an admin, and returns a token for it. It
-// waits until ctx ends for the node to do so. If done is false, it will when it next runs with
-// certificates.
+// Recover asks the node that owns dataDir to make user an admin, and returns a token for that user.
+// It waits for the node until ctx is done. If done is false, the node applies the request the next
+// time it runs with certificates.
 func Recover(ctx context.Context, dataDir, user string) (token *client.Token, done bool, err error) {
 	if _, err := os.Stat(filepath.Join(dataDir, "LOCK")); err != nil {
-		return nil, false, fmt.Errorf("node: --data-dir must be the data directory of a node, and you its owner: %w", err)
+		return nil, false, fmt.Errorf("--data-dir must be a node's data directory that you own: %w", err)
 	}
 	secret, kept := auth.NewSecret(recoveryLifetime)
 	token = &client.Token{ID: kept.ID, User: user, Secret: secret, Created: client.Time{Time: time.Now()}, Expires: client.Time{Time: kept.Expires}}
@@ -268,8 +273,9 @@ func Recover(ctx context.Context, dataDir, user string) (token *client.Token, do
 		return nil, false, err
 	}
 	path := filepath.Join(dataDir, recoveryFile)
-	text, _ := json.Marshal(request) // strings and times cannot fail
-	// The node must be able to read what root writes. The directory keeps all others out.
+	text, _ := json.Marshal(request) // marshaling strings and times cannot fail
+	// The file is world-readable so that the node can read it if root wrote it. The directory's
+	// permissions exclude other users.
 	if err := certs.WriteFile(path, text, 0o644); err != nil {
 		return nil, false, err
 	}
@@ -280,18 +286,18 @@ func Recover(ctx context.Context, dataDir, user string) (token *client.Token, do
 		select {
 		case <-ctx.Done():
 			return token, false, nil
-		case <-time.After(watchEvery / 10):
+		case <-time.After(watchInterval / 10):
 		}
 	}
 }
 
-// watchRecovery carries out what [Recover] asks for.
+// watchRecovery applies the requests that [Recover] writes.
 func (n *Node) watchRecovery(ctx context.Context) error {
 	path, reported := filepath.Join(n.cfg.DataDir, recoveryFile), ""
-	return n.whileSecure(ctx, func() {
+	return n.pollIfSecure(ctx, func() {
 		if err := n.recoverAdmin(ctx, path); err != nil && !errors.Is(err, fs.ErrNotExist) && err.Error() != reported {
 			reported = err.Error()
-			n.log.Error("the new admin cannot be made", "file", path, "err", err)
+			n.log.Error("failed to create the recovery admin", "file", path, "err", err)
 		}
 	})
 }
@@ -305,7 +311,7 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 	if err := json.Unmarshal(text, &request); err != nil {
 		return err
 	}
-	// A file that outlived a crash, or came back with a backup, must not undo a revocation.
+	// A file that survived a crash or was restored from a backup must not undo a revocation.
 	known := n.guard.Registry()
 	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).RevokedAt()
 	fresh := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))
@@ -314,7 +320,7 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 			return err
 		}
 		n.guard.AuditAction(&auth.Caller{From: n.cfg.DataDir, Action: "user recover"}, fmt.Sprintf("admin and token %s for %s", request.ID, request.User), "")
-		n.observer.RecordAction(fmt.Sprintf("The owner of the disk of %s made %s an admin.", n.cfg.Name, request.User))
+		n.observer.RecordAction(fmt.Sprintf("A user with access to the data directory of %s made %s an admin.", n.cfg.Name, request.User))
 	}
 	return os.Remove(path)
 }

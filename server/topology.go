@@ -18,16 +18,16 @@ import (
 	"starling/server/httpapi"
 )
 
-// freshenTimeout bounds the exchange of maps before a member is taken out, and
-// sizesTimeout that of asking for the sizes of partitions. sampledPartitions are
-// looked at to find out how large an object is.
+// refreshTimeout bounds the map exchange before a member is removed, and sizesTimeout bounds the
+// requests for partition sizes. sampledPartitions is how many partitions are sampled to estimate
+// the average object size.
 const (
-	freshenTimeout    = time.Second
+	refreshTimeout    = time.Second
 	sizesTimeout      = 2 * time.Second
 	sampledPartitions = 32
 )
 
-// membership makes changes of the members, and says what they would do.
+// membership plans and applies membership changes.
 type membership struct{ n *Node }
 
 // Change implements [httpapi.Topology].
@@ -45,7 +45,7 @@ func (t membership) Change(ctx context.Context, req httpapi.ChangeRequest) error
 func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.ChangeRequest) error {
 	member, ok := g.Map().Member(req.Node)
 	if !ok {
-		return fmt.Errorf("%w: %v is no member", topology.ErrChange, req.Node)
+		return fmt.Errorf("%w: %v is not a member", topology.ErrChange, req.Node)
 	}
 	switch {
 	case req.Kind == httpapi.ChangeLeave:
@@ -57,12 +57,12 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 		}
 		return g.AdvanceState(req.Node, state.Leaving)
 	case member.State == state.Removed && (req.Kind == httpapi.ChangeRemove || member.Successor == req.By):
-		if req.Force { // what is lost may have come out since
+		if req.Force { // further data loss may have been discovered since the removal
 			return g.Remove(req.Node, true)
 		}
 		return nil
 	}
-	if err := t.mayGo(ctx, g, member, req.Force); err != nil {
+	if err := t.checkRemovable(ctx, g, member, req.Force); err != nil {
 		return err
 	}
 	if req.Kind == httpapi.ChangeReplace {
@@ -74,33 +74,34 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 	return g.Remove(req.Node, req.Force)
 }
 
-// mayGo is why a member must not be taken out. What the others hold is asked
-// first: a settled bit that was cleared a moment ago may be the one that counts.
-func (t membership) mayGo(ctx context.Context, g *gossip.Gossip, member state.Member, force bool) error {
+// checkRemovable returns an error if member is alive or holds the last in-sync replica of a
+// partition, unless force is set. It refreshes the map from all peers first, because a recently
+// cleared in-sync bit can change the result.
+func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member state.Member, force bool) error {
 	if force {
 		return nil
 	}
 	if g.Alive(member.ID) {
-		return &httpapi.PreconditionError{Reason: fmt.Sprintf("%s is alive, or was within the last seconds: have it leave, or stop it and try again", member.Name)}
+		return &httpapi.PreconditionError{Reason: fmt.Sprintf("%s is alive, or was a few seconds ago: use `starling cluster leave`, or stop it and try again", member.Name)}
 	}
-	ctx, cancel := context.WithTimeout(ctx, freshenTimeout)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
+	var requests sync.WaitGroup
 	for _, p := range g.Peers() {
-		asking.Go(func() {
+		requests.Go(func() {
 			if err := members(t).Refresh(ctx, p.ID); err != nil {
-				t.n.log.Debug("a peer's map could not be had before a removal", "peer", t.n.peerName(p.ID), "err", err)
+				t.n.log.Debug("failed to refresh a peer's cluster map before a removal", "peer", t.n.peerName(p.ID), "err", err)
 			}
 		})
 	}
-	asking.Wait()
-	verdict, err := topology.AssessRemoval(g.Map(), member.ID, g.Alive)
-	if err != nil || len(verdict.Lost) == 0 {
+	requests.Wait()
+	impact, err := topology.AssessRemoval(g.Map(), member.ID, g.Alive)
+	if err != nil || len(impact.Lost) == 0 {
 		return err
 	}
 	return &httpapi.PreconditionError{
-		Reason: fmt.Sprintf("%s has the last complete copy of %s", member.Name, words.Count(len(verdict.Lost), "partition")),
-		Lost:   verdict.Lost, AtRisk: verdict.AtRisk,
+		Reason: fmt.Sprintf("%s has the last complete copy of %s", member.Name, words.Count(len(impact.Lost), "partition")),
+		Lost:   impact.Lost, AtRisk: impact.AtRisk,
 	}
 }
 
@@ -137,40 +138,42 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 		},
 	}
 	for _, r := range m.Members {
-		// One that has only just come back gets no requests yet, and one that drains is about to go.
-		s, asked := statuses[r.ID]
-		if r.ID != id && health.IsUp(r.Name) && (!asked || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
+		// A member that has just returned receives no requests yet, and a draining member is about
+		// to stop.
+		s, responded := statuses[r.ID]
+		if r.ID != id && health.IsUp(r.Name) && (!responded || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
 			facts.Impaired = append(facts.Impaired, r.ID)
 		}
 	}
 	safety := topology.SafeToStop(m, id, facts)
-	// A node that is only out of reach may be about to return, or be serving the other side of a split.
+	// An unreachable node may be about to return, or may be serving the other side of a network
+	// partition.
 	missed := func(r topology.Reason) bool { return r.Kind == topology.KindDown && r.Partitions > 0 }
 	if slices.ContainsFunc(safety.Reasons, missed) && !t.n.observer.Link(id).State.Ended() {
 		safety = topology.Safety{Reasons: []topology.Reason{{Kind: topology.KindUnknown, Partitions: safety.Reasons[0].Partitions,
-			Detail: stopped.Name + " does not answer " + health.Node + ", but may be running, and partitions have no quorum without it."}}}
+			Detail: stopped.Name + " does not respond to " + health.Node + ", but may be running, and partitions have no quorum without it."}}}
 	}
 	return safety, health.Findings, nil
 }
 
-// busyRate is about what a node that serves clients gives of its partitions in a
-// second, going by how large the objects are of which this node has copies. 0
-// where it has none.
+// busyRate estimates the bytes per second at which a node can transfer partitions while it serves
+// clients. The estimate uses the average object size on this node, and is 0 if the node has no
+// data.
 func (n *Node) busyRate() int64 {
-	v := n.copies.View()
+	v := n.local.View()
 	if v == nil {
 		return 0
 	}
 	var bytes, keys float64
-	looked := 0
-	for p := uint32(0); int(p) < v.Ring().Config().Partitions && looked < sampledPartitions; p++ {
+	sampled := 0
+	for p := uint32(0); int(p) < v.Ring().Config().Partitions && sampled < sampledPartitions; p++ {
 		if !slices.Contains(v.Placement(int(p)).Owners, n.id) {
 			continue
 		}
-		looked++
+		sampled++
 		size, err := n.store.PartitionBytes(p)
 		if err != nil {
-			continue // it says nothing about the others
+			continue // the other partitions may still be readable
 		}
 		root, err := n.store.Root(p)
 		if err != nil {
@@ -184,10 +187,10 @@ func (n *Node) busyRate() int64 {
 	return antientropy.BusyRate(n.cfg.TransferBytesPerSecond, bytes/keys)
 }
 
-// sizes asks, for each partition, one owner that is alive for the size of its
-// copy. What nobody answers for is 0.
+// sizes returns the size of each partition in bytes, as reported by one live owner. The size is 0
+// if that owner does not respond.
 func (t membership) sizes(ctx context.Context) []int64 {
-	v := t.n.copies.View()
+	v := t.n.local.View()
 	if v == nil {
 		return nil
 	}
@@ -195,12 +198,12 @@ func (t membership) sizes(ctx context.Context) []int64 {
 	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for owner, partitions := range t.askedOf(v) {
-		asking.Go(func() {
+	var requests sync.WaitGroup
+	for owner, partitions := range t.assignToOwners(v) {
+		requests.Go(func() {
 			reply, err := t.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
 			if err != nil || len(reply.Bytes) != len(partitions) {
-				t.n.log.Debug("the sizes of partitions could not be had", "peer", t.n.peerName(owner), "err", err)
+				t.n.log.Debug("failed to fetch partition sizes", "peer", t.n.peerName(owner), "err", err)
 				return
 			}
 			mu.Lock()
@@ -210,24 +213,24 @@ func (t membership) sizes(ctx context.Context) []int64 {
 			}
 		})
 	}
-	asking.Wait()
+	requests.Wait()
 	return sizes
 }
 
-// askedOf spreads the partitions over their owners: over the first, second or
-// third of each in turn, or this node.
-func (t membership) askedOf(v *ring.View) map[ring.NodeID][]uint32 {
-	by := map[ring.NodeID][]uint32{}
+// assignToOwners picks one live owner for each partition and groups the partitions by owner. It
+// rotates through the owner positions to spread the load.
+func (t membership) assignToOwners(v *ring.View) map[ring.NodeID][]uint32 {
+	byOwner := map[ring.NodeID][]uint32{}
 	for p := range v.Ring().Config().Partitions {
 		owners := v.Placement(p).Owners
 		for i := range owners {
 			if o := owners[(p+i)%len(owners)]; cluster(t).Alive(o) {
-				by[o] = append(by[o], uint32(p))
+				byOwner[o] = append(byOwner[o], uint32(p))
 				break
 			}
 		}
 	}
-	return by
+	return byOwner
 }
 
 func (t membership) sizesAt(ctx context.Context, id ring.NodeID, req antientropy.SizesRequest) (antientropy.SizesReply, error) {

@@ -7,20 +7,20 @@ import (
 	"starling/ring"
 )
 
-// assembleTransfer makes what moves partitions: to this node, from it, and out
-// of its store when others keep them.
+// assembleTransfer creates the components that receive partitions, send them, and delete replicas
+// that this node no longer owns.
 func (n *Node) assembleTransfer() (err error) {
-	n.pace = antientropy.NewLimit(n.cfg.TransferBytesPerSecond)
+	n.transferLimit = antientropy.NewLimit(n.cfg.TransferBytesPerSecond)
 	n.source, err = antientropy.NewServer(antientropy.ServerOptions{
-		Replica: n.copies, Pressure: n.pressure, Pace: n.pace,
+		Replica: n.local, Pressure: n.pressure, Pace: n.transferLimit,
 	})
 	if err != nil {
 		return err
 	}
 	n.bootstrapper, err = antientropy.NewBootstrapper(antientropy.BootstrapperOptions{
-		Replica: n.copies, Peers: n.transport, Membership: members{n}, Pace: n.pace, Pressure: n.pressure,
+		Replica: n.local, Peers: n.transport, Membership: members{n}, Pace: n.transferLimit, Pressure: n.pressure,
 		HandOver: func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
-			return n.reclaimer.HandOver(ctx, c, owners) // which is made later
+			return n.reclaimer.HandOver(ctx, c, owners) // the reclaimer is created below
 		},
 		Learn: n.copyPartitionState, GivenUp: func() bool {
 			m := cluster{n}.Map()
@@ -32,7 +32,7 @@ func (n *Node) assembleTransfer() (err error) {
 		return err
 	}
 	n.reclaimer, err = antientropy.NewReclaimer(antientropy.ReclaimerOptions{
-		Replica: n.copies, Peers: n.transport, Pace: n.pace, Pressure: n.pressure, PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
+		Replica: n.local, Peers: n.transport, Pace: n.transferLimit, Pressure: n.pressure, PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
 	})
 	return err
 }
@@ -46,16 +46,16 @@ func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partit
 	return n.coord.ImportOperations(ctx, owner, partitions)
 }
 
-// transferred is how far the filling of this node's partitions is.
+// transferred returns the progress of bootstrapping this node's partitions, in bytes.
 func (n *Node) transferred() (done, total int64) {
 	p := n.bootstrapper.Progress()
 	return p.BytesDone, p.BytesTotal
 }
 
-// leaveReason is what this node's leaving waits for; "" where it does not leave.
+// leaveReason describes what this node's leave is waiting for, or returns "" if it is not leaving.
 func (n *Node) leaveReason() string {
-	if !n.leaving() {
+	if !n.isLeaving() {
 		return ""
 	}
-	return n.leaveWaits()
+	return n.leaveBlocker()
 }

@@ -55,7 +55,7 @@ func TestMethods(t *testing.T) {
 }
 
 // Each method but the ping, which the transport answers, has one handler.
-func TestEveryMethodIsAnswered(t *testing.T) {
+func TestEveryMethodHasHandler(t *testing.T) {
 	answered := map[*rpc.Endpoint]int{}
 	for _, h := range (&Node{}).handlers() {
 		answered[h.Endpoint]++
@@ -69,7 +69,7 @@ func TestEveryMethodIsAnswered(t *testing.T) {
 
 // Every error that a handler may wrap is found on the far side, under its own code, with
 // what it says of the outcome; and no other is.
-func TestErrorsTravel(t *testing.T) {
+func TestErrorsSurviveRPC(t *testing.T) {
 	all := map[string]struct {
 		err             error
 		code            byte

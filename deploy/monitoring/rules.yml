@@ -86,7 +86,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node of {{ $labels.cluster }} answers Prometheus"
+          summary: "Prometheus cannot scrape any node of {{ $labels.cluster }}"
           runbook_url: docs/runbooks/ClusterUnreachable.md
       - alert: NodeNotScraped
         expr: |-
@@ -97,7 +97,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Prometheus cannot scrape {{ $labels.instance }}, although the cluster misses no node"
+          summary: "Prometheus cannot scrape {{ $labels.instance }}, although the cluster reports no node as down"
           runbook_url: docs/runbooks/NodeNotScraped.md
       - alert: NodeIsolated
         expr: |-
@@ -169,7 +169,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.subject }} is out of the cluster because of a certificate"
+          summary: "{{ $labels.subject }} is excluded from the cluster because a certificate was rejected"
           runbook_url: docs/runbooks/CertificateRefused.md
       - alert: DataDirectoryOutdated
         expr: |-
@@ -187,7 +187,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A node without the data of {{ $labels.subject }} has its address"
+          summary: "A node without the data of {{ $labels.subject }} is running at its address"
           runbook_url: docs/runbooks/DataDirectoryLost.md
       - alert: NodeDown
         expr: |-
@@ -286,7 +286,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.subject }} answers slowly"
+          summary: "{{ $labels.subject }} responds slowly"
           runbook_url: docs/runbooks/NodeSlow.md
       - alert: PeerUnreachable
         expr: |-
@@ -295,7 +295,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Requests between nodes that are up do not get through: {{ $labels.subject }}"
+          summary: "Requests between running nodes are failing: {{ $labels.subject }}"
           runbook_url: docs/runbooks/PeerUnreachable.md
       - alert: GossipBlocked
         expr: |-
@@ -304,7 +304,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Gossip between nodes does not get through: {{ $labels.subject }}"
+          summary: "Gossip between nodes is blocked: {{ $labels.subject }}"
           runbook_url: docs/runbooks/GossipBlocked.md
       - alert: ClockSkew
         expr: |-
@@ -349,7 +349,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.subject }} is overloaded and refuses requests"
+          summary: "{{ $labels.subject }} is overloaded and rejects requests"
           runbook_url: docs/runbooks/RequestsRefused.md
       - alert: RequestsSlow
         expr: |-
@@ -385,7 +385,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The nodes do not agree on who owns what"
+          summary: "The nodes disagree on partition ownership"
           runbook_url: docs/runbooks/RingDisagreement.md
       - alert: TransferStalled
         expr: |-
@@ -394,7 +394,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.subject }} waits for partitions and receives nothing"
+          summary: "{{ $labels.subject }} is waiting for partitions but is not receiving any data"
           runbook_url: docs/runbooks/TransferStalled.md
       - alert: HintsNotDelivered
         expr: |-
@@ -403,7 +403,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The hints that {{ $labels.subject }} keeps are not being delivered"
+          summary: "The hints on {{ $labels.subject }} are not being delivered"
           runbook_url: docs/runbooks/HintsNotDelivered.md
       - alert: ConvergenceStale
         expr: |-
@@ -412,7 +412,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Two replicas have not been proven equal for more than an hour"
+          summary: "Two replicas have not been verified as in sync for more than an hour"
           runbook_url: docs/runbooks/ConvergenceStale.md
       - alert: ScrubOverdue
         expr: |-
@@ -439,7 +439,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.subject }} cannot keep the schedule of backups"
+          summary: "{{ $labels.subject }} cannot run scheduled backups"
           runbook_url: docs/runbooks/BackupFailing.md
       - alert: BackupOverdue
         expr: |-
@@ -448,7 +448,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The last complete backup is older than wanted"
+          summary: "The last complete backup is older than backup_max_age"
           runbook_url: docs/runbooks/BackupOverdue.md
       - alert: CertificateExpiring
         expr: |-

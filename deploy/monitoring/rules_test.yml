@@ -42,7 +42,7 @@ tests:
               severity: critical
               cluster: c
             exp_annotations:
-              summary: "No node of c answers Prometheus"
+              summary: "Prometheus cannot scrape any node of c"
               runbook_url: docs/runbooks/ClusterUnreachable.md
   - name: ClusterUnreachable is silent
     interval: 1m
@@ -72,7 +72,7 @@ tests:
               instance: n1
               job: starling
             exp_annotations:
-              summary: "Prometheus cannot scrape n1, although the cluster misses no node"
+              summary: "Prometheus cannot scrape n1, although the cluster reports no node as down"
               runbook_url: docs/runbooks/NodeNotScraped.md
   - name: NodeNotScraped is silent
     interval: 1m
@@ -320,7 +320,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "n3 is out of the cluster because of a certificate"
+              summary: "n3 is excluded from the cluster because a certificate was rejected"
               runbook_url: docs/runbooks/CertificateRefused.md
   - name: CertificateRefused is silent
     interval: 1m
@@ -382,7 +382,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "A node without the data of n3 has its address"
+              summary: "A node without the data of n3 is running at its address"
               runbook_url: docs/runbooks/DataDirectoryLost.md
   - name: DataDirectoryLost is silent
     interval: 1m
@@ -723,7 +723,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "n3 answers slowly"
+              summary: "n3 responds slowly"
               runbook_url: docs/runbooks/NodeSlow.md
   - name: NodeSlow is silent
     interval: 1m
@@ -754,7 +754,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "Requests between nodes that are up do not get through: n3"
+              summary: "Requests between running nodes are failing: n3"
               runbook_url: docs/runbooks/PeerUnreachable.md
   - name: PeerUnreachable is silent
     interval: 1m
@@ -785,7 +785,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "Gossip between nodes does not get through: n3"
+              summary: "Gossip between nodes is blocked: n3"
               runbook_url: docs/runbooks/GossipBlocked.md
   - name: GossipBlocked is silent
     interval: 1m
@@ -940,7 +940,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "n3 is overloaded and refuses requests"
+              summary: "n3 is overloaded and rejects requests"
               runbook_url: docs/runbooks/RequestsRefused.md
   - name: RequestsRefused is silent
     interval: 1m
@@ -1064,7 +1064,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "The nodes do not agree on who owns what"
+              summary: "The nodes disagree on partition ownership"
               runbook_url: docs/runbooks/RingDisagreement.md
   - name: RingDisagreement is silent
     interval: 1m
@@ -1095,7 +1095,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "n3 waits for partitions and receives nothing"
+              summary: "n3 is waiting for partitions but is not receiving any data"
               runbook_url: docs/runbooks/TransferStalled.md
   - name: TransferStalled is silent
     interval: 1m
@@ -1126,7 +1126,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "The hints that n3 keeps are not being delivered"
+              summary: "The hints on n3 are not being delivered"
               runbook_url: docs/runbooks/HintsNotDelivered.md
   - name: HintsNotDelivered is silent
     interval: 1m
@@ -1157,7 +1157,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "Two replicas have not been proven equal for more than an hour"
+              summary: "Two replicas have not been verified as in sync for more than an hour"
               runbook_url: docs/runbooks/ConvergenceStale.md
   - name: ConvergenceStale is silent
     interval: 1m
@@ -1250,7 +1250,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "n3 cannot keep the schedule of backups"
+              summary: "n3 cannot run scheduled backups"
               runbook_url: docs/runbooks/BackupFailing.md
   - name: BackupFailing is silent
     interval: 1m
@@ -1281,7 +1281,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "The last complete backup is older than wanted"
+              summary: "The last complete backup is older than backup_max_age"
               runbook_url: docs/runbooks/BackupOverdue.md
   - name: BackupOverdue is silent
     interval: 1m

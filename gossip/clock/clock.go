@@ -36,7 +36,7 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// A Clock tells the time that the cluster agrees on. It is safe for concurrent use.
+// A Clock provides the time that the cluster agrees on. It is safe for concurrent use.
 type Clock struct {
 	opts     Options
 	started  time.Time

@@ -26,7 +26,7 @@ type sample struct {
 	hasAgreed bool
 }
 
-// basis says what an estimate rests on.
+// basis describes how an estimate was obtained.
 type basis uint8
 
 const (
@@ -36,8 +36,8 @@ const (
 	agreed
 )
 
-// An estimate is what a node knows about the time. The true time is expected between earliest and
-// latest, which are equal unless the basis is disputed.
+// An estimate is a node's current bounds on the time. The true time is expected between earliest
+// and latest, which are equal unless the basis is disputed.
 type estimate struct {
 	basis            basis
 	earliest, latest origin

@@ -10,19 +10,18 @@ import (
 	"sync"
 )
 
-// Metric is one metric of a node.
+// Metric describes a metric that a node exposes.
 type Metric struct {
 	Name string
 	// Type is counter, gauge, histogram or summary.
 	Type string
-	// Labels are sorted. Those that Prometheus adds when it scrapes are not
-	// among them.
+	// Labels are the sorted label names, excluding those that Prometheus adds when it scrapes.
 	Labels []string
 	Help   string
 }
 
-// catalogueText is what a node exposes: a line for each metric. The tests of
-// server compare it with a real one, and write it.
+// catalogueText has one line for each metric that a node exposes. A test in package server compares
+// it with a running node, and regenerates it when run with -update.
 //
 //go:embed catalogue.tsv
 var catalogueText string
@@ -31,7 +30,7 @@ var parseCatalogue = sync.OnceValue(func() (all []Metric) {
 	for line := range strings.Lines(catalogueText) {
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		if len(f) != 4 {
-			panic(fmt.Sprintf("catalogue.tsv: a line of %d fields, want 4: %q", len(f), line))
+			panic(fmt.Sprintf("catalogue.tsv: line has %d fields, want 4: %q", len(f), line))
 		}
 		m := Metric{Name: f[0], Type: f[1], Help: f[3]}
 		if f[2] != "" {
@@ -42,10 +41,10 @@ var parseCatalogue = sync.OnceValue(func() (all []Metric) {
 	return all
 })
 
-// All lists the metrics whose names begin with starling_, by name.
+// All returns the metrics whose names begin with starling_, sorted by name.
 func All() []Metric { return slices.Clone(parseCatalogue()) }
 
-// Format is the text of a catalogue.
+// Format encodes metrics in the format of catalogue.tsv.
 func Format(all []Metric) []byte {
 	var b strings.Builder
 	for _, m := range all {
@@ -54,8 +53,8 @@ func Format(all []Metric) []byte {
 	return []byte(b.String())
 }
 
-// Unit is what the metric counts, by the ending that the custom of Prometheus
-// gives its name; "1" is a plain number.
+// Unit returns the metric's unit, derived from its name suffix by the Prometheus naming convention.
+// It returns "1" for a dimensionless metric.
 func (m Metric) Unit() string {
 	name := strings.TrimSuffix(m.Name, "_total")
 	switch {
@@ -70,40 +69,39 @@ func (m Metric) Unit() string {
 	}
 }
 
-// outside are metrics that queries may use and that are not Starling's own:
-// what the Go runtime and the system say of the process, and what Prometheus
-// itself notes.
-var outside = []Metric{
-	{Name: "go_goroutines", Type: "gauge", Help: "Goroutines."},
-	{Name: "go_memstats_heap_inuse_bytes", Type: "gauge", Help: "Memory of the heap in use."},
-	{Name: "go_gc_duration_seconds", Type: "summary", Labels: []string{"quantile"}, Help: "Pauses of garbage collections."},
+// runtimeMetrics are the Go runtime and process metrics that queries may use in addition to
+// Starling's own.
+var runtimeMetrics = []Metric{
+	{Name: "go_goroutines", Type: "gauge", Help: "Number of goroutines."},
+	{Name: "go_memstats_heap_inuse_bytes", Type: "gauge", Help: "Heap memory in use."},
+	{Name: "go_gc_duration_seconds", Type: "summary", Labels: []string{"quantile"}, Help: "Duration of garbage collection pauses."},
 	{Name: "go_sched_latencies_seconds", Type: "histogram", Help: "Time that goroutines waited for a processor."},
 	{Name: "process_cpu_seconds_total", Type: "counter", Help: "CPU time."},
-	{Name: "process_resident_memory_bytes", Type: "gauge", Help: "Memory that the system gave the process."},
+	{Name: "process_resident_memory_bytes", Type: "gauge", Help: "Resident memory size of the process."},
 	{Name: "process_open_fds", Type: "gauge", Help: "Open file descriptors."},
-	{Name: "process_max_fds", Type: "gauge", Help: "Most file descriptors."},
-	{Name: "process_start_time_seconds", Type: "gauge", Help: "When the process started, since 1970."},
+	{Name: "process_max_fds", Type: "gauge", Help: "Maximum number of open file descriptors."},
+	{Name: "process_start_time_seconds", Type: "gauge", Help: "Start time of the process, in seconds since the Unix epoch."},
 }
 
-// noted are the series that Prometheus makes by itself.
-var noted = []Metric{
+// syntheticMetrics are the series that Prometheus generates itself.
+var syntheticMetrics = []Metric{
 	{Name: "up", Type: "gauge"},
 	{Name: "ALERTS", Type: "gauge", Labels: []string{"alertname", "alertstate", "severity", "subject"}},
 }
 
-// Runtime lists the metrics of the process that queries use, which a node must expose too.
-func Runtime() []Metric { return slices.Clone(outside) }
+// Runtime returns the Go runtime and process metrics that queries use. Every node must expose them.
+func Runtime() []Metric { return slices.Clone(runtimeMetrics) }
 
-// Lookup finds the metric that a series belongs to: itself, or the histogram or
-// summary of which it is a part.
+// Lookup returns the metric that a series belongs to. For a series ending in _bucket, _sum or
+// _count, that is the histogram or summary.
 func Lookup(series string) (Metric, bool) {
-	for _, list := range [][]Metric{parseCatalogue(), outside, noted} {
+	for _, list := range [][]Metric{parseCatalogue(), runtimeMetrics, syntheticMetrics} {
 		for _, m := range list {
 			if m.Name == series {
 				return m, true
 			}
-			part, of := strings.CutPrefix(series, m.Name)
-			if of && (m.Type == "histogram" && part == "_bucket" || (m.Type == "histogram" || m.Type == "summary") && (part == "_sum" || part == "_count")) {
+			suffix, hasPrefix := strings.CutPrefix(series, m.Name)
+			if hasPrefix && (m.Type == "histogram" && suffix == "_bucket" || (m.Type == "histogram" || m.Type == "summary") && (suffix == "_sum" || suffix == "_count")) {
 				return m, true
 			}
 		}

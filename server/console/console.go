@@ -17,8 +17,7 @@ import (
 //go:embed assets
 var assets embed.FS
 
-// Prefix is the path below which the files of the console lie; the page itself
-// is at /.
+// Prefix is the URL path prefix of the console's static files. The page itself is served at /.
 const Prefix = "/console/"
 
 const page = "index.html"
@@ -27,8 +26,8 @@ const page = "index.html"
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// types are the media types of the files, by the end of their names.
-var types = map[string]string{
+// mediaTypes maps file extensions to media types.
+var mediaTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".js":   "text/javascript; charset=utf-8",
 	".css":  "text/css; charset=utf-8",
@@ -36,7 +35,7 @@ var types = map[string]string{
 	".svg":  "image/svg+xml",
 }
 
-// file is one file as it is sent.
+// file is a static file with its response headers.
 type file struct {
 	body        []byte
 	contentType string
@@ -48,15 +47,15 @@ func newFile(body []byte, contentType string) file {
 	return file{body, contentType, `"` + hex.EncodeToString(sum[:8]) + `"`}
 }
 
-// A Site is the page and its files.
+// A Site holds the console page and its static files, keyed by name.
 type Site map[string]file
 
 var files = mustLoad(assets)
 
-// With returns the console with further scripts and style sheets, those in the directory assets of
-// more. The demo adds its panel that way; what [Serve] serves stays as it is.
-func With(more fs.FS) Site {
-	site := mustLoad(more)
+// With returns a copy of the console that also loads the scripts and style sheets in the assets
+// directory of extra. The demo uses it to add its panel. It does not affect [Serve].
+func With(extra fs.FS) Site {
+	site := mustLoad(extra)
 	var tags string
 	for _, name := range slices.Sorted(maps.Keys(site)) {
 		switch path.Ext(name) {
@@ -67,12 +66,12 @@ func With(more fs.FS) Site {
 		}
 	}
 	maps.Copy(site, files)
-	site[page] = newFile(bytes.Replace(files[page].body, []byte("</head>"), []byte(tags+"</head>"), 1), types[".html"])
+	site[page] = newFile(bytes.Replace(files[page].body, []byte("</head>"), []byte(tags+"</head>"), 1), mediaTypes[".html"])
 	return site
 }
 
-// mustLoad reads all files; that one cannot be read, or has no media type, is
-// a defect of the binary.
+// mustLoad reads all files in the assets directory. It panics if a file is unreadable or has no
+// known media type, because both are build errors.
 func mustLoad(from fs.FS) Site {
 	all := Site{}
 	err := fs.WalkDir(from, "assets", func(name string, d fs.DirEntry, err error) error {
@@ -83,7 +82,7 @@ func mustLoad(from fs.FS) Site {
 		if err != nil {
 			return err
 		}
-		contentType, ok := types[path.Ext(name)]
+		contentType, ok := mediaTypes[path.Ext(name)]
 		if !ok {
 			panic("console: no media type for " + name)
 		}
@@ -96,16 +95,16 @@ func mustLoad(from fs.FS) Site {
 	return all
 }
 
-// Serve answers a GET or HEAD of / or of a file below [Prefix]. It reports
-// false, and has written nothing, where there is no such file.
+// Serve handles a GET or HEAD request for / or for a file under [Prefix]. If there is no such file,
+// it writes nothing and returns false.
 func Serve(w http.ResponseWriter, r *http.Request) bool { return files.Serve(w, r) }
 
-// Serve is [Serve] for this site.
+// Serve is like the package-level [Serve], but serves the files of s.
 func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 	name := page
 	if r.URL.Path != "/" {
 		name = strings.TrimPrefix(r.URL.Path, Prefix)
-		if name == r.URL.Path || name == page { // the page has one address
+		if name == r.URL.Path || name == page { // the page is served only at /
 			return false
 		}
 	}
@@ -119,7 +118,7 @@ func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Etag", f.etag)
-	if unchanged(r.Header.Values("If-None-Match"), f.etag) {
+	if matchesETag(r.Header.Values("If-None-Match"), f.etag) {
 		w.WriteHeader(http.StatusNotModified)
 		return true
 	}
@@ -127,14 +126,14 @@ func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 	h.Set("Content-Length", strconv.Itoa(len(f.body)))
 	w.WriteHeader(http.StatusOK)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(f.body) // a caller who went away cannot be told
+		_, _ = w.Write(f.body) // fails only if the client has disconnected
 	}
 	return true
 }
 
-// unchanged reports whether an If-None-Match lists etag or is *. The tags of
-// the console have no commas.
-func unchanged(header []string, etag string) bool {
+// matchesETag reports whether an If-None-Match header lists etag or "*". Splitting at commas is
+// safe because the console's ETags contain none.
+func matchesETag(header []string, etag string) bool {
 	for _, line := range header {
 		for tag := range strings.SplitSeq(line, ",") {
 			if tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/"); tag == etag || tag == "*" {

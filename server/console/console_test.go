@@ -45,7 +45,7 @@ func TestHeaders(t *testing.T) {
 	}
 	for _, target := range all {
 		resp := get(t, target)
-		want := types[path.Ext(target)]
+		want := mediaTypes[path.Ext(target)]
 		if target == "/" {
 			want = "text/html; charset=utf-8"
 		}
@@ -87,8 +87,8 @@ func TestPolicy(t *testing.T) {
 	}
 }
 
-// TestUnchanged: who has a file is not sent it again.
-func TestUnchanged(t *testing.T) {
+// TestNotModified: who has a file is not sent it again.
+func TestNotModified(t *testing.T) {
 	for _, target := range addresses() {
 		tag := get(t, target).Header.Get("Etag")
 		for _, header := range []string{tag, "W/" + tag, `"other", ` + tag, "*"} {
@@ -183,8 +183,8 @@ var forbidden = map[string]*regexp.Regexp{
 	"a picture of elsewhere": regexp.MustCompile(`url\((?:[^#]|$)`),
 }
 
-// TestNothingForeign: no file has what the policy forbids.
-func TestNothingForeign(t *testing.T) {
+// TestAssetsComplyWithPolicy: no file has what the policy forbids.
+func TestAssetsComplyWithPolicy(t *testing.T) {
 	for name, f := range files {
 		text := allowedURL.ReplaceAllString(string(f.body), "")
 		for what, pattern := range forbidden {

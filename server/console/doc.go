@@ -1,31 +1,27 @@
-// Package console is the page at / of every node: the state of the cluster for
-// a person, and the values of single keys. Its files are in the binary; they
-// need nothing from elsewhere and no build step. It judges nothing itself: what
-// is wrong, and who is up, it takes from /v1/health.
+// Package console serves the web console at / on every node. The console shows the state of the
+// cluster and the values of individual keys. Its files are embedded in the binary, have no external
+// dependencies, and need no build step. It does not evaluate health itself, but displays the
+// findings and node states from /v1/health.
 //
-// The directory assets/uplot-VERSION has two files of the npm package uplot,
-// unchanged, and their licence (MIT).
+// The directory assets/uplot-VERSION contains two unmodified files from the npm package uplot, and
+// their MIT licence.
 //
 // # Guarantees
 //
-//   - [Serve] writes nothing for a path that is no file of the console, so
-//     that the caller can answer in its own words.
+//   - [Serve] writes nothing for an unknown path, so the caller can send its own error response.
 //
 // # Requirements
 //
-//   - Requests of GET and HEAD alone, and the rest of the node's interface on
-//     the same origin: the page asks it for /v1/health, /v1/history,
-//     /v1/events, /v1/cluster, /v1/ring, /v1/convergence, /v1/hints,
-//     /v1/explain, /v1/buckets and keys.
+//   - The caller passes only GET and HEAD requests, and serves the node's API on the same origin.
+//     The page requests /v1/health, /v1/history, /v1/events, /v1/cluster, /v1/ring,
+//     /v1/convergence, /v1/hints, /v1/explain, /v1/buckets and keys.
 //
 // # Invariants
 //
-//  1. Every file bears a policy under which a browser runs and shows the
-//     console's own files alone, and makes no markup of a string: data of the
-//     cluster becomes text nodes.
-//  2. A browser asks for each file again before it uses it, and is answered 304
-//     while it is the same: the files of two versions of a node never mix for
-//     longer than one load of the page.
-//  3. The page asks no more than a few requests in two seconds, however slow
-//     the answers, and none while it is hidden.
+//  1. Every file is served with a Content-Security-Policy that allows only the console's own files
+//     and forbids parsing strings as HTML. Cluster data is always rendered as text nodes.
+//  2. Browsers revalidate each file before using it, and receive 304 if it is unchanged. Files from
+//     two releases are therefore mixed for at most one page load.
+//  3. The page sends only a few requests every two seconds, however slow the responses are, and
+//     none while it is hidden.
 package console

@@ -261,14 +261,14 @@ func consoleShowsFindings(b *browser) {
 	b.see("for whom hints are kept", text("#kept tbody th", "<i>"))
 	b.inspect("bounds-nodes")
 	b.click("nav [data-view=convergence]")
-	b.see("the pairs that are in trouble first", `/not proven/.test(document.querySelector('.pair .pair-note')?.innerText)`)
+	b.see("the pairs that are in trouble first", `/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
 	b.see("what blocks a purge, as text", text("#convergence", "<b>it is down</b>"))
 	b.inspect("bounds-convergence")
 	b.click("nav [data-view=keys]")
 	b.fill("#bucket", "..")
 	b.fill("#key", "k")
 	b.click("#read")
-	b.see("what is wrong", text(".form-message", "Browsers cannot ask for"))
+	b.see("what is wrong", text(".form-message", "Browsers cannot request"))
 	b.wantQuiet()
 }
 
@@ -279,7 +279,7 @@ func consoleWithoutAnswers(b *browser) {
 		findings: []client.Finding{{Name: "FewCopies", Severity: client.Note, Since: fakeAgo(time.Hour), Summary: "There is one copy."}},
 		held:     map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never}}
 	f.open(b, "convergence")
-	b.see("that it waits", text("#convergence", "Asking all members"))
+	b.see("that it waits", text("#convergence", "Querying all members"))
 	b.click("nav [data-view=overview]")
 	b.see("that a note is no fault", text(".ok #headline", "All is well."))
 	b.see("the note", text("#notes", "1 note: There is one copy."))

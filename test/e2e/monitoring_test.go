@@ -27,7 +27,7 @@ func TestWhatPrometheusSeesOfAFault(t *testing.T) {
 	timing := monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}
 	p, native := c.watch(timing, c.n), c.watch(timing, 1, "--enable-feature=native-histograms")
 	c.keepBusy(victim)
-	hints, moving := p.panel("Overview", "Hints kept"), p.panel("Overview", "Nodes that do not answer")
+	hints, moving := p.panel("Overview", "Stored hints"), p.panel("Overview", "Nodes down")
 	waittest.Eventually(t, "all nodes to be scraped", func() bool {
 		down, there := p.sum(moving)
 		return there && down == 0

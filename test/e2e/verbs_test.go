@@ -192,7 +192,7 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	// It is told to go by another node, and the script only finds it gone.
 	c.starling(0, 1, "cluster", "pace", "hold")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes")
-	waittest.Eventually(c.t, "n4 waits, and says why", func() bool { return strings.Contains(c.logOf(4), "while transfers are held") }, waittest.Reason(func() string { return c.logOf(4) }))
+	waittest.Eventually(c.t, "n4 waits, and says why", func() bool { return strings.Contains(c.logOf(4), "while transfers are paused") }, waittest.Reason(func() string { return c.logOf(4) }))
 	c.starling(0, 1, "cluster", "pace", "default")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes", "--wait")
 	c.run("leave", "4")

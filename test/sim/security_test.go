@@ -274,7 +274,7 @@ func TestARevokedNodeIsOut(t *testing.T) {
 			t.Errorf("a token that the revoked node has made gets %d at another", got)
 		}
 		for _, i := range []int{1, 3} {
-			if f := must(c.admin(i).Health(ctx)).Findings[0]; f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is refused") {
+			if f := must(c.admin(i).Health(ctx)).Findings[0]; f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is rejected") {
 				t.Errorf("n%d finds: %s", i, f.Summary)
 			}
 		}
@@ -326,7 +326,7 @@ func TestStrangersOnTheNodePort(t *testing.T) {
 		m := must(newcomer.Exchange(ctx, port, state.Map{}))
 		victim := must(m.Find("n2"))
 		refused(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
-		c.wantAudited("cannot speak as the member n2")
+		c.wantAudited("is not valid for member n2")
 		victim.Name, victim.Version = "n9", victim.Version+1
 		refused(newcomer, m.With(victim), "names cannot change")
 

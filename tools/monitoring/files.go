@@ -10,10 +10,10 @@ import (
 	"starling/server/catalogue"
 )
 
-// Files renders what the repository has of this package, by path below its root.
+// Files renders all generated files, keyed by their path relative to the repository root.
 func Files() (map[string][]byte, error) {
 	files := map[string][]byte{
-		"docs/reference/metrics.md":                  reference(),
+		"docs/reference/metrics.md":        reference(),
 		"docs/runbooks/README.md":          runbookIndex(),
 		"deploy/monitoring/rules.yml":      Rules(DefaultTiming()),
 		"deploy/monitoring/rules_test.yml": RuleTests("rules.yml", Alerts()),
@@ -30,7 +30,7 @@ func Files() (map[string][]byte, error) {
 
 const rendered = "Rendered by \"make monitoring\" from tools/monitoring: change it there."
 
-// runbookIndex lists the pages.
+// runbookIndex renders docs/runbooks/README.md.
 func runbookIndex() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", rendered)
@@ -44,25 +44,25 @@ func runbookIndex() []byte {
 
 var labelValue = regexp.MustCompile(`\{\{ \$labels\.([a-z]+) \}\}`)
 
-// withoutLabels is a summary that speaks of no particular node.
+// withoutLabels replaces the label references in a summary with generic placeholders.
 func withoutLabels(summary string) string { return labelValue.ReplaceAllString(summary, "*$1*") }
 
-// reference is docs/reference/metrics.md.
+// reference renders docs/reference/metrics.md.
 func reference() []byte {
 	used := usage()
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", rendered)
-	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the text form of Prometheus or as OpenMetrics, whichever the scraper asks
+	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics, whichever the scraper asks
 for. Names of keys and buckets are never labels. Histograms have classic buckets, and native ones for scrapers that ask
-for them; ` + "`starling_store_wal_fsync_seconds`" + ` has classic ones alone. The duration of a request that bears a W3C
-` + "`traceparent`" + ` header has the trace as its exemplar, where OpenMetrics is spoken.
+for them; ` + "`starling_store_wal_fsync_seconds`" + ` has only classic buckets. The duration of a request that carries a W3C
+` + "`traceparent`" + ` header has the trace as its exemplar, if the scraper uses OpenMetrics.
 
 With ` + "`scrape_native_histograms: true`" + ` (Prometheus 3; in Prometheus 2 the feature flag ` + "`native-histograms`" + `) Prometheus stores
 each histogram as one native series and drops its classic ones: queries of the series that end in _bucket, _sum and _count
-then give nothing, and no error. The shipped rules and panels work either way. For queries of your own, ask for both kinds as they do, or set
+then silently return nothing. The shipped rules and panels work either way. In your own queries, select both kinds as they do, or set
 ` + "`always_scrape_classic_histograms: true`" + `.
 
-Counters of failures are exposed at 0 before they first move, so that a short outage has a rate. The series of a peer go
+Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A peer's series are deleted
 when it is removed.
 
 The names, labels and help texts are part of the interface. [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and
@@ -74,7 +74,7 @@ dashboards that use them; the last column says which.
 	for _, m := range catalogue.All() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", m.Name, m.Type, m.Unit(), code(m.Labels), strings.ReplaceAll(m.Help, "|", "\\|"), strings.Join(used[m.Name], ", "))
 	}
-	b.WriteString("\n## The process\n\nBeside them stand the metrics of the Go runtime (`go_`) and of the process (`process_`, where the system tells them). Queries use these:\n\n| name | type | what it is | used by |\n|---|---|---|---|\n")
+	b.WriteString("\n## The process\n\nNodes also expose Go runtime metrics (`go_`) and, where the system supports them, process metrics (`process_`). The rules and dashboards use these:\n\n| name | type | what it is | used by |\n|---|---|---|---|\n")
 	for _, m := range catalogue.Runtime() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Type, m.Help, strings.Join(used[m.Name], ", "))
 	}
@@ -89,14 +89,14 @@ func code(names []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// usage says which alerts and dashboards use a metric, by themselves or through a
-// recording rule.
+// usage maps each metric to the alerts and dashboards that use it, directly or through a recording
+// rule.
 func usage() map[string][]string {
 	used := make(map[string][]string)
-	add := func(who, expr string) {
-		for _, name := range namesIn(expr) {
-			if !slices.Contains(used[name], who) {
-				used[name] = append(used[name], who)
+	add := func(user, expr string) {
+		for _, name := range metricsInQuery(expr) {
+			if !slices.Contains(used[name], user) {
+				used[name] = append(used[name], user)
 			}
 		}
 	}
@@ -118,12 +118,12 @@ var (
 	inQuotes    = regexp.MustCompile(`"[^"]*"`)
 )
 
-// namesIn finds the metrics that a query comes from: those in it, the parts of
-// histograms under their own names, and those behind recorded ones.
-func namesIn(expr string) (names []string) {
+// metricsInQuery returns the names of the metrics that a query depends on. It maps histogram series
+// to their metric and expands recording rules.
+func metricsInQuery(expr string) (names []string) {
 	for _, word := range nameInQuery.FindAllString(inQuotes.ReplaceAllString(expr, ""), -1) {
 		if i := slices.IndexFunc(Records(), func(r Record) bool { return r.Name == word }); i >= 0 {
-			names = append(names, namesIn(Records()[i].Expr)...)
+			names = append(names, metricsInQuery(Records()[i].Expr)...)
 		} else if m, ok := catalogue.Lookup(word); ok {
 			names = append(names, m.Name)
 		}

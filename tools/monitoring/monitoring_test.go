@@ -141,7 +141,7 @@ func TestCheckRunbook(t *testing.T) {
 }
 
 // A summary for every alert, words on every panel, and a unit.
-func TestEverythingIsExplained(t *testing.T) {
+func TestAlertsAndPanelsHaveDescriptions(t *testing.T) {
 	alerts := Alerts()
 	if len(alerts) < 14 {
 		t.Errorf("%d alerts", len(alerts))
@@ -155,7 +155,7 @@ func TestEverythingIsExplained(t *testing.T) {
 		if a.Severity != Critical && a.Severity != Warning || a.Summary == "" {
 			t.Errorf("%s: severity %q, summary %q", a.Name, a.Severity, a.Summary)
 		}
-		if rest := labelValue.ReplaceAllString(a.Summary, ""); strings.Contains(rest, "{{") || strings.Contains(a.summaryOf(a.Fires.Labels), "{{") {
+		if rest := labelValue.ReplaceAllString(a.Summary, ""); strings.Contains(rest, "{{") || strings.Contains(a.expandSummary(a.Fires.Labels), "{{") {
 			t.Errorf("%s: the summary uses something that the case's labels do not have: %s", a.Name, a.Summary)
 		}
 		for _, c := range []Case{a.Fires, a.Silent} {
@@ -167,8 +167,8 @@ func TestEverythingIsExplained(t *testing.T) {
 	for _, d := range Dashboards() {
 		titles := make(map[string]bool)
 		for _, p := range d.Panels() {
-			if len(p.Description) < 15 || p.Unit == "" || len(p.Queries) == 0 || titles[p.Title] || p.Wide < 4 || p.Wide > 24 {
-				t.Errorf("%s, panel %q (twice: %v): description %q, unit %q, %d queries, %d wide", d.Name, p.Title, titles[p.Title], p.Description, p.Unit, len(p.Queries), p.Wide)
+			if len(p.Description) < 15 || p.Unit == "" || len(p.Queries) == 0 || titles[p.Title] || p.Width < 4 || p.Width > 24 {
+				t.Errorf("%s, panel %q (twice: %v): description %q, unit %q, %d queries, %d wide", d.Name, p.Title, titles[p.Title], p.Description, p.Unit, len(p.Queries), p.Width)
 			}
 			titles[p.Title] = true
 			for _, q := range p.Queries {

@@ -80,7 +80,7 @@ func TestPromtoolTestsEveryAlert(t *testing.T) {
 
 // Were promtool to find nothing wrong with anything, the test before would not
 // say much: the cases the other way round must all fail.
-func TestPromtoolFindsWrongCases(t *testing.T) {
+func TestPromtoolRejectsInvertedCases(t *testing.T) {
 	t.Parallel()
 	dir := workdir(t)
 	var swapped []Alert

@@ -12,13 +12,13 @@ import (
 // Record is a recording rule.
 type Record struct {
 	Name, Expr string
-	// Rare says why the rule gives nothing while all is well; "": it always
-	// gives something where there is load.
+	// Rare explains why the rule may produce no data in a healthy cluster. If it is empty, the rule
+	// must produce data under load.
 	Rare string
 }
 
-// Records are the recording rules, named level:metric:operation. Panels use
-// them, and so can alerts of your own.
+// Records returns the recording rules, named level:metric:operation. The dashboards use them, and
+// custom alerts can too.
 func Records() []Record {
 	return []Record{
 		{Name: "cluster:starling_http_errors:ratio_rate5m",
@@ -65,23 +65,22 @@ func Records() []Record {
 	}
 }
 
-// quantile queries a histogram however it was scraped. A Prometheus that takes native
-// histograms drops their classic series, and a query of those then gives nothing, without any
-// error. selector has the matchers and the range.
+// quantile returns a query for the q-quantile of a histogram that works for both classic and native
+// histograms. A Prometheus that scrapes native histograms drops the classic series, so a classic
+// query would silently return nothing. selector holds the label matchers and the range.
 func quantile(q float64, by, histogram, selector string) string {
 	return fmt.Sprintf("histogram_quantile(%[1]v, sum by (%[2]s, le) (rate(%[3]s_bucket%[4]s)))\nor histogram_quantile(%[1]v, sum by (%[2]s) (rate(%[3]s%[4]s)))",
 		q, by, histogram, selector)
 }
 
-// Timing is how often Prometheus looks, and how long an alert waits before it
-// fires.
+// Timing holds the Prometheus scrape and evaluation intervals.
 type Timing struct {
 	Scrape, Evaluate time.Duration
-	// For, unless zero, takes the place of every alert's own wait.
+	// For, if nonzero, overrides the "for" duration of every alert.
 	For time.Duration
 }
 
-// DefaultTiming is that of deploy/monitoring.
+// DefaultTiming returns the timing used in deploy/monitoring.
 func DefaultTiming() Timing { return Timing{Scrape: 15 * time.Second, Evaluate: 15 * time.Second} }
 
 // Rules renders the file of recording and alerting rules.
@@ -105,9 +104,8 @@ func Rules(t Timing) []byte {
 	return b.Bytes()
 }
 
-// RuleTests renders what promtool checks: for each of the alerts a case in which
-// it fires and one in which it does not. rules is the path of the rules from the
-// file.
+// RuleTests renders a promtool test file with one firing and one silent case per alert. rules is
+// the path of the rules file, relative to the test file.
 func RuleTests(rules string, alerts []Alert) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# %s\nrule_files:\n  - %s\nevaluation_interval: 1m\ntests:\n", rendered, rules)
@@ -115,7 +113,7 @@ func RuleTests(rules string, alerts []Alert) []byte {
 		for what, c := range [...]Case{a.Fires, a.Silent} {
 			fmt.Fprintf(&b, "  - name: %s %s\n    interval: 1m\n    input_series:\n", a.Name, [...]string{"fires", "is silent"}[what])
 			for i := 0; i < len(c.Series); i += 2 {
-				fmt.Fprintf(&b, "      - series: %s\n        values: %s\n", single(c.Series[i]), single(c.Series[i+1]))
+				fmt.Fprintf(&b, "      - series: %s\n        values: %s\n", singleQuote(c.Series[i]), singleQuote(c.Series[i+1]))
 			}
 			fmt.Fprintf(&b, "    alert_rule_test:\n      - eval_time: %s\n        alertname: %s\n", seconds(c.At), a.Name)
 			if what == 1 {
@@ -127,14 +125,14 @@ func RuleTests(rules string, alerts []Alert) []byte {
 				fmt.Fprintf(&b, "              %s: %s\n", name, c.Labels[name])
 			}
 			fmt.Fprintf(&b, "            exp_annotations:\n              summary: %s\n              runbook_url: %s\n",
-				quote(a.summaryOf(c.Labels)), a.Runbook())
+				quote(a.expandSummary(c.Labels)), a.Runbook())
 		}
 	}
 	return b.Bytes()
 }
 
-// Config renders a configuration of Prometheus for fixed nodes, by name, and the
-// rules in a file.
+// Config renders a Prometheus configuration that loads the given rules file and scrapes nodes, a
+// map from name to address.
 func Config(t Timing, rules, cluster string, nodes map[string]string) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "global:\n  scrape_interval: %s\n  evaluation_interval: %s\nrule_files:\n  - %s\nscrape_configs:\n  - job_name: starling\n    static_configs:\n",
@@ -145,7 +143,7 @@ func Config(t Timing, rules, cluster string, nodes map[string]string) []byte {
 	return b.Bytes()
 }
 
-// seconds is a duration as Prometheus reads it.
+// seconds formats d as a Prometheus duration.
 func seconds(d time.Duration) string {
 	switch {
 	case d >= time.Minute && d%time.Minute == 0:
@@ -157,15 +155,15 @@ func seconds(d time.Duration) string {
 	}
 }
 
-// block is a text of one or more lines as a YAML block.
+// block formats text as a YAML block scalar.
 func block(text string, indent int) string {
 	pad := "\n" + strings.Repeat(" ", indent)
 	return "|-" + pad + strings.ReplaceAll(text, "\n", pad)
 }
 
-// quote and single are a text as a YAML string in quotes.
+// quote formats text as a double-quoted YAML string.
 func quote(text string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(text) + `"`
 }
 
-func single(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
+func singleQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }

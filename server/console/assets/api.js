@@ -1,25 +1,25 @@
-// Calls of this node's HTTP interface. Paths are relative, so that the console
-// also works behind a proxy that serves it under a path of its own.
+// Calls to this node's HTTP API. Paths are relative, so that the console also works behind a proxy
+// that serves it under a path prefix.
 
 const timeoutMS = 8000;
 
-// Problem is a failed call, in words for a person.
+// Problem is a failed call, with a human-readable message.
 export class Problem extends Error {
   constructor(message, { status = 0, doc = null } = {}) {
     super(message);
-    this.status = status; // 0: no answer came
+    this.status = status; // 0 if there was no response
     this.doc = doc;
   }
 }
 
 let signedOut = () => {};
 
-// whenSignedOut has a function called with the Problem of any call whose credentials are refused.
+// whenSignedOut registers a function to call with the Problem whenever credentials are rejected.
 export function whenSignedOut(then) {
   signedOut = then;
 }
 
-// call sends a request and waits, for a bounded time, for the whole answer.
+// call sends a request and waits for the complete response, with a timeout.
 export async function call(path, { method = 'GET', headers = {}, body, signal, waitMS = timeoutMS } = {}) {
   const deadline = AbortSignal.timeout(waitMS);
   const either = signal ? AbortSignal.any([signal, deadline]) : deadline;
@@ -35,29 +35,29 @@ export async function call(path, { method = 'GET', headers = {}, body, signal, w
   }
 }
 
-// json asks for a document; any answer but 200 is a Problem.
+// json fetches a JSON document. Any status other than 200 throws a Problem.
 export async function json(path, options) {
   const answer = await call(path, { headers: { Accept: 'application/json' }, ...options });
   if (answer.status !== 200) throw problemOf(answer);
   return parse(answer);
 }
 
-// parse reads the JSON of an answer.
+// parse decodes the JSON body of a response.
 export function parse(answer) {
   try {
     return JSON.parse(new TextDecoder().decode(answer.bytes));
   } catch {
-    throw new Problem('the answer is not JSON', { status: answer.status });
+    throw new Problem('the response is not JSON', { status: answer.status });
   }
 }
 
-// problemOf reads a problem document (RFC 9457), or makes do without.
+// problemOf converts an error response to a Problem, using its RFC 9457 body if it has one.
 export function problemOf(answer) {
   let doc = null;
   try {
     doc = parse(answer);
   } catch {
-    // A proxy may have answered in its own words.
+    // The response may come from a proxy and have a different format.
   }
   const text = doc && typeof doc.detail === 'string' ? doc.detail : `the answer was ${answer.status}`;
   return new Problem(text, { status: answer.status, doc });

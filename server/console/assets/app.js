@@ -1,10 +1,10 @@
-// The console of a node: what it asks, when, and which view shows it.
+// The console's entry point: it schedules the polling and routes between views.
 //
-// /v1/health and /v1/cluster are asked every 2 s; /v1/history and /v1/events
-// every 10 s, while the overview is shown; /v1/ring only when the map has changed,
-// or was not got; /v1/hints with the cluster; /v1/convergence, for which the node
-// asks every member for all its pairs, every 10 s, sooner when something has
-// happened, and with its pairs only while they are looked at. Nothing is asked while the page is hidden.
+// /v1/health, /v1/cluster and /v1/hints are polled every 2 s. /v1/history and /v1/events are polled
+// every 10 s while the overview is shown. /v1/ring is fetched only when the map has changed or the
+// last fetch failed. /v1/convergence is expensive because the node queries every member, so it is
+// polled every 10 s (sooner after a change), and includes the pairs only while they are visible.
+// Nothing is polled while the page is hidden.
 
 import { json } from './api.js';
 import { h, redraw } from './dom.js';
@@ -20,10 +20,10 @@ import * as session from './session.js';
 import * as trace from './trace.js';
 
 const element = (id) => document.getElementById(id);
-const staleSeconds = 8; // after this the page says that it is not up to date
+const staleSeconds = 8; // older data is marked as out of date
 const hurryMS = 4000;
 
-// operator is null while nobody is signed in, and false for a user who may only see keys.
+// operator is null if no user is signed in, and false for a user who may only access keys.
 const app = { operator: null, view: 'overview', ring: null, hints: null, drawing: null, wokeAt: Date.now() };
 const show = {
   overview: overview.mount(element('overview')),
@@ -41,7 +41,7 @@ const events = new Poller((signal) => json('v1/events', { signal }), 10_000, dra
 const cluster = new Poller(askCluster, 2000, draw);
 const proofs = new Poller((signal) => json(`v1/convergence?pairs=${app.view === 'convergence'}`, { signal }), 10_000, draw);
 
-// askHealth keeps the events from lagging behind a finding that begins or ends.
+// askHealth fetches the health, and refreshes the events when a finding begins or ends.
 async function askHealth(signal) {
   const doc = await json('v1/health', { signal });
   const names = (d) => JSON.stringify(d.findings?.map((f) => [f.name, f.subject]));
@@ -56,16 +56,14 @@ async function askCluster(signal) {
   return doc;
 }
 
-// hurry has the proofs asked for before their time where something has happened
-// that they depend on.
+// hurry polls the convergence early after a change that affects it.
 function hurry(doc) {
   const state = JSON.stringify([doc.map_hash, doc.members?.map((m) => [m.alive, m.hints > 0])]);
   if (app.state && app.state !== state && !proofs.asking && Date.now() - proofs.at > hurryMS) proofs.now();
   app.state = state;
 }
 
-// askRing keeps the ring of the map that the cluster has now. Without one the
-// page still says what it can.
+// askRing fetches the ring for the current cluster map. The page still renders without it.
 async function askRing(doc, signal) {
   if (!doc.cluster_id) app.ring = null;
   if (!doc.cluster_id || app.ring?.map_hash === doc.map_hash) return;
@@ -76,8 +74,7 @@ async function askRing(doc, signal) {
   }
 }
 
-// askHints tells for whom this node keeps writes; the members' counts come
-// with the cluster.
+// askHints fetches this node's hints by target. The other members' counts come from /v1/cluster.
 async function askHints(signal) {
   try {
     app.hints = await json('v1/hints', { signal });
@@ -86,7 +83,7 @@ async function askHints(signal) {
   }
 }
 
-// draw shows what is known, soon: changes that come together are one.
+// draw schedules a render. Changes that arrive together are rendered once.
 function draw() {
   app.drawing ??= setTimeout(() => {
     app.drawing = null;
@@ -97,7 +94,7 @@ function draw() {
 function drawNow() {
   if (!app.operator) return;
   drawLive();
-  // A view appears only when the height of all that is above it is known.
+  // Show a view only once the height of everything above it is known, to avoid layout shifts.
   const loading = [health, cluster].some((p) => !p.data && !p.error);
   element('main').classList.toggle('loading', loading);
   if (loading || !health.data) return;
@@ -110,7 +107,7 @@ function drawNow() {
   else show[app.view]?.(model, { health, history, events });
 }
 
-// drawLive shows the findings, and how old the page's data is. It runs every second, too.
+// drawLive renders the findings and the age of the data. It also runs every second.
 function drawLive() {
   const poll = cluster.error && !health.error ? cluster : health;
   const age = poll.at ? Math.max(0, (Date.now() - poll.at) / 1000) : null;
@@ -126,14 +123,14 @@ function drawLive() {
   if (stale.hidden) return;
   const why = poll.error ? ` (${poll.error.message.replace(/\.$/, '')})` : '';
   const next = poll.nextAt > Date.now() ? `Trying again in ${Math.ceil((poll.nextAt - Date.now()) / 1000)} s.` : 'Trying again …';
-  const since = age === null ? 'Nothing is known yet.' : `What is shown is ${duration(age)} old.`;
+  const since = age === null ? 'No data has been received yet.' : `The data shown is ${duration(age)} old.`;
   redraw(stale, [why, since], () => [
     h('p', null, h('b', null, `${health.data?.node ?? 'The node'} does not answer${why}.`), ` ${since} `, h('span', { class: 'next' })),
     h('button', { type: 'button', onclick: () => [health, cluster, history, events].forEach((p) => p.now()) }, 'Try now')]);
   stale.querySelector('.next').textContent = next;
 }
 
-// route shows the view that the page's address names.
+// route shows the view selected by the URL.
 function route() {
   if (app.operator === null) return;
   const [, view = '', bucket = '', ...rest] = location.hash.split('/');
@@ -154,7 +151,7 @@ function route() {
   drawNow();
 }
 
-// runPollers asks for what can be seen, and for nothing else.
+// runPollers runs only the pollers that the visible view needs.
 function runPollers() {
   const idle = document.hidden || !app.operator;
   for (const poller of [health, cluster, proofs]) idle ? poller.stop() : poller.start();

@@ -1,5 +1,4 @@
-// Keys and values are bytes. This turns them into what can be shown and typed,
-// and back, and never changes one on the way.
+// Lossless conversions between the bytes of keys and values and their displayed or typed forms.
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -8,7 +7,7 @@ export function fromText(text) {
   return encoder.encode(text);
 }
 
-// toText is the text of UTF-8 bytes; null for any others.
+// toText decodes UTF-8, or returns null if the bytes are not valid UTF-8.
 export function toText(bytes) {
   try {
     return decoder.decode(bytes);
@@ -17,8 +16,8 @@ export function toText(bytes) {
   }
 }
 
-// editable says whether a text field gives back exactly what it is given: it
-// would make LF of CR, and show no control characters.
+// editable reports whether text survives a round trip through a text field, which converts CR to LF
+// and hides control characters.
 export function editable(text) {
   // eslint-disable-next-line no-control-regex
   return text !== null && !/[\u0000-\u0008\u000b-\u001f\u007f]/.test(text);
@@ -26,14 +25,14 @@ export function editable(text) {
 
 export function toBase64(bytes) {
   let binary = '';
-  const step = 0x8000; // arguments of one call are bounded
+  const step = 0x8000; // a call takes a limited number of arguments
   for (let i = 0; i < bytes.length; i += step) {
     binary += String.fromCharCode(...bytes.subarray(i, i + step));
   }
   return btoa(binary);
 }
 
-// fromBase64 is null where the text is none. Spaces and line ends are ignored.
+// fromBase64 decodes base64, ignoring whitespace. It returns null for invalid input.
 export function fromBase64(text) {
   try {
     return Uint8Array.from(atob(text), (c) => c.charCodeAt(0));
@@ -42,8 +41,8 @@ export function fromBase64(text) {
   }
 }
 
-// percentEncoded writes bytes as one segment of a path: a slash is encoded
-// too, because browsers resolve ".." between slashes.
+// percentEncoded encodes bytes as one path segment. Slashes are encoded too, because browsers
+// resolve ".." between slashes.
 export function percentEncoded(bytes) {
   let path = '';
   for (const b of bytes) {
@@ -53,7 +52,7 @@ export function percentEncoded(bytes) {
   return path;
 }
 
-// percentDecoded is null where the text is not encoded rightly.
+// percentDecoded decodes a path segment, or returns null if its encoding is invalid.
 export function percentDecoded(text) {
   const out = [];
   const raw = fromText(text);
@@ -70,7 +69,8 @@ export function percentDecoded(text) {
   return Uint8Array.from(out);
 }
 
-// isDotSegment: browsers take such a segment out of a path, however it is encoded.
+// isDotSegment reports whether a segment is "." or "..", which browsers remove from a path even
+// when it is encoded.
 export function isDotSegment(bytes) {
   const text = toText(bytes);
   return text === '.' || text === '..';

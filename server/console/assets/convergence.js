@@ -1,6 +1,5 @@
-// The convergence map: for every pair of nodes that own partitions together,
-// a cell for each of these partitions, by the age of the last proof that the
-// two copies are equal.
+// The convergence map. Each pair of nodes has one cell per shared partition, coloured by the time
+// since the two replicas were last verified as equal.
 
 import { h, redraw, redrawEach } from './dom.js';
 import { cellStep, pairGroups, proofSteps } from './model.js';
@@ -44,13 +43,14 @@ export function mount(root) {
     redraw(summary, [doc ? [doc.converged, doc.stale, doc.unproven, doc.pairs_total, doc.unreachable, doc.filling, doc.hints, doc.oldest_proof_seconds, doc.verified_seconds_ago] : poll.error?.message ?? null], () => summaryOf(doc, poll));
     redraw(deletes, [doc?.tombstones, doc?.purge_blockers], () => deletesOf(doc));
     const groups = doc?.pairs ? pairGroups(doc.pairs) : null;
-    // The summary and the map have no height to reserve, so what follows them waits.
+    // The heights of the summary and the map are unknown until they load, so delay the content
+    // below.
     rows.parentNode.hidden = !doc;
     readout.hidden = deletes.parentNode.hidden = !groups;
     redraw(legend, [], () => legendItems());
     if (!groups) {
       canvases.clear();
-      redrawEach(rows, [0], () => 'none', () => [Boolean(doc), poll.error?.message], () => h('p', { class: 'empty' }, poll.error ? `The map could not be loaded: ${poll.error.message}.` : 'Asking all members …'));
+      redrawEach(rows, [0], () => 'none', () => [Boolean(doc), poll.error?.message], () => h('p', { class: 'empty' }, poll.error ? `The map could not be loaded: ${poll.error.message}.` : 'Querying all members …'));
       return;
     }
     const shown = groups.slice(0, mostGroups);
@@ -75,7 +75,7 @@ export function mount(root) {
 
 function noteOf(g) {
   if (g.never > 0) return `${number(g.stale)} not proven, ${number(g.never)} of them never`;
-  if (g.stale > 0) return `${number(g.stale)} not proven since something happened`;
+  if (g.stale > 0) return `${number(g.stale)} not verified since the last change`;
   return `oldest proof ${duration(g.oldest)} ago`;
 }
 
@@ -89,17 +89,17 @@ function summaryOf(doc, poll) {
   if (!doc) return h('p', { class: 'empty' }, poll.error ? `Unknown: ${poll.error.message}.` : 'Asking all members …');
   const facts = [];
   if (doc.stale > 0) facts.push(`${number(doc.stale)} of ${count(doc.pairs_total, 'pair', 'pairs')} of copies ${doc.stale === 1 ? 'is' : 'are'} not proven equal${doc.unproven > 0 ? `, ${number(doc.unproven)} of them never` : ''}.`);
-  if (doc.unreachable?.length > 0) facts.push(`${doc.unreachable.join(', ')} did not answer, so nobody vouches for what ${doc.unreachable.length === 1 ? 'it holds' : 'they hold'}.`);
+  if (doc.unreachable?.length > 0) facts.push(`${doc.unreachable.join(', ')} did not respond, so ${doc.unreachable.length === 1 ? 'its' : 'their'} replicas cannot be verified.`);
   if (doc.hints > 0) facts.push(`${count(doc.hints, 'write waits', 'writes wait')} as hints.`);
   if (doc.filling > 0) facts.push(`${count(doc.filling, 'partition is', 'partitions are')} being filled.`);
   if (doc.converged) facts.push(doc.pairs_total > 0 ? `${doc.pairs_total === 1 ? 'The one pair of copies was' : `All ${number(doc.pairs_total)} pairs of copies were`} proven equal within ${within(doc.oldest_proof_seconds)}.` : 'There is one copy of each partition.');
   const proven = doc.pairs_total > 0 ? percent(doc.pairs_total - doc.stale, doc.pairs_total) : '–';
   return [
     h('p', { class: 'lead' }, h('b', null, doc.converged ? 'Yes.' : 'Not all of them, as far as this node knows.'), ` ${facts.join(' ')}`),
-    doc.converged || doc.pairs_total === 0 ? null : h('p', { class: 'quiet' }, `${proven} of the pairs are proven. The nodes compare their copies all the time, unaided, and send each other what differs.`),
+    doc.converged || doc.pairs_total === 0 ? null : h('p', { class: 'quiet' }, `${proven} of the pairs are proven. The nodes continuously compare their replicas and repair any differences.`),
     h('p', { class: 'quiet' }, Number.isFinite(doc.verified_seconds_ago)
-      ? `The data on disk was last verified ${duration(doc.verified_seconds_ago)} ago, by the oldest scrub among the members that answered.`
-      : 'At least one member has never verified the data on its disk. starling scrub does that now.'),
+      ? `The data on disk was last verified ${duration(doc.verified_seconds_ago)} ago (the oldest scrub among the members that responded).`
+      : 'At least one member has never verified the data on its disk. Run starling scrub to verify it now.'),
   ];
 }
 
@@ -108,9 +108,9 @@ function deletesOf(doc) {
   const blockers = Array.isArray(doc.purge_blockers) ? doc.purge_blockers : [];
   return [
     h('p', null, doc.tombstones > 0
-      ? `${count(doc.tombstones, 'tombstone is', 'tombstones are')} kept, so that no old copy brings a deleted key back. They go once every owner has them and nobody holds anything older.`
+      ? `${count(doc.tombstones, 'tombstone is', 'tombstones are')} kept, so that stale replicas cannot resurrect deleted keys. They are purged once every owner has them and no node holds an older value.`
       : 'There are no tombstones: nothing was deleted recently, or everything is purged.'),
-    blockers.length > 0 ? [h('p', null, 'What the purge waits for:'), h('ul', { class: 'plain' }, blockers.slice(0, 20).map((b) => h('li', null, h('b', null, b.node), ' ', b.reason)))] : null,
+    blockers.length > 0 ? [h('p', null, 'The purge is waiting for:'), h('ul', { class: 'plain' }, blockers.slice(0, 20).map((b) => h('li', null, h('b', null, b.node), ' ', b.reason)))] : null,
   ];
 }
 
@@ -119,8 +119,8 @@ function legendItems() {
   return [...proofSteps.map((s, i) => item(i, s.label)), item('stale', 'not since a change'), item('never', 'never')];
 }
 
-// paint draws a group's cells, in lines as long as there is room for. Its
-// colours are those of the style sheet.
+// paint draws a group's cells in rows that fill the available width, using the style sheet's
+// colours.
 function paint(canvas, group) {
   const width = canvas.clientWidth;
   if (width === 0) return; // not shown
@@ -145,7 +145,7 @@ function paint(canvas, group) {
     const y = Math.floor(i / perLine) * cell;
     const step = cellStep(c);
     pen.fillStyle = colour(step);
-    if (step === 'never') { // an outline: told apart without colours
+    if (step === 'never') { // an outline is distinguishable without colour
       pen.strokeStyle = colour(step);
       pen.strokeRect(x + 0.5, y + 0.5, square - 1, square - 1);
     } else if (step === 'stale') {

@@ -1,5 +1,5 @@
-// Every element is made here. Data becomes text nodes and attribute values,
-// never markup; the page's policy forbids anything else.
+// Helpers for creating DOM elements. Data always becomes text nodes or attribute values, never
+// markup, as the page's Content-Security-Policy requires.
 
 const svgNamespace = 'http://www.w3.org/2000/svg';
 
@@ -10,7 +10,7 @@ export function h(tag, props, ...children) {
   return fill(document.createElement(tag), props, children);
 }
 
-// svg is h for drawings.
+// svg is like h, but creates an SVG element.
 export function svg(tag, props, ...children) {
   return fill(document.createElementNS(svgNamespace, tag), props, children);
 }
@@ -36,9 +36,8 @@ function append(element, children) {
 
 const drawn = new WeakMap();
 
-// redraw replaces an element's children with what build returns, but only
-// when `of`, what they are drawn from, has changed: what a person has selected
-// or focused stays while nothing new is to be seen.
+// redraw replaces an element's children with the result of build, but only if `of`, the data they
+// are built from, has changed. This preserves the user's selection and focus.
 export function redraw(element, of, build) {
   const signature = JSON.stringify(of);
   if (drawn.get(element) === signature) return;
@@ -47,8 +46,8 @@ export function redraw(element, of, build) {
   append(element, [build()]);
 }
 
-// redrawEach does so for each item of a list by itself; key tells the items
-// apart, of is what an item's element is drawn from.
+// redrawEach is like redraw for each item of a list. key identifies an item, and of returns the
+// data that its element is built from.
 export function redrawEach(parent, items, key, of, build) {
   const before = new Map([...parent.children].map((child) => [child.dataset.key, child]));
   const now = items.map((item) => {
@@ -73,7 +72,7 @@ export function redrawEach(parent, items, key, of, build) {
   });
 }
 
-// icon is one of the drawn signs; it says nothing by itself, the text beside it does.
+// icon returns a decorative icon. The text next to it carries the meaning.
 export function icon(name) {
   const paths = {
     ok: 'M3.5 8.5l3 3 6-7',

@@ -11,7 +11,7 @@ const kinds = {
   operator: { name: 'Operators', level: '' },
 };
 
-// mount fills a card; the function it returns shows what a Poller has.
+// mount builds the card and returns a function that renders a Poller's data.
 export function mount(card) {
   let latest = null;
   const filter = h('select', { id: 'event-kind', 'aria-label': 'Kind of events', onchange: () => show(latest) },
@@ -26,7 +26,7 @@ export function mount(card) {
     const events = (poll.data?.events ?? []).slice(0, mostEvents).filter((e) => !filter.value || e.kind === filter.value);
     message.hidden = events.length > 0 && !poll.error;
     message.textContent = poll.error ? `Could not be loaded: ${poll.error.message}` : poll.data ? 'None so far.' : 'Loading …';
-    // Events have no identity. Counted from the oldest, most keep their number.
+    // Events have no ID. Their index from the oldest event is stable enough to use as a key.
     const rows = events.map((e, i) => ({ key: String(events.length - i), when: clock(e.at), kind: e.kind, text: e.text }));
     redrawEach(list, rows, (r) => r.key, (r) => r, (r) => h('li', null,
       h('span', { class: 'quiet' }, r.when), h('span', { class: `tag ${kinds[r.kind]?.level ?? ''}` }, r.kind), h('p', null, r.text)));

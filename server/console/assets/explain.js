@@ -1,4 +1,4 @@
-// What every node holds of a key, for somebody who sees it for the first time.
+// Shows the state of a key on every node, explained for first-time users.
 
 import { h } from './dom.js';
 import { count, list, number, time } from './text.js';
@@ -12,7 +12,7 @@ export function explanation(doc) {
     h('p', { class: 'lead' }, agreement(doc, replicas), ' ', sentence(doc.verdict)),
     h('p', { class: 'quiet' }, `The key falls into partition ${number(doc.partition)}. ${owners(of('owner'))}${pending(of('pending'))}${fallbacks(of('fallback'))}`),
     h('table', { class: 'stacks' },
-      h('caption', { class: 'hidden' }, 'What each node holds of the key'),
+      h('caption', { class: 'hidden' }, 'State of the key on each node'),
       h('thead', null, h('tr', null, ['Node', 'Role', 'Copy', 'Values in it', 'Has seen', 'Hints', 'Merkle leaf'].map((c) => h('th', { scope: 'col' }, c)))),
       h('tbody', null, replicas.filter(worthARow).map((r) => row(r, names)))),
     idle(replicas),
@@ -21,7 +21,7 @@ export function explanation(doc) {
 
 const ballotsNote = 'Copies with the same letter are equal. The bucket is linearizable: a value is chosen once a majority of the owners has accepted its ballot, and a node that has promised a ballot votes for no lower one.';
 
-// agreement tells copies that differ from copies that are not known.
+// agreement summarizes the replicas, distinguishing those that differ from those that are unknown.
 function agreement(doc, replicas) {
   if (doc.agree) return h('span', { class: 'tag ok' }, 'copies agree');
   const answered = replicas.filter((r) => !r.error && (r.role === 'owner' || r.role === 'pending'));
@@ -38,17 +38,17 @@ const owners = (names) => names.length === 0 ? '' : `${list(names, 8)} ${names.l
 const pending = (names) => names.length === 0 ? '' : `${list(names, 8)} will, and ${names.length === 1 ? 'is' : 'are'} being filled. `;
 const fallbacks = (names) => names.length === 0 ? '' : `While an owner is down, ${names.slice(0, 3).join(', then ')} ${names.length === 1 ? 'stands' : 'stand'} in.`;
 
-// worthARow: fallbacks that are well and hold nothing are told in a line.
+// worthARow reports whether a replica gets its own row. Healthy, empty fallbacks share one line.
 function worthARow(r) {
   return r.role !== 'fallback' || r.hash || r.hints > 0 || r.error;
 }
 
 function idle(replicas) {
   const rest = replicas.filter((r) => !worthARow(r)).map((r) => r.node);
-  return rest.length === 0 ? null : h('p', { class: 'quiet' }, `${list(rest, 8)} ${rest.length === 1 ? 'holds' : 'hold'} nothing of it, as it should be.`);
+  return rest.length === 0 ? null : h('p', { class: 'quiet' }, `${list(rest, 8)} ${rest.length === 1 ? 'holds' : 'hold'} no data for this key, as expected.`);
 }
 
-// namesOf gives each different copy a letter, in the order of the nodes.
+// namesOf assigns a letter to each distinct replica state, in node order.
 function namesOf(replicas) {
   const letters = new Map();
   const add = (hash) => {

@@ -1,4 +1,4 @@
-// The top of every view: the findings of /v1/health, in the node's words and order.
+// The banner above every view. It shows the findings of /v1/health, unchanged and in order.
 
 import { h, icon, redraw, redrawEach } from './dom.js';
 import { levelOf } from './model.js';
@@ -6,8 +6,8 @@ import { clock, count, duration } from './text.js';
 
 const defaultEndpoint = '127.0.0.1:4700';
 
-// mount returns a function that shows a health document: only its headline if
-// `brief`, and as a thing of the past if `stale`.
+// mount returns a function that renders a health document. If `brief` is set, it shows only the
+// headline. If `stale` is set, it marks the document as out of date.
 export function mount(root) {
   const [headline, more, list, notes] = ['#headline', '#more', '#findings', '#notes'].map((id) => root.querySelector(id));
   return (health, { brief, stale }) => {
@@ -32,8 +32,8 @@ export function mount(root) {
   };
 }
 
-// drawList updates ages and counts in place, so that a command stays selected
-// while they change. The summary of `headlined` is on the page already.
+// drawList updates ages and counts in place, so that a selected command stays selected. It omits
+// the summary of `headlined`, which is already shown.
 function drawList(list, findings, now, headlined) {
   redrawEach(list, findings, (f) => `${f.name} ${f.subject}`, (f) => [f.severity, f.steps, f === headlined], (f) => item(f, f !== headlined));
   findings.forEach((f, i) => {
@@ -62,14 +62,14 @@ function addressed(text) {
   return /^starling (?!serve\b)/.test(text) && location.host !== defaultEndpoint ? `${text} --endpoint ${location.host}` : text;
 }
 
-// command wraps between words, and keeps a flag with its value. Left to itself, a
-// browser breaks --data-dir at a hyphen.
+// command renders a command that wraps only between words and keeps each flag with its value. By
+// default, a browser would break --data-dir at a hyphen.
 function command(text) {
   return h('div', { class: 'command' }, h('code', null, text.split(/(?<!--\S+) | (?=--)/).map((word, i) => [i > 0 && ' ', h('span', null, word)])), copyButton(text));
 }
 
 function copyButton(text) {
-  if (!navigator.clipboard) return null; // not on plain HTTP from elsewhere
+  if (!navigator.clipboard) return null; // unavailable over plain HTTP, except on localhost
   const button = h('button', { type: 'button', class: 'copy-button', 'aria-label': `Copy ${text}` }, 'Copy');
   button.addEventListener('click', async () => {
     try {

@@ -1,5 +1,5 @@
-// The keys: one key is chosen by bucket and name; its value can be read,
-// written and deleted, and what every node holds of it is explained.
+// The Keys view. The user selects a key by bucket and name, and can read, write or delete its value
+// and inspect its replicas.
 
 import { json, Problem } from './api.js';
 import { editable, fromBase64, fromText, isDotSegment, percentDecoded, percentEncoded, toBase64, toText } from './bytes.js';
@@ -18,11 +18,11 @@ const levels = [
 const pageOfKeys = 50;
 const maxKeyBytes = 1024;
 
-// mount builds the view; open chooses a key by the parts of the page's address.
+// mount builds the view. Its open function selects the key named in the URL.
 export function mount(root) {
   const bucket = h('input', { id: 'bucket', name: 'bucket', list: 'buckets', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', pattern: '[A-Za-z0-9._\\-]{1,64}', title: '1 to 64 of A-Z a-z 0-9 . _ -', placeholder: 'carts' });
   const key = h('input', { id: 'key', name: 'key', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', placeholder: 'user/17' });
-  const form = h('select', { id: 'key-form', 'aria-label': 'How the key is written' }, h('option', { value: 'text' }, 'text'), h('option', { value: 'base64' }, 'base64'));
+  const form = h('select', { id: 'key-form', 'aria-label': 'Key encoding' }, h('option', { value: 'text' }, 'text'), h('option', { value: 'base64' }, 'base64'));
   const level = h('select', { id: 'level' }, levels.map(([value, name]) => h('option', { value }, name)));
   const message = h('p', { class: 'form-message', role: 'alert' });
   const known = h('datalist', { id: 'buckets' });
@@ -49,14 +49,14 @@ export function mount(root) {
   show(null);
   showKeys(null, []);
 
-  // chosen reads the form; it throws a Problem that says what is wrong with it.
+  // chosen returns the key entered in the form, or throws a Problem if the input is invalid.
   function chosen() {
     const name = bucket.value.trim();
     if (!/^[A-Za-z0-9._-]{1,64}$/.test(name)) throw new Problem('A bucket has 1 to 64 of the characters A-Z a-z 0-9 . _ -');
     const bytes = form.value === 'base64' ? fromBase64(key.value) : fromText(key.value);
     if (bytes === null) throw new Problem('The key is not base64.');
     if (bytes.length === 0 || bytes.length > maxKeyBytes) throw new Problem(`A key has 1 to ${maxKeyBytes} bytes; this one has ${number(bytes.length)}.`);
-    if (isDotSegment(bytes) || isDotSegment(fromText(name))) throw new Problem('Browsers cannot ask for "." or "..": use the command line for it.');
+    if (isDotSegment(bytes) || isDotSegment(fromText(name))) throw new Problem('Browsers cannot request "." or "..". Use the command line instead.');
     return { bucket: name, key: bytes };
   }
 
@@ -66,7 +66,7 @@ export function mount(root) {
       message.textContent = '';
       const place = `#/keys/${c.bucket}/${percentEncoded(c.key)}`;
       if (location.hash === place) open(c.bucket, percentEncoded(c.key));
-      else location.hash = place; // which opens it
+      else location.hash = place; // the hash change opens the key
     } catch (error) {
       message.textContent = error.message;
     }
@@ -157,7 +157,7 @@ export function mount(root) {
       const doc = await json('v1/buckets');
       known.replaceChildren(...doc.buckets.slice(0, 200).map((b) => h('option', { value: b.name }, `conflicts=${b.properties.conflicts}, sloppy=${b.properties.sloppy}`)));
     } catch {
-      // It only helps to type.
+      // The list is only used for autocompletion.
     }
   }
 

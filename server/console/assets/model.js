@@ -1,23 +1,23 @@
-// What the views share: the answers of the node, put together and counted.
-// Everything here is a pure function, and holds with parts of the answers missing.
+// The data model shared by the views, derived from the node's responses. All functions are pure and
+// tolerate missing responses.
 
 import { byName } from './text.js';
 
 const array = (x) => (Array.isArray(x) ? x : []);
 const amount = (x) => (Number.isFinite(x) ? x : 0);
 
-// levelOf is the class, and the icon, of a finding's severity.
+// levelOf returns the CSS class and icon name for a finding's severity.
 export function levelOf(finding) {
   return { critical: 'bad', planned: 'info', note: 'info' }[finding?.severity] ?? 'warn';
 }
 
-// labelOf is a finding's name as it reads beside a node's: "disk full", "down".
+// labelOf returns a finding's short label for display next to a node name, such as "disk full".
 export function labelOf(finding) {
   return finding.name.replace(/^Node/, '').replace(/\B[A-Z]/g, ' $&').toLowerCase();
 }
 
-// modelOf puts together the documents of these names, of which all but health
-// may be null. Who is a member, and who is up, is for health alone to say.
+// modelOf combines the API documents into a model. All except health may be null. Membership and
+// liveness come only from health.
 export function modelOf({ health, cluster, ring, convergence, hints }) {
   const current = array(cluster?.members).filter((m) => m.state !== 'removed');
   const members = array(health.nodes).map((n) => memberOf(n, current.find((m) => m.name === n.name) ?? {}, array(health.findings))).sort(byName);
@@ -35,7 +35,7 @@ export function modelOf({ health, cluster, ring, convergence, hints }) {
     hints: members.reduce((sum, m) => sum + m.hints, 0),
     layout: layoutOf(ring, members),
     convergence,
-    // kept is what the node that answers keeps for others.
+    // kept lists the hints that this node stores for other nodes.
     kept: hints ? array(hints.targets).filter((t) => t.hints > 0 || t.last_error) : null,
   };
 }
@@ -66,7 +66,7 @@ function memberOf(node, m, findings) {
   };
 }
 
-// layoutOf is who owns what, by index in members; null where it is not known.
+// layoutOf returns the owners of each partition as indexes into members, or null if unknown.
 function layoutOf(ring, members) {
   if (!ring) return null;
   const index = new Map(members.map((m, i) => [m.id, i]));
@@ -75,7 +75,7 @@ function layoutOf(ring, members) {
   return { owners: lists(ring.owners), pending: lists(ring.pending) };
 }
 
-// proofAge buckets say how fresh a proof is; the index is the step of the scale.
+// The age buckets of the convergence map. A bucket's index is its step on the colour scale.
 export const proofSteps = [
   { below: 60, label: 'under 1 min' },
   { below: 300, label: '1–5 min' },
@@ -83,8 +83,8 @@ export const proofSteps = [
   { below: Infinity, label: 'older' },
 ];
 
-// pairGroups are the pairs of owners of the same two nodes, with the cells of
-// the map: those with trouble first, then by name.
+// pairGroups groups replica pairs by their two nodes, with one cell per partition. Groups with
+// problems come first, and the rest are sorted by name.
 export function pairGroups(pairs) {
   const groups = new Map();
   for (const pair of array(pairs)) {

@@ -1,10 +1,10 @@
-// The nodes, a row each.
+// The Nodes view, with one row per node.
 
 import { h, redraw, redrawEach } from './dom.js';
 import { statusOf } from './overview.js';
 import { bytes, count, duration, milliseconds, number, percent } from './text.js';
 
-// A column is its title, its class, and what it shows of a member.
+// Each column has a title, a CSS class, and a function that renders a member's cell.
 const machines = [
   ['Health', null, (m) => h('span', { class: `tag ${statusOf(m)[1]}` }, statusOf(m)[0])],
   ['Stored', 'num', (m) => bytes(m.vitals?.disk_used_bytes)],
@@ -32,15 +32,15 @@ export function mount(root) {
   const kept = h('div', { id: 'kept', class: 'card' });
   root.append(kept);
   return (model) => {
-    showMachines(model, model.members.length ? 'Clocks are compared with the median of all members. Below its floor of free space a node refuses new values.' : 'No member is known.');
-    const removed = model.removed ? ` ${count(model.removed, 'member has', 'members have')} left for good and ${model.removed === 1 ? 'is' : 'are'} not shown.` : '';
-    showShares(model, `Latencies are those of requests from ${model.node}.${removed}`);
+    showMachines(model, model.members.length ? 'Clocks are compared with the median of all members. A node rejects new values when its free space is below the floor.' : 'No member is known.');
+    const removed = model.removed ? ` ${count(model.removed, 'member has', 'members have')} left the cluster and ${model.removed === 1 ? 'is' : 'are'} not shown.` : '';
+    showShares(model, `Latencies are measured from ${model.node}.${removed}`);
     redraw(kept, [model.node, model.kept], () => hintsOf(model));
   };
 }
 
-// table adds a card with a row for each member; the function it returns fills
-// the rows, and the note below them.
+// table adds a card with one row per member. It returns a function that fills in the rows and the
+// note below them.
 function table(root, title, columns) {
   const rows = h('tbody');
   const foot = h('p', { class: 'note' });
@@ -54,7 +54,7 @@ function table(root, title, columns) {
     const row = (m) => h('tr', null,
       h('th', { scope: 'row' }, h('span', { class: `dot c${m.colour}${m.up ? '' : ' hollow'}`, 'aria-hidden': 'true' }), m.name, m.name === model.node && aside('this node')),
       columns.map(([name, kind, content]) => h('td', { 'data-label': name, class: kind }, content(m))));
-    // The numbers change with every answer; rounded, they mostly do not.
+    // The raw numbers change with every response, but their rounded forms rarely do.
     redrawEach(rows, model.members, (m) => m.id, (m) => [m.colour, m.up, m.trouble, row(m).textContent], row);
     redraw(foot, note, () => note);
   };
@@ -83,15 +83,14 @@ function offset(seconds) {
 const aside = (text) => [' ', h('span', { class: 'quiet aside' }, text)];
 const address = (kind, where) => where ? h('span', null, h('span', { class: 'quiet' }, `${kind} `), h('code', null, where)) : null;
 
-// hintsOf shows for whom the node itself keeps writes; the counts of the others
-// are in the table of nodes.
+// hintsOf shows this node's hints by target. The other nodes' counts are in the node table.
 function hintsOf(model) {
   const head = h('div', { class: 'card-head' }, h('h2', null, model.node ? `Hints that ${model.node} keeps` : 'Hints'));
   if (!model.kept) return [head, h('p', { class: 'empty' }, 'Not known.')];
-  if (model.kept.length === 0) return [head, h('p', { class: 'empty' }, 'None: this node keeps no writes for others. Every node has its own; starling hints ls lists all.')];
+  if (model.kept.length === 0) return [head, h('p', { class: 'empty' }, 'This node stores no hints. Run starling hints ls to list the hints on all nodes.')];
   const cell = (column, ...content) => h('td', { 'data-label': column, class: column === 'Hints' || column === 'Delivered' ? 'num' : null }, content);
   return [head, h('table', { class: 'stacks' },
-    h('caption', { class: 'hidden' }, 'Writes that this node keeps for others'),
+    h('caption', { class: 'hidden' }, 'Hints stored on this node'),
     h('thead', null, h('tr', null, ['For', 'Hints', 'Delivered', 'Delivery', 'Last error'].map((c) => h('th', { scope: 'col', class: c === 'Hints' || c === 'Delivered' ? 'num' : null }, c)))),
     h('tbody', null, model.kept.map((t) => h('tr', null,
       h('th', { scope: 'row' }, t.target),
@@ -99,7 +98,7 @@ function hintsOf(model) {
       cell('Delivered', number(t.delivered)),
       cell('Delivery', delivery[t.state] ?? t.state),
       cell('Last error', t.last_error || '–'))))),
-  h('p', { class: 'note' }, 'Every node has its own; starling hints ls lists all.')];
+  h('p', { class: 'note' }, 'Run starling hints ls to list the hints on all nodes.')];
 }
 
-const delivery = { waiting: 'waits for the node', draining: 'on their way', idle: 'nothing to do' };
+const delivery = { waiting: 'waiting for the node', draining: 'delivering', idle: 'idle' };

@@ -1,4 +1,4 @@
-// The overview: the charts, the ring with the nodes and the events beside it, and four figures.
+// The Overview: traffic charts, the ring, the node list, events, and four summary figures.
 
 import { h, redraw, redrawEach } from './dom.js';
 import { drawRing, drawingPoint, orders } from './ring.js';
@@ -6,8 +6,8 @@ import { count, duration, list, number, percent } from './text.js';
 import * as events from './events.js';
 import * as traffic from './traffic.js';
 
-// mount builds the view once; the function it returns shows a model, and the
-// Pollers of health, history and events.
+// mount builds the view once. It returns a function that renders a model and the Pollers for
+// health, history and events.
 export function mount(root) {
   const view = { order: 'owner', chosen: '', drawn: null, model: null };
   const figures = h('dl', { class: 'figures' });
@@ -98,7 +98,7 @@ function figuresOf(model) {
     owners.length > 0
       ? ['Partitions with all owners up', percent(owners.length - short, owners.length), short === 0 ? `all ${number(owners.length)}` : count(short, 'has an owner down', 'have an owner down')]
       : ['Partitions with all owners up', '–', 'not known'],
-    ['Hints waiting', number(model.hints), model.hints === 0 ? 'no write waits for a node' : `at ${count(model.members.filter((m) => m.hints > 0).length, 'node', 'nodes')}`],
+    ['Hints waiting', number(model.hints), model.hints === 0 ? 'no undelivered writes' : `at ${count(model.members.filter((m) => m.hints > 0).length, 'node', 'nodes')}`],
     ['Settling', number(model.members.reduce((sum, m) => sum + m.pending, 0)), settlingNote(model)],
     proofs
       ? ['Copies proven equal', percent(proofs.pairs_total - proofs.stale, proofs.pairs_total), proofNote(proofs)]
@@ -108,7 +108,7 @@ function figuresOf(model) {
 
 function settlingNote(model) {
   const filled = model.members.filter((m) => m.pending > 0);
-  return filled.length === 0 ? 'no data moves' : `partitions on their way to ${list(filled.map((m) => m.name), 3)}`;
+  return filled.length === 0 ? 'no transfers' : `partitions moving to ${list(filled.map((m) => m.name), 3)}`;
 }
 
 function proofNote(c) {
@@ -121,7 +121,7 @@ function figure([name, value, note]) {
   return h('div', { class: 'figure' }, h('dt', null, name), h('dd', null, h('b', null, value), h('span', null, note)));
 }
 
-// statusOf is a node's state in a word or two, and how bad that is.
+// statusOf returns a short label for a node's state, and its severity.
 export function statusOf(m) {
   if (m.trouble) return m.trouble;
   if (!m.up) return ['not reached', 'warn'];

@@ -1,18 +1,17 @@
-// Asking again and again, without ever waiting for two answers at once.
+// Periodic polling with at most one request in flight.
 
 const slowestMS = 30_000;
 
-// Poller asks every everyMS while it runs, less often while it fails, and not
-// at all while the page is hidden. An answer that is late delays the next
-// question, nothing else.
+// Poller sends a request every everyMS while it runs. It backs off after failures, and pauses while
+// the page is hidden. A slow response delays the next request.
 export class Poller {
   constructor(ask, everyMS, changed) {
     this.ask = ask;
     this.everyMS = everyMS;
     this.changed = changed;
     this.data = null;
-    this.at = 0; // when the last answer came
-    this.error = null; // why the last question failed
+    this.at = 0; // time of the last response
+    this.error = null; // error of the last request, if it failed
     this.failures = 0;
     this.nextAt = 0;
     this.running = false;
@@ -32,12 +31,12 @@ export class Poller {
     this.abort = null;
   }
 
-  // asking: a question is under way.
+  // asking reports whether a request is in flight.
   get asking() {
     return this.abort !== null;
   }
 
-  // now asks at once; a question under way is given up.
+  // now polls immediately, and aborts any request in flight.
   now() {
     if (!this.running) return;
     this.abort?.abort();
@@ -65,7 +64,7 @@ export class Poller {
     }
     this.abort = null;
     const wait = Math.min(this.everyMS * 2 ** Math.min(this.failures, 5), Math.max(slowestMS, this.everyMS));
-    // Consoles that failed together should not come back together.
+    // Add jitter, so that consoles that failed together do not retry together.
     this.soon(this.failures ? wait * (0.8 + 0.4 * Math.random()) : wait);
     this.changed();
   }

@@ -1,6 +1,5 @@
-// The ring as a drawing: a band for each rank of owner, a piece for each
-// partition, in the colour of the node that owns it. Outside of the bands lie
-// the partitions that are being copied to a new owner.
+// Draws the ring with one band per owner rank and one segment per partition, coloured by owner.
+// Partitions that are moving to a new owner are drawn outside the bands.
 
 import { svg } from './dom.js';
 import { count, number } from './text.js';
@@ -13,14 +12,14 @@ const inner = 104;
 const gap = 2;
 const settlingBand = { from: 168, to: 176 };
 const labelRadius = 190;
-const letterWidth = 11.5; // of a label, roughly
+const letterWidth = 11.5; // approximate width of a letter in a label
 
-// Orders of the partitions along the ring: as the hash has them, or those of
-// the same owners beside each other, which shows shares and neighbours.
+// Partitions are drawn either in hash order, or grouped by owners to show each node's share and
+// neighbours.
 export const orders = { owner: 'by owner', hash: 'by hash' };
 
-// drawRing draws the layout of a model. Elements of member i have the class
-// of-i, so that a node can be brought out by a class on the drawing.
+// drawRing draws a model's layout. The elements of member i have the class of-i, which is used to
+// highlight a node.
 export function drawRing(model, order) {
   const sequence = sequenceOf(model.layout, order);
   const turn = (2 * Math.PI) / Math.max(1, sequence.length);
@@ -40,7 +39,7 @@ export function drawRing(model, order) {
   return { drawing, partitionAt: (x, y) => partitionAt(sequence, turn, x, y) };
 }
 
-// sequenceOf is the partitions in the order in which they are drawn.
+// sequenceOf returns the partitions in drawing order.
 function sequenceOf(layout, order) {
   const all = layout.owners.map((_, p) => p);
   if (order === 'hash') return all;
@@ -55,7 +54,7 @@ function sequenceOf(layout, order) {
   });
 }
 
-// runsOf joins neighbours of one owner: [owner, first, after].
+// runsOf merges adjacent partitions with the same owner into runs of [owner, start, end).
 function runsOf(sequence, ownerOf) {
   const runs = [];
   sequence.forEach((p, i) => {
@@ -67,7 +66,7 @@ function runsOf(sequence, ownerOf) {
   return runs;
 }
 
-// bands are the pieces of one band, a path for each owner.
+// bands returns the segments of one band, as one path per owner.
 function bands(model, runs, from, to, turn, kind) {
   const paths = new Map();
   for (const [owner, first, after] of runs) {
@@ -83,8 +82,8 @@ function bands(model, runs, from, to, turn, kind) {
 
 const point = (angle, r) => `${(centre.x + r * Math.sin(angle)).toFixed(2)} ${(centre.y - r * Math.cos(angle)).toFixed(2)}`;
 
-// piece is the path of an annular sector. A whole turn is drawn as two halves,
-// since an arc that ends where it begins is none.
+// piece returns the path of an annular sector. A full circle is drawn as two halves, because SVG
+// omits an arc that ends where it begins.
 function piece(from, to, r, R) {
   if (to - from > 2 * Math.PI - 1e-6) return piece(from, from + Math.PI, r, R) + piece(from + Math.PI, to - 1e-5, r, R);
   const large = to - from > Math.PI ? 1 : 0;
@@ -98,7 +97,7 @@ function hatches() {
       svg('rect', { class: 'hatch-line', width: 2, height: 6 })));
 }
 
-// heart is the text in the middle.
+// heart returns the text in the centre of the ring.
 function heart(model) {
   const up = model.members.filter((m) => m.up).length;
   return svg('g', { class: 'heart', 'text-anchor': 'middle' },
@@ -107,7 +106,7 @@ function heart(model) {
     svg('text', { class: 'heart-more', x: centre.x, y: centre.y + 50 }, `${number(model.partitions)} partitions × ${number(model.replicas)}`));
 }
 
-// labels name the nodes where the partitions are that each owns first.
+// labels places each node's name next to the partitions for which it is the first owner.
 function labels(model, sequence, turn) {
   const span = model.members.map(() => null);
   sequence.forEach((p, i) => {
@@ -128,7 +127,7 @@ function labels(model, sequence, turn) {
   });
 }
 
-// ending shortens a name from the front: those of nodes tend to differ at the end.
+// ending truncates a name at the front, because node names usually differ at the end.
 const ending = (name, most) => (name.length <= most ? name : `…${name.slice(1 - most)}`);
 
 function describe(model) {
@@ -136,7 +135,7 @@ function describe(model) {
   return `Ring of ${count(model.partitions, 'partition', 'partitions')}. ${model.members.map(share).join('; ')}.`;
 }
 
-// partitionAt is the partition at a point of the drawing, in its own units.
+// partitionAt returns the partition at a point in drawing coordinates.
 function partitionAt(sequence, turn, x, y) {
   const dx = x - centre.x;
   const dy = y - centre.y;
@@ -146,7 +145,7 @@ function partitionAt(sequence, turn, x, y) {
   return sequence[Math.min(sequence.length - 1, Math.floor(angle / turn))] ?? null;
 }
 
-// drawingPoint turns a place on the screen into one of the drawing.
+// drawingPoint converts screen coordinates to drawing coordinates.
 export function drawingPoint(drawing, event) {
   const box = drawing.getBoundingClientRect();
   const scale = Math.min(box.width / width, box.height / height);

@@ -4,9 +4,9 @@
 import { json, whenSignedOut } from './api.js';
 import { h } from './dom.js';
 
-// begin finds out who is looking. It resolves to whether that user may see the state
-// of the cluster, or to null if it has put up the sign-in form. stop is called when
-// the session ends while the page is open.
+// begin identifies the current user. It resolves to whether that user may see the cluster state, or
+// to null if it has shown the sign-in form. stop is called if the session ends while the page is
+// open.
 export async function begin(stop) {
   let session = null;
   try {
@@ -16,7 +16,7 @@ export async function begin(stop) {
       showForm('');
       return null;
     }
-    // The views say best what is wrong with a node that does not answer.
+    // Leave it to the views to report a node that does not respond.
   }
   whenSignedOut((problem) => {
     stop();
@@ -43,12 +43,12 @@ function showAccount(session) {
   account.hidden = false;
 }
 
-// basic is the Authorization header for a user and password, in UTF-8 (RFC 7617).
+// basic returns the Authorization header for a user and password, in UTF-8 (RFC 7617).
 function basic(user, password) {
   return `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
 }
 
-// showForm replaces the whole page, so that nothing of the last user's stays in it.
+// showForm replaces the whole page, so that none of the previous user's data remains.
 function showForm(why) {
   if (document.getElementById('sign-in')) return;
   const user = h('input', { id: 'user', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false' });
@@ -74,7 +74,7 @@ function showForm(why) {
     h('div', { class: 'field' }, h('label', { for: 'user' }, 'User'), user),
     h('div', { class: 'field' }, h('label', { for: 'secret' }, 'Password or token'), secret),
     button, fault,
-    h('p', { class: 'quiet' }, 'A token needs no user name. An admin makes one with ', h('code', null, 'starling token create'),
+    h('p', { class: 'quiet' }, 'A token needs no user name. An admin can create one with ', h('code', null, 'starling token create'),
       ', or sets a password with ', h('code', null, 'starling user password'), '.')));
   user.focus();
 }

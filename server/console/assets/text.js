@@ -1,15 +1,15 @@
-// Numbers, times and lists as people read them.
+// Human-readable formatting of numbers, times and lists.
 
 const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 
-// number is a count with separators; an en dash where it is not known.
+// number formats a count with separators, or returns an en dash if it is unknown.
 export function number(n) {
   return Number.isFinite(n) ? whole.format(n) : '–';
 }
 
 const short = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
 
-// measure is a rate or the like in three digits: 0.25, 118, 12.4K.
+// measure formats a number with three significant digits: 0.25, 118, 12.4K.
 export function measure(n) {
   return Number.isFinite(n) ? short.format(n) : '–';
 }
@@ -21,7 +21,7 @@ export function count(n, one, many) {
 export function percent(part, all) {
   if (!(all > 0)) return '–';
   const p = (100 * part) / all;
-  if (part < all && p >= 99.5) return `${Math.min(99.9, p).toFixed(1)} %`; // not all is not 100
+  if (part < all && p >= 99.5) return `${Math.min(99.9, p).toFixed(1)} %`; // never round a partial share up to 100
   return `${p > 0 && p < 10 ? p.toFixed(1) : p.toFixed(0)} %`;
 }
 
@@ -37,7 +37,7 @@ export function bytes(n) {
   return `${n < 10 ? n.toFixed(1) : n.toFixed(0)} ${units[unit]}`;
 }
 
-// duration is a length of time in seconds, rounded.
+// duration formats a number of seconds as a rounded duration.
 export function duration(seconds) {
   if (!Number.isFinite(seconds)) return '–';
   if (seconds < 1) return 'under 1 s';
@@ -49,7 +49,7 @@ export function duration(seconds) {
   return `${Math.round(hours / 24)} days`;
 }
 
-// within is the span of time up to now that has a moment of `seconds` ago.
+// within formats a time span that covers the last `seconds` seconds.
 export function within(seconds) {
   return seconds < 1.5 ? 'the last second' : `the last ${duration(Math.ceil(seconds))}`;
 }
@@ -59,14 +59,14 @@ export function milliseconds(ms) {
   return ms < 10 ? `${ms.toFixed(1)} ms` : `${Math.round(ms)} ms`;
 }
 
-// list joins names; beyond `most` it counts the rest.
+// list joins up to `most` names and counts the rest.
 export function list(names, most = 4) {
   if (names.length <= 1) return names.join('');
   if (names.length <= most) return `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`;
   return `${names.slice(0, most - 1).join(', ')} and ${names.length - most + 1} more`;
 }
 
-// time is a moment in the reader's own zone, without the day if that is today.
+// time formats a timestamp in the local time zone, omitting the date if it is today.
 export function time(iso) {
   const t = new Date(iso);
   if (Number.isNaN(t.getTime())) return String(iso ?? '–');
@@ -76,7 +76,7 @@ export function time(iso) {
   return `${day} ${two(t.getHours())}:${two(t.getMinutes())}:${two(t.getSeconds())}`;
 }
 
-// clock is time without the word "today".
+// clock is like time, but omits the word "today".
 export function clock(moment) {
   return time(moment).replace('today ', '');
 }

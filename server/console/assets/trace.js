@@ -1,5 +1,5 @@
-// The view of one request on its way to the replicas: a waterfall of its spans,
-// grouped by node. It asks nothing until a button is pressed.
+// The Trace view: a waterfall of one request's spans, grouped by node. It sends no requests until a
+// button is pressed.
 
 import { call, parse, problemOf } from './api.js';
 import { h, redraw } from './dom.js';
@@ -39,7 +39,7 @@ export function mount(root) {
         const expected = begun;
         const answer = await call(`v1/trace/${name}`, { signal: mine.signal });
         if (answer.status === 404 && !expected) continue;
-        if (answer.status === 404) return show('Nothing was caught. Clients may be using other nodes; try again, or send a test request.');
+        if (answer.status === 404) return show('No request was captured. Clients may be using other nodes; try again, or send a test request.');
         if (answer.status !== 200) throw problemOf(answer);
         const trace = parse(answer);
         if (trace.state === 'waiting') show('Waiting for a request at this node, for up to a minute …');
@@ -57,7 +57,7 @@ export function mount(root) {
   }
   const get = (name) => call(`v1/buckets/${testBucket}/keys/${key}`, { headers: { 'X-Starling-Trace': name } });
   function put(name) {
-    key = randomName(); // so that each put meets other owners
+    key = randomName(); // so that each put goes to different owners
     return call(`v1/buckets/${testBucket}/keys/${key}?ttl=1m`, { method: 'PUT', body: 'test', headers: { 'X-Starling-Trace': name } });
   }
 

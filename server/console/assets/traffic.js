@@ -9,15 +9,15 @@ const spans = [[600, '10 min'], [3600, '1 hour']];
 const shortestSeconds = 120;
 const fontFamily = 'system-ui, sans-serif';
 
-// The lines of one chart differ in their dashes as well as in colour.
+// Lines differ in dash pattern as well as colour, for accessibility.
 const charts = [
   { title: 'Requests/s', lines: [{ column: 'reads', name: 'reads', colour: '--c0' }, { column: 'writes', name: 'writes', colour: '--c1', dashed: true }] },
   { title: 'Errors/s', lines: [{ column: 'errors', name: 'status 5xx', colour: '--bad' }] },
   { title: 'Latency, ms', lines: [{ column: 'p50_ms', name: 'p50', colour: '--c0' }, { column: 'p99_ms', name: 'p99', colour: '--c1', dashed: true }] },
 ];
 
-// mount fills a card; the function it returns shows the Pollers of health,
-// history and events.
+// mount builds the card. It returns a function that renders the Pollers for health, history and
+// events.
 export function mount(card) {
   let latest = null;
   let span = 3600;
@@ -30,7 +30,8 @@ export function mount(card) {
       h('div', { class: 'controls' }, scope, h('div', { class: 'switch', role: 'group', 'aria-label': 'Time span' }, switches))),
     h('div', { class: 'charts' }, drawn.map((c) => c.element)));
 
-  // tell says which moment the legends are about, and what began near it.
+  // tell updates the caption with the time that the legends refer to, and the findings that began
+  // near it.
   function tell(seconds, marks = []) {
     const { data, error } = latest.history;
     if (error) caption.textContent = `Could not be loaded: ${error.message}`;
@@ -51,7 +52,7 @@ export function mount(card) {
     // A value is drawn at the end of its step.
     const times = history.cluster.reads.map((_, i) => secondsOf(history.start) + (i + 1) * history.step_seconds);
     const to = times.at(-1) + 2 * history.step_seconds; // findings are newer than the last full step
-    // The first minutes of a cluster are not squeezed into a corner.
+    // Shorten the time axis for a new cluster, so that its first minutes fill the chart.
     const first = times[history.cluster.reads.findIndex((v) => v !== null)] ?? to;
     const from = Math.max(to - span, Math.min(first, to - shortestSeconds));
     const marks = marksOf(polls.health.data, polls.events.data).filter((m) => m.at >= from && m.at <= to);
@@ -62,8 +63,8 @@ export function mount(card) {
 
 const secondsOf = (time) => Date.parse(time) / 1000;
 
-// marksOf lists the onsets of the current findings, worst first, and without a
-// label those of the faults that are over.
+// marksOf returns the start times of current findings, worst first, and unlabelled marks for
+// resolved faults.
 function marksOf(health, events) {
   const current = (health.findings ?? []).filter((f) => f.severity !== 'note')
     .map((f) => ({ at: secondsOf(f.since), text: f.summary, label: `${clip(f.subject, 16)} ${labelOf(f)}`.trim() }));
@@ -115,7 +116,7 @@ class Chart {
       cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: 'traffic' } },
       scales: {
         x: { range: () => [this.view.from, this.view.to] },
-        y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.15)] }, // one error is no mountain
+        y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.15)] }, // keep a single error from filling the chart
       },
       axes: [
         { ...axis, size: 24, space: 56, incrs: [60, 120, 300, 600, 900, 1800], grid: { show: false }, values: '{HH}:{mm}' },
@@ -132,7 +133,7 @@ class Chart {
     };
   }
 
-  // read puts the values under the pointer into the legend, or else the latest.
+  // read updates the legend with the values under the pointer, or with the latest values.
   read(plot) {
     const { idx, left } = plot.cursor;
     const step = idx ?? this.view.times.length - 1;
@@ -155,7 +156,7 @@ class Chart {
       const { width } = pen.measureText(label);
       const left = Math.max(0, Math.min(x - width / 2, pen.canvas.width - width));
       const right = left + width + 8 * px;
-      if (labelled.some(([l, r]) => left < r && l < right)) continue; // a worse finding has the place
+      if (labelled.some(([l, r]) => left < r && l < right)) continue; // a more severe finding's label is already there
       labelled.push([left, right]);
       pen.fillText(label, left, box.top - 4 * px);
     }
@@ -163,7 +164,7 @@ class Chart {
   }
 }
 
-// isolated lists the values between two gaps, which no line would show.
+// isolated returns the points that have a gap on both sides, which a line would not show.
 function isolated(values) {
   const known = (i) => Number.isFinite(values[i]);
   return [...values.keys()].filter((i) => known(i) && !known(i - 1) && !known(i + 1));

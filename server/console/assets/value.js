@@ -1,5 +1,5 @@
-// The value of a key: read, shown side by side where there are several,
-// written in the place of what was read, deleted.
+// Reads, writes and deletes the value of a key. Siblings are shown side by side, and a write
+// replaces the values that were read.
 
 import { call, parse, Problem, problemOf } from './api.js';
 import { editable, fromBase64, fromText, percentEncoded, toBase64, toText } from './bytes.js';
@@ -7,16 +7,16 @@ import { h } from './dom.js';
 import { bytes as size, clip, count, list, time } from './text.js';
 
 const mostShown = 256 * 1024; // bytes; more would make the page slow
-const waitMS = 15_000; // longer than the node's own deadline of a request
+const waitMS = 15_000; // longer than the node's own request deadline
 
-// ValueCard is the card of one key at a time. level answers the consistency
-// that is chosen; changed is called when a write may have changed the key.
+// ValueCard shows one key at a time. level returns the selected consistency level. changed is
+// called when a write may have changed the key.
 export class ValueCard {
   constructor({ level, changed }) {
     this.level = level;
     this.changed = changed;
     this.wrote = () => {};
-    // busy are the read and the write under way; what comes of others is not shown.
+    // busy holds the current read and write. Responses to superseded requests are ignored.
     this.busy = { read: null, write: null };
     this.failed = { what: '', id: '' };
     this.context = '';
@@ -49,7 +49,7 @@ export class ValueCard {
 
   close() {
     this.editor.hidden = true;
-    this.found.replaceChildren(h('p', { class: 'empty' }, 'Enter a bucket and a key, and read it. A bucket need not be created: write a value, and it exists.'));
+    this.found.replaceChildren(h('p', { class: 'empty' }, 'Enter a bucket and a key to read. Buckets are created automatically by the first write.'));
   }
 
   // open reads another key, or the same one again.
@@ -76,9 +76,9 @@ export class ValueCard {
     return `v1/buckets/${this.bucket}/keys/${percentEncoded(this.key)}${query ? `?${query}` : ''}`;
   }
 
-  // once sends a request of a kind and gives its answer to then, unless another
-  // of that kind was sent since. It answers what failed, which is told in the
-  // place `where`; null if nothing did.
+  // once sends a request of the given kind and passes the response to then, unless a newer request
+  // of that kind was sent. On failure, it shows the error in `where` and returns it. Otherwise it
+  // returns null.
   async once(kind, options, where, then) {
     const mine = {};
     this.busy[kind] = mine;
@@ -100,8 +100,8 @@ export class ValueCard {
     this.once('read', { headers: { Accept: 'application/json' } }, this.found, (answer) => this.show(answer, typed));
   }
 
-  // show shows what was read; typed is what was in the editor before, which is
-  // left alone if it has changed since.
+  // show renders the result of a read. typed is the editor's content before the read. If the user
+  // has edited it since, it is not overwritten.
   show(answer, typed) {
     const token = answer.headers.get('X-Starling-Context') ?? '';
     switch (answer.status) {
@@ -123,7 +123,7 @@ export class ValueCard {
     const expires = answer.headers.get('Starling-Expires-At');
     const facts = [size(answer.bytes.length), type, modified ? `written ${time(modified)}` : '', expires ? `expires ${time(expires)}` : ''];
     if (answer.bytes.length > mostShown) {
-      this.found.replaceChildren(h('p', null, `The value has ${size(answer.bytes.length)}, too much to show here.`), h('p', { class: 'quiet' }, facts.filter(Boolean).join(' · ')), asked(answer));
+      this.found.replaceChildren(h('p', null, `The value is ${size(answer.bytes.length)}, which is too large to show here.`), h('p', { class: 'quiet' }, facts.filter(Boolean).join(' · ')), asked(answer));
       this.title.textContent = 'Write another value';
       return;
     }
@@ -135,7 +135,7 @@ export class ValueCard {
   showSiblings(siblings, answer, untouched) {
     const shown = siblings.slice(0, 24).map((s) => ({ ...s, bytes: s.encoding === 'base64' ? fromBase64(s.value) : fromText(s.value) }));
     this.found.replaceChildren(
-      h('p', { class: 'lead' }, h('span', { class: 'tag warn' }, `${siblings.length} values`), ` They were written without knowing of each other, so ${siblings.length === 2 ? 'both' : 'all'} were kept. Use one of them, or write what they come to together: that takes the place of ${siblings.length === 2 ? 'both' : 'all'}.`),
+      h('p', { class: 'lead' }, h('span', { class: 'tag warn' }, `${siblings.length} values`), ` They were written concurrently, so ${siblings.length === 2 ? 'both' : 'all'} were kept. Choose one or write a merged value, which replaces ${siblings.length === 2 ? 'both' : 'all'}.`),
       h('div', { class: 'siblings' }, shown.map((s, i) => this.sibling(s, i))),
       siblings.length > shown.length ? h('p', { class: 'note' }, `${siblings.length - shown.length} more are not shown.`) : '',
       asked(answer));
@@ -159,7 +159,7 @@ export class ValueCard {
       h('button', { type: 'button', onclick: () => { this.take(s.bytes, s.content_type); this.text.focus(); } }, 'Use this one'));
   }
 
-  // take puts bytes into the editor, as text if that changes none of them.
+  // take loads bytes into the editor, as text if that is lossless and otherwise as base64.
   take(bytes, type) {
     const text = toText(bytes);
     this.setForm(editable(text) ? 'text' : 'base64');
@@ -172,7 +172,7 @@ export class ValueCard {
     this.formWas = form;
   }
 
-  // reform shows what is typed in the other form; what has none stays.
+  // reform converts the editor's content between text and base64, if possible.
   reform() {
     const bytes = this.typed(this.formWas);
     const text = bytes && toText(bytes);
@@ -189,7 +189,7 @@ export class ValueCard {
     return form === 'base64' ? fromBase64(this.text.value) : fromText(this.text.value);
   }
 
-  // seen remembers what has been read, which the next write replaces.
+  // seen records the context of a read, so that the next write replaces those values.
   seen(token) {
     this.context = token;
     this.replace.disabled = token === '';
@@ -198,7 +198,7 @@ export class ValueCard {
   }
 
   explainReplace() {
-    this.replaceNote.textContent = this.replace.checked ? '' : 'A write will be kept beside whatever is there, as a sibling. A linearizable bucket refuses it if there is a value.';
+    this.replaceNote.textContent = this.replace.checked ? '' : 'The write will be stored as a sibling of any existing value. A linearizable bucket rejects it if the key has a value.';
   }
 
   write() {
@@ -211,7 +211,7 @@ export class ValueCard {
     this.send('PUT', headers, body, 'Written');
   }
 
-  // deletion asks once more, in the button itself.
+  // deletion asks for confirmation in the button itself.
   deletion() {
     if (this.deleteButton.dataset.sure) {
       this.unsure();
@@ -231,10 +231,10 @@ export class ValueCard {
     this.deleteButton.classList.remove('danger');
   }
 
-  // send writes. One that is sent again unchanged after a failure is the same
-  // write: if the first was applied after all, there is no second.
+  // send performs a write. Resending an unchanged write after a failure counts as a retry, so it is
+  // applied at most once.
   async send(method, headers, body, done) {
-    const seen = this.replace.checked ? this.context : method === 'PUT' ? 'none' : null; // no context: all that is there
+    const seen = this.replace.checked ? this.context : method === 'PUT' ? 'none' : null; // without a context, a delete removes all values
     const context = seen === null ? {} : { 'X-Starling-Context': seen };
     const what = JSON.stringify([method, this.path(), headers, context, body && toBase64(body)]);
     const id = this.failed.what === what ? this.failed.id : crypto.getRandomValues(new Uint32Array(4)).join('-');
@@ -254,20 +254,20 @@ export class ValueCard {
     this.sending(this.busy.write !== null);
   }
 
-  // sending: a second write before the first has ended would not know of it.
+  // sending blocks further writes while one is in flight, because they would conflict with it.
   sending(is) {
     this.writeButton.disabled = is;
     this.deleteButton.disabled = is;
   }
 }
 
-// counts reads X-Starling-Replicas.
+// counts parses the X-Starling-Replicas header.
 function counts(answer) {
   const m = /acked=(\d+) hinted=(\d+) required=(\d+)/.exec(answer.headers.get('X-Starling-Replicas') ?? '');
   return m && { acked: Number(m[1]), hinted: Number(m[2]), required: Number(m[3]) };
 }
 
-// asked says which replicas a read comes from.
+// asked describes the replicas that served a read.
 function asked(answer) {
   const c = counts(answer);
   const by = answer.headers.get('X-Starling-Coordinator');
@@ -276,7 +276,7 @@ function asked(answer) {
   return h('p', { class: 'quiet asked' }, `${count(c.acked, 'owner', 'owners')}${standIns} answered, ${c.required} ${c.required === 1 ? 'was' : 'were'} required${by ? `; asked through ${by}` : ''}.`);
 }
 
-// receipt says what a write came to.
+// receipt describes the outcome of a write.
 function receipt(done, answer) {
   const c = counts(answer);
   const by = answer.headers.get('X-Starling-Coordinator');
@@ -289,7 +289,7 @@ function receipt(done, answer) {
     Array.isArray(doc?.replicas) ? h('p', { class: 'quiet' }, list(doc.replicas.map((r) => `${r.node} ${r.outcome}${r.holder ? ` at ${r.holder}` : ''}`), 12)) : null);
 }
 
-// failure shows why something did not work, and whether it may have.
+// failure shows an error, and whether the write may have been applied anyway.
 function failure(error) {
   const doc = error instanceof Problem ? error.doc : null;
   const open = doc?.maybe_applied === true || (error.status === 0 && error.message.startsWith('no '));

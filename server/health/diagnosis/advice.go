@@ -1,6 +1,6 @@
 package diagnosis
 
-// This file has the checks that end in notes.
+// This file contains the checks that produce findings of severity note.
 
 import (
 	"cmp"
@@ -12,17 +12,17 @@ import (
 	"starling/internal/words"
 )
 
-// unsafe are the settings that take away something that the store promises.
+// unsafe lists the settings that weaken the store's guarantees unless they have their safe value.
 var unsafe = []struct{ name, safe, impact string }{
 	{"durability", "sync", "Acknowledged writes are lost if their owners lose power together."},
 	{"hints_enabled", "true", "Writes fail sooner while owners are down."},
 	{"antientropy_enabled", "true", "Replicas may stay different, and deleted keys are never purged."},
-	{"read_repair_enabled", "true", "Reads do not repair the old copies that they find."},
-	{"test_clock_offset", "0s", "The clock is wrong on purpose."},
-	{"test_replica_delay", "0s", "Answers are delayed on purpose."},
+	{"read_repair_enabled", "true", "Reads do not repair the stale replicas that they find."},
+	{"test_clock_offset", "0s", "The clock is deliberately offset."},
+	{"test_replica_delay", "0s", "Responses are deliberately delayed."},
 }
 
-// setting returns the value of a setting; empty if the node does not know it.
+// setting returns the value of a setting, or "" if the node did not report it.
 func (r *Report) setting(name string) string {
 	for line := range strings.SplitSeq(r.Settings, "\n") {
 		if rest, ok := strings.CutPrefix(line, name); ok && strings.HasPrefix(rest, "=") {
@@ -32,91 +32,92 @@ func (r *Report) setting(name string) string {
 	return ""
 }
 
-// groups says which nodes have which value, as "VALUE at NODES", the most common first.
-func groups(reporters []*node, value func(*Report) string) (texts []string) {
-	who := map[string][]string{}
+// groupByValue groups nodes by a value from their reports. It returns one "VALUE at NODES" string
+// per value, most common first.
+func groupByValue(reporters []*node, value func(*Report) string) (texts []string) {
+	nodesByValue := map[string][]string{}
 	for _, n := range reporters {
 		v := value(n.report)
-		if who[v] == nil {
+		if nodesByValue[v] == nil {
 			texts = append(texts, v)
 		}
-		who[v] = append(who[v], n.Name)
+		nodesByValue[v] = append(nodesByValue[v], n.Name)
 	}
-	slices.SortStableFunc(texts, func(a, b string) int { return len(who[b]) - len(who[a]) })
+	slices.SortStableFunc(texts, func(a, b string) int { return len(nodesByValue[b]) - len(nodesByValue[a]) })
 	for i, v := range texts {
-		texts[i] = cmp.Or(v, "unset") + " at " + words.List(who[v])
+		texts[i] = cmp.Or(v, "unset") + " at " + words.List(nodesByValue[v])
 	}
 	return texts
 }
 
-func (j *judge) advice() {
+func (j *evaluation) checkConfiguration() {
 	if have, want := len(j.nodes), j.View.Ring().Config().Replicas; have < want {
-		j.find(fewCopies, "", "With %s, every value has %s instead of %d.", words.Count(have, "node"), words.Count(have, "copy"), want).
-			means("The cluster survives fewer failures than it was set up for.").
-			do("Add nodes before it holds anything that must not be lost.", "")
+		j.addFinding(fewCopies, "", "With %s, every value has %s instead of %d.", words.Count(have, "node"), words.Count(have, "copy"), want).
+			withImpact("The cluster tolerates fewer failures than it was configured for.").
+			withStep("Add nodes before you store important data.", "")
 	}
-	if versions := groups(j.reporters, func(r *Report) string { return r.Version }); len(versions) > 1 {
-		j.find(versionsDiffer, "", "The nodes run different versions: %s.", strings.Join(versions, "; ")).
-			means("New features may not work until all nodes have them.").
-			do("Finish the upgrade one node at a time, with starling safe-to-stop before each.", "")
+	if versions := groupByValue(j.reporters, func(r *Report) string { return r.Version }); len(versions) > 1 {
+		j.addFinding(versionsDiffer, "", "The nodes run different versions: %s.", strings.Join(versions, "; ")).
+			withImpact("New features may not work until all nodes have them.").
+			withStep("Finish the upgrade one node at a time, and run starling safe-to-stop before each restart.", "")
 	}
-	j.settingsDiffer(j.unsafeSettings())
+	j.checkSettingsMatch(j.checkUnsafeSettings())
 	for _, n := range j.reporters {
 		r := n.report
 		if wanted, _ := strconv.Atoi(r.setting("max_connections")); r.ConnectionLimit < wanted && !j.has(n, fileDescriptorsLow) {
-			j.find(connectionsLimited, n.Name, "%s has file descriptors for %d client connections, but max_connections is %d.", n.Name, r.ConnectionLimit, wanted).
-				means("Beyond that it closes idle connections, or refuses new ones.").
-				do("Raise its limit (ulimit -n, LimitNOFILE), or lower max_connections.", "")
+			j.addFinding(connectionsLimited, n.Name, "%s has file descriptors for %d client connections, but max_connections is %d.", n.Name, r.ConnectionLimit, wanted).
+				withImpact("Above that limit it closes idle connections or rejects new ones.").
+				withStep("Raise its limit (ulimit -n, LimitNOFILE), or lower max_connections.", "")
 		}
 	}
 	paced := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.PacedFor <= 0 })
 	if len(paced) > 0 {
 		longest := slices.MaxFunc(paced, func(a, b *node) int { return cmp.Compare(a.report.PacedFor, b.report.PacedFor) })
-		paces := groups(paced, func(r *Report) string {
+		paces := groupByValue(paced, func(r *Report) string {
 			if r.Pace == 0 {
 				return "paused"
 			}
 			return "limited to " + words.Bytes(r.Pace) + "/s"
 		})
-		j.find(transfersPaced, "", "Transfers are %s, for another %s.", strings.Join(paces, "; "), words.Duration(longest.report.PacedFor)).
-			means("This decides how long joins, leaves and replacements take.").
-			do("It ends by itself. To end it now:", "starling cluster pace default")
+		j.addFinding(transfersPaced, "", "Transfers are %s, for another %s.", strings.Join(paces, "; "), words.Duration(longest.report.PacedFor)).
+			withImpact("This determines how long joins, leaves and replacements take.").
+			withStep("The limit expires automatically. To remove it now:", "starling cluster pace default")
 	}
 }
 
-// unsafeSettings returns the names of those that it has found.
-func (j *judge) unsafeSettings() (named []string) {
+// checkUnsafeSettings reports settings that have unsafe values, and returns their names.
+func (j *evaluation) checkUnsafeSettings() (named []string) {
 	var facts, impacts, fixes []string
 	for _, u := range unsafe {
 		value := func(r *Report) string { return cmp.Or(r.setting(u.name), u.safe) }
 		if at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return value(n.report) == u.safe }); len(at) > 0 {
 			named, impacts = append(named, u.name), append(impacts, u.impact)
-			facts = append(facts, u.name+" is "+strings.Join(groups(at, value), ", "))
+			facts = append(facts, u.name+" is "+strings.Join(groupByValue(at, value), ", "))
 			fixes = append(fixes, u.name+" to "+u.safe)
 		}
 	}
 	if len(named) > 0 {
-		j.find(unsafeSettings, "", "Not for production: %s.", strings.Join(facts, "; ")).
-			means(impacts...).
-			do(fmt.Sprintf("Unless that is intended, set %s.", words.List(fixes)), "")
+		j.addFinding(unsafeSettings, "", "Not for production: %s.", strings.Join(facts, "; ")).
+			withImpact(impacts...).
+			withStep(fmt.Sprintf("Unless that is intended, set %s.", words.List(fixes)), "")
 	}
 	return named
 }
 
-func (j *judge) settingsDiffer(except []string) {
+func (j *evaluation) checkSettingsMatch(except []string) {
 	if !slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.Settings != j.reporters[0].report.Settings }) {
 		return
 	}
 	var facts []string
 	for line := range strings.Lines(j.reporters[0].report.Settings) {
 		name, _, _ := strings.Cut(line, "=")
-		if values := groups(j.reporters, func(r *Report) string { return r.setting(name) }); len(values) > 1 && !slices.Contains(except, name) {
+		if values := groupByValue(j.reporters, func(r *Report) string { return r.setting(name) }); len(values) > 1 && !slices.Contains(except, name) {
 			facts = append(facts, name+" is "+strings.Join(values, ", "))
 		}
 	}
 	if len(facts) > 0 {
-		j.find(settingsDiffer, "", "Settings differ: %s.", strings.Join(facts, "; ")).
-			means("A request may fare differently depending on the node that gets it.").
-			do("Give all nodes the same values, unless their machines differ.", "")
+		j.addFinding(settingsDiffer, "", "Settings differ: %s.", strings.Join(facts, "; ")).
+			withImpact("A request may behave differently depending on which node receives it.").
+			withStep("Use the same values on all nodes, unless their hardware differs.", "")
 	}
 }

@@ -7,14 +7,14 @@ import (
 	"starling/internal/words"
 )
 
-func (j *judge) backups() {
+func (j *evaluation) checkBackups() {
 	var age, wanted, uptime time.Duration
 	for _, n := range j.reporters {
 		r := n.report
 		if r.BackupError != "" {
-			j.find(backupFailing, n.Name, "%s cannot keep the schedule of backups: %s.", n.Name, r.BackupError).
-				means("Clients are not affected. Other members take the backups if they can.").
-				do("Give all nodes the same backup_ settings, key and storage. The jobs say what failed.", "starling backup status")
+			j.addFinding(backupFailing, n.Name, "%s cannot run scheduled backups: %s.", n.Name, r.BackupError).
+				withImpact("Clients are not affected. Other members take the backups if they can.").
+				withStep("Give all nodes the same backup_* settings, key and storage. To see which jobs failed:", "starling backup status")
 		}
 		if r.BackupMaxAge > 0 {
 			wanted, uptime = max(wanted, r.BackupMaxAge), max(uptime, r.Uptime)
@@ -26,11 +26,11 @@ func (j *judge) backups() {
 	if cmp.Or(age, uptime) <= wanted {
 		return
 	}
-	last := "No complete backup is known"
+	last := "No complete backup was found"
 	if age > 0 {
 		last = "The last complete backup began " + words.Duration(age) + " ago"
 	}
-	j.find(backupOverdue, "", "%s, and backup_max_age is %s.", last, words.Duration(wanted)).
-		means("What is in no backup cannot be restored.").
-		do("See whether one is running, and why the last ones failed.", "starling backup status")
+	j.addFinding(backupOverdue, "", "%s, and backup_max_age is %s.", last, words.Duration(wanted)).
+		withImpact("Data written since the last backup cannot be restored.").
+		withStep("Check whether a backup is running, and why recent ones failed:", "starling backup status")
 }

@@ -101,18 +101,18 @@ func (w *world) pass(d time.Duration, before func(*world, *machine)) {
 }
 
 func (w *world) hear(i, from int) {
-	w.nodes[i].tracker.Heard(w.now, name(from), new(w.nodes[from].tracker.Report(w.now, w.nodes[from].Sample)))
+	w.nodes[i].tracker.RecordReport(w.now, name(from), new(w.nodes[from].tracker.Report(w.now, w.nodes[from].Sample)))
 }
 
 func (w *world) probe(i, to int) bool {
 	p := w.probes[[2]int{i, to}]
 	if p.State = max(p.State, w.nodes[to].away); p.State == Reached {
 		p.Ahead = new(w.nodes[to].ahead - w.nodes[i].ahead)
-		w.nodes[i].tracker.Gossiped(id(to), i != w.noGossip && to != w.noGossip)
-		w.nodes[to].tracker.Greeted(w.now, id(i), w.nodes[i].Boot)
+		w.nodes[i].tracker.RecordPing(id(to), i != w.noGossip && to != w.noGossip)
+		w.nodes[to].tracker.RecordRequest(w.now, id(i), w.nodes[i].Boot)
 		defer w.hear(i, to)
 	}
-	w.nodes[i].tracker.Probed(id(to), p)
+	w.nodes[i].tracker.RecordProbe(id(to), p)
 	return p.State == Reached
 }
 
@@ -132,10 +132,10 @@ func (w *world) round(i int, view *ring.View) {
 		}
 	}
 	w.hear(i, i)
-	if elder, ok := n.tracker.Elder(); ok {
+	if elder, ok := n.tracker.OldestPeer(); ok {
 		n.tracker.Inherit(w.now, w.nodes[elder[0]].tracker.Past(w.now))
 	}
-	n.health = n.tracker.Judge(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view})
+	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view})
 }
 
 // link sets both directions between n3 and others.
@@ -170,10 +170,10 @@ var situations = []struct {
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
 	{"starting", soon, "NodeNotReady n3", func(_ *world, n *machine) { n.away = Starting }},
-	{"restored", soon, "DataDirectoryOutdated n3", func(w *world, n *machine) { n.away = Refused; w.nodes[2].tracker.Farewell(id(3), 1, Outdated) }},
-	{"lost its disk", soon, "DataDirectoryLost n3", func(_ *world, n *machine) { n.away = Usurped }},
+	{"restored", soon, "DataDirectoryOutdated n3", func(w *world, n *machine) { n.away = Refused; w.nodes[2].tracker.RecordExit(id(3), 1, Outdated) }},
+	{"lost its disk", soon, "DataDirectoryLost n3", func(_ *world, n *machine) { n.away = WrongNode }},
 	{"lost its disk and joined anew", soon, "DataDirectoryLost n3", func(w *world, n *machine) {
-		n.away = Usurped
+		n.away = WrongNode
 		w.edit(5, func(m *state.Member) { m.RPC = "n3:4701" })
 	}},
 	{"crashing", soon, "NodeRestarting n3", func(w *world, n *machine) { w.start(3, n.Boot+1); w.nodes[3].Crashed = true }},
@@ -209,7 +209,7 @@ var situations = []struct {
 	}},
 	{"stopped often with a full disk", soon, "", func(w *world, n *machine) {
 		for _, other := range w.nodes[1:] {
-			other.tracker.Farewell(id(3), n.Boot, Stopped)
+			other.tracker.RecordExit(id(3), n.Boot, Stopped)
 		}
 		w.start(3, n.Boot+1)
 		w.nodes[3].Crashed = true
@@ -303,7 +303,7 @@ var situations = []struct {
 
 func stopped(w *world, n *machine) {
 	n.away = Refused
-	w.nodes[5].tracker.Farewell(id(3), n.Boot, Stopped)
+	w.nodes[5].tracker.RecordExit(id(3), n.Boot, Stopped)
 }
 
 func joining(w *world, _ *machine) {
@@ -350,9 +350,9 @@ func TestSituations(t *testing.T) {
 }
 
 // Every node is restarted while n3 is down, and n1 comes back with a wrong clock.
-func TestThePastOutlivesARollingRestart(t *testing.T) {
+func TestHistorySurvivesRollingRestart(t *testing.T) {
 	w := newWorld(t)
-	w.nodes[3].tracker.Acted(w.now, "Somebody did it.")
+	w.nodes[3].tracker.RecordAction(w.now, "Somebody did it.")
 	w.pass(time.Minute, nil)
 	w.nodes[3].away = Refused
 	died := w.now.Add(3 * time.Second)
@@ -382,10 +382,10 @@ func TestThePastOutlivesARollingRestart(t *testing.T) {
 	}
 }
 
-func TestAFarewellIsForOneStart(t *testing.T) {
+func TestExitNoticeAppliesToOneBoot(t *testing.T) {
 	w := newWorld(t)
 	w.pass(soon, stopped)
-	w.nodes[5].tracker.Greeted(w.now, id(3), 2) // and it crashes at once
+	w.nodes[5].tracker.RecordRequest(w.now, id(3), 2) // and it crashes at once
 	if w.pass(3*time.Second, nil); brief(w.nodes[1].health) != "NodeDown n3" {
 		t.Error(brief(w.nodes[1].health))
 	}
@@ -397,7 +397,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	tracker := w.nodes[1].tracker
 	w.pass(time.Minute, func(w *world, _ *machine) {
 		for range 2 * MaxActions {
-			tracker.Acted(w.now, "Somebody did it.")
+			tracker.RecordAction(w.now, "Somebody did it.")
 		}
 	})
 	if events := fmt.Sprint(tracker.Events(w.now, w.now)); strings.Count(events, "Somebody") != eventsPerKind || !strings.Contains(events, "n3 is down") {

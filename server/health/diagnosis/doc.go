@@ -1,29 +1,32 @@
-// Package diagnosis is the one place that judges a cluster's health. The commands status,
-// doctor and safe-to-stop, the console and the alerts all show its findings, and judge
-// nothing themselves. It is pure: package observer is its shell.
+// Package diagnosis evaluates a cluster's health. The status, doctor and safe-to-stop commands, the
+// console and the alerts all display its findings and have no health logic of their own. The
+// package does no I/O; package observer drives it.
 //
-// Once in an [Interval] each node asks every other for its [Report]: facts about itself, and
-// about its links to the others. A [Tracker] keeps these and judges them. All nodes apply the
-// same rules to the same reports, so they give the same answer without a leader. The reports
-// also feed the tracker's traffic history and its list of events, which therefore outlive the
-// node that they are about.
+// Once per [Interval], each node requests a [Report] from every other node. A report describes the
+// node and its links to its peers. A [Tracker] stores and evaluates the reports. All nodes apply
+// the same rules to the same reports, so they reach the same result without a leader. The reports
+// also feed the tracker's traffic history and event list, which therefore survive the loss of the
+// node they describe.
 //
 // # Requirements
 //
-//   - Times come from a monotonic clock. Nodes send each other ages, not times, so a wrong
-//     wall clock distorts nothing.
-//   - Before [Tracker.Judge], every member was asked, and then asked again about the
+//   - Times come from a monotonic clock. Nodes exchange ages rather than timestamps, so a wrong
+//     wall clock has no effect.
+//   - Before calling [Tracker.Evaluate], the caller has polled every member and rechecked the
 //     [Tracker.Disputes].
 //
 // # Guarantees
 //
-//  1. A node is down only if no member that answers reaches it. Otherwise the link is named.
-//     This is the indirect probe of SWIM (Das, Gupta and Motivala, DSN 2002, section 3.1).
-//  2. A fault is named once: a finding suppresses those that merely follow from it.
-//  3. No finding says that requests succeed while they are seen to fail.
-//  4. A finding dates from when any member first noticed it, also at a node that started later.
+//  1. A node is reported as down only if no responding member can reach it. Otherwise the broken
+//     link is reported. This is SWIM's indirect probe (Das, Gupta and Motivala, DSN 2002, section
+//     3.1).
+//  2. Each fault is reported once. A finding suppresses the findings that are only its
+//     consequences.
+//  3. No finding claims that requests succeed while failures are being observed.
+//  4. A finding's start time is when any member first observed it, even on a node that started
+//     later.
 //  5. Restarts, joins and leaves cause no warning unless they are overdue.
-//  6. Memory is bounded: a report and an hour of history for each member, and 500 events.
+//  6. Memory use is bounded by one report and one hour of history per member, plus 500 events.
 //
-// Findings only inform. No request is routed by them, and no data moves because of them.
+// Findings are informational. They never affect request routing or data movement.
 package diagnosis

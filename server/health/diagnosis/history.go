@@ -9,31 +9,32 @@ import (
 	"starling/server/health/traffic"
 )
 
-// The history has an hour in steps of ten seconds.
+// The history covers one hour in ten-second steps.
 const (
 	step  = 10 * time.Second
 	steps = 360
 )
 
-// history is the traffic of every node, and under the empty name that of the cluster.
+// history holds the traffic of each node by name. The empty name holds the cluster total.
 type history struct {
-	// Step number open is being counted. Step 0 began at origin.
+	// open is the number of the step being accumulated. Step 0 began at origin.
 	origin time.Time
 	open   int
-	// gap is how many steps may pass without a round. They repeat the step before them.
+	// gap is the number of steps that may pass without a round. Such steps repeat the previous
+	// value.
 	gap    int
 	counts map[string]*tally
 	series map[string]*series
 }
 
-// tally is what a node has reported during a step, and the time that this covers.
+// tally holds the counts that a node reported during one step, and the time span they cover.
 type tally struct {
 	traffic.Counts
 	span time.Duration
 	step int
 }
 
-// series is a ring of points, indexed by step.
+// series is a ring buffer of points, indexed by step.
 type series struct {
 	points [steps]point
 	newest int
@@ -45,18 +46,19 @@ type point struct {
 	values [5]float32
 }
 
-const firstLatency = 3 // of the columns
+const firstLatency = 3 // index of the first latency column
 
 func columns(t *client.Traffic) [5]*[]*float64 {
 	return [...]*[]*float64{&t.Reads, &t.Writes, &t.Errors, &t.P50MS, &t.P99MS}
 }
 
-// newHistory begins its steps long enough ago that no shown step has the number of an empty point.
+// newHistory returns an empty history. Its origin is far enough in the past that no visible step
+// has number 0, which marks an empty point.
 func newHistory(now time.Time) history {
 	return history{origin: now.Add(-2 * steps * step), counts: map[string]*tally{}, series: map[string]*series{}}
 }
 
-// add counts what a node has served between two reports.
+// add records the requests that a node served between two reports.
 func (h *history) add(now time.Time, name string, before, r *Report) {
 	h.advance(now)
 	if before == nil || before.Boot != r.Boot {
@@ -64,7 +66,7 @@ func (h *history) add(now time.Time, name string, before, r *Report) {
 	}
 	span := r.Uptime - before.Uptime
 	if span > time.Duration(2+h.gap)*step {
-		return // it is not known when these requests came
+		return // the reports are too far apart to assign the requests to a step
 	}
 	if c := h.counts[name]; c == nil || c.step != h.open {
 		h.counts[name] = &tally{step: h.open}
@@ -74,7 +76,7 @@ func (h *history) add(now time.Time, name string, before, r *Report) {
 	h.counts[name].span += span
 }
 
-// advance closes the steps that are over.
+// advance closes all steps that ended before now.
 func (h *history) advance(now time.Time) {
 	current := int(now.Sub(h.origin) / step)
 	if current <= h.open {
@@ -88,7 +90,7 @@ func (h *history) advance(now time.Time) {
 	maps.DeleteFunc(h.series, func(_ string, s *series) bool { return s.newest < current-steps })
 }
 
-// record makes the points of the open step.
+// record computes the points of the open step.
 func (h *history) record() {
 	var all traffic.Counts
 	sum := point{step: h.open}
@@ -111,7 +113,7 @@ func (p point) withLatencies(c *traffic.Counts) point {
 	return p
 }
 
-// set records a point, unless its step has one.
+// set stores a point unless its step already has one.
 func (h *history) set(name string, p point) {
 	if h.series[name] == nil {
 		h.series[name] = new(series)
@@ -121,7 +123,8 @@ func (h *history) set(name string, p point) {
 	}
 }
 
-// History returns the traffic of the last hour. wall is now by this node's wall clock.
+// History returns the traffic of the last hour. wall is the wall clock time that corresponds to
+// now.
 func (t *Tracker) History(now, wall time.Time) client.History {
 	return t.history.document(now, wall, true)
 }
@@ -142,7 +145,7 @@ func (h *history) document(now, wall time.Time, withNodes bool) client.History {
 	return doc
 }
 
-// from returns an hour of a series, which may be nil.
+// from returns one hour of points starting at step first. The receiver may be nil.
 func (s *series) from(first int) (doc client.Traffic) {
 	for c, column := range columns(&doc) {
 		*column = make([]*float64, steps)
@@ -155,7 +158,7 @@ func (s *series) from(first int) (doc client.Traffic) {
 	return doc
 }
 
-// inherit fills the steps that this node has missed from a peer's history, which began at start.
+// inherit fills in missing steps from a peer's history, which begins at start.
 func (h *history) inherit(start time.Time, name string, doc client.Traffic) {
 	first := int(start.Sub(h.origin).Round(step) / step)
 	for i, known := range doc.Reads {

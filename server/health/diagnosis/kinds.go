@@ -6,19 +6,20 @@ import (
 	"starling/client"
 )
 
-// Kind is a kind of finding. Those with an Alert have a runbook, too.
+// Kind describes a type of finding. Every kind with an Alert also has a runbook.
 type Kind struct {
 	Name string
-	// Severity is what its findings begin with.
+	// Severity is the initial severity of findings of this kind.
 	Severity client.Severity
-	// Alert is the summary of its alert, in which SUBJECT stands for the finding's subject.
+	// Alert is the summary of the Prometheus alert, or "" if there is none. SUBJECT is a
+	// placeholder for the finding's subject.
 	Alert string
-	// For is how long a finding lasts before its alert fires. [client.Planned] work that
-	// lasts this long is overdue, and becomes a warning.
+	// For is how long a finding must last before its alert fires. A [client.Planned] finding that
+	// lasts this long is overdue and becomes a warning.
 	For time.Duration
 }
 
-// Runbook is the page about the kind, a path in the source tree; empty if it has none.
+// Runbook returns the repository path of the kind's runbook, or "" if it has none.
 func (k *Kind) Runbook() string {
 	if k.Alert == "" {
 		return ""
@@ -26,8 +27,8 @@ func (k *Kind) Runbook() string {
 	return "docs/runbooks/" + k.Name + ".md"
 }
 
-// Kinds are all kinds. Among findings of one severity this is the order: causes come
-// before their symptoms.
+// Kinds lists all kinds of findings, with causes before their symptoms. Findings of equal severity
+// are sorted in this order.
 var Kinds = []*Kind{
 	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRefused, requestErrors,
 	certificateRefused, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
@@ -39,7 +40,7 @@ var Kinds = []*Kind{
 	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
 }
 
-// What clients feel.
+// Findings that affect clients.
 var (
 	nodeIsolated            = &Kind{"NodeIsolated", client.Critical, "SUBJECT reaches no other member", time.Minute}
 	partitionsWithoutQuorum = &Kind{"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute}
@@ -48,30 +49,30 @@ var (
 	keysInDoubt             = &Kind{"KeysInDoubt", client.Critical, "Linearizable keys are unavailable because their owners were lost", time.Minute}
 	writesRefused           = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
 	requestErrors           = &Kind{"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute}
-	requestsRefused         = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and refuses requests", 5 * time.Minute}
+	requestsRefused         = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and rejects requests", 5 * time.Minute}
 	requestsSlow            = &Kind{"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute}
 	siblingsMany            = &Kind{"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute}
 )
 
-// Nodes, and how they reach each other.
+// Findings about nodes and the links between them.
 var (
 	dataDirectoryOutdated = &Kind{"DataDirectoryOutdated", client.Warning, "SUBJECT was started on an older copy of its data directory", time.Minute}
-	dataDirectoryLost     = &Kind{"DataDirectoryLost", client.Warning, "A node without the data of SUBJECT has its address", time.Minute}
+	dataDirectoryLost     = &Kind{"DataDirectoryLost", client.Warning, "A node without the data of SUBJECT is running at its address", time.Minute}
 	nodeDown              = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
 	nodeStopped           = &Kind{"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute}
 	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
 	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but has not joined its cluster", 5 * time.Minute}
-	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT answers slowly", 2 * time.Minute}
+	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT responds slowly", 2 * time.Minute}
 	processStandstill     = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
 	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}
 	handlerPanic          = &Kind{"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0}
-	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "Requests between nodes that are up do not get through: SUBJECT", time.Minute}
-	gossipBlocked         = &Kind{"GossipBlocked", client.Warning, "Gossip between nodes does not get through: SUBJECT", 5 * time.Minute}
+	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "Requests between running nodes are failing: SUBJECT", time.Minute}
+	gossipBlocked         = &Kind{"GossipBlocked", client.Warning, "Gossip between nodes is blocked: SUBJECT", 5 * time.Minute}
 	clockSkew             = &Kind{"ClockSkew", client.Warning, "The clock of SUBJECT is off by more than two seconds", 5 * time.Minute}
-	ringDisagreement      = &Kind{"RingDisagreement", client.Warning, "The nodes do not agree on who owns what", 2 * time.Minute}
+	ringDisagreement      = &Kind{"RingDisagreement", client.Warning, "The nodes disagree on partition ownership", 2 * time.Minute}
 )
 
-// Disks.
+// Findings about disks.
 var (
 	diskFull           = &Kind{"DiskFull", client.Warning, "The disk of SUBJECT is full", time.Minute}
 	diskSpaceLow       = &Kind{"DiskSpaceLow", client.Warning, "The disk of SUBJECT is nearly full", 10 * time.Minute}
@@ -80,31 +81,31 @@ var (
 	corruptionDetected = &Kind{"CorruptionDetected", client.Warning, "SUBJECT found damaged data on its disk", 0}
 )
 
-// Work in the background.
+// Findings about background work.
 var (
 	hintsDropped      = &Kind{"HintsDropped", client.Warning, "SUBJECT dropped hints, and an owner lacks these writes", 2 * time.Minute}
 	hintSpaceLow      = &Kind{"HintSpaceLow", client.Warning, "More than 70 % of the hint space of SUBJECT is used", 5 * time.Minute}
-	hintsNotDelivered = &Kind{"HintsNotDelivered", client.Warning, "The hints that SUBJECT keeps are not being delivered", 5 * time.Minute}
-	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT waits for partitions and receives nothing", 5 * time.Minute}
-	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been proven equal for more than an hour", 10 * time.Minute}
+	hintsNotDelivered = &Kind{"HintsNotDelivered", client.Warning, "The hints on SUBJECT are not being delivered", 5 * time.Minute}
+	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT is waiting for partitions but is not receiving any data", 5 * time.Minute}
+	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been verified as in sync for more than an hour", 10 * time.Minute}
 	scrubOverdue      = &Kind{"ScrubOverdue", client.Warning, "SUBJECT has not verified the data on its disk in time", time.Hour}
 	purgeBlocked      = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
-	backupFailing     = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot keep the schedule of backups", 15 * time.Minute}
-	backupOverdue     = &Kind{"BackupOverdue", client.Warning, "The last complete backup is older than wanted", 5 * time.Minute}
+	backupFailing     = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot run scheduled backups", 15 * time.Minute}
+	backupOverdue     = &Kind{"BackupOverdue", client.Warning, "The last complete backup is older than backup_max_age", 5 * time.Minute}
 	dataMoving        = &Kind{Name: "DataMoving", Severity: client.Planned}
 )
 
-// Security.
+// Findings about security.
 var (
 	certificateExpiring = &Kind{"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute}
-	certificateRefused  = &Kind{"CertificateRefused", client.Warning, "SUBJECT is out of the cluster because of a certificate", time.Minute}
+	certificateRefused  = &Kind{"CertificateRefused", client.Warning, "SUBJECT is excluded from the cluster because a certificate was rejected", time.Minute}
 	certificateUnusable = &Kind{"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute}
 	auditFailing        = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}
 	insecure            = &Kind{Name: "Insecure", Severity: client.Note}
 	accessStale         = &Kind{Name: "AccessStale", Severity: client.Note}
 )
 
-// Advice.
+// Configuration advice.
 var (
 	fewCopies          = &Kind{Name: "FewCopies", Severity: client.Note}
 	unsafeSettings     = &Kind{Name: "UnsafeSettings", Severity: client.Note}

@@ -40,10 +40,10 @@ func (c *crowd) round(after time.Duration, links ...Link) (found []string) {
 		r := &Report{ID: m.ID, Sample: Sample{Boot: 1, Uptime: c.now.Sub(c.start)}}
 		r.Links = slices.DeleteFunc(slices.Clone(links), func(l Link) bool { return l.Peer == m.ID })
 		r.Total.Traffic[traffic.Reads] = uint64(r.Uptime.Seconds())
-		c.Probed(m.ID, Probe{})
-		c.Heard(c.now, m.Name, r)
+		c.RecordProbe(m.ID, Probe{})
+		c.RecordReport(c.now, m.Name, r)
 	}
-	for _, f := range c.Judge(c.now, c.now, name(0), c.Cluster).Findings {
+	for _, f := range c.Evaluate(c.now, c.now, name(0), c.Cluster).Findings {
 		found = append(found, f.Name)
 	}
 	return found
@@ -67,7 +67,7 @@ func TestHistoryBridgesRareRounds(t *testing.T) {
 	if later := c.now.Add(2 * interval); c.History(later, later).Cluster.Reads[steps-1] != nil {
 		t.Error("the history goes on without reports")
 	}
-	if longest := Interval(ring.MaxMembers); longest >= actionsFor {
+	if longest := Interval(ring.MaxMembers); longest >= actionRetention {
 		t.Errorf("rounds %v apart miss actions", longest)
 	}
 }
@@ -80,11 +80,11 @@ func TestStaleLinksInALargeCluster(t *testing.T) {
 	if got := len(c.Disputes()); got != maxWitnesses {
 		t.Errorf("%d peers are to look again, want %d", got, maxWitnesses)
 	}
-	if found := c.round(Recheck, stale); len(found) > 0 || !c.InDoubt(c.now, alive) {
-		t.Errorf("before all had time to look: found %q, in doubt: %v", found, c.InDoubt(c.now, alive))
+	if found := c.round(Recheck, stale); len(found) > 0 || !c.NeedsRecheck(c.now, alive) {
+		t.Errorf("before all had time to look: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
 	}
-	if found := c.round(time.Minute, stale); len(found) != 1 || found[0] != peerUnreachable.Name || c.InDoubt(c.now, alive) {
-		t.Errorf("a minute later: found %q, in doubt: %v", found, c.InDoubt(c.now, alive))
+	if found := c.round(time.Minute, stale); len(found) != 1 || found[0] != peerUnreachable.Name || c.NeedsRecheck(c.now, alive) {
+		t.Errorf("a minute later: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
 	}
 }
 

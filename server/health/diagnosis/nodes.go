@@ -1,6 +1,6 @@
 package diagnosis
 
-// This file has the checks of single nodes, and of the links between them.
+// This file contains the checks of individual nodes and the links between them.
 
 import (
 	"fmt"
@@ -14,87 +14,89 @@ import (
 )
 
 const (
-	// maxSkew is how far a clock may be from the median.
+	// maxSkew is the largest tolerated difference between a node's clock and the median.
 	maxSkew = 2 * time.Second
-	// lingering is how long something that is over at once, such as a panic, is shown as a
-	// warning: long enough for any Prometheus to scrape it.
-	lingering = 2 * time.Minute
+	// minVisible is how long a momentary event, such as a panic, is shown as a warning. It is long
+	// enough for Prometheus to scrape the finding.
+	minVisible = 2 * time.Minute
 )
 
-// absence says why a node is not up, as far as anybody knows.
-func (j *judge) absence(n *node) {
+// reportUnreachable adds a finding for a node that is not up, with the most specific known cause.
+func (j *evaluation) reportUnreachable(n *node) {
 	var f *finding
 	switch n.link {
 	case Calling:
-		f = j.find(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
-			do("Check its setting advertise_rpc, and the firewall in front of that address.", "")
+		f = j.addFinding(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
+			withStep("Check its advertise_rpc setting and the firewall rules for that address.", "")
 	case Starting:
-		f = j.find(nodeNotReady, n.Name, "%s is running, but has not joined the cluster yet.", n.Name).
-			do("If that takes more than seconds, ask it what it waits for:", j.curl(n, "/readyz"))
+		f = j.addFinding(nodeNotReady, n.Name, "%s is running, but has not joined the cluster yet.", n.Name).
+			withStep("If this lasts more than a few seconds, check what it is waiting for:", j.curl(n, "/readyz"))
 	case Stopped:
-		f = j.find(nodeStopped, n.Name, "%s was stopped.", n.Name).
-			do("Start it again before you stop another node. Then watch it return:", "starling status --watch")
+		f = j.addFinding(nodeStopped, n.Name, "%s was stopped.", n.Name).
+			withStep("Restart it before you stop another node. To watch it rejoin:", "starling status --watch")
 	case Outdated:
-		f = j.find(dataDirectoryOutdated, n.Name, "%s refuses to start: its data directory is an older copy.", n.Name).
-			do("If you still have its current directory, start it with that.", "").
-			do("Otherwise start it empty, and the other owners fill it. Add its other settings to this:", j.replaceCommand(n))
-	case Usurped:
-		f = j.find(dataDirectoryLost, n.Name, "%s is gone: a node without its data answers at %s.", n.Name, n.RPC).
-			do("If its disk is only not mounted, stop that node, mount the disk and start it again.", "")
-		if heirs := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.up() }); len(heirs) > 0 {
-			f.do("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.Shell(n.Name), words.Shell(heirs[0])))
+		f = j.addFinding(dataDirectoryOutdated, n.Name, "%s cannot start: its data directory is an older copy.", n.Name).
+			withStep("If you still have its current data directory, start it with that directory.", "").
+			withStep("Otherwise start it empty, and it will copy its data from the other owners. Add its other settings to this command:", j.replaceCommand(n))
+	case WrongNode:
+		f = j.addFinding(dataDirectoryLost, n.Name, "%s is gone: a node without its data is running at %s.", n.Name, n.RPC).
+			withStep("If its disk is just not mounted, stop that node, mount the disk and restart it.", "")
+		if successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.up() }); len(successors) > 0 {
+			f.withStep("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.Shell(n.Name), words.Shell(successors[0])))
 		} else {
-			f.do("If the disk is lost, restart that node as its replacement. Add its other settings to this:", j.replaceCommand(n))
+			f.withStep("If the disk is lost, restart that node as its replacement. Add its other settings to this command:", j.replaceCommand(n))
 		}
 	case Untrusted:
-		f = j.find(certificateRefused, n.Name, "%s is running, but its certificate is refused: it is revoked, has expired, or is from another CA.", n.Name).
-			do("If the machine is still to be trusted, give it a new one. No restart is needed.", "starling cert node --renew "+words.Shell(n.Name)).
-			do("If not, shut it down and remove it, and then rotate the gossip key:", "starling cluster remove "+words.Shell(n.Name))
+		f = j.addFinding(certificateRefused, n.Name, "%s is running, but its certificate is rejected: it is revoked, has expired, or is from another CA.", n.Name).
+			withStep("If you still trust the machine, issue a new certificate. No restart is needed.", "starling cert node --renew "+words.Shell(n.Name)).
+			withStep("If not, shut it down and remove it, and then rotate the gossip key:", "starling cluster remove "+words.Shell(n.Name))
 	case Rejecting:
-		f = j.find(certificateRefused, n.Name, "%s is running, but does not accept the certificate of %s.", n.Name, j.selfName()).
-			do(fmt.Sprintf("The audit log of %s says why. Compare the two nodes' ca.crt, clocks, and settings security and node_names.", n.Name), "")
+		f = j.addFinding(certificateRefused, n.Name, "%s is running, but does not accept the certificate of %s.", n.Name, j.selfName()).
+			withStep(fmt.Sprintf("The audit log of %s gives the reason. Compare ca.crt, the clocks, and the security and node_names settings of the two nodes.", n.Name), "")
 	case Refused:
-		f = j.find(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
-			do("Start it again. Its log says why it ended, unless it was killed, as for lack of memory. Then watch it return:", "starling status --watch")
+		f = j.addFinding(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
+			withStep("Restart it. Its log shows why it exited, unless it was killed (for example, by the out-of-memory killer). To watch it rejoin:", "starling status --watch")
 	default:
-		f = j.find(nodeDown, n.Name, "%s is down: no member gets an answer from it.", n.Name).
-			do("Check its machine and its network, and restart the process if it hangs. Then watch it return:", "starling status --watch")
+		f = j.addFinding(nodeDown, n.Name, "%s is down: it does not respond to any member.", n.Name).
+			withStep("Check its machine and network, and restart the process if it hangs. To watch it rejoin:", "starling status --watch")
 	}
 	switch {
 	case f.kind != nodeDown:
 	case n.State == state.Joining:
-		f.do("If it will not come back, remove it:", "starling cluster remove "+words.Shell(n.Name))
+		f.withStep("If it will not come back, remove it:", "starling cluster remove "+words.Shell(n.Name))
 	default:
-		f.do("Only if its disk is lost for good, start a new node in its place. Add its other settings to this:", j.replaceCommand(n))
+		f.withStep("Only if its disk is permanently lost, start a replacement node. Add its other settings to this command:", j.replaceCommand(n))
 	}
-	f.means(j.reassure("Reads and writes at quorum go on through the other nodes."), "Clients of "+n.Name+" must use another node.", j.hints())
+	f.withImpact(j.unlessCritical("Quorum reads and writes continue on the other nodes."), "Clients of "+n.Name+" must use another node.", j.hintSummary())
 }
 
-// hints says how many writes wait for their owners, if any do and that was not said yet.
-func (j *judge) hints() string {
+// hintSummary returns a sentence with the number of undelivered hints. It returns "" if there are
+// none, or if an earlier finding already mentions them.
+func (j *evaluation) hintSummary() string {
 	var count int64
 	for _, n := range j.reporters {
 		count += n.report.Hints
 	}
-	if count == 0 || j.toldOfHints {
+	if count == 0 || j.hintsMentioned {
 		return ""
 	}
-	j.toldOfHints = true
-	return fmt.Sprintf("Other nodes keep missed writes as hints, %d so far.", count)
+	j.hintsMentioned = true
+	return fmt.Sprintf("Other nodes store missed writes as hints, %d so far.", count)
 }
 
-// freezing reports whether the process keeps standing still. One pause that is over is no fault.
-func (r *Report) freezing() bool { return r.Recent.Freezes >= 2 && r.Recent.Frozen >= window/5 }
+// isFreezing reports whether the process pauses repeatedly. A single past pause is not a fault.
+func (r *Report) isFreezing() bool { return r.Recent.Freezes >= 2 && r.Recent.Frozen >= window/5 }
 
-func (j *judge) standstill(n *node, r *Report) {
-	j.find(processStandstill, n.Name, "%s keeps freezing: its process stood still for %s of the last %s.", n.Name, words.Duration(r.Recent.Frozen), words.Duration(r.Span)).
-		means("Requests that are sent to it, or wait for it, are slow or time out.").
-		do("Look on its machine for a CPU limit, swapping, or something that suspends the process.", "").
-		do("A stopped node does less harm than a freezing one. See whether you can stop it:", "starling safe-to-stop "+words.Shell(n.Name))
+func (j *evaluation) reportPauses(n *node, r *Report) {
+	j.addFinding(processStandstill, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.", n.Name, words.Duration(r.Recent.Frozen), words.Duration(r.Span)).
+		withImpact("Requests that are sent to it or depend on it are slow or time out.").
+		withStep("Check its machine for CPU throttling, swapping, or anything else that suspends the process.", "").
+		withStep("A stopped node does less harm than a freezing one. To check whether you can stop it:", "starling safe-to-stop "+words.Shell(n.Name))
 }
 
-// asSeenByOthers finds what a node that is up cannot know of itself.
-func (j *judge) asSeenByOthers(n *node) {
+// checkPeerReports reports faults of a running node that only its peers can observe: slow responses
+// and repeated crashes.
+func (j *evaluation) checkPeerReports(n *node) {
 	var delays []time.Duration
 	witnesses, crashes := len(j.reporters), 0
 	if n.report != nil {
@@ -110,95 +112,96 @@ func (j *judge) asSeenByOthers(n *node) {
 			delays = append(delays, l.Delay)
 		}
 	}
-	// To a node with a slow network everybody looks slow, so it takes a majority.
+	// Require a majority, because all peers look slow to a node whose own network is slow.
 	if len(delays) > witnesses/2 {
-		j.find(nodeSlow, n.Name, "%s is slow: it takes %s or more to answer other nodes.", n.Name, words.Duration(min(slices.Min(delays), time.Second))).after(2*time.Second).
-			means(j.reassure("Most requests at quorum do not wait for it."), "Those with consistency=all do.").
-			do("Check the CPU load and the network of its machine.", "").
-			do("If you decide to restart it, see first whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
+		j.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.", n.Name, words.Duration(min(slices.Min(delays), time.Second))).after(2*time.Second).
+			withImpact(j.unlessCritical("Most quorum requests do not wait for it."), "Requests with consistency=all wait for it.").
+			withStep("Check the CPU load and the network of its machine.", "").
+			withStep("Before you restart it, check whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
 	}
-	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < lingering {
-		j.find(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.", n.Name, crashes).
-			means("Each time, the requests that it is serving fail.").
-			do("Look in its log, and in the kernel's for the out-of-memory killer.", "")
+	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < minVisible {
+		j.addFinding(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.", n.Name, crashes).
+			withImpact("Each crash fails the requests in flight on that node.").
+			withStep("Check its log, and check the kernel log for the out-of-memory killer.", "")
 	}
 }
 
-func (j *judge) disk(n *node, r *Report) {
+func (j *evaluation) checkDisk(n *node, r *Report) {
 	const makeRoom = "Free space on its disk, enlarge the disk, or delete keys."
-	// Compactions and transfers need room in proportion to what is stored.
+	// Compactions and transfers need free space in proportion to the stored data.
 	room, needed := r.DiskFree-r.DiskFloor, max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
 	switch {
 	case r.DiskFull:
-		j.find(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
-			means("It stores no new values.", j.reassure("Writes at quorum go on through the other nodes."), j.hints()).
-			do(makeRoom+" It then resumes by itself. The floor is the setting free_floor_bytes.", "")
+		j.addFinding(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
+			withImpact("It rejects new values.", j.unlessCritical("Quorum writes continue on the other nodes."), j.hintSummary()).
+			withStep(makeRoom+" Writes then resume automatically. The floor is set by free_floor_bytes.", "")
 		return
 	case r.DiskFree >= 0 && room < needed:
-		j.find(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(room, 0))).
-			means("After that it stores no new values.").
-			do(makeRoom+" Or add a node, which takes over a share.", "")
+		j.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(room, 0))).
+			withImpact("Once the disk is full, the node rejects new values.").
+			withStep(makeRoom+" Or add a node to take over part of the data.", "")
 	}
 	if r.DroppedHints > 0 {
-		j.find(hintsDropped, n.Name, "%s dropped %s that no node could keep.", n.Name, words.Count(int(r.DroppedHints), "hint")).
-			means("The owners that missed these writes lack them until anti-entropy has repaired them, and reads with consistency=one may miss them.",
+		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.", n.Name, words.Count(int(r.DroppedHints), "hint")).
+			withImpact("The owners that missed these writes lack them until anti-entropy has repaired them, and reads with consistency=one may miss them.",
 				"Writes that need a fallback for their quorum may fail.").
-			do("Bring back or replace the nodes that are down, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
+			withStep("Bring back or replace the nodes that are down, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
 	} else if r.HintBytes > r.HintLimitBytes/10*7 {
-		j.find(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
-			means("When no node has any left, further hints are dropped, and writes that need a fallback for their quorum fail.").
-			do("Bring back or replace the nodes that the hints are for:", "starling hints ls")
+		j.addFinding(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
+			withImpact("Once all nodes run out of hint space, new hints are dropped, and writes that need a fallback for their quorum fail.").
+			withStep("Bring back or replace the nodes that the hints are for:", "starling hints ls")
 	}
-	const waiting = "Writes that it coordinates, or that need its copy, are slow."
-	const checkDisk = "See whether the device is failing, throttled, or busy with something else, or the machine is short of CPU:"
+	const slowWrites = "Writes that it coordinates, or that need its replica, are slow."
+	const inspectDevice = "Check whether the device is failing, throttled or busy with other work, or the machine is short of CPU:"
 	switch c := &r.Recent; {
-	case c.Frozen >= time.Second: // to a process that stood still, everything seems to have taken long
+	case c.Frozen >= time.Second: // a process pause makes disk operations look slow too
 	case c.DiskHangs > 0:
-		j.find(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).means(waiting).do(checkDisk, "iostat -x 1")
+		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.SlowSyncs >= 5 && c.SlowSyncs > c.Syncs/10:
-		j.find(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.", n.Name, percent(c.SlowSyncs, c.Syncs)).after(outlasting).
-			means(waiting).do(checkDisk, "iostat -x 1")
+		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.", n.Name, percent(c.SlowSyncs, c.Syncs)).after(sustained).
+			withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.Stalled > window/20:
-		j.find(writeStalls, n.Name, "The store of %s holds up writes %s of the time: compactions do not keep up.", n.Name, percent(c.Stalled, r.Span)).after(outlasting).
-			means(waiting).do("Write less, give it a faster disk, or add nodes.", "")
+		j.addFinding(writeStalls, n.Name, "The store of %s stalls writes %s of the time: compactions are falling behind.", n.Name, percent(c.Stalled, r.Span)).after(sustained).
+			withImpact(slowWrites).withStep("Reduce the write load, use a faster disk, or add nodes.", "")
 	}
 }
 
-// healing reports whether the partitions that a node lacks were lost with its log.
-func (n *node) healing() bool {
+// isRecovering reports whether the node is catching up on partitions after losing its write-ahead
+// log.
+func (n *node) isRecovering() bool {
 	return n.pending > 0 && len(n.Losses.Behind) > 0
 }
 
-func (j *judge) damage(n *node, r *Report) {
+func (j *evaluation) checkCorruption(n *node, r *Report) {
 	lost := r.LostKeys+r.UnnamedLosses > 0
 	if lost {
-		j.lostKeys(n, r)
+		j.reportLostKeys(n, r)
 	}
 	var f *finding
 	switch {
 	case r.Damaged > 0:
-		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
-			means("It cannot read some keys. It gets them from the other owners as soon as those are up.")
-	case n.healing():
-		f = j.find(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
-			means(j.reassure("Reads and writes go on."), "Until it is done, it does not count towards read quorums.")
+		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
+			withImpact("It cannot read some keys, and will restore them from the other owners as soon as they are up.")
+	case n.isRecovering():
+		f = j.addFinding(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
+			withImpact(j.unlessCritical("Reads and writes continue."), "Until it is done, it does not count towards read quorums.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
-		outcome, impact := "has repaired the damaged files", "Clients notice nothing now, but a disk that has damaged data once may do so again."
+		outcome, impact := "has repaired the damaged files", "Clients are not affected now, but a disk that has damaged data once may do so again."
 		if lost {
 			outcome, impact = "could not repair all of it", "A disk that has damaged data once may do so again."
 		}
-		f = j.find(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).means(impact)
-		if r.DamageAge >= lingering {
+		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).withImpact(impact)
+		if r.DamageAge >= minVisible {
 			f.Severity = client.Note
 		}
 	default:
 		return
 	}
-	f.do("Check its disk with smartctl and in the kernel's log. If it is failing, add a node, and then retire this one:", "starling cluster leave "+words.Shell(n.Name))
+	f.withStep("Check its disk with smartctl and in the kernel log. If the disk is failing, add a node and then retire this one:", "starling cluster leave "+words.Shell(n.Name))
 }
 
-// lostKeys reports the damage that a node could not repair from any replica.
-func (j *judge) lostKeys(n *node, r *Report) {
+// reportLostKeys reports the damage that a node could not repair from any replica.
+func (j *evaluation) reportLostKeys(n *node, r *Report) {
 	var what []string
 	if r.LostKeys > 0 {
 		what = append(what, words.Count(r.LostKeys, "key"))
@@ -206,18 +209,18 @@ func (j *judge) lostKeys(n *node, r *Report) {
 	if r.UnnamedLosses > 0 {
 		what = append(what, "unknown keys of "+words.Count(r.UnnamedLosses, "partition"))
 	}
-	names := fmt.Sprintf("The log of %s names all that are known.", n.Name)
+	names := fmt.Sprintf("The log of %s lists all known lost keys.", n.Name)
 	if r.LostKeyNames != "" {
 		names = "They include" + r.LostKeyNames + ". " + names
 	}
-	j.find(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(what)).
-		means("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
-		do("Accept the loss, and then write the keys again or restore them from a backup:", "starling cluster accept-loss")
+	j.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(what)).
+		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
+		withStep("Accept the loss, and then write the keys again or restore them from a backup:", "starling cluster accept-loss")
 }
 
-// scrub reports a node whose data has gone unverified for too long. A node that was down for days
-// is overdue when it returns, so the finding first gives it some time to catch up.
-func (j *judge) scrub(n *node, r *Report) {
+// checkScrub reports a node whose data has not been verified for too long. A node that was down for
+// days is overdue when it returns, so the finding is delayed to let it catch up.
+func (j *evaluation) checkScrub(n *node, r *Report) {
 	if r.ScrubOverdue == 0 {
 		return
 	}
@@ -225,52 +228,54 @@ func (j *judge) scrub(n *node, r *Report) {
 	if r.ScrubAge > 0 {
 		last = fmt.Sprintf("The last complete one began %s ago.", words.Duration(r.ScrubAge))
 	}
-	f := j.find(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s", n.Name, words.Duration(r.ScrubOverdue), last).after(10 * time.Minute).
-		means("Clients notice nothing now, but damage to data that nobody reads is not found and repaired.")
+	f := j.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s", n.Name, words.Duration(r.ScrubOverdue), last).after(10 * time.Minute).
+		withImpact("Clients are not affected now, but damage to rarely read data goes undetected and unrepaired.")
 	if r.ScrubError != "" {
-		f.do(fmt.Sprintf("Remove the cause of this error: %s. Then scrub again:", r.ScrubError), "starling scrub --wait")
+		f.withStep(fmt.Sprintf("Remove the cause of this error: %s. Then scrub again:", r.ScrubError), "starling scrub --wait")
 		return
 	}
-	f.do("See whether the scrub makes progress. If the disk is too slow for it, raise the setting scrub_interval.", "starling scrub status")
+	f.withStep("Check whether the scrub is making progress. If the disk is too slow, raise scrub_interval.", "starling scrub status")
 }
 
-func (j *judge) process(n *node, r *Report) {
-	// Clients have a limit of their own. The store and the other nodes need the rest.
+func (j *evaluation) checkProcess(n *node, r *Report) {
+	// Client connections have their own limit. The store and peer connections need the remaining
+	// descriptors.
 	if used, rest := r.Descriptors-r.Connections, r.DescriptorLimit-r.ConnectionLimit; r.Descriptors > 0 && (used > rest/5*4 || r.Descriptors >= r.DescriptorLimit) {
 		how := "is running"
 		if r.Descriptors >= r.DescriptorLimit {
 			how = "has run"
 		}
-		j.find(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, how, r.Descriptors, r.DescriptorLimit).
-			means("A node that has none left accepts no new connections, and its store may stop.").
-			do("Raise the limit (ulimit -n, LimitNOFILE) to 65536, and restart it. See first whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
+		j.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, how, r.Descriptors, r.DescriptorLimit).
+			withImpact("Without free descriptors, the node accepts no new connections and its store may stop.").
+			withStep("Raise the limit (ulimit -n, LimitNOFILE) to 65536 and restart the node. First check whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
 	}
-	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < lingering {
-		j.find(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
-			means("That request was answered 500. The node goes on serving.").
-			do("This is a bug. Report it with the stack trace from its log, and with the archive that this makes:", "starling diag")
+	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < minVisible {
+		j.addFinding(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
+			withImpact("That request failed with status 500. The node is still serving.").
+			withStep("This is a bug. Please report it with the stack trace from the log and the archive created by:", "starling diag")
 	}
 }
 
-func (j *judge) clock(n *node, r *Report) {
+func (j *evaluation) checkClock(n *node, r *Report) {
 	var f *finding
 	switch off := words.Duration(r.ClockOffset.Abs()); {
 	case r.ClockOffset.Abs() <= maxSkew, len(j.reporters) == 2 && n == j.reporters[1]:
 		return
-	case len(j.reporters) == 2: // and no third to say which is right
+	case len(j.reporters) == 2: // there is no third clock to decide which is right
 		other := j.reporters[1].Name
-		f = j.find(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, off)
+		f = j.addFinding(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, off)
 	case r.ClockOffset > 0:
-		f = j.find(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, off)
+		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, off)
 	default:
-		f = j.find(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, off)
+		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, off)
 	}
-	f.means("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
-		do("Have NTP or chrony keep the machine's clock. To see whether one does, run there:", "timedatectl")
+	f.withImpact("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
+		withStep("Synchronize the machine's clock with NTP or chrony. To check, run this on the machine:", "timedatectl")
 }
 
-// linkHold is how long a link may look broken because a node has just come back, and others have
-// yet to dial it. Those that are not asked to look again do so in their own time.
+// linkHold returns how long a link may look broken only because a node has just returned and its
+// peers have not reconnected yet. Large clusters need longer, because only some peers are asked to
+// recheck.
 func linkHold(members int) time.Duration {
 	if members > maxWitnesses {
 		return 4*time.Second + 2*Recheck
@@ -278,28 +283,28 @@ func linkHold(members int) time.Duration {
 	return 4 * time.Second
 }
 
-// links finds trouble between nodes that are both up.
-func (j *judge) links() {
-	j.eachBroken(func(l Link) bool { return l.State != Reached }, func(at *node, subject, ends string) {
-		j.find(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(linkHold(len(j.nodes))).
-			means(j.reassure("Requests at quorum go on by way of the other nodes."), "Those with consistency=all and sloppy=false can fail.").
-			do("Check routes and firewalls between them, in both directions, for their RPC addresses. This tries the connections of one of them:", j.curl(at, "/v1/node/peers"))
+// checkLinks reports broken links between nodes that are both up.
+func (j *evaluation) checkLinks() {
+	j.forEachBrokenLink(func(l Link) bool { return l.State != Reached }, func(at *node, subject, ends string) {
+		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(linkHold(len(j.nodes))).
+			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."), "Requests with consistency=all and sloppy=false can fail.").
+			withStep("Check the routes and firewalls between their RPC addresses, in both directions. To test the connections of one node:", j.curl(at, "/v1/node/peers"))
 	})
-	j.eachBroken(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, ends string) {
-		j.find(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", ends).after(outlasting).
-			means("Failures are noticed late, and live nodes may be taken for dead.").
-			do("Open the gossip port for UDP and TCP, in both directions.", "")
+	j.forEachBrokenLink(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, ends string) {
+		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", ends).after(sustained).
+			withImpact("Failures are detected late, and live nodes may be marked as dead.").
+			withStep("Open the gossip port for UDP and TCP, in both directions.", "")
 	})
 }
 
-// eachBroken calls found for the broken links. The two directions of a link count as one,
-// and so do all links of a node that has several.
-func (j *judge) eachBroken(broken func(Link) bool, found func(at *node, subject, ends string)) {
-	sound := func(n *node) bool { return n != nil && n.up() && !j.has(n, processStandstill, fileDescriptorsLow) }
+// forEachBrokenLink calls report for the links that satisfy broken. It reports both directions of a
+// link once, and groups all broken links of one node into a single call.
+func (j *evaluation) forEachBrokenLink(broken func(Link) bool, report func(at *node, subject, ends string)) {
+	healthy := func(n *node) bool { return n != nil && n.up() && !j.has(n, processStandstill, fileDescriptorsLow) }
 	cut := map[*node][]*node{}
 	for _, a := range j.reporters {
 		for _, l := range a.report.Links {
-			if b := j.byID[l.Peer]; broken(l) && sound(b) && sound(a) && !slices.Contains(cut[a], b) {
+			if b := j.byID[l.Peer]; broken(l) && healthy(b) && healthy(a) && !slices.Contains(cut[a], b) {
 				cut[a], cut[b] = append(cut[a], b), append(cut[b], a)
 			}
 		}
@@ -310,9 +315,9 @@ func (j *judge) eachBroken(broken func(Link) bool, found func(at *node, subject,
 		case 0:
 			return
 		case 1:
-			found(worst, worst.Name+","+others[0], worst.Name+" and "+others[0])
+			report(worst, worst.Name+","+others[0], worst.Name+" and "+others[0])
 		default:
-			found(worst, worst.Name, worst.Name+" and each of "+words.List(others))
+			report(worst, worst.Name, worst.Name+" and each of "+words.List(others))
 		}
 		for _, n := range cut[worst] {
 			cut[n] = slices.DeleteFunc(cut[n], func(o *node) bool { return o == worst })

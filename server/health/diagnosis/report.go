@@ -7,80 +7,86 @@ import (
 	"starling/server/health/traffic"
 )
 
-// Sample is what a node reads off its components at one moment.
+// Sample is a snapshot of the state of a node's components.
 type Sample struct {
-	// Boot counts its starts. Crashed reports that the run before this one ended uncleanly.
+	// Boot is the number of times the node has started. Crashed reports whether the previous run
+	// ended uncleanly.
 	Boot    uint64
 	Crashed bool
 	Uptime  time.Duration
 	Version string
-	// Settings are those that should be the same at all nodes, one NAME=VALUE on each line.
+	// Settings holds the settings that should be equal on all nodes, one NAME=VALUE per line.
 	Settings string
-	// Layout is the hash of who owns what, by its cluster map.
+	// Layout is the hash of the partition ownership in the node's cluster map.
 	Layout uint64
 
 	// Sizes are in bytes. DiskFree and DiskTotal are -1 if unknown.
 	DiskUsed, DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                                 bool
-	// Damaged counts the partitions that lost rows and are not healed yet.
+	// Damaged is the number of partitions that lost rows and have not been repaired yet.
 	Damaged int
 	// LostKeys counts the damaged keys that no replica could restore, and UnnamedLosses the partitions
 	// that may have lost keys whose names are unknown. LostKeyNames has the first names, each
 	// quoted and after a space, or is empty if they are confidential.
 	LostKeys, UnnamedLosses int
 	LostKeyNames            string
-	// ScrubAge is the time since its last complete scrub began, or 0 if there was none. ScrubOverdue
-	// is how late the next one is, or 0 if the delay is still tolerated. ScrubError says why the
-	// latest scrub could not verify a file.
+	// ScrubAge is the time since the last complete scrub began, or 0 if there was none.
+	// ScrubOverdue is how late the next scrub is, or 0 if the delay is still tolerated. ScrubError
+	// is the error that kept the latest scrub from verifying a file.
 	ScrubAge, ScrubOverdue time.Duration
 	ScrubError             string
 
-	// Descriptors and Connections count its open files, and the client connections among them.
+	// Descriptors is the number of open file descriptors, and Connections is how many of them are
+	// client connections.
 	Descriptors, DescriptorLimit int
 	Connections, ConnectionLimit int
 
-	// Hints are the writes that it keeps for others. The sizes are those of the limit that is
-	// nearest: that for all hints, or that for one target.
+	// Hints is the number of hints stored for other nodes. HintBytes and HintLimitBytes describe
+	// whichever limit is closer to being reached: the total limit or the per-target limit.
 	Hints, HintBytes, HintLimitBytes int64
-	// DroppedHints counts the writes that it coordinated, that another owner missed and
-	// that no node keeps as a hint, until anti-entropy has repaired that owner.
+	// DroppedHints counts the writes coordinated by this node that an owner missed and no node
+	// stored as a hint. They are counted until anti-entropy has repaired that owner.
 	DroppedHints int64
-	// OldestProof is how long the comparison of one of its copies with another is overdue.
+	// OldestProof is how long the most delayed comparison with another replica is overdue.
 	OldestProof  time.Duration
 	PurgeBlocked bool
-	// Pace limits its transfers, in bytes per second. If an operator has set it, PacedFor
-	// is how much longer that lasts.
+	// Pace is the transfer rate limit in bytes per second. If an operator has overridden it,
+	// PacedFor is the time until the override expires.
 	Pace     int64
 	PacedFor time.Duration
-	// Repair numbers the last repair that was asked for and has ended; it shipped RepairedKeys.
+	// Repair is the ID of the last requested repair that has finished, and RepairedKeys is the
+	// number of keys it sent.
 	Repair, RepairedKeys uint64
 
-	// CertificateLeft is how much remains of its certificate's CertificateLife; both are 0 without one.
+	// CertificateLeft and CertificateLife are the remaining and total validity of the node's
+	// certificate. Both are 0 if it has none.
 	CertificateLeft, CertificateLife time.Duration
-	// CertificateError and AuditError say why it cannot reload the one, or write the other.
+	// CertificateError is the error from reloading the certificate, and AuditError the error from
+	// writing the audit log.
 	CertificateError, AuditError string
-	// AccessAge is how old its knowledge of users and revocations is if that is stale, and otherwise 0.
+	// AccessAge is the time since users and revocations were last synchronized if they are stale,
+	// and otherwise 0.
 	AccessAge time.Duration
 
-	// BackupAge is that of the last complete backup, 0 if it knows of none, and BackupMaxAge 0 if
-	// it has no schedule. BackupError says why it cannot keep that.
+	// BackupAge is the age of the last complete backup, or 0 if none is known. BackupMaxAge is 0 if
+	// there is no backup schedule. BackupError is the error that prevents scheduled backups.
 	BackupAge, BackupMaxAge time.Duration
 	BackupError             string
 
-	// Total is what it has counted since it started.
+	// Total holds the counters accumulated since the node started.
 	Total Counters
 }
 
-// Counters count what happens at a node.
+// Counters holds a node's cumulative event counts.
 type Counters struct {
 	Traffic traffic.Counts
 	// Syncs counts the writes that waited for the disk, SlowSyncs those that waited over
 	// 100 ms, and DiskHangs the disk operations that took seconds.
 	Syncs, SlowSyncs, DiskHangs uint64
-	// Stalled is how long the store held up writes.
+	// Stalled is the total duration of write stalls in the store.
 	Stalled     time.Duration
 	Corruptions uint64
-	// Freezes counts the times that the process stood still, and Frozen is their sum.
+	// Freezes is the number of process pauses, and Frozen is their total duration.
 	Freezes uint64
 	Frozen  time.Duration
 
@@ -100,60 +106,61 @@ func (c *Counters) since(o *Counters) Counters {
 	}
 }
 
-// Report is what a node tells the others.
+// Report is the health information that a node sends to its peers.
 type Report struct {
 	ID ring.NodeID
 	Sample
-	// Recent is what it has counted during the last Span, some twenty seconds.
+	// Recent holds the counters for the last Span, which is about twenty seconds.
 	Recent Counters
 	Span   time.Duration
-	// DamageAge, PanicAge and LayoutAge say how long ago Total.Corruptions, the count of
-	// panics, and Layout last changed.
+	// DamageAge, PanicAge and LayoutAge are the times since Total.Corruptions, the panic count and
+	// Layout last changed.
 	DamageAge, PanicAge, LayoutAge time.Duration
-	// ClockOffset is how far its clock is ahead of the median of the members that it reaches.
+	// ClockOffset is how far the node's clock is ahead of the median of the members that it can
+	// reach.
 	ClockOffset time.Duration
-	// Links are those of its links that something is wrong with.
+	// Links lists the node's unhealthy links. Healthy links are omitted.
 	Links []Link
-	// Onsets say since when it has had each of its findings.
+	// Onsets holds the age of each of the node's current findings.
 	Onsets []Onset
-	// Actions are the latest changes that operators made through it, oldest first.
+	// Actions lists the latest changes that operators made through this node, oldest first.
 	Actions []Action
 }
 
-// Link is how a peer looks from a node.
+// Link describes a peer as observed by one node.
 type Link struct {
 	Peer  ring.NodeID
 	State LinkState
 	// Delay is the median of the last three round trips if that is slow, and otherwise 0.
 	Delay time.Duration
-	// NoGossip reports that the peer answers requests, but not the failure detector.
+	// NoGossip is true if the peer responds to RPCs but not to the failure detector's pings.
 	NoGossip bool
-	// Crashes counts the peer's recent crashes if they are many, and is otherwise 0.
+	// Crashes is the number of the peer's recent crashes if it crashes repeatedly, and otherwise 0.
 	Crashes int
 }
 
-// LinkState says whether a peer answers, and if not, what is known of the reason. A higher
-// state tells more. Nodes exchange these numbers.
+// LinkState describes whether a peer responds and, if not, why. Higher values are more specific.
+// The values are part of the wire format.
 type LinkState uint8
 
 // The states of a link.
 const (
 	Reached   LinkState = iota
-	Silent              // nothing comes back
-	Refused             // nothing listens at its address
-	Calling             // it cannot be reached, but its own requests keep coming
-	Starting            // it answers that it is not ready
-	Stopped             // it announced that it was stopping
-	Outdated            // it announced that its data directory is an older copy
-	Usurped             // another node answers at its address
-	Rejecting           // it does not accept this node's certificate
-	Untrusted           // its certificate is not accepted
+	Silent              // the peer does not respond
+	Refused             // the connection is refused
+	Calling             // the peer is unreachable, but its own requests still arrive
+	Starting            // the peer responds that it is not ready
+	Stopped             // the peer announced its shutdown
+	Outdated            // the peer announced that its data directory is stale
+	WrongNode           // a different node responds at the peer's address
+	Rejecting           // the peer rejects this node's certificate
+	Untrusted           // this node rejects the peer's certificate
 )
 
-// Ended reports whether the peer's process is known not to run.
-func (s LinkState) Ended() bool { return s == Refused || s >= Stopped && s <= Usurped }
+// Ended reports whether the peer's process is known to have exited.
+func (s LinkState) Ended() bool { return s == Refused || s >= Stopped && s <= WrongNode }
 
-// Onset says how long a finding has lasted.
+// Onset records how long a finding has lasted.
 type Onset struct {
 	Name, Subject string
 	Age           time.Duration
@@ -161,7 +168,7 @@ type Onset struct {
 
 // Action is a change that an operator made.
 type Action struct {
-	// Number counts the actions of one start of a node, from 1.
+	// Number is the action's sequence number. It restarts at 1 when the node restarts.
 	Number uint64
 	Age    time.Duration
 	Text   string

@@ -13,86 +13,90 @@ import (
 )
 
 const (
-	// window is how far back rates look, and so how long a finding outlasts its cause.
+	// window is the period over which rates are measured. A finding can therefore outlast its cause
+	// by this long.
 	window = 20 * time.Second
-	// slowAfter is the round trip from which a peer is slow.
+	// slowAfter is the round-trip time at which a peer counts as slow.
 	slowAfter = 200 * time.Millisecond
-	// A peer keeps crashing if it did so manyCrashes times within crashWindow.
+	// A peer is reported as crashing repeatedly after manyCrashes crashes within crashWindow.
 	manyCrashes = 3
 	crashWindow = 30 * time.Minute
 	// redialWithin is how long calls may still fail after a peer is back.
 	redialWithin = time.Second
-	// maxWitnesses is how many peers are asked in one round to look at the same member again.
+	// maxWitnesses is the maximum number of peers asked to recheck the same member in one round.
 	maxWitnesses = 16
 )
 
-// Recheck is the longest time between two rounds while a tracker is [Tracker.InDoubt].
+// Recheck is the maximum time between two rounds while [Tracker.NeedsRecheck] is true.
 const Recheck = 9 * time.Second
 
-// Interval is the usual time between two rounds of a node with so many peers. Every member asks
-// every other, so beyond thirty they grow rarer: a node answers ten questions a second in a
-// cluster of any size.
+// Interval returns the normal time between two rounds for a node with the given number of peers.
+// Every member polls every other, so the interval grows beyond thirty peers. This limits each node
+// to ten health requests per second at any cluster size.
 func Interval(peers int) time.Duration {
 	return max(3*time.Second, time.Duration(peers)*100*time.Millisecond)
 }
 
-// Tracker is what one node knows of its cluster's health, now and over time. Make it with
+// Tracker holds one node's current and historical view of the cluster's health. Create it with
 // [NewTracker]. It is not safe for concurrent use.
 type Tracker struct {
 	self  ring.NodeID
-	peers map[ring.NodeID]*peer // this node included
-	// freshFor is how long a report or a request is a sign of life: longer than any round.
+	peers map[ring.NodeID]*peer // includes this node
+	// freshFor is how long a report or request counts as evidence that a peer is alive. It exceeds
+	// the round interval.
 	freshFor time.Duration
 
-	// samples are this node's own, a second or more apart. The first is the newest that is
-	// older than the window.
-	samples                     []Sample
-	last                        Sample
-	damaged, panicked, relaidAt time.Duration // uptimes
-	actions                     []event
-	actionCount                 uint64
+	// samples holds this node's own samples, at least a second apart. The first is the newest
+	// sample that is older than the window.
+	samples                                []Sample
+	last                                   Sample
+	damagedAt, panickedAt, layoutChangedAt time.Duration // uptime at the last corruption, panic and layout change
+	actions                                []event
+	actionCount                            uint64
 
-	onsets  map[identity]time.Time // of all current findings, also those not shown yet
+	onsets  map[identity]time.Time // start times of all current findings, including those not shown yet
 	shown   []*finding
-	members []state.Member // at the last judgement
+	members []state.Member // as of the last evaluation
 	history history
 	events  []event
-	// inherited is when this node took over the past of a peer.
+	// inherited is when this node inherited a peer's history, or zero if it has not.
 	inherited time.Time
 }
 
-// peer is what a tracker knows of one member.
+// peer holds a tracker's state for one member.
 type peer struct {
 	state    LinkState
 	trips    [3]time.Duration
 	noGossip bool
-	// ahead is how far its clock is ahead of this node's; nil if unknown.
+	// ahead is how far the peer's clock is ahead of this node's, or nil if unknown.
 	ahead *time.Duration
 
-	// report is its latest, received at heard. It is current if it came in this round.
-	report  *Report
-	heard   time.Time
-	current bool
-	crashes []time.Time
+	// report is the peer's latest report, received at receivedAt. current is true if it arrived in
+	// this round.
+	report     *Report
+	receivedAt time.Time
+	current    bool
+	crashes    []time.Time
 
-	// farewell is what start number farewellBoot announced as it ended; back is when a
-	// later start was first heard of.
-	farewell     LinkState
-	farewellBoot uint64
-	back         time.Time
-	// firstCall and lastCall span the requests that have come from it since it was last reached.
+	// exitState is the reason that the peer announced when boot number exitBoot shut down.
+	// returnedAt is when a later boot was first observed.
+	exitState  LinkState
+	exitBoot   uint64
+	returnedAt time.Time
+	// firstCall and lastCall are the times of the first and last request from the peer since it was
+	// last reachable.
 	firstCall, lastCall time.Time
 }
 
-// NewTracker returns the tracker of a node that starts now.
+// NewTracker returns a tracker for the node self, which starts at now.
 func NewTracker(self ring.NodeID, now time.Time) *Tracker {
 	t := &Tracker{self: self, peers: map[ring.NodeID]*peer{}, samples: []Sample{{}}, history: newHistory(now)}
-	t.expect(Interval(0))
+	t.setInterval(Interval(0))
 	return t
 }
 
-// expect prepares for rounds that are so far apart.
-func (t *Tracker) expect(interval time.Duration) {
+// setInterval adjusts the tracker to the given time between rounds.
+func (t *Tracker) setInterval(interval time.Duration) {
 	t.freshFor = max(interval, Recheck) + time.Second
 	t.history.gap = int((t.freshFor - 1) / step)
 }
@@ -104,12 +108,12 @@ func (t *Tracker) peer(id ring.NodeID) *peer {
 	return t.peers[id]
 }
 
-// Report makes this node's report from a sample that was just taken.
+// Report builds this node's report from a fresh sample.
 func (t *Tracker) Report(now time.Time, s Sample) Report {
-	s = t.sampled(s)
+	s = t.addSample(s)
 	r := Report{
 		ID: t.self, Sample: s, Recent: s.Total.since(&t.samples[0].Total), Span: s.Uptime - t.samples[0].Uptime,
-		DamageAge: s.Uptime - t.damaged, PanicAge: s.Uptime - t.panicked, LayoutAge: s.Uptime - t.relaidAt,
+		DamageAge: s.Uptime - t.damagedAt, PanicAge: s.Uptime - t.panickedAt, LayoutAge: s.Uptime - t.layoutChangedAt,
 		ClockOffset: t.clockOffset(), Actions: t.recentActions(now),
 	}
 	for id, p := range t.peers {
@@ -124,19 +128,20 @@ func (t *Tracker) Report(now time.Time, s Sample) Report {
 	return r
 }
 
-// sampled records a sample, and returns the newest: two may overtake each other.
-func (t *Tracker) sampled(s Sample) Sample {
+// addSample records s and returns the newest sample. Concurrent callers may deliver samples out of
+// order.
+func (t *Tracker) addSample(s Sample) Sample {
 	if s.Uptime < t.last.Uptime {
 		return t.last
 	}
 	if s.Total.Corruptions > t.last.Total.Corruptions {
-		t.damaged = s.Uptime
+		t.damagedAt = s.Uptime
 	}
 	if s.Total.Traffic[traffic.Panics] > t.last.Total.Traffic[traffic.Panics] {
-		t.panicked = s.Uptime
+		t.panickedAt = s.Uptime
 	}
 	if s.Layout != t.last.Layout {
-		t.relaidAt = s.Uptime
+		t.layoutChangedAt = s.Uptime
 	}
 	t.last = s
 	if s.Uptime-t.samples[len(t.samples)-1].Uptime >= time.Second {
@@ -148,8 +153,9 @@ func (t *Tracker) sampled(s Sample) Sample {
 	return s
 }
 
-// clockOffset is how far this node's clock is ahead of the median. Of an even number of
-// clocks its own is left out, so that two nodes both report their whole difference.
+// clockOffset returns how far this node's clock is ahead of the median. If the number of clocks is
+// even, the local clock is excluded, so that both nodes of a two-node cluster report the full
+// difference.
 func (t *Tracker) clockOffset() time.Duration {
 	var clocks []time.Duration
 	for _, p := range t.peers {
@@ -174,8 +180,8 @@ func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
 		if p.lastCall.Sub(p.firstCall) > 2*redialWithin && now.Sub(p.lastCall) < freshFor {
 			l.State = max(l.State, Calling)
 		}
-		if p.back.IsZero() || now.Sub(p.back) < redialWithin {
-			l.State = max(l.State, p.farewell)
+		if p.returnedAt.IsZero() || now.Sub(p.returnedAt) < redialWithin {
+			l.State = max(l.State, p.exitState)
 		}
 		return l
 	}
@@ -189,14 +195,14 @@ func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
 	return l
 }
 
-// Begin starts a round. Only reports that are heard from now on are judged.
+// Begin starts a round. Only reports received after this call count as current.
 func (t *Tracker) Begin() {
 	for _, p := range t.peers {
 		p.current = false
 	}
 }
 
-// Probe is the outcome of asking a peer for its report.
+// Probe is the outcome of requesting a peer's report.
 type Probe struct {
 	State LinkState
 	Took  time.Duration
@@ -204,8 +210,9 @@ type Probe struct {
 	Ahead *time.Duration
 }
 
-// Probed records how asking a peer went. Its report, if one came, goes to [Tracker.Heard] next.
-func (t *Tracker) Probed(id ring.NodeID, probe Probe) {
+// RecordProbe records the outcome of a request to a peer. If a report was received, pass it to
+// [Tracker.RecordReport] next.
+func (t *Tracker) RecordProbe(id ring.NodeID, probe Probe) {
 	p := t.peer(id)
 	p.state, p.ahead = probe.State, probe.Ahead
 	if probe.State == Reached {
@@ -216,63 +223,66 @@ func (t *Tracker) Probed(id ring.NodeID, probe Probe) {
 	}
 }
 
-// Gossiped records whether a peer answered a packet of the failure detector.
-func (t *Tracker) Gossiped(id ring.NodeID, answered bool) { t.peer(id).noGossip = !answered }
+// RecordPing records whether a peer responded to a failure detector ping.
+func (t *Tracker) RecordPing(id ring.NodeID, responded bool) { t.peer(id).noGossip = !responded }
 
-// Link returns how a peer looks from this node.
+// Link returns the state of this node's link to a peer.
 func (t *Tracker) Link(now time.Time, id ring.NodeID) Link { return t.peer(id).link(now, t.freshFor) }
 
-// Heard takes in a report that was just made: this node's own, a peer's, or one that a peer
-// passed on. name is that of its node.
-func (t *Tracker) Heard(now time.Time, name string, r *Report) {
+// RecordReport records a fresh report from the node called name. The report may be this node's own,
+// received from that node, or relayed by a peer.
+func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {
 	p := t.peer(r.ID)
 	before := p.report
 	switch {
 	case before == nil:
-	case now.Sub(p.heard) < redialWithin && cmp.Or(cmp.Compare(r.Boot, before.Boot), cmp.Compare(r.Uptime, before.Uptime)) < 0:
-		p.current = true // overtaken by a newer one
+	case now.Sub(p.receivedAt) < redialWithin && cmp.Or(cmp.Compare(r.Boot, before.Boot), cmp.Compare(r.Uptime, before.Uptime)) < 0:
+		p.current = true // a newer report has already arrived
 		return
-	case r.Boot > before.Boot && r.Crashed && p.farewellBoot != r.Boot-1: // on a full disk no stop is clean
+	// an announced shutdown is not a crash, although it is unclean on a full disk
+	case r.Boot > before.Boot && r.Crashed && p.exitBoot != r.Boot-1:
 		p.crashes = append(p.crashes[max(0, len(p.crashes)+1-manyCrashes):], now)
 	}
-	p.report, p.heard, p.current = r, now, true
-	p.runs(now, r.Boot)
+	p.report, p.receivedAt, p.current = r, now, true
+	p.markRunning(now, r.Boot)
 	t.history.add(now, name, before, r)
-	t.noteReport(now, name, before, r)
+	t.addReportEvents(now, name, before, r)
 }
 
-// Farewell records that a start of a peer has announced its end: [Stopped] or [Outdated].
-func (t *Tracker) Farewell(id ring.NodeID, boot uint64, why LinkState) {
+// RecordExit records that a peer announced the shutdown of the given boot. why is [Stopped] or
+// [Outdated].
+func (t *Tracker) RecordExit(id ring.NodeID, boot uint64, why LinkState) {
 	p := t.peer(id)
-	p.farewell, p.farewellBoot, p.back = why, boot, time.Time{}
+	p.exitState, p.exitBoot, p.returnedAt = why, boot, time.Time{}
 }
 
-// Greeted records a request from a start of a peer. It reports whether that is the first sign
-// of life from one that could not be reached.
-func (t *Tracker) Greeted(now time.Time, id ring.NodeID, boot uint64) (news bool) {
+// RecordRequest records a request from the given boot of a peer. It reports whether this is the
+// first sign of life from a peer that was unreachable.
+func (t *Tracker) RecordRequest(now time.Time, id ring.NodeID, boot uint64) (first bool) {
 	p := t.peer(id)
-	if p.runs(now, boot); p.state == Reached {
+	if p.markRunning(now, boot); p.state == Reached {
 		return false
 	}
-	if news = now.Sub(p.lastCall) >= t.freshFor; news {
+	if first = now.Sub(p.lastCall) >= t.freshFor; first {
 		p.firstCall = now
 	}
 	p.lastCall = now
-	return news
+	return first
 }
 
-// runs ends the farewell of any other start. An older copy counts its own starts, so the real
-// node may have the same number.
-func (p *peer) runs(now time.Time, boot uint64) {
-	if p.back.IsZero() && (boot != p.farewellBoot || p.farewell == Outdated) {
-		p.back = now
+// markRunning records that the given boot is running, which supersedes an exit announced by another
+// boot. A stale data directory counts its boots separately, so the real node may have the same boot
+// number.
+func (p *peer) markRunning(now time.Time, boot uint64) {
+	if p.returnedAt.IsZero() && (boot != p.exitBoot || p.exitState == Outdated) {
+		p.returnedAt = now
 	}
 }
 
-// Disputes lists, by peer, the members that either this node or the peer reaches, but not both.
-// The peer's view is some seconds old: only a fresh one tells a broken link from a node that
-// has just gone or come back. No member is listed for more than 16 peers, or every node would
-// have every other call it.
+// Disputes returns, for each peer, the members that only one of this node and that peer can reach.
+// The peer's report is a few seconds old, and only a fresh probe distinguishes a broken link from a
+// node that has just stopped or returned. Each member is listed for at most 16 peers, to avoid a
+// quadratic number of probes.
 func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
 	var unreached []ring.NodeID
 	for id, p := range t.peers {
@@ -304,9 +314,10 @@ func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
 	return disputes
 }
 
-// InDoubt reports whether the last judgement should not stand for a whole [Interval]: the failure
-// detector contradicts it, or a link has looked broken for too short a time to tell.
-func (t *Tracker) InDoubt(now time.Time, alive func(ring.NodeID) bool) bool {
+// NeedsRecheck reports whether the next round should start before a full [Interval] has passed.
+// That is the case if the failure detector contradicts the last evaluation, or if a link broke too
+// recently to be sure.
+func (t *Tracker) NeedsRecheck(now time.Time, alive func(ring.NodeID) bool) bool {
 	for id, p := range t.peers {
 		if id != t.self && alive(id) != (p.state == Reached) {
 			return true
@@ -324,27 +335,27 @@ func (t *Tracker) InDoubt(now time.Time, alive func(ring.NodeID) bool) bool {
 type Cluster struct {
 	Map  state.Map
 	View *ring.View
-	// Waits is why the node has no cluster yet, in which case View is nil.
-	Waits string
+	// WaitReason explains why the node has no cluster yet. If it is set, View is nil.
+	WaitReason string
 }
 
-// Judge ends a round: it judges the reports that were heard since it began, this
-// node's own among them. name is this node's, and wall is now by its wall clock.
-func (t *Tracker) Judge(now, wall time.Time, name string, c Cluster) client.Health {
+// Evaluate ends a round and evaluates the reports received since it began, including this node's
+// own. name is this node's name, and wall is the wall clock time that corresponds to now.
+func (t *Tracker) Evaluate(now, wall time.Time, name string, c Cluster) client.Health {
 	maps.DeleteFunc(t.peers, func(id ring.NodeID, _ *peer) bool {
 		m, ok := c.Map.Member(id)
 		return id != t.self && (!ok || m.State == state.Removed)
 	})
-	j := newJudge(t, now, c)
-	t.expect(Interval(len(j.nodes) - 1))
+	j := newEvaluation(t, now, c)
+	t.setInterval(Interval(len(j.nodes) - 1))
 	if c.View == nil {
-		j.notJoined(name)
+		j.reportNotJoined(name)
 	} else {
-		j.all()
+		j.runChecks()
 	}
-	shown := t.date(now, j.found)
-	t.noteMembers(now, c.Map.Members)
-	t.noteFindings(now, shown)
+	shown := t.assignOnsets(now, j.findings)
+	t.addMemberEvents(now, c.Map.Members)
+	t.addFindingEvents(now, shown)
 
 	h := client.Health{Node: name, At: client.Time{Time: wall}, Healthy: true, Findings: []client.Finding{}, Nodes: []client.NodeHealth{}}
 	for _, f := range shown {
@@ -358,9 +369,9 @@ func (t *Tracker) Judge(now, wall time.Time, name string, c Cluster) client.Heal
 	return h
 }
 
-// date gives each finding its onset, and returns those that have lasted long enough to be
-// shown, worst first.
-func (t *Tracker) date(now time.Time, found []*finding) (shown []*finding) {
+// assignOnsets sets the start time of each finding. It returns the findings that have lasted long
+// enough to be shown, worst first.
+func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*finding) {
 	onsets := make(map[identity]time.Time, len(found))
 	for _, f := range found {
 		since, ok := t.onsets[f.identity()]
@@ -374,8 +385,8 @@ func (t *Tracker) date(now time.Time, found []*finding) (shown []*finding) {
 			continue
 		}
 		for _, o := range p.report.Onsets {
-			// The margin keeps clocks of different speeds from pushing an onset ever earlier.
-			key, theirs := identity{o.Name, o.Subject}, p.heard.Add(-o.Age)
+			// The margin prevents clock drift between nodes from moving an onset ever earlier.
+			key, theirs := identity{o.Name, o.Subject}, p.receivedAt.Add(-o.Age)
 			if ours, ok := onsets[key]; ok && ours.Sub(theirs) > o.Age/1000 {
 				onsets[key] = theirs
 			}

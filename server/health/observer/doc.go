@@ -1,17 +1,17 @@
-// Package observer gathers the reports that package diagnosis judges, and serves the result
-// to the API and to Prometheus. It is that package's shell: it owns the timer, the lock and
-// the requests between nodes.
+// Package observer collects health reports from all members, evaluates them with package diagnosis,
+// and serves the result to the API and to Prometheus. It provides the timer, locking and RPCs that
+// package diagnosis omits.
 //
 // # Requirements
 //
-//   - [Options.Sample] waits for no disk and no network. A node must be able to report that
+//   - [Options.Sample] must not block on the disk or the network, so that a node can report that
 //     its disk hangs.
 //
 // # Guarantees
 //
-//  1. [Observer.Health] judges reports that were asked for after it was called.
-//  2. One round runs at a time, and ten a second at most, however many callers wait.
-//  3. While all is well a round costs one small request to each member and one packet.
-//  4. Rounds grow rarer with the number of members. A member that dies or returns brings the
-//     next one forward.
+//  1. [Observer.Health] evaluates reports that were requested after it was called.
+//  2. Rounds never overlap, and at most ten run per second regardless of the number of callers.
+//  3. In a healthy cluster, a round costs one small request per member and one UDP ping.
+//  4. The interval between rounds grows with the number of members. A member that fails or returns
+//     triggers an early round.
 package observer

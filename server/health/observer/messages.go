@@ -11,38 +11,38 @@ import (
 )
 
 var (
-	healthMethod   = rpc.NewMethod(27, "health", rpc.Interactive, rpc.Message(codeQuestion), rpc.Message(codeAnswer))
-	farewellMethod = rpc.NewMethod(28, "farewell", rpc.Interactive, rpc.Message(codeFarewell), rpc.None)
+	healthMethod   = rpc.NewMethod(27, "health", rpc.Interactive, rpc.Message(codeHealthRequest), rpc.Message(codeHealthResponse))
+	farewellMethod = rpc.NewMethod(28, "farewell", rpc.Interactive, rpc.Message(codeExitNotice), rpc.None)
 	pastMethod     = rpc.NewMethod(29, "past", rpc.Bulk, rpc.None, rpc.Message(codePast))
 )
 
-// question asks a node for its report.
-type question struct {
+// healthRequest requests a node's report.
+type healthRequest struct {
 	From ring.NodeID
 	Boot uint64
-	// Check are members that the node is to ask for theirs first.
+	// Check lists members that the receiver should probe before it responds.
 	Check []ring.NodeID
-	// Settings is the hash of the asker's. A node that has the same leaves them out of its own
-	// report, of which they are the larger part.
+	// Settings is the hash of the sender's settings. A receiver with the same settings omits them
+	// from its report, which saves most of the report's size.
 	Settings uint64
 }
 
-type answer struct {
+type healthResponse struct {
 	// ClockMicros is the node's wall clock, in Unix microseconds.
 	ClockMicros int64
 	Own         diagnosis.Report
-	// Checked are the reports of those members to check that answered.
+	// Checked holds the reports of the members in Check that responded.
 	Checked []diagnosis.Report
 }
 
-// farewell announces the end of a node.
-type farewell struct {
+// exitNotice announces that a node is shutting down.
+type exitNotice struct {
 	Why diagnosis.LinkState
-	// Last has what happened there since it was last asked.
+	// Last is the node's final report, which covers the time since it was last polled.
 	Last diagnosis.Report
 }
 
-// Bounds of the messages.
+// Limits on message fields.
 const (
 	anyCount    = math.MaxInt64
 	anyNumber   = math.MaxUint64
@@ -51,27 +51,27 @@ const (
 	maxPast     = 32 << 20
 )
 
-func codeQuestion(c *rpc.Codec, q *question) {
+func codeHealthRequest(c *rpc.Codec, q *healthRequest) {
 	c.ID(1, &q.From)
 	rpc.Number(c, 2, &q.Boot, anyNumber)
 	rpc.List(c, 3, &q.Check, ring.MaxMembers, codeID)
 	c.Fixed(4, &q.Settings)
 }
 
-// codeID is the first field of a message that is about a node.
+// codeID encodes or decodes a required node ID as field 1.
 func codeID(c *rpc.Codec, id *ring.NodeID) {
 	if c.ID(1, id); c.Reading() && id.IsZero() {
-		c.FailMessage("no node")
+		c.FailMessage("missing node ID")
 	}
 }
 
-func codeAnswer(c *rpc.Codec, a *answer) {
+func codeHealthResponse(c *rpc.Codec, a *healthResponse) {
 	c.Signed(1, &a.ClockMicros)
 	rpc.One(c, 2, &a.Own, codeReport)
 	rpc.List(c, 3, &a.Checked, ring.MaxMembers, codeReport)
 }
 
-func codeFarewell(c *rpc.Codec, f *farewell) {
+func codeExitNotice(c *rpc.Codec, f *exitNotice) {
 	rpc.Number(c, 1, &f.Why, math.MaxUint8)
 	rpc.One(c, 2, &f.Last, codeReport)
 }
@@ -169,11 +169,12 @@ func codeAction(c *rpc.Codec, a *diagnosis.Action) {
 	c.Short(3, &a.Text)
 }
 
-// codePast sends the documents of the API as they are. A node asks for them once.
+// codePast encodes the history and events as the API's JSON documents. Efficiency does not matter,
+// because a node requests them only once.
 func codePast(c *rpc.Codec, p *diagnosis.Past) {
 	var b []byte
 	if !c.Reading() {
-		b, _ = json.Marshal(p) // it has only texts, times and finite numbers
+		b, _ = json.Marshal(p) // cannot fail: p holds only strings, times and finite numbers
 	}
 	if c.Bytes(1, &b, maxPast); c.Reading() {
 		if err := json.Unmarshal(b, p); err != nil {

@@ -28,11 +28,11 @@ func messages() []rpctest.Message {
 		Onsets:  []diagnosis.Onset{{Name: "DiskFull", Subject: "n1", Age: 26}},
 		Actions: []diagnosis.Action{{Number: 27, Age: 28, Text: "Somebody did it."}},
 	}
-	reply := rpctest.Of("answer", answer{ClockMicros: 1, Own: report, Checked: []diagnosis.Report{report}}, healthMethod.Reply)
-	last := rpctest.Of("farewell", farewell{Why: diagnosis.Stopped, Last: report}, farewellMethod.Request)
+	reply := rpctest.Of("answer", healthResponse{ClockMicros: 1, Own: report, Checked: []diagnosis.Report{report}}, healthMethod.Reply)
+	last := rpctest.Of("farewell", exitNotice{Why: diagnosis.Stopped, Last: report}, farewellMethod.Request)
 	reply.NeverEmpty, last.NeverEmpty = true, true
 	return []rpctest.Message{
-		rpctest.Of("question", question{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}, Settings: 4}, healthMethod.Request),
+		rpctest.Of("question", healthRequest{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}, Settings: 4}, healthMethod.Request),
 		reply,
 		last,
 	}

@@ -9,9 +9,9 @@ import (
 
 var (
 	findingDesc = prometheus.NewDesc("starling_finding",
-		"1 for each current finding about the cluster, as this node judges it. The alerts are made of these.", []string{"finding", "subject", "severity"}, nil)
+		"1 for each current health finding, as evaluated by this node. The alerts are based on this metric.", []string{"finding", "subject", "severity"}, nil)
 	findingsDesc = prometheus.NewDesc("starling_findings",
-		"Current findings about the cluster, as this node judges it, by severity.", []string{"severity"}, nil)
+		"Number of current health findings, as evaluated by this node, by severity.", []string{"severity"}, nil)
 )
 
 // Describe implements [prometheus.Collector].
@@ -20,8 +20,8 @@ func (o *Observer) Describe(ch chan<- *prometheus.Desc) {
 	ch <- findingsDesc
 }
 
-// Collect implements [prometheus.Collector]. It shows the last judgement, so that a scrape
-// waits for no other node.
+// Collect implements [prometheus.Collector]. It reports the last evaluation, so a scrape never
+// waits for other nodes.
 func (o *Observer) Collect(ch chan<- prometheus.Metric) {
 	counts := map[client.Severity]float64{}
 	for _, f := range o.last().Findings {

@@ -19,39 +19,39 @@ import (
 )
 
 const (
-	// maxRounds is how many rounds callers can ask for in one interval: ten a second in a small
-	// cluster.
+	// maxRounds is the maximum number of rounds that callers can trigger per interval. In a small
+	// cluster, that is ten per second.
 	maxRounds = 30
-	// askTimeout is longer than the wire takes to give up a silent peer. So a call that runs
-	// into it was to a peer that is alive, and slow.
-	askTimeout = 1500 * time.Millisecond
-	// briefTimeout bounds a second dial, and a farewell.
+	// requestTimeout is longer than the transport takes to detect a dead peer. A request that times
+	// out therefore went to a peer that is alive but slow.
+	requestTimeout = 1500 * time.Millisecond
+	// briefTimeout bounds a reconnection attempt and an exit announcement.
 	briefTimeout = 500 * time.Millisecond
 )
 
-// Options configures an [Observer]. All must be set.
+// Options configures an [Observer]. All fields are required.
 type Options struct {
-	// Self, Name and Boot identify this node and its start.
+	// Self, Name and Boot are this node's ID, name and boot number.
 	Self ring.NodeID
 	Name string
 	Boot uint64
 
 	Transport *rpc.Transport
-	// Cluster and Sample read this node's view of the cluster, and its own state.
+	// Cluster returns this node's view of the cluster, and Sample returns its own state.
 	Cluster func() diagnosis.Cluster
 	Sample  func() diagnosis.Sample
-	// Settings are those of every sample.
+	// Settings is the value of [diagnosis.Sample.Settings] in every sample.
 	Settings string
-	// Alive is the failure detector's opinion of a member. It must not block.
+	// Alive reports whether the failure detector considers a member alive. It must not block.
 	Alive func(ring.NodeID) bool
-	// Gossips reports whether a member answers a packet of the failure detector.
-	Gossips func(context.Context, ring.NodeID) bool
+	// Ping reports whether a member responds to a failure detector ping.
+	Ping func(context.Context, ring.NodeID) bool
 	// Now is the wall clock.
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Observer watches a cluster from one of its nodes. Make it with [New]; it is safe for
+// Observer monitors the cluster's health from one node. Create it with [New]. It is safe for
 // concurrent use.
 type Observer struct {
 	opts     Options
@@ -61,8 +61,8 @@ type Observer struct {
 
 	mu      sync.Mutex
 	tracker *diagnosis.Tracker
-	health  client.Health // of the last round; never modified
-	next    chan struct{} // closed at the end of the round that begins next
+	health  client.Health // result of the last round; immutable
+	next    chan struct{} // closed when the next round to start has finished
 }
 
 // New returns an observer, which does nothing before [Observer.Run].
@@ -73,24 +73,24 @@ func New(o Options) *Observer {
 	}
 }
 
-// Run judges the cluster at intervals, and when somebody asks, until ctx ends.
+// Run evaluates the cluster's health periodically and on demand until ctx is done.
 func (o *Observer) Run(ctx context.Context) error {
 	defer close(o.ended)
-	for turn := 0; ctx.Err() == nil; turn++ {
+	for roundNum := 0; ctx.Err() == nil; roundNum++ {
 		c, began := o.opts.Cluster(), time.Now()
 		peers := o.peers(c.Map)
-		o.round(ctx, c, peers, turn)
-		o.rest(ctx, began, diagnosis.Interval(len(peers)))
+		o.runRound(ctx, c, peers, roundNum)
+		o.awaitNextRound(ctx, began, diagnosis.Interval(len(peers)))
 	}
 	return nil
 }
 
-// rest returns when the next round is due, or ctx has ended.
-func (o *Observer) rest(ctx context.Context, last time.Time, interval time.Duration) {
+// awaitNextRound blocks until the next round is due or ctx is done.
+func (o *Observer) awaitNextRound(ctx context.Context, last time.Time, interval time.Duration) {
 	due := time.NewTimer(time.Until(last.Add(interval)))
 	defer due.Stop()
 	kick, recheck := o.kick, time.Tick(diagnosis.Recheck)
-	for doubt := false; !doubt; {
+	for needsRecheck := false; !needsRecheck; {
 		select {
 		case <-ctx.Done():
 			return
@@ -100,12 +100,12 @@ func (o *Observer) rest(ctx context.Context, last time.Time, interval time.Durat
 			kick = nil
 			due.Reset(time.Until(last.Add(interval / maxRounds)))
 		case <-recheck:
-			o.track(func(t *diagnosis.Tracker, now time.Time) { doubt = t.InDoubt(now, o.opts.Alive) })
+			o.withTracker(func(t *diagnosis.Tracker, now time.Time) { needsRecheck = t.NeedsRecheck(now, o.opts.Alive) })
 		}
 	}
 }
 
-// Kick asks for a round now, and does not wait for it.
+// Kick requests an immediate round without waiting for it.
 func (o *Observer) Kick() {
 	select {
 	case o.kick <- struct{}{}:
@@ -113,20 +113,20 @@ func (o *Observer) Kick() {
 	}
 }
 
-// peers are the other members that are not removed.
+// peers returns the other members that are not removed.
 func (o *Observer) peers(m state.Map) []state.Member {
 	return slices.DeleteFunc(slices.Clone(m.Members), func(m state.Member) bool { return m.ID == o.opts.Self || m.State == state.Removed })
 }
 
-// track calls f with the tracker and the time, under the lock.
-func (o *Observer) track(f func(t *diagnosis.Tracker, now time.Time)) {
+// withTracker calls f with the tracker and the current time while holding the lock.
+func (o *Observer) withTracker(f func(t *diagnosis.Tracker, now time.Time)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	f(o.tracker, time.Now())
 }
 
-// each calls do for all members at once, and waits.
-func each(members []state.Member, do func(i int, m state.Member)) {
+// forEachMember calls do concurrently for all members and waits for the calls to return.
+func forEachMember(members []state.Member, do func(i int, m state.Member)) {
 	var calls sync.WaitGroup
 	for i, m := range members {
 		calls.Go(func() { do(i, m) })
@@ -134,107 +134,110 @@ func each(members []state.Member, do func(i int, m state.Member)) {
 	calls.Wait()
 }
 
-// round asks all peers, asks again where their views differ from this node's, and judges.
-func (o *Observer) round(ctx context.Context, c diagnosis.Cluster, peers []state.Member, turn int) {
+// runRound polls all peers, rechecks the members on which they disagree with this node, and
+// evaluates the reports.
+func (o *Observer) runRound(ctx context.Context, c diagnosis.Cluster, peers []state.Member, roundNum int) {
 	var done chan struct{}
-	o.track(func(t *diagnosis.Tracker, _ time.Time) {
+	o.withTracker(func(t *diagnosis.Tracker, _ time.Time) {
 		t.Begin()
 		done, o.next = o.next, make(chan struct{})
 	})
-	each(peers, func(i int, m state.Member) {
-		if o.probe(ctx, m) != nil && (i == turn%len(peers) || o.Link(m.ID).NoGossip) {
-			answered := o.opts.Gossips(ctx, m.ID)
-			o.track(func(t *diagnosis.Tracker, _ time.Time) { t.Gossiped(m.ID, answered) })
+	forEachMember(peers, func(i int, m state.Member) {
+		if o.probe(ctx, m) != nil && (i == roundNum%len(peers) || o.Link(m.ID).NoGossip) {
+			responded := o.opts.Ping(ctx, m.ID)
+			o.withTracker(func(t *diagnosis.Tracker, _ time.Time) { t.RecordPing(m.ID, responded) })
 		}
 	})
-	o.settleDisputes(ctx, c.Map, peers)
+	o.resolveDisputes(ctx, c.Map, peers)
 	own := o.report()
 	o.inherit(ctx)
 	if ctx.Err() != nil {
-		return // the calls were cut short, which says nothing about the peers
+		return // the calls were canceled, so their failures mean nothing
 	}
 	name := o.opts.Name
 	if self, ok := c.Map.Member(o.opts.Self); ok {
-		name = self.Name // which has a number if the configured one was taken
+		name = self.Name // has a numeric suffix if the configured name was taken
 	}
 	var before, after client.Health
-	o.track(func(t *diagnosis.Tracker, now time.Time) {
-		t.Heard(now, name, &own)
-		before, after = o.health, t.Judge(now, o.opts.Now(), name, c)
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
+		t.RecordReport(now, name, &own)
+		before, after = o.health, t.Evaluate(now, o.opts.Now(), name, c)
 		o.health = after
 	})
 	close(done)
-	o.log(before.Findings, after.Findings)
+	o.logChanges(before.Findings, after.Findings)
 }
 
-// Link returns how a peer looked from this node when it was last asked.
+// Link returns the state of the link to a peer as of the last probe.
 func (o *Observer) Link(id ring.NodeID) (l diagnosis.Link) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) { l = t.Link(now, id) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { l = t.Link(now, id) })
 	return l
 }
 
-// report makes this node's own.
+// report builds this node's own report.
 func (o *Observer) report() (r diagnosis.Report) {
 	s := o.opts.Sample()
-	o.track(func(t *diagnosis.Tracker, now time.Time) { r = t.Report(now, s) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { r = t.Report(now, s) })
 	return r
 }
 
-// probe asks a peer for its report and records the outcome. It returns nil if none came.
+// probe requests a peer's report and records the outcome. It returns nil if no report was received.
 func (o *Observer) probe(ctx context.Context, m state.Member) *diagnosis.Report {
-	p, r := o.ask(ctx, m)
+	p, r := o.requestReport(ctx, m)
 	if p.State == diagnosis.Silent && o.Link(m.ID).State == diagnosis.Reached {
-		// Perhaps only the connection has ended, as it does when this process was paused.
+		// The peer may be fine and only the connection lost, for example after this process was
+		// paused. Retry once.
 		dial, cancel := context.WithTimeout(ctx, briefTimeout)
-		_ = rpc.Ping(dial, o.opts.Transport, m.ID) // it waits for a new one; ask finds the outcome
+		_ = rpc.Ping(dial, o.opts.Transport, m.ID) // waits for a new connection; the retry below determines the outcome
 		cancel()
-		if again, report := o.ask(ctx, m); again.Took < askTimeout {
-			p, r = again, report
+		if retry, report := o.requestReport(ctx, m); retry.Took < requestTimeout {
+			p, r = retry, report
 		}
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	o.track(func(t *diagnosis.Tracker, now time.Time) {
-		t.Probed(m.ID, p)
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
+		t.RecordProbe(m.ID, p)
 		if r != nil {
-			t.Heard(now, m.Name, r)
+			t.RecordReport(now, m.Name, r)
 		}
 	})
 	return r
 }
 
-func (o *Observer) ask(ctx context.Context, m state.Member) (diagnosis.Probe, *diagnosis.Report) {
+func (o *Observer) requestReport(ctx context.Context, m state.Member) (diagnosis.Probe, *diagnosis.Report) {
 	start, wall := time.Now(), o.opts.Now()
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	a, err := o.call(ctx, m, nil)
 	p := diagnosis.Probe{State: stateOf(err), Took: time.Since(start)}
 	if err != nil {
 		return p, nil
 	}
-	// The peer read its clock at some point of the round trip. Assume the one that makes
-	// the two clocks differ least.
+	// The peer read its clock at an unknown point during the round trip. Assume the point that
+	// minimizes the difference between the clocks.
 	ahead := time.UnixMicro(a.ClockMicros).Sub(wall)
 	p.Ahead = new(ahead - min(max(ahead, 0), p.Took))
 	return p, &a.Own
 }
 
-// call goes by address, which a node may do before any member has answered it.
-func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID) (answer, error) {
-	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, question{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings})
+// call sends a health request by address, which is allowed even before the data directory is
+// verified.
+func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID) (healthResponse, error) {
+	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, healthRequest{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings})
 	if a.Own.Settings == "" {
 		a.Own.Settings = o.opts.Settings
 	}
 	return a, err
 }
 
-// stateOf says what the outcome of a call tells about a link.
+// stateOf maps the error from a call to a link state.
 func stateOf(err error) diagnosis.LinkState {
 	var remote *rpc.RemoteError
 	switch {
 	case errors.Is(err, rpc.ErrWrongNode), errors.Is(err, rpc.ErrWrongCluster):
-		return diagnosis.Usurped
+		return diagnosis.WrongNode
 	case errors.Is(err, rpc.ErrUntrustedPeer):
 		return diagnosis.Untrusted
 	case errors.Is(err, rpc.ErrRejectedByPeer):
@@ -252,11 +255,12 @@ func stateOf(err error) diagnosis.LinkState {
 	}
 }
 
-// settleDisputes has peers look again at the members that they and this node disagree on.
-func (o *Observer) settleDisputes(ctx context.Context, m state.Map, peers []state.Member) {
+// resolveDisputes asks peers to probe the members whose reachability they and this node disagree
+// on.
+func (o *Observer) resolveDisputes(ctx context.Context, m state.Map, peers []state.Member) {
 	var witnesses []state.Member
 	var disputed [][]ring.NodeID
-	o.track(func(t *diagnosis.Tracker, _ time.Time) {
+	o.withTracker(func(t *diagnosis.Tracker, _ time.Time) {
 		disputes := t.Disputes()
 		for _, p := range peers {
 			if ids := disputes[p.ID]; len(ids) > 0 {
@@ -264,42 +268,42 @@ func (o *Observer) settleDisputes(ctx context.Context, m state.Map, peers []stat
 			}
 		}
 	})
-	each(witnesses, func(i int, w state.Member) {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout+briefTimeout)
+	forEachMember(witnesses, func(i int, w state.Member) {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout+briefTimeout)
 		defer cancel()
 		a, err := o.call(ctx, w, disputed[i])
 		if err != nil {
-			return // its first report stands
+			return // keep the peer's first report
 		}
-		o.track(func(t *diagnosis.Tracker, now time.Time) {
+		o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
 			for _, r := range append(a.Checked, a.Own) {
 				if member, ok := m.Member(r.ID); ok {
-					t.Heard(now, member.Name, &r)
+					t.RecordReport(now, member.Name, &r)
 				}
 			}
 		})
 	})
 }
 
-// inherit takes over the history and the events of a peer, once.
+// inherit copies the history and events from the longest-running peer. It succeeds at most once.
 func (o *Observer) inherit(ctx context.Context) {
-	var elder ring.NodeID
+	var oldest ring.NodeID
 	var ok bool
-	if o.track(func(t *diagnosis.Tracker, _ time.Time) { elder, ok = t.Elder() }); !ok {
+	if o.withTracker(func(t *diagnosis.Tracker, _ time.Time) { oldest, ok = t.OldestPeer() }); !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	past, err := pastMethod.Call(ctx, o.opts.Transport, elder, struct{}{})
+	past, err := pastMethod.Call(ctx, o.opts.Transport, oldest, struct{}{})
 	if err != nil {
-		o.opts.Logger.Debug("observer: a peer did not hand over its history", "err", err)
+		o.opts.Logger.Debug("failed to fetch health history from a peer", "err", err)
 		return
 	}
-	o.track(func(t *diagnosis.Tracker, now time.Time) { t.Inherit(now, past) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { t.Inherit(now, past) })
 }
 
-// log has a line for each fault when it begins, and one when it ends.
-func (o *Observer) log(before, after []client.Finding) {
+// logChanges logs the faults that began or ended between two evaluations.
+func (o *Observer) logChanges(before, after []client.Finding) {
 	for _, f := range after {
 		if f.IsFault() && !slices.ContainsFunc(before, f.Matches) {
 			o.opts.Logger.Warn("finding", "name", f.Name, "subject", f.Subject, "summary", f.Summary)
@@ -312,9 +316,10 @@ func (o *Observer) log(before, after []client.Finding) {
 	}
 }
 
-// Health judges the cluster now. That takes milliseconds, and up to four seconds when a node
-// has just fallen silent; a round that has just run adds 3 ms for each member. The error is that
-// of ctx, or [rpc.ErrNotReady] once Run has ended. The caller must not modify the result.
+// Health runs a new evaluation and returns the result, which the caller must not modify. This
+// usually takes milliseconds, or up to four seconds if a node has just stopped responding. If a
+// round has just run, rate limiting adds 3ms per member. Health returns ctx.Err() if ctx is done,
+// and [rpc.ErrNotReady] if Run has returned.
 func (o *Observer) Health(ctx context.Context) (client.Health, error) {
 	o.mu.Lock()
 	done := o.next
@@ -336,50 +341,54 @@ func (o *Observer) last() client.Health {
 	return o.health
 }
 
-// History returns the cluster's traffic of the last hour. It asks no other node.
+// History returns the cluster's traffic for the last hour without contacting other nodes.
 func (o *Observer) History() (h client.History) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) { h = t.History(now, o.opts.Now()) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { h = t.History(now, o.opts.Now()) })
 	return h
 }
 
-// Events returns the cluster's latest events. It asks no other node.
+// Events returns the cluster's latest events without contacting other nodes.
 func (o *Observer) Events() (e client.Events) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) { e = t.Events(now, o.opts.Now()) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { e = t.Events(now, o.opts.Now()) })
 	return e
 }
 
-// Acted records, in one sentence, a change that an operator made through this node.
+// RecordAction records a one-sentence description of a change that an operator made through this
+// node.
 func (o *Observer) RecordAction(text string) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) { t.Acted(now, text) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { t.RecordAction(now, text) })
 }
 
-// Farewell tells the members of a map why this node is about to end: [diagnosis.Stopped] or
-// [diagnosis.Outdated]. One that hears it is enough; if none does, the node counts as down.
-func (o *Observer) Farewell(ctx context.Context, m state.Map, why diagnosis.LinkState) {
+// AnnounceExit notifies the members of m that this node is shutting down. why is
+// [diagnosis.Stopped] or [diagnosis.Outdated]. It is enough for one member to receive the notice.
+// If none does, the node is reported as down.
+func (o *Observer) AnnounceExit(ctx context.Context, m state.Map, why diagnosis.LinkState) {
 	ctx, cancel := context.WithTimeout(ctx, briefTimeout)
 	defer cancel()
-	f := farewell{Why: why, Last: o.report()}
-	each(o.peers(m), func(_ int, m state.Member) {
-		_ = rpc.Ping(ctx, o.opts.Transport, m.ID) // which waits for a connection, if there is none
+	f := exitNotice{Why: why, Last: o.report()}
+	forEachMember(o.peers(m), func(_ int, m state.Member) {
+		_ = rpc.Ping(ctx, o.opts.Transport, m.ID) // waits for a connection if there is none
 		_, _ = farewellMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, f)
 	})
 }
 
-// Handlers answer the observers of other nodes.
+// Handlers returns the RPC handlers for requests from other nodes' observers.
 func (o *Observer) Handlers() []rpc.Handler {
-	return []rpc.Handler{healthMethod.Handle(o.handleHealth), farewellMethod.Handle(o.handleFarewell), pastMethod.Handle(o.handlePast)}
+	return []rpc.Handler{healthMethod.Handle(o.handleHealth), farewellMethod.Handle(o.handleExitNotice), pastMethod.Handle(o.handlePast)}
 }
 
-func (o *Observer) handleHealth(ctx context.Context, q question) (a answer, _ error) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) {
-		if t.Greeted(now, q.From, q.Boot) {
-			o.Kick() // one that keeps freezing may be gone again by the next round
+func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthResponse, _ error) {
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
+		if t.RecordRequest(now, q.From, q.Boot) {
+			// probe now, because a node that keeps pausing may be unreachable again by the next
+			// round
+			o.Kick()
 		}
 	})
 	if len(q.Check) > 0 {
 		members := slices.DeleteFunc(o.peers(o.opts.Cluster().Map), func(m state.Member) bool { return !slices.Contains(q.Check, m.ID) })
 		reports := make([]*diagnosis.Report, len(members))
-		each(members, func(i int, m state.Member) { reports[i] = o.probe(ctx, m) })
+		forEachMember(members, func(i int, m state.Member) { reports[i] = o.probe(ctx, m) })
 		for _, r := range reports {
 			if r != nil {
 				a.Checked = append(a.Checked, *r)
@@ -393,18 +402,18 @@ func (o *Observer) handleHealth(ctx context.Context, q question) (a answer, _ er
 	return a, nil
 }
 
-func (o *Observer) handleFarewell(_ context.Context, f farewell) (struct{}, error) {
+func (o *Observer) handleExitNotice(_ context.Context, f exitNotice) (struct{}, error) {
 	m, member := o.opts.Cluster().Map.Member(f.Last.ID)
-	o.track(func(t *diagnosis.Tracker, now time.Time) {
-		if member && f.Why == diagnosis.Stopped { // an older copy does not speak for the member
-			t.Heard(now, m.Name, &f.Last)
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
+		if member && f.Why == diagnosis.Stopped { // a report from a stale data directory does not describe the real member
+			t.RecordReport(now, m.Name, &f.Last)
 		}
-		t.Farewell(f.Last.ID, f.Last.Boot, f.Why)
+		t.RecordExit(f.Last.ID, f.Last.Boot, f.Why)
 	})
 	return struct{}{}, nil
 }
 
 func (o *Observer) handlePast(context.Context, struct{}) (p diagnosis.Past, _ error) {
-	o.track(func(t *diagnosis.Tracker, now time.Time) { p = t.Past(now) })
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { p = t.Past(now) })
 	return p, nil
 }

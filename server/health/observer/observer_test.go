@@ -9,7 +9,7 @@ import (
 	"starling/server/health/diagnosis"
 )
 
-func TestRestOfALargeCluster(t *testing.T) {
+func TestRoundIntervalInLargeCluster(t *testing.T) {
 	interval := diagnosis.Interval(900)
 	for name, tc := range map[string]struct {
 		dead, kick bool
@@ -21,11 +21,11 @@ func TestRestOfALargeCluster(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			o, start := New(Options{Alive: func(ring.NodeID) bool { return !tc.dead }}), time.Now()
-			o.tracker.Probed(ring.NodeID{2}, diagnosis.Probe{State: diagnosis.Reached})
+			o.tracker.RecordProbe(ring.NodeID{2}, diagnosis.Probe{State: diagnosis.Reached})
 			if tc.kick {
 				o.Kick()
 			}
-			if o.rest(t.Context(), start, interval); time.Since(start) != tc.want {
+			if o.awaitNextRound(t.Context(), start, interval); time.Since(start) != tc.want {
 				t.Errorf("%s: the next round comes after %v, want %v", name, time.Since(start), tc.want)
 			}
 		})

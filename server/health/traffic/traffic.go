@@ -1,5 +1,5 @@
-// Package traffic counts client requests in a form that is small enough to send between
-// nodes every few seconds, and that adds up across nodes. It is pure.
+// Package traffic counts client requests in a compact form that nodes can exchange every few
+// seconds and sum across the cluster. It does no I/O.
 package traffic
 
 import (
@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// Counts are numbers of requests, indexed by the constants below and by [Bucket].
+// Counts holds request counts, indexed by the constants below and by [Bucket].
 type Counts [firstBucket + buckets]uint64
 
-// Indexes of [Counts]. Nodes exchange them in this order.
+// Indexes into [Counts]. Their order is part of the wire format.
 const (
 	Reads   = iota // gets, heads and listings
 	Writes         // puts, deletes, increments and batches
-	Failed         // reads and writes that were answered with a status of 500 or more
-	Refused        // requests and connections beyond a limit
-	Crowded        // reads that found more than ManySiblings
+	Failed         // reads and writes that returned a 5xx status
+	Refused        // requests and connections rejected by a limit
+	Crowded        // reads that returned more than ManySiblings siblings
 	Panics         // handlers that panicked
 	firstBucket
 )
@@ -32,7 +32,7 @@ const (
 	lastQuick = 26
 )
 
-// Bucket is the index that counts single-key requests of this duration.
+// Bucket returns the index of the latency bucket for a single-key request that took the given time.
 func Bucket(took time.Duration) int {
 	b := lastQuick + int(math.Ceil(2*math.Log2(float64(max(took, 1))/float64(SlowAfter))))
 	return firstBucket + min(max(b, 0), buckets-1)
@@ -45,7 +45,7 @@ func (c *Counts) Add(o *Counts) {
 	}
 }
 
-// Since returns what c has counted since an earlier reading.
+// Since returns the difference between c and an earlier snapshot.
 func (c *Counts) Since(earlier *Counts) (d Counts) {
 	for i := range c {
 		d[i] = c[i] - min(c[i], earlier[i])
@@ -53,14 +53,14 @@ func (c *Counts) Since(earlier *Counts) (d Counts) {
 	return d
 }
 
-// Requests counts the reads and writes.
+// Requests returns the total number of reads and writes.
 func (c *Counts) Requests() uint64 { return c[Reads] + c[Writes] }
 
 // Slow counts the single-key requests that took longer than [SlowAfter].
 func (c *Counts) Slow() uint64 { return sum(c[firstBucket+lastQuick+1:]) }
 
-// Quantile estimates the latency that a share q (above 0, up to 1) of the single-key requests
-// stayed within. It is off by less than a factor of √2, and 0 if there were none.
+// Quantile estimates the q-quantile of single-key request latency, for 0 < q <= 1. The error is
+// less than a factor of √2. It returns 0 if there were no requests.
 func (c *Counts) Quantile(q float64) time.Duration {
 	rank := q * float64(sum(c[firstBucket:]))
 	for b, n := range c[firstBucket:] {
@@ -80,12 +80,12 @@ func sum(counts []uint64) (total uint64) {
 	return total
 }
 
-// Request is what is counted of one request.
+// Request describes one request for counting.
 type Request struct {
 	Write bool
-	// Bulk: it is about many keys, so its latency is not counted.
+	// Bulk is true for a multi-key request, whose latency is not recorded.
 	Bulk bool
-	// Failed: through no fault of the client's.
+	// Failed is true if the request failed with a server error.
 	Failed bool
 	Took   time.Duration
 }

@@ -14,31 +14,31 @@ import (
 	"starling/server/health/traffic"
 )
 
-// Severities are all of them, worst first.
+// Severities lists all severities, worst first.
 var Severities = []client.Severity{client.Critical, client.Warning, client.Planned, client.Note}
 
-// finding is a [client.Finding] in the making.
+// finding is a [client.Finding] with the state needed to build and track it.
 type finding struct {
 	client.Finding
 	kind *Kind
-	// hold is how long it must have lasted before it is shown.
+	// hold is how long the condition must last before the finding is shown.
 	hold  time.Duration
 	onset time.Time
 }
 
-// identity is what stays the same while a finding lasts.
+// identity identifies a finding across evaluations.
 type identity struct{ name, subject string }
 
 func (f *finding) identity() identity { return identity{f.Name, f.Subject} }
 
-// means says what the finding means for clients.
-func (f *finding) means(sentences ...string) *finding {
+// withImpact sets the finding's impact on clients. Empty sentences are skipped.
+func (f *finding) withImpact(sentences ...string) *finding {
 	f.Impact = strings.Join(slices.DeleteFunc(sentences, func(s string) bool { return s == "" }), " ")
 	return f
 }
 
-// do adds a step. The command may be empty.
-func (f *finding) do(text, command string) *finding {
+// withStep appends a remediation step. The command may be empty.
+func (f *finding) withStep(text, command string) *finding {
 	f.Steps = append(f.Steps, client.Step{Text: text, Command: command})
 	return f
 }
@@ -57,15 +57,16 @@ func worstFirst(a, b *finding) int {
 	)
 }
 
-// node is a member, with what all members say of it.
+// node combines a member's record with what all members report about it.
 type node struct {
 	state.Member
-	// link is Reached if any member reaches it, and otherwise the most that any knows.
+	// link is Reached if any member reaches the node, and otherwise the most specific state that
+	// any member reports.
 	link LinkState
-	// report is nil if there is no fresh one.
+	// report is nil if there is no recent report.
 	report  *Report
 	pending int
-	// complaints are the links to it that other reporters have trouble with.
+	// complaints are the degraded links to this node that other members report.
 	complaints []Link
 }
 
@@ -86,21 +87,22 @@ func (n *node) health() client.NodeHealth {
 	return h
 }
 
-// judge is one judgement.
-type judge struct {
+// evaluation holds the state of one health evaluation.
+type evaluation struct {
 	Cluster
 	self ring.NodeID
-	// nodes are the members that are not removed, by name; reporters those with a report.
+	// nodes are the members that are not removed, sorted by name. reporters are those with a recent
+	// report.
 	nodes, reporters []*node
 	byID             map[ring.NodeID]*node
 	// traffic is the recent traffic of all reporters.
-	traffic     traffic.Counts
-	found       []*finding
-	toldOfHints bool
+	traffic        traffic.Counts
+	findings       []*finding
+	hintsMentioned bool
 }
 
-func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
-	j := &judge{Cluster: c, self: t.self, byID: map[ring.NodeID]*node{}}
+func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
+	j := &evaluation{Cluster: c, self: t.self, byID: map[ring.NodeID]*node{}}
 	for _, m := range c.Map.Members {
 		if m.State != state.Removed {
 			j.nodes = append(j.nodes, &node{Member: m})
@@ -111,8 +113,9 @@ func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
 		j.byID[n.ID] = n
 		p := t.peer(n.ID)
 		n.link = p.link(now, t.freshFor).State
-		// A slow or freezing node misses some rounds. Its findings must not come and go with that.
-		missed := now.Sub(p.heard) < t.freshFor && (n.link == Reached || !n.link.Ended() && p.report.freezing())
+		// A slow or pausing node misses some rounds. Keep its last report so that its findings do
+		// not flap.
+		missed := now.Sub(p.receivedAt) < t.freshFor && (n.link == Reached || !n.link.Ended() && p.report.isFreezing())
 		if p.current || missed {
 			n.link, n.report = Reached, p.report
 			j.reporters = append(j.reporters, n)
@@ -133,8 +136,8 @@ func newJudge(t *Tracker, now time.Time, c Cluster) *judge {
 	return j
 }
 
-// all runs the checks. Each may look at what those before it have found.
-func (j *judge) all() {
+// runChecks runs all checks. The order matters, because a check may depend on earlier findings.
+func (j *evaluation) runChecks() {
 	for p := range j.View.Ring().Config().Partitions {
 		for _, id := range j.View.Placement(p).Pending {
 			if n := j.byID[id]; n != nil {
@@ -142,75 +145,76 @@ func (j *judge) all() {
 			}
 		}
 	}
-	isolated := j.isolation()
+	isolated := j.checkIsolation()
 	if !isolated {
-		j.quorums()
+		j.checkQuorums()
 	}
-	j.doubts()
-	j.requests()
+	j.checkDataLoss()
+	j.checkRequests()
 	for _, n := range j.nodes {
 		switch {
-		case n.report != nil && n.report.freezing():
-			j.standstill(n, n.report)
+		case n.report != nil && n.report.isFreezing():
+			j.reportPauses(n, n.report)
 		case n.up():
-			j.asSeenByOthers(n)
+			j.checkPeerReports(n)
 		case !isolated:
-			j.absence(n)
+			j.reportUnreachable(n)
 		}
 	}
 	for _, n := range j.reporters {
-		j.disk(n, n.report)
-		j.damage(n, n.report)
-		j.scrub(n, n.report)
-		j.process(n, n.report)
-		j.clock(n, n.report)
+		j.checkDisk(n, n.report)
+		j.checkCorruption(n, n.report)
+		j.checkScrub(n, n.report)
+		j.checkProcess(n, n.report)
+		j.checkClock(n, n.report)
 	}
-	j.links()
-	j.movement()
-	j.background()
-	j.security()
-	j.backups()
-	j.advice()
+	j.checkLinks()
+	j.checkTransfers()
+	j.checkBackgroundWork()
+	j.checkSecurity()
+	j.checkBackups()
+	j.checkConfiguration()
 }
 
-// find adds a finding.
-func (j *judge) find(k *Kind, subject, format string, args ...any) *finding {
+// addFinding adds a finding whose summary is formatted from format and args.
+func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *finding {
 	f := &finding{kind: k, Finding: client.Finding{
 		Name: k.Name, Severity: k.Severity, Subject: subject, Summary: fmt.Sprintf(format, args...), Runbook: k.Runbook(),
 	}}
-	j.found = append(j.found, f)
+	j.findings = append(j.findings, f)
 	return f
 }
 
 // has reports whether a node has a finding of one of these kinds.
-func (j *judge) has(n *node, kinds ...*Kind) bool {
-	return slices.ContainsFunc(j.found, func(f *finding) bool { return f.Subject == n.Name && slices.Contains(kinds, f.kind) })
+func (j *evaluation) has(n *node, kinds ...*Kind) bool {
+	return slices.ContainsFunc(j.findings, func(f *finding) bool { return f.Subject == n.Name && slices.Contains(kinds, f.kind) })
 }
 
-// critical reports whether clients are known to suffer.
-func (j *judge) critical() bool {
-	return slices.ContainsFunc(j.found, func(f *finding) bool { return f.Severity == client.Critical })
+// hasCritical reports whether there is a critical finding, which means that clients are affected.
+func (j *evaluation) hasCritical() bool {
+	return slices.ContainsFunc(j.findings, func(f *finding) bool { return f.Severity == client.Critical })
 }
 
-// reassure returns a sentence about what still works, unless something is known not to.
-func (j *judge) reassure(sentence string) string {
-	if j.critical() {
+// unlessCritical returns sentence, which describes what still works, or "" if there is a critical
+// finding.
+func (j *evaluation) unlessCritical(sentence string) string {
+	if j.hasCritical() {
 		return ""
 	}
 	return sentence
 }
 
-// names lists the nodes for which a condition holds.
-func names(nodes []*node, holds func(*node) bool) (list []string) {
+// names returns the names of the nodes that satisfy a predicate.
+func names(nodes []*node, match func(*node) bool) (list []string) {
 	for _, n := range nodes {
-		if holds(n) {
+		if match(n) {
 			list = append(list, n.Name)
 		}
 	}
 	return list
 }
 
-// percent is a share in words. What is neither none nor all is not rounded to look so.
+// percent formats part/whole as a percentage. It never rounds a partial share to 0% or 100%.
 func percent[N ~int | ~int64 | ~uint64](part, whole N) string {
 	p := min(100, 100*float64(part)/float64(max(whole, 1)))
 	if part > 0 && part < whole {
@@ -219,26 +223,26 @@ func percent[N ~int | ~int64 | ~uint64](part, whole N) string {
 	return fmt.Sprintf("%.0f %%", p)
 }
 
-// replaceCommand starts an empty node in the place of n.
-func (j *judge) replaceCommand(n *node) string {
+// replaceCommand returns the command line that starts an empty node as a replacement for n.
+func (j *evaluation) replaceCommand(n *node) string {
 	self, _ := j.Map.Member(j.self)
 	security := ""
-	if j.own("insecure") == "true" {
+	if j.localSetting("insecure") == "true" {
 		security = " --insecure"
 	}
 	if j.secure() {
-		security += " --certs-dir CERTS_DIR --security " + j.own("security")
+		security += " --certs-dir CERTS_DIR --security " + j.localSetting("security")
 	}
 	return fmt.Sprintf("starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
 		words.Shell(n.Name), words.Shell(n.HTTP), words.Shell(n.RPC), words.Shell(n.Gossip), words.Shell(self.RPC)) + security
 }
 
-// impairing are the kinds of findings about nodes that are up, but that a quorum should not
+// impairing lists the kinds of findings that make a running node too unreliable for a quorum to
 // depend on.
 var impairing = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable}
 
-// Impaired reports whether a quorum should not depend on the node called name while the node
-// called stopped is away. A fault that goes away with that node does not count.
+// Impaired reports whether the node called name is too unreliable for a quorum to depend on while
+// the node called stopped is down. Faults that also involve the stopped node are ignored.
 func Impaired(findings []client.Finding, name, stopped string) bool {
 	return slices.ContainsFunc(findings, func(f client.Finding) bool {
 		return f.IsFault() && f.Concerns(name) && !f.Concerns(stopped) &&

@@ -64,7 +64,7 @@ func freeAddrs(t *testing.T, n int) []string {
 
 // The node that created the cluster is started with the same command as ever, and an
 // empty directory: its disk is lost, or not mounted.
-func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
+func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	const key = "/v1/buckets/b/keys/k"
@@ -76,7 +76,7 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 
 	dir := t.TempDir()
 	empty := launch(t, dir, "n1", addr)
-	waittest.Eventually(t, "the others to be heard", empty.says("is the address of member", nodes[0].id.String(), "mount it", "--join", dir))
+	waittest.Eventually(t, "the others to be heard", empty.says("address belongs to member", nodes[0].id.String(), "mount it", "--join", dir))
 	for method, path := range map[string]string{"GET": key, "PUT": key, "POST": "/v1/buckets/b/batch"} {
 		if code, body := empty.request(method, path, "x"); code != 503 || !strings.Contains(body, "/problems/not-ready") || !strings.Contains(body, nodes[0].id.String()) {
 			t.Errorf("%s: %d %s", method, code, body)
@@ -89,7 +89,7 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 	// A member that starts now, and joined through that address, belongs to the old cluster still.
 	empty.shut()
 	again := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, addr)
-	waittest.Eventually(t, "the next start to hear them, too", again.says("is the address of member"))
+	waittest.Eventually(t, "the next start to hear them, too", again.says("address belongs to member"))
 	if again.gossip.Load() != nil {
 		t.Error("the next start serves")
 	}
@@ -110,7 +110,7 @@ func TestAFounderWithoutItsDiskServesNoClusterOfItsOwn(t *testing.T) {
 
 // What nobody looks for any more is served again, and a cluster that is used is never
 // given up for what others say.
-func TestAClusterThatIsUsedIsKept(t *testing.T) {
+func TestClusterInUseIsNotAbandoned(t *testing.T) {
 	dir := t.TempDir()
 	mistake := rpc.MisdirectedCall{Cluster: [16]byte{1}, Member: ring.NodeID{2}, Caller: ring.NodeID{3}, From: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9}}
 	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
@@ -118,7 +118,7 @@ func TestAClusterThatIsUsedIsKept(t *testing.T) {
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
-	n.mistaken(mistake)
+	n.onMisdirectedCall(mistake)
 	if n.ready() {
 		t.Fatal("a cluster that was just created is kept, whoever looks for another one here")
 	}
@@ -128,14 +128,14 @@ func TestAClusterThatIsUsedIsKept(t *testing.T) {
 	if code, body := n.request("GET", "/v1/buckets/b/keys/k", ""); code != 200 || body != "v" {
 		t.Errorf("GET: %d %s", code, body)
 	}
-	n.mistaken(mistake)
+	n.onMisdirectedCall(mistake)
 	if !n.ready() {
 		t.Errorf("an old cluster with a key in it was given up: %s", n.why())
 	}
 }
 
 // Beyond loopback an empty directory may be a lost disk.
-func TestBeyondLoopbackAClusterIsCreatedOnlyOnRequest(t *testing.T) {
+func TestNonLoopbackNodeRequiresBootstrapFlag(t *testing.T) {
 	dir := t.TempDir()
 	env := []string{"STARLING_PARTITIONS=16", "STARLING_ADVERTISE_RPC=192.0.2.1:0", "STARLING_ADVERTISE_GOSSIP=192.0.2.1:0"}
 	n := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 0 }, env...)
@@ -146,7 +146,7 @@ func TestBeyondLoopbackAClusterIsCreatedOnlyOnRequest(t *testing.T) {
 	n.shut()
 	env = append(env, "STARLING_BOOTSTRAP=true")
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, env...)
-	waittest.Eventually(t, "it to listen for an older cluster", n.says("listens for members of an older cluster"))
+	waittest.Eventually(t, "it to listen for an older cluster", n.says("for calls from an existing cluster"))
 	n.shut()
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond }, env...)
 	waittest.Eventually(t, "ready", n.ready)
@@ -194,12 +194,12 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 	}
 }
 
-func TestLoopbackIsNotToldToOtherMachines(t *testing.T) {
+func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {
 	n := launch(t, t.TempDir(), "n1", "STARLING_JOIN=192.0.2.7:4701")
 	wantAll(t, n.ended(), "192.0.2.7:4701 is on another machine", "127.0.0.1", "--rpc", "--gossip")
 
 	ctx := t.Context()
-	if peer, _ := elsewhere(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "nonsense"}); peer != "" {
+	if peer, _ := firstRemote(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "nonsense"}); peer != "" {
 		t.Errorf("%s is taken for another machine", peer)
 	}
 	own, err := net.InterfaceAddrs()
@@ -208,7 +208,7 @@ func TestLoopbackIsNotToldToOtherMachines(t *testing.T) {
 	}
 	for _, a := range own {
 		addr := net.JoinHostPort(a.(*net.IPNet).IP.String(), "4701")
-		if peer, _ := elsewhere(ctx, []string{addr}); peer != "" {
+		if peer, _ := firstRemote(ctx, []string{addr}); peer != "" {
 			t.Errorf("this machine's own %s is taken for another machine", peer)
 		}
 	}
