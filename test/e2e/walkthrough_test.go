@@ -9,16 +9,21 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"starling/internal/skiptest"
 )
 
-// otherMachines marks a block that cannot run here. It must appear in the paragraph before the block.
-const otherMachines = "needs other machines"
+// These phrases mark a block that cannot run here. One must appear in the paragraph before the block.
+const (
+	otherMachines = "needs other machines"
+	otherPrograms = "needs other programs"
+)
 
 var (
 	// fencedBlock matches a code block and captures the paragraph before it, its language and its text.
 	fencedBlock = regexp.MustCompile("(?m)((?:^[^`\n].*\n|^`[^`].*\n)*)\n```(.*)\n((?s:.*?))^```")
 	// port matches the ports of local nodes in the pages: 4710 and up.
-	port = regexp.MustCompile(`\b47([1-8])([0-2])\b`)
+	port = regexp.MustCompile(`\b47([1-8])([0-3])\b`)
 	// volatile matches the words that differ between runs, such as IDs, node names and counts.
 	volatile = regexp.MustCompile(`\S*\d\S*`)
 )
@@ -37,7 +42,7 @@ func parseSteps(page string) []step {
 	for _, m := range fencedBlock.FindAllStringSubmatch(page, -1) {
 		intro, language, text := strings.Join(strings.Fields(m[1]), " "), m[2], m[3]
 		switch {
-		case strings.Contains(intro, otherMachines):
+		case strings.Contains(intro, otherMachines), strings.Contains(intro, otherPrograms):
 		case language == "sh path" || language == "bash":
 			steps = append(steps, step{script: text})
 		case language == "console":
@@ -72,11 +77,16 @@ func TestWalkthroughs(t *testing.T) {
 		"docs/getting-started.md":   nil,
 		"docs/how-to/backup.md":     nil,
 		"docs/how-to/buckets.md":    nil,
+		"docs/how-to/redis.md":      {"(integer) 42"},
+		"docs/how-to/tracing.md":    {`"sync"`},
 		"docs/how-to/security.md":   nil,
 		"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},
 	} {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
+			if _, err := exec.LookPath("redis-cli"); err != nil && page == "docs/how-to/redis.md" {
+				skiptest.Missing(t, "redis-cli (Debian: apt-get install redis-tools)")
+			}
 			out := runPage(t, page)
 			for _, want := range prints {
 				if !strings.Contains(out, want) {
